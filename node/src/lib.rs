@@ -12,6 +12,7 @@ mod keys;
 pub mod politeness;
 pub mod record;
 pub mod robots;
+pub mod seeds;
 pub mod sink;
 pub mod sitemap;
 mod snapshot;

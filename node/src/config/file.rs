@@ -6,51 +6,62 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use clap::Args as _;
 
-use super::options::{CrawlOptions, JobOptions};
+use super::{
+    document::{Document, read_text},
+    options::{CrawlOptions, JobOptions},
+    redact,
+};
 
 /// Largest options file that is read, in bytes.
 const MAX_FILE: u64 = 1 << 20;
 /// Flags that make no sense in a file.
-const FLAGS_ONLY: [&str; 5] = ["config", "fresh", "json", "quiet", "hosts"];
+const FLAGS_ONLY: [&str; 6] = ["config", "fresh", "retry-failed", "json", "quiet", "hosts"];
 
 /// The options in the TOML file `path`.
 pub fn read(path: &Path) -> anyhow::Result<CrawlOptions> {
+    Ok(load(path)?.0)
+}
+
+/// As [`read`], with the document for locating later errors.
+pub(super) fn load(path: &Path) -> anyhow::Result<(CrawlOptions, Document)> {
     let place = path.display();
-    let size =
-        std::fs::metadata(path).with_context(|| format!("cannot read the options file `{place}`"))?.len();
-    if size > MAX_FILE {
-        bail!("the options file `{place}` has {size} bytes; at most {MAX_FILE} are read");
-    }
     let text =
-        std::fs::read_to_string(path).with_context(|| format!("cannot read the options file `{place}`"))?;
+        read_text(path, MAX_FILE).with_context(|| format!("cannot read the options file `{place}`"))?;
     parse(&text).with_context(|| format!("in the options file `{place}`"))
 }
 
-fn parse(text: &str) -> anyhow::Result<CrawlOptions> {
-    let table: toml::Table = toml::from_str(text)?;
+fn parse(text: &str) -> anyhow::Result<(CrawlOptions, Document)> {
+    let document = Document::toml(text)?;
     let known = known_keys(CrawlOptions::augment_args(clap::Command::new("crawl")));
-    for key in table.keys() {
-        if known.iter().any(|name| name == key) {
-            continue;
-        }
-        if FLAGS_ONLY.contains(&key.as_str()) {
+    let options = document.parse(|key| {
+        if FLAGS_ONLY.contains(&key) {
             bail!("`{key}` can only be given as a flag, --{key}");
         }
-        unknown(key, &known)?;
+        check_key(key, &known)
+    })?;
+    Ok((options, document))
+}
+
+/// Refuses keys that are not job options.
+pub fn check_job_keys<'k>(mut keys: impl Iterator<Item = &'k str>) -> anyhow::Result<()> {
+    let known = job_keys();
+    keys.try_for_each(|key| check_key(key, &known))
+}
+
+/// The names of all job options.
+pub(crate) fn job_keys() -> Vec<String> {
+    known_keys(JobOptions::augment_args(clap::Command::new("job")))
+}
+
+/// Refuses a key that is not in `known`, and suggests the closest one.
+pub(crate) fn check_key(key: &str, known: &[String]) -> anyhow::Result<()> {
+    if known.iter().any(|name| name == key) {
+        return Ok(());
     }
-    Ok(toml::from_str(text)?)
-}
-
-/// Refuses keys that are no options of a job.
-pub fn check_job_keys<'k>(keys: impl Iterator<Item = &'k str>) -> anyhow::Result<()> {
-    let known = known_keys(JobOptions::augment_args(clap::Command::new("job")));
-    keys.filter(|key| !known.iter().any(|name| name == key)).try_for_each(|key| unknown(key, &known))
-}
-
-fn unknown(key: &str, known: &[String]) -> anyhow::Result<()> {
+    let key = redact::excerpt(key);
     let nearest = known
         .iter()
-        .map(|name| (strsim::jaro_winkler(name, &key.replace('_', "-")), name))
+        .map(|name| (strsim::jaro_winkler(name, &key.to_lowercase().replace('_', "-")), name))
         .filter(|(likeness, _)| *likeness > 0.75)
         .max_by(|a, b| a.0.total_cmp(&b.0));
     match nearest {
@@ -73,7 +84,7 @@ mod tests {
 
     #[test]
     fn reads_the_names_of_the_flags() {
-        let options = parse("urls = ['http://a/']\nmax-pages = 7\nscope = 'domain'\nallow-net = ['10.0.0.0/8']\nhttp = '2'\nresolve = ['*.x=127.0.0.1']").unwrap();
+        let (options, _) = parse("urls = ['http://a/']\nmax-pages = 7\nscope = 'domain'\nallow-net = ['10.0.0.0/8']\nhttp = '2'\nresolve = ['*.x=127.0.0.1']").unwrap();
         assert_eq!(options.job.max_pages, Some(7));
         assert_eq!(options.urls, ["http://a/"]);
         assert_eq!(options.job.network.resolve[0].pattern, "*.x");
@@ -97,9 +108,41 @@ mod tests {
 
     #[test]
     fn flags_go_before_the_file() {
-        let file = parse("max-pages = 7\nper-host = 3\ninclude = ['a']").unwrap();
+        let (file, _) = parse("max-pages = 7\nper-host = 3\ninclude = ['a']").unwrap();
         let job = JobOptions { max_pages: Some(1), include: vec!["b".into()], ..Default::default() };
         let both = CrawlOptions { job, ..Default::default() }.or_else_from(file).job;
         assert_eq!((both.max_pages, both.per_host, both.include), (Some(1), Some(3), vec!["b".to_owned()]));
+    }
+
+    #[test]
+    fn units_quoted_numbers_and_single_items_are_accepted() {
+        let typed = "delay = '2s'\nmax-body = '1KiB'\nwarc-size = '2GiB'\nmax-pages = '7'\nhttp = 2\ninclude = 'a'\ntraps = false";
+        let plain = "delay = 2000\nmax-body = 1024\nwarc-size = 2048\nmax-pages = 7\nhttp = '2'\ninclude = ['a']\ntraps = 'off'";
+        assert_eq!(parse(typed).unwrap().0, parse(plain).unwrap().0);
+    }
+
+    #[test]
+    fn errors_name_the_line_and_key_but_no_secret() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for line in [
+            "delay = 'soon'",
+            "delay = 1s",
+            "dely = 1",
+            "concurrency = 0",
+            "allow-net = 'x'",
+            "seeds = ['http://u:secret@a/']",
+            "header = ['Cookie secret']",
+            "header = ['Cookie: secret' 1]",
+            "header = ['Cookie secret:1']",
+            "header = [\"Cookie: secret\\u0000\"]",
+            "proxy = 'ftp://u:secret@a'",
+            "proxy = 'u:secret@a'",
+        ] {
+            std::fs::write(&file, format!("\u{feff}# comment\r\nurls = ['a']\r\n{line}\r\n")).unwrap();
+            let flags = CrawlOptions { config: Some(file.path().into()), ..Default::default() };
+            let error = format!("{:#}", crate::config::resolve::resolve(flags).unwrap_err());
+            let key = format!("key `{}`", line.split(' ').next().unwrap());
+            assert!(error.contains("line 3") && error.contains(&key) && !error.contains("secret"), "{error}");
+        }
     }
 }

@@ -1,9 +1,13 @@
 //! From what a user wrote to what it means: [`options`] (flags and file, the same names), [`file`] (TOML), and
 //! [`resolve`] (defaults, bounds, checks).
 
+mod credentials_host;
+pub(crate) mod document;
 pub mod file;
 pub mod options;
+pub(crate) mod redact;
 pub mod resolve;
+pub(crate) mod units;
 
-pub use options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions};
+pub use options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, PolitenessBy, Switch};
 pub use resolve::{CrawlConfig, JobSpec};

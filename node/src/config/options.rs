@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::units;
 use crate::url::scope::ScopeKind;
 
 /// Which HTTP versions to speak.
@@ -24,6 +25,41 @@ pub enum HttpChoice {
     #[value(name = "2")]
     #[serde(rename = "2")]
     Http2,
+}
+
+/// What shares one politeness budget.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PolitenessBy {
+    /// Each host has its own limits.
+    #[default]
+    Host,
+    /// All hosts of a registered domain share the limits.
+    Domain,
+    /// All hosts at one IP address share the limits.
+    Ip,
+}
+
+/// An option that is `on` or `off`. Files may also use a boolean.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase", try_from = "serde_json::Value")]
+pub enum Switch {
+    /// Enabled.
+    On,
+    /// Disabled.
+    Off,
+}
+
+impl TryFrom<serde_json::Value> for Switch {
+    type Error = &'static str;
+
+    fn try_from(value: serde_json::Value) -> Result<Self, Self::Error> {
+        match (value.as_bool(), value.as_str()) {
+            (Some(true), _) | (_, Some("on")) => Ok(Self::On),
+            (Some(false), _) | (_, Some("off")) => Ok(Self::Off),
+            _ => Err("expected `on` or `off`"),
+        }
+    }
 }
 
 /// A static answer to a name: `NAME=ADDR`, where NAME may begin with `*.`.
@@ -108,51 +144,63 @@ impl OrElseFrom for bool {
 options! {
     /// Options about reaching the network as written.
     NetworkOptions {
-    /// Name sent as User-Agent; its first word, up to a `/`, is also looked for in robots.txt
+    /// User-Agent header; its first word, up to a `/`, selects the robots.txt rules
     #[arg(long, value_name = "TEXT", help_heading = "Politeness")]
     user_agent: Option<String>,
-    /// Allow addresses of this range although it is private or special (repeatable), e.g. 127.0.0.0/8
+    /// Allow a private or reserved address range, such as 127.0.0.0/8 (repeatable)
     #[arg(long, value_name = "CIDR", help_heading = "Network")]
     allow_net: Vec<IpNet>,
-    /// Trust the certificates in this PEM file as well
+    /// Also trust the certificates in this PEM file
     #[arg(long, value_name = "PEM", help_heading = "Network")]
     ca_file: Option<PathBuf>,
     /// Fetch through this proxy (http, https or socks5h URL)
     #[arg(long, value_name = "URL", help_heading = "Network")]
     proxy: Option<String>,
-    /// Answer this name, or `*.` pattern, with this address (repeatable)
+    /// Resolve a host name or `*.` pattern to a fixed address (repeatable)
     #[arg(long, value_name = "NAME=ADDR", help_heading = "Network")]
     resolve: Vec<StaticName>,
-    /// HTTP versions to speak [default: auto]
+    /// HTTP version [default: auto]
     #[arg(long, value_name = "VERSION", help_heading = "Network")]
     http: Option<HttpChoice>,
-    /// Send this header with every request (repeatable), e.g. "Accept-Language: de"
+    /// Add a request header (repeatable); Authorization and Cookie go only to the seeds' origins and --credentials-host
     #[arg(long, value_name = "NAME: VALUE", help_heading = "Network")]
     header: Vec<String>,
+    /// Also send Authorization and Cookie headers to this host, *.domain, host:port or origin (repeatable)
+    #[arg(long, value_name = "HOST", help_heading = "Network")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    credentials_host: Vec<String>,
 
-    /// Longest time to resolve a name [default: 5000]
-    #[arg(long, value_name = "MS", help_heading = "Deadlines and caps")]
+    /// DNS lookup timeout [default: 5s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
     dns_timeout: Option<u64>,
-    /// Longest time to connect [default: 10000]
-    #[arg(long, value_name = "MS", help_heading = "Deadlines and caps")]
+    /// Connection timeout [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
     connect_timeout: Option<u64>,
-    /// Longest TLS handshake [default: 10000]
-    #[arg(long, value_name = "MS", help_heading = "Deadlines and caps")]
+    /// TLS handshake timeout [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
     tls_timeout: Option<u64>,
-    /// Longest wait for the response's head [default: 20000]
-    #[arg(long, value_name = "MS", help_heading = "Deadlines and caps")]
+    /// Timeout for the response headers [default: 20s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
     first_byte_timeout: Option<u64>,
-    /// Longest pause within a body [default: 20000]
-    #[arg(long, value_name = "MS", help_heading = "Deadlines and caps")]
+    /// Timeout between two reads of a body [default: 20s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
     idle_timeout: Option<u64>,
-    /// Longest time for one request altogether [default: 120000]
-    #[arg(long, value_name = "MS", help_heading = "Deadlines and caps")]
+    /// Timeout for a whole request [default: 2m]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
     total_timeout: Option<u64>,
-    /// Least bytes per second of a body, over 10 s [default: 64]
-    #[arg(long, value_name = "BYTES", help_heading = "Deadlines and caps")]
+    /// Minimum download rate per second, measured over 10s [default: 64B]
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::bytes")]
     min_rate: Option<u64>,
-    /// Cut bodies off behind so many decoded bytes [default: 16777216]
-    #[arg(long, value_name = "BYTES", help_heading = "Deadlines and caps")]
+    /// Truncate bodies at this decoded size [default: 16MiB]
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::bytes")]
     max_body: Option<u64>,
     }
 }
@@ -163,68 +211,82 @@ options! {
     /// Also write WARC 1.1 files with an index to OUT/warc
     #[arg(long, help_heading = "Files")]
     warc: bool,
-    /// Begin a new WARC file after so many MiB [default: 1024]
-    #[arg(long, value_name = "MIB", help_heading = "Files")]
+    /// Start a new WARC file at this size, rounded up to whole MiB; a bare number is MiB [default: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = units::mebibytes, help_heading = "Files")]
+    #[serde(deserialize_with = "units::de::mebibytes")]
     warc_size: Option<u64>,
 
-    /// Milliseconds between two requests to a host; 0 for none [default: 1000]
-    #[arg(long, value_name = "MS", help_heading = "Politeness")]
+    /// Delay between requests to a host, such as 500ms or 2s; a bare number is milliseconds [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]
+    #[serde(deserialize_with = "units::de::millis")]
     delay: Option<u64>,
-    /// Requests to one host at the same time [default: 1]
+    /// Maximum concurrent requests per host [default: 1]
     #[arg(long, value_name = "N", help_heading = "Politeness")]
     per_host: Option<u32>,
-    /// Requests at the same time over all hosts [default: 64]
+    /// Also apply --delay and --per-host per registered domain or IP address; enforced per node and job [default: host]
+    #[arg(long, value_name = "KIND", help_heading = "Politeness")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    politeness_by: Option<PolitenessBy>,
+    /// Maximum concurrent requests in total [default: 64]
     #[arg(long, value_name = "N", help_heading = "Politeness")]
     concurrency: Option<u32>,
-    /// Do not fetch or obey robots.txt, meta robots and nofollow: for sites of your own
+    /// Ignore robots.txt, meta robots and nofollow; use only on your own sites
     #[arg(long, help_heading = "Politeness")]
     ignore_robots: bool,
-    /// Obey a Crawl-delay in robots.txt up to so many milliseconds [default: 60000]
-    #[arg(long, value_name = "MS", help_heading = "Politeness")]
+    /// Upper limit for a Crawl-delay in robots.txt [default: 1m]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]
+    #[serde(deserialize_with = "units::de::millis")]
     max_crawl_delay: Option<u64>,
 
-    /// How far to go from the seeds [default: host]
+    /// Which links to follow, relative to the seeds [default: host]
     #[arg(long, value_name = "KIND", help_heading = "Scope")]
     scope: Option<ScopeKind>,
-    /// Only URLs that match one of these regular expressions
+    /// Follow only URLs that match one of these regular expressions (repeatable)
     #[arg(long, value_name = "RE", help_heading = "Scope")]
     include: Vec<String>,
-    /// No URLs that match one of these regular expressions
+    /// Skip URLs that match this regular expression (repeatable)
     #[arg(long, value_name = "RE", help_heading = "Scope")]
     exclude: Vec<String>,
     /// Also follow images, style sheets, scripts and media
     #[arg(long, help_heading = "Scope")]
     assets: bool,
-    /// Do not read the sitemaps that robots.txt names
+    /// Do not read the sitemaps listed in robots.txt
     #[arg(long, help_heading = "Scope")]
     no_sitemaps: bool,
-    /// Keep query parameters that only carry sessions or tracking
+    /// Keep session and tracking parameters in URLs
     #[arg(long, help_heading = "Scope")]
     keep_tracking: bool,
-    /// Treat URLs as equal that differ only in the order of their query parameters
+    /// Ignore the order of query parameters when deduplicating URLs
     #[arg(long, help_heading = "Scope")]
     sort_query: bool,
+    /// Detect crawler traps, such as endless calendars, and stop following them [default: on]
+    #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = "Scope")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    traps: Option<Switch>,
 
-    /// Stop after so many pages (responses that are not redirects)
+    /// Stop after this many pages; redirects do not count
     #[arg(long, value_name = "N", help_heading = "Budgets")]
     max_pages: Option<u64>,
-    /// Follow at most so many links from a seed
+    /// Maximum link depth from a seed
     #[arg(long, value_name = "N", help_heading = "Budgets")]
     max_depth: Option<u32>,
-    /// Stop after so many bytes of decoded bodies
-    #[arg(long, value_name = "BYTES", help_heading = "Budgets")]
+    /// Stop after this total size of decoded bodies, such as 10GiB
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Budgets")]
+    #[serde(deserialize_with = "units::de::bytes")]
     max_bytes: Option<u64>,
-    /// At most so many pages of one host
+    /// Maximum pages per host
     #[arg(long, value_name = "N", help_heading = "Budgets")]
     max_pages_per_host: Option<u64>,
-    /// At most so many bytes of decoded bodies from one host
-    #[arg(long, value_name = "BYTES", help_heading = "Budgets")]
+    /// Maximum total size of decoded bodies per host
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Budgets")]
+    #[serde(deserialize_with = "units::de::bytes")]
     max_bytes_per_host: Option<u64>,
-    /// Attempts before a URL is given up [default: 5]
+    /// Maximum attempts per URL [default: 5]
     #[arg(long, value_name = "N", help_heading = "Budgets")]
     max_attempts: Option<u32>,
-    /// First wait before a URL is tried again, tripled each time [default: 2000]
-    #[arg(long, value_name = "MS", help_heading = "Budgets")]
+    /// Delay before the first retry; triples with each attempt [default: 2s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Budgets")]
+    #[serde(deserialize_with = "units::de::millis")]
     retry_delay: Option<u64>,
 
     /// How to reach the network.
@@ -237,39 +299,47 @@ options! {
 options! {
     /// Options of a crawl on this machine as written: every one may be missing.
     CrawlOptions {
-    /// Where to start: one or more http or https URLs. Without a scheme, https is assumed
+    /// Start URLs (http or https); https is assumed without a scheme
     #[arg(value_name = "URL")]
     urls: Vec<String>,
 
-    /// Where the crawl's state lives; the same directory resumes the crawl [default: dolomedes-data]
+    /// Directory for the crawl state; reuse it to resume [default: dolomedes-data]
     #[arg(long, value_name = "DIR", help_heading = "Files")]
     data_dir: Option<PathBuf>,
-    /// Where pages.jsonl and WARC files go [default: dolomedes-out]
+    /// Output directory for pages.jsonl and WARC files [default: dolomedes-out]
     #[arg(long, value_name = "DIR", help_heading = "Files")]
     out: Option<PathBuf>,
+    /// Read start URLs from a file, or from standard input with `-`: one per line or CSV, optionally gzipped
+    #[arg(long, value_name = "FILE", help_heading = "Files")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seeds: Option<PathBuf>,
     /// Delete this crawl's state and output first, and start over
     #[arg(long, help_heading = "Files")]
     #[serde(skip)]
     fresh: bool,
+    /// Fetch the URLs that failed in earlier runs of this crawl again
+    #[arg(long, help_heading = "Files")]
+    #[serde(skip)]
+    retry_failed: bool,
 
     /// What to do.
     #[command(flatten)]
     #[serde(flatten)]
     job: JobOptions,
 
-    /// Print one JSON object with the results on standard output
+    /// Print the summary as JSON
     #[arg(long, help_heading = "Output")]
     #[serde(skip)]
     json: bool,
-    /// Print no progress
+    /// Do not show progress
     #[arg(long, short, help_heading = "Output")]
     #[serde(skip)]
     quiet: bool,
-    /// Show the state of the busiest hosts with the progress (SIGUSR1 prints it once, too)
+    /// Show the busiest hosts with the progress; SIGUSR1 prints them once
     #[arg(long, help_heading = "Output")]
     #[serde(skip)]
     hosts: bool,
-    /// Read options from this TOML file; keys are the names of the flags, and flags go first
+    /// Read options from a TOML file whose keys are the flag names; flags take precedence
     #[arg(long, value_name = "FILE", help_heading = "Files")]
     #[serde(skip)]
     config: Option<PathBuf>,

@@ -12,13 +12,19 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use super::options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, OrElseFrom as _};
+use super::{
+    credentials_host,
+    options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, OrElseFrom as _, PolitenessBy, Switch},
+    redact,
+};
 use crate::url::scope::ScopeKind;
 
 /// Sent as User-Agent unless told otherwise. Its first word is looked for in robots.txt.
 pub const USER_AGENT: &str = concat!("dolomedes/", env!("CARGO_PKG_VERSION"));
 
-/// Seeds taken at most; longer lists belong into a sitemap.
+/// Longest start URL before canonicalization.
+const MAX_SEED_BYTES: usize = 16 << 10;
+/// Maximum number of start URLs outside a seed file.
 const MAX_SEEDS: usize = 100_000;
 const MAX_CONCURRENCY: u32 = 4_096;
 
@@ -29,6 +35,10 @@ pub struct CrawlConfig {
     pub data_dir: PathBuf,
     /// Delete state and output first.
     pub fresh: bool,
+    /// Requeue the URLs that failed in earlier runs.
+    pub retry_failed: bool,
+    /// A file of further seeds; `-` is standard input.
+    pub seed_file: Option<PathBuf>,
     /// What is crawled; stored with the job and compared when it is resumed.
     pub job: JobSpec,
     /// How it is crawled this time.
@@ -98,6 +108,10 @@ pub struct RunConfig {
     pub retry_delay_ms: u64,
     /// Rotate WARC files at so many bytes.
     pub warc_size: u64,
+    /// Whether trap detection is enabled.
+    pub traps: bool,
+    /// What shares the delay and the per-host limit.
+    pub politeness_by: PolitenessBy,
 }
 
 /// How to reach the network.
@@ -117,6 +131,9 @@ pub struct NetworkConfig {
     pub http: HttpChoice,
     /// Headers sent with each request.
     pub headers: Vec<(String, String)>,
+    /// Hosts besides the seeds' origins that get Authorization and Cookie headers: `host`, `*.domain`, `host:port` or
+    /// `scheme://host[:port]`, in lower case and punycode.
+    pub credentials_hosts: Vec<String>,
     /// Resolving a name.
     pub dns_timeout: Duration,
     /// Connecting.
@@ -148,14 +165,14 @@ pub struct OutputConfig {
 
 /// Reads the options file, if one is named, and gives all options their meaning.
 pub fn resolve(flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
-    let options = match &flags.config {
-        Some(path) => {
-            let file = super::file::read(path)?;
-            flags.or_else_from(file)
-        }
-        None => flags,
-    };
-    let seeds = seeds(&options.urls)?;
+    let Some(path) = flags.config.clone() else { return crawl(flags) };
+    let (file, document) = super::file::load(&path)?;
+    crawl(flags.or_else_from(file)).map_err(|error| document.locate(error, &path))
+}
+
+fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
+    let only_file = options.urls.is_empty() && options.seeds.is_some();
+    let seeds = if only_file { Vec::new() } else { seeds(&options.urls)? };
     let out = absolute(options.out.as_deref().unwrap_or(Path::new("dolomedes-out")))?;
     let data_dir = absolute(options.data_dir.as_deref().unwrap_or(Path::new("dolomedes-data")))?;
     ensure!(
@@ -165,6 +182,8 @@ pub fn resolve(flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
     );
     Ok(CrawlConfig {
         fresh: options.fresh,
+        retry_failed: options.retry_failed,
+        seed_file: options.seeds,
         output: OutputConfig { json: options.json, quiet: options.quiet, hosts: options.hosts },
         ..job(seeds, &options.job, data_dir, out)?
     })
@@ -181,6 +200,8 @@ pub fn job(
     Ok(CrawlConfig {
         data_dir,
         fresh: false,
+        retry_failed: false,
+        seed_file: None,
         job: JobSpec {
             seeds,
             scope: options.scope.unwrap_or(ScopeKind::Host),
@@ -208,6 +229,8 @@ pub fn job(
             max_attempts: bounded("--max-attempts", options.max_attempts, 5, 100)?,
             retry_delay_ms: options.retry_delay.unwrap_or(2_000),
             warc_size: positive("--warc-size", options.warc_size)?.unwrap_or(1_024).saturating_mul(1 << 20),
+            traps: options.traps != Some(Switch::Off),
+            politeness_by: options.politeness_by.unwrap_or_default(),
         },
         network: network(&options.network)?,
         output: OutputConfig { json: false, quiet: true, hosts: false },
@@ -218,23 +241,31 @@ pub fn job(
 pub fn seeds(urls: &[String]) -> anyhow::Result<Vec<String>> {
     ensure!(
         !urls.is_empty(),
-        "no URL to start from; give one or more, e.g. `dolomedes crawl https://example.com/`"
+        "no URL to start from; give one or more, e.g. `dolomedes crawl https://example.com/`, or --seeds FILE"
     );
-    ensure!(urls.len() <= MAX_SEEDS, "{} start URLs are too many; at most {MAX_SEEDS}", urls.len());
+    ensure!(
+        urls.len() <= MAX_SEEDS,
+        "{} start URLs are too many; pass more than {MAX_SEEDS} with --seeds FILE",
+        urls.len()
+    );
     urls.iter().map(|text| Ok(seed(text)?.into())).collect()
 }
 
 /// Parses a URL that a person typed.
 pub fn seed(text: &str) -> anyhow::Result<Url> {
     let trimmed = text.trim();
-    let full = if trimmed.contains("://") { trimmed.to_owned() } else { format!("https://{trimmed}") };
-    let url = Url::parse(&full).with_context(|| format!("`{text}` is not a URL"))?;
+    let shown = || redact::excerpt(text);
+    let has_scheme = trimmed.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?', '#']));
+    let full = if has_scheme { trimmed.to_owned() } else { format!("https://{trimmed}") };
+    let url = Url::parse(&full).with_context(|| format!("`{}` is not a URL", shown()))?;
     ensure!(
         matches!(url.scheme(), "http" | "https"),
-        "`{text}` has scheme `{}`; only http and https can be crawled",
+        "`{}` has scheme `{}`; only http and https can be crawled",
+        shown(),
         url.scheme()
     );
-    ensure!(url.host_str().is_some_and(|host| !host.is_empty()), "`{text}` names no host");
+    ensure!(url.host_str().is_some_and(|host| !host.is_empty()), "`{}` names no host", shown());
+    ensure!(url.as_str().len() <= MAX_SEED_BYTES, "`{}` is over the length limit for URLs", shown());
     Ok(url)
 }
 
@@ -246,23 +277,25 @@ pub fn network(options: &NetworkOptions) -> anyhow::Result<NetworkConfig> {
         "--user-agent must be printable ASCII"
     );
     let mut headers = Vec::new();
-    for line in &options.header {
+    // A malformed header is identified by its position, because any part of it may be a credential.
+    for (line, number) in options.header.iter().zip(1..) {
         let Some((name, value)) = line.split_once(':') else {
-            bail!("--header `{line}` is not of the form `Name: value`");
+            bail!("--header number {number} is not of the form `Name: value`");
         };
         http::HeaderName::try_from(name.trim())
-            .with_context(|| format!("--header `{line}`: `{name}` is no header name"))?;
+            .with_context(|| format!("--header number {number} has no header name before its colon"))?;
         http::HeaderValue::try_from(value.trim())
-            .with_context(|| format!("--header `{line}`: the value cannot be sent"))?;
+            .with_context(|| format!("--header `{name}`: the value contains a control character"))?;
         headers.push((name.trim().to_owned(), value.trim().to_owned()));
     }
     let proxy = match &options.proxy {
         None => None,
         Some(text) => {
-            let url = Url::parse(text).with_context(|| format!("--proxy `{text}` is not a URL"))?;
+            let shown = redact::excerpt(text);
+            let url = Url::parse(text).with_context(|| format!("--proxy `{shown}` is not a URL"))?;
             ensure!(
                 matches!(url.scheme(), "http" | "https" | "socks5h"),
-                "--proxy `{text}`: the scheme must be http, https or socks5h (names are resolved by the proxy)"
+                "--proxy `{shown}`: the scheme must be http, https or socks5h (names are resolved by the proxy)"
             );
             Some(url)
         }
@@ -278,6 +311,11 @@ pub fn network(options: &NetworkOptions) -> anyhow::Result<NetworkConfig> {
         resolve: options.resolve.iter().map(|name| (name.pattern.clone(), name.address)).collect(),
         http: options.http.unwrap_or(HttpChoice::Auto),
         headers,
+        credentials_hosts: options
+            .credentials_host
+            .iter()
+            .map(|host| credentials_host::normalize(host))
+            .collect::<anyhow::Result<_>>()?,
         dns_timeout: deadline("--dns-timeout", options.dns_timeout, 5_000)?,
         connect_timeout: deadline("--connect-timeout", options.connect_timeout, 10_000)?,
         tls_timeout: deadline("--tls-timeout", options.tls_timeout, 10_000)?,

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    config::{CrawlConfig, JobOptions, file, resolve},
+    config::{CrawlConfig, JobOptions, document::Document, file, resolve},
     crawl::random_seed,
 };
 
@@ -54,10 +54,8 @@ impl Spec {
         if json.is_empty() {
             return Ok(JobOptions::default());
         }
-        let object: serde_json::Map<String, serde_json::Value> =
-            serde_json::from_str(json).context("the options are not a JSON object")?;
-        file::check_job_keys(object.keys().map(String::as_str))?;
-        serde_json::from_value(object.into()).context("in the options")
+        let known = file::job_keys();
+        Document::json(json)?.parse(|key| file::check_key(key, &known)).context("in the options")
     }
 
     /// The options as a JSON object, those that were left out left out.

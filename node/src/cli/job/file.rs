@@ -2,40 +2,42 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, bail};
-use serde_json::{Map, Value};
+use anyhow::Context as _;
+use serde::Deserialize;
 
-use crate::config::{JobOptions, file::check_job_keys};
+use crate::config::{
+    JobOptions,
+    document::{Document, read_text},
+    file::{check_key, job_keys},
+};
 
 /// Largest job file that is read, in bytes: room for 100,000 seeds.
 const MAX_FILE: u64 = 16 << 20;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 pub(super) struct JobFile {
     pub name: Option<String>,
     pub seeds: Vec<String>,
+    #[serde(flatten)]
     pub options: JobOptions,
+    /// For locating later errors.
+    #[serde(skip)]
+    pub document: Document,
 }
 
 /// Reads the job file `path`.
 pub(super) fn read(path: &Path) -> anyhow::Result<JobFile> {
     let place = path.display();
-    let size = std::fs::metadata(path).with_context(|| format!("cannot read the job file `{place}`"))?.len();
-    if size > MAX_FILE {
-        bail!("the job file `{place}` has {size} bytes; at most {MAX_FILE} are read");
-    }
-    let text =
-        std::fs::read_to_string(path).with_context(|| format!("cannot read the job file `{place}`"))?;
+    let text = read_text(path, MAX_FILE).with_context(|| format!("cannot read the job file `{place}`"))?;
     parse(&text).with_context(|| format!("in the job file `{place}`"))
 }
 
 fn parse(text: &str) -> anyhow::Result<JobFile> {
-    let mut map: Map<String, Value> = serde_saphyr::from_str(text)?;
-    let name = map.remove("name").map(serde_json::from_value).transpose().context("`name`")?;
-    let seeds = map.remove("seeds").map(serde_json::from_value).transpose().context("`seeds`")?;
-    check_job_keys(map.keys().map(String::as_str))?;
-    let options = serde_json::from_value(Value::Object(map))?;
-    Ok(JobFile { name, seeds: seeds.unwrap_or_default(), options })
+    let document = Document::yaml(text)?;
+    let known = [vec!["name".to_owned(), "seeds".to_owned()], job_keys()].concat();
+    let file = document.parse(|key| check_key(key, &known))?;
+    Ok(JobFile { document, ..file })
 }
 
 #[cfg(test)]
@@ -61,10 +63,25 @@ mod tests {
             ("seeds: 7", "`seeds`"),
             ("max-pages: many", "invalid type"),
             ("- a", "expected"),
-            ("a: [", ""),
+            ("a: [", "line 1"),
+            ("name: x\n\ndelay: soon", "line 3, key `delay`"),
+            ("name: x\nseed: a", "line 2: unknown key `seed`; did you mean `seeds`?"),
+            ("header:\n  - Cookie: secret", "quoted strings"),
+            ("header: ['Cookie: secret']\nwarc: [", "line 2"),
         ] {
             let error = format!("{:#}", parse(text).unwrap_err());
-            assert!(error.contains(says), "{text}: {error}");
+            assert!(error.contains(says) && !error.contains("secret"), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn units_and_switches_are_accepted() {
+        let options =
+            parse("delay: \"0\"\nretry-delay: 3s\nmax-bytes: 2 kB\ntraps: off\nexclude:\n").unwrap().options;
+        assert_eq!(
+            (options.delay, options.retry_delay, options.max_bytes),
+            (Some(0), Some(3_000), Some(2_000))
+        );
+        assert_eq!(options.traps, Some(crate::config::Switch::Off));
     }
 }
