@@ -238,9 +238,9 @@ async fn raw_status(node: &Node, headers: &[(&'static str, &str)]) -> (String, S
 #[tokio::test]
 async fn another_version_and_other_programs_are_refused_with_the_reason() {
     let node = Node::start(member(2), Security::Insecure).await;
-    let (status, message) = raw_status(&node, &[("dolomedes-version", "2")]).await;
+    let (status, message) = raw_status(&node, &[("dolomedes-version", "3")]).await;
     assert_eq!(status, "9");
-    assert!(message.contains("protocol version 2 is not known here"), "{message}");
+    assert!(message.contains("protocol version 3 is not known here"), "{message}");
     let (status, message) = raw_status(&node, &[]).await;
     assert_eq!(status, "9");
     assert!(message.contains("not of a node"), "{message}");

@@ -8,3 +8,4 @@ pub mod embedded;
 pub mod group;
 pub mod machine;
 pub mod stamp;
+pub mod version;

@@ -4,6 +4,9 @@
 //!
 //! Two slots are written in turn, so that a torn write leaves the other one: the floor never stands higher than what
 //! was given, and at worst one record lower.
+//!
+//! The file's format number is also the directory's cluster version. Every release checks it before opening the engine, so an
+//! outdated node stops there, while an outdated client can still read `IDENTITY` and `NODE` for `--data-dir`.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +22,10 @@ use crate::{
     file,
 };
 
-const FORMAT: u32 = 1;
+/// The format of a new file.
+const FIRST_FORMAT: u32 = 1;
+/// The newest cluster version whose directories this binary opens. The layout of the file is the same in all.
+pub const MAX_FORMAT: u32 = 2;
 /// Room of a slot. The two lie in different blocks of any common file system.
 const SLOT_BYTES: usize = 8192;
 /// Checksum and length before a slot's body.
@@ -46,6 +52,7 @@ pub struct Floor {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Body {
+    format: u32,
     /// Counts the records; the greater one of two sound slots is the newer.
     sequence: u64,
     node_id: u64,
@@ -56,7 +63,7 @@ struct Body {
 impl Floor {
     /// Creates the file for a new node, before its identity is written: from then on a missing floor is damage.
     pub fn create(path: impl Into<PathBuf>, node_id: u64) -> Result<()> {
-        let body = Body { sequence: 0, node_id, epoch: 0, groups: BTreeMap::new() };
+        let body = Body { format: FIRST_FORMAT, sequence: 0, node_id, epoch: 0, groups: BTreeMap::new() };
         let mut bytes = body.encode();
         bytes.resize(2 * SLOT_BYTES, 0);
         file::replace(&path.into(), &bytes)
@@ -101,6 +108,23 @@ impl Floor {
     /// How often the node has been started, this time included.
     pub fn epoch(&self) -> u64 {
         self.body.epoch
+    }
+
+    /// The cluster version that a binary must support to open this directory.
+    pub fn cluster_version(&self) -> u32 {
+        self.body.format
+    }
+
+    /// Locks out binaries that do not support `version`. Never lowers it. Durable on return.
+    ///
+    /// # Errors
+    /// [`Error::UnknownFormat`] if that would lock out this binary; I/O errors as in [`record`](Self::record).
+    pub fn raise_cluster_version(&mut self, version: u32) -> Result<()> {
+        check_format(&self.path, version)?;
+        self.body.format = self.body.format.max(version);
+        // Both slots, so that the version survives damage to one.
+        self.write()?;
+        self.write()
     }
 
     /// What was recorded for `group`.
@@ -152,7 +176,12 @@ impl Floor {
 impl Body {
     fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::with_capacity(SLOT_BYTES);
-        encoder.raw(&[0; HEAD]).uint(FORMAT.into()).uint(self.sequence).uint(self.node_id).uint(self.epoch);
+        encoder
+            .raw(&[0; HEAD])
+            .uint(self.format.into())
+            .uint(self.sequence)
+            .uint(self.node_id)
+            .uint(self.epoch);
         encoder.uint(self.groups.len() as u64);
         for (group, position) in &self.groups {
             encoder.uint(u64::from(*group)).uint(position.term).uint(position.log_end);
@@ -179,18 +208,13 @@ impl Body {
         }
         let mut decoder = Decoder::new("FLOOR", &bytes[4..]);
         let found = decoder.uint32()?;
-        if found > FORMAT {
-            return Err(Error::UnknownFormat {
-                place: format!("`{}`", path.display()),
-                found,
-                known: FORMAT,
-            });
-        }
-        Ok(Some(Self::decode_fields(decoder)?))
+        check_format(path, found)?;
+        Ok(Some(Self::decode_fields(found, decoder)?))
     }
 
-    fn decode_fields(mut decoder: Decoder<'_>) -> Result<Self, DecodeError> {
+    fn decode_fields(format: u32, mut decoder: Decoder<'_>) -> Result<Self, DecodeError> {
         let body = Self {
+            format,
             sequence: decoder.uint()?,
             node_id: decoder.uint()?,
             epoch: decoder.uint()?,
@@ -204,6 +228,17 @@ impl Body {
     }
 }
 
+fn check_format(path: &Path, found: u32) -> Result<()> {
+    if found > MAX_FORMAT {
+        return Err(Error::UnknownFormat {
+            place: format!("`{}`", path.display()),
+            found,
+            known: MAX_FORMAT,
+        });
+    }
+    Ok(())
+}
+
 fn damaged(path: &Path, detail: &str) -> Error {
     Error::corrupt(format!("`{}`", path.display()), detail)
 }
@@ -213,11 +248,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_cluster_version_only_rises_and_locks_out_older_binaries() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("FLOOR");
+        Floor::create(&path, 7).unwrap();
+        for (before, raise_to) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+            let mut floor = Floor::open(&path, 7).unwrap();
+            assert_eq!(floor.cluster_version(), before);
+            floor.raise_cluster_version(raise_to).unwrap();
+        }
+        let mut floor = Floor::open(&path, 7).unwrap();
+        assert!(floor.raise_cluster_version(MAX_FORMAT + 1).is_err());
+
+        floor.body.format = MAX_FORMAT + 1;
+        floor.write().unwrap();
+        let written = std::fs::read(&path).unwrap();
+        assert!(matches!(Floor::open(&path, 7), Err(Error::UnknownFormat { .. })));
+        assert_eq!(std::fs::read(&path).unwrap(), written);
+    }
+
+    #[test]
     fn the_fullest_floor_fits_its_slot() {
         let groups = (0..MAX_GROUPS as u32)
             .map(|group| (u32::MAX - group, Position { term: u64::MAX, log_end: u64::MAX }))
             .collect();
-        let body = Body { sequence: u64::MAX, node_id: u64::MAX, epoch: u64::MAX, groups };
+        let body =
+            Body { format: MAX_FORMAT, sequence: u64::MAX, node_id: u64::MAX, epoch: u64::MAX, groups };
         let bytes = body.encode();
         assert!(bytes.len() <= SLOT_BYTES, "{}", bytes.len());
         assert_eq!(Body::decode(Path::new("x"), &bytes).unwrap(), Some(body));

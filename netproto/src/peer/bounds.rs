@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-/// Version of the protocol between nodes. A node answers this one only.
+/// The oldest version of the protocol between nodes. A node speaks it until it learns of a higher cluster version.
 pub const PROTOCOL_VERSION: u32 = 1;
+
+/// The newest cluster version that this binary supports.
+pub const MAX_CLUSTER_VERSION: u32 = 2;
 
 /// The largest payload of a frame, bytes: one batch of appends or one piece of a snapshot fits amply.
 pub const MAX_FRAME: usize = 8 << 20;

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tonic::Request;
 
-use super::bounds::{FRAME_OVERHEAD, MAX_FRAME};
+use super::bounds::{FRAME_OVERHEAD, MAX_FRAME, PROTOCOL_VERSION};
 use super::hello::{self, Member};
 use super::line::Line;
 use super::link::{Link, SendError};
@@ -48,6 +49,7 @@ struct Inner {
     /// As many as the cluster has members; whoever keeps the addresses also forgets them.
     book: Mutex<HashMap<NodeNumber, Entry>>,
     snapshot_rate: Mutex<Bucket>,
+    cluster_version: AtomicU32,
 }
 
 #[derive(Debug)]
@@ -82,6 +84,7 @@ impl PeerClient {
             runtime,
             born: Instant::now(),
             book: Mutex::default(),
+            cluster_version: AtomicU32::new(PROTOCOL_VERSION),
             snapshot_rate: Mutex::new(Bucket::new(snapshot_rate, Duration::ZERO)),
         };
         Self { inner: Arc::new(inner) }
@@ -109,6 +112,40 @@ impl PeerClient {
         }
     }
 
+    /// The version that peers must support to accept this client's requests.
+    pub fn cluster_version(&self) -> u32 {
+        self.inner.cluster_version.load(SeqCst)
+    }
+
+    /// Requires `version` of all peers from now on. Open streams were admitted under a lower version, so they are closed.
+    pub fn raise_cluster_version(&self, version: u32) {
+        let Inner { local, security, runtime, cluster_version, .. } = &*self.inner;
+        let mut book = self.inner.book();
+        if cluster_version.fetch_max(version, SeqCst) >= version {
+            return;
+        }
+        for (&node, entry) in book.iter_mut() {
+            let to = Member { cluster: local.cluster, node };
+            let line = Line::new(*local, to, hello::Line::Append, &entry.address, security, runtime);
+            std::mem::replace(&mut entry.append, Arc::new(line)).close();
+        }
+    }
+
+    /// Sends a control request that was introduced in cluster version `since`.
+    ///
+    /// # Errors
+    /// As [`Transport::call`]. An older peer refuses it without reading it; see [`super::VersionMismatch`].
+    pub fn call_since(
+        &self,
+        since: u32,
+        to: NodeNumber,
+        request: Bytes,
+        deadline: Duration,
+    ) -> Pending<Result<Bytes, PeerError>> {
+        let inner = Arc::clone(&self.inner);
+        Box::pin(async move { inner.call(since, to, Lane::Control, request, deadline).await })
+    }
+
     /// Forgets the address of `node` and cuts its connections.
     pub fn forget(&self, node: NodeNumber) {
         if let Some(entry) = self.inner.book().remove(&node) {
@@ -126,7 +163,7 @@ impl Transport for PeerClient {
         deadline: Duration,
     ) -> Pending<Result<Bytes, PeerError>> {
         let inner = Arc::clone(&self.inner);
-        Box::pin(async move { inner.call(to, lane, request, deadline).await })
+        Box::pin(async move { inner.call(PROTOCOL_VERSION, to, lane, request, deadline).await })
     }
 
     fn is_gone(&self, node: NodeNumber) -> Pending<bool> {
@@ -149,6 +186,7 @@ impl Transport for PeerClient {
 impl Inner {
     async fn call(
         &self,
+        since: u32,
         to: NodeNumber,
         lane: Lane,
         request: Bytes,
@@ -175,7 +213,8 @@ impl Inner {
             let link = line.link().await.map_err(|error| unreachable(to, &error))?;
             sent = true;
             charge.spent();
-            let request = Request::from_parts(line.metadata.clone(), tonic::Extensions::new(), frame);
+            let metadata = line.metadata(since.max(self.cluster_version.load(SeqCst)));
+            let request = Request::from_parts(metadata, tonic::Extensions::new(), frame);
             let answer = stub(link).call(request).await.map_err(|status| verdict::peer_error(to, &status))?;
             line.answered();
             let answer = frame::open(answer.into_inner())
@@ -213,8 +252,8 @@ impl Inner {
             let fate = Fate::default();
             let (sender, outgoing) = Outgoing::new(to, Some(opening), &fate);
             let (inbox, frames) = mpsc::channel(STREAM_DEPTH);
-            let request =
-                Request::from_parts(line.metadata.clone(), tonic::Extensions::new(), Requests(outgoing));
+            let metadata = line.metadata(self.cluster_version.load(SeqCst));
+            let request = Request::from_parts(metadata, tonic::Extensions::new(), Requests(outgoing));
             let response =
                 stub(link).stream(request).await.map_err(|status| verdict::peer_error(to, &status))?;
             line.answered();

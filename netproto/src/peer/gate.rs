@@ -9,9 +9,11 @@ use rustls::pki_types::CertificateDer;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-use super::bounds::{CONNECTIONS_PER_PEER, CONTROL_CALLS, SERVER_SLACK, SNAPSHOT_CALLS, STREAMS_PER_PEER};
+use super::bounds::{
+    CONNECTIONS_PER_PEER, CONTROL_CALLS, PROTOCOL_VERSION, SERVER_SLACK, SNAPSHOT_CALLS, STREAMS_PER_PEER,
+};
 use super::hello::{Hello, Line, Member};
-use super::{NodeNumber, Security, security, verdict};
+use super::{NodeNumber, Security, security, verdict, version};
 
 /// Says which nodes belong to the cluster. Asked for every request and every opening of a stream, so it must be quick and
 /// must not wait.
@@ -21,6 +23,11 @@ pub trait Membership: Send + Sync + 'static {
     /// # Errors
     /// The reason why not; it reaches the node.
     fn admits(&self, node: NodeNumber) -> Result<(), String>;
+
+    /// The cluster version. Nodes whose binary does not support it are refused.
+    fn cluster_version(&self) -> u32 {
+        PROTOCOL_VERSION
+    }
 }
 
 impl<F: Fn(NodeNumber) -> Result<(), String> + Send + Sync + 'static> Membership for F {
@@ -118,6 +125,7 @@ impl Gate {
             None => self.identify(connection, hello.from)?,
         }
         self.membership.admits(hello.from).map_err(refused)?;
+        version::check_sender(hello.max_version, self.membership.cluster_version()).map_err(refused)?;
         if owner.is_none() {
             *owner = Some((hello.from, self.table.take(hello.from, Counted::Connection)?));
         }
@@ -244,6 +252,38 @@ mod tests {
         let mut request = Request::from_parts(hello.metadata(), tonic::Extensions::new(), ());
         request.extensions_mut().insert(connection.clone());
         request
+    }
+
+    #[test]
+    fn a_peer_is_admitted_if_the_version_ranges_overlap() {
+        struct At(u32);
+        impl Membership for At {
+            fn admits(&self, _: NodeNumber) -> Result<(), String> {
+                Ok(())
+            }
+            fn cluster_version(&self) -> u32 {
+                self.0
+            }
+        }
+        for (cluster, min, max, admitted) in [
+            (1, 1_u32, None, true),
+            (1, 2, Some(2_u32), true),
+            (1, 1, Some(99), true),
+            (2, 1, Some(2), true),
+            (2, 1, None, false),
+            (2, 99, Some(99), false),
+        ] {
+            let gate =
+                Gate::new(Member { cluster: CLUSTER, node: 1 }, &Security::Insecure, Arc::new(At(cluster)));
+            let mut request = request(&PeerConnection::new(None), 2, Line::Append);
+            let metadata = request.metadata_mut();
+            metadata.insert("dolomedes-version", min.into());
+            match max {
+                Some(max) => metadata.insert("dolomedes-max-version", max.into()),
+                None => metadata.remove("dolomedes-max-version"),
+            };
+            assert_eq!(gate.admit(&request).is_ok(), admitted, "{min} to {max:?} at version {cluster}");
+        }
     }
 
     #[test]

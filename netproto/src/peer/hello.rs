@@ -3,9 +3,11 @@
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use super::NodeNumber;
-use super::bounds::PROTOCOL_VERSION;
+use super::bounds::{MAX_CLUSTER_VERSION, PROTOCOL_VERSION};
+use super::version::check_receiver;
 
 const VERSION: &str = "dolomedes-version";
+const MAX_VERSION: &str = "dolomedes-max-version";
 const CLUSTER: &str = "dolomedes-cluster";
 const FROM: &str = "dolomedes-from";
 const TO: &str = "dolomedes-to";
@@ -42,7 +44,10 @@ pub struct Member {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
+    /// The version that the receiver must support.
     pub(super) version: u32,
+    /// The newest version that the sender supports.
+    pub(super) max_version: u32,
     pub(super) cluster: u128,
     pub(super) from: NodeNumber,
     pub(super) to: NodeNumber,
@@ -51,12 +56,20 @@ pub(super) struct Hello {
 
 impl Hello {
     pub(super) fn new(local: Member, to: NodeNumber, line: Line) -> Self {
-        Self { version: PROTOCOL_VERSION, cluster: local.cluster, from: local.node, to, line }
+        Self {
+            version: PROTOCOL_VERSION,
+            max_version: MAX_CLUSTER_VERSION,
+            cluster: local.cluster,
+            from: local.node,
+            to,
+            line,
+        }
     }
 
     pub(super) fn metadata(&self) -> MetadataMap {
-        let mut metadata = MetadataMap::with_capacity(5);
+        let mut metadata = MetadataMap::with_capacity(6);
         metadata.insert(VERSION, self.version.into());
+        metadata.insert(MAX_VERSION, self.max_version.into());
         // Hexadecimal digits are always a valid value.
         if let Ok(cluster) = AsciiMetadataValue::try_from(format!("{:032x}", self.cluster)) {
             metadata.insert(CLUSTER, cluster);
@@ -70,11 +83,10 @@ impl Hello {
     /// Reads the metadata; the version first, because another one may have other fields.
     pub(super) fn read(metadata: &MetadataMap) -> Result<Self, String> {
         let version: u32 = number(metadata, VERSION)?;
-        if version != PROTOCOL_VERSION {
-            return Err(format!(
-                "protocol version {version} is not known here, only {PROTOCOL_VERSION}; run the same release on all nodes"
-            ));
-        }
+        check_receiver(version)?;
+        // The first release sends no upper bound.
+        let max_version =
+            if metadata.contains_key(MAX_VERSION) { number(metadata, MAX_VERSION)? } else { version };
         let cluster = text(metadata, CLUSTER)?;
         let cluster = Some(cluster)
             .filter(|text| text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
@@ -84,6 +96,7 @@ impl Hello {
         let line = Line::ALL.into_iter().find(|line| line.name() == lane);
         Ok(Self {
             version,
+            max_version,
             cluster,
             from: number(metadata, FROM)?,
             to: number(metadata, TO)?,
@@ -148,7 +161,9 @@ mod tests {
         let good = Hello::new(LOCAL, 8, Line::Control).metadata();
         for (key, value, complaint) in [
             (VERSION, None, "has no dolomedes-version"),
-            (VERSION, Some("2"), "version 2 is not known"),
+            (VERSION, Some("0"), "version 0 is not known"),
+            (VERSION, Some("3"), "version 3 is not known"),
+            (MAX_VERSION, Some("new"), "should be a number"),
             (VERSION, Some("-1"), "should be a number"),
             (CLUSTER, None, "has no dolomedes-cluster"),
             (CLUSTER, Some("ab"), "32 hexadecimal digits"),

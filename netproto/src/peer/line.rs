@@ -21,7 +21,7 @@ pub(super) struct Line {
     runtime: Handle,
     born: Instant,
     /// What every request on it says of itself.
-    pub(super) metadata: MetadataMap,
+    hello: Hello,
     /// Calls or streams under way.
     pub(super) room: Arc<Semaphore>,
     inner: Mutex<Inner>,
@@ -64,7 +64,7 @@ impl Line {
             security: security.clone(),
             runtime: runtime.clone(),
             born: Instant::now(),
-            metadata: Hello::new(local, to.node, line).metadata(),
+            hello: Hello::new(local, to.node, line),
             room: Arc::new(Semaphore::new(room)),
             inner: Mutex::new(Inner {
                 state: State::Idle,
@@ -72,6 +72,11 @@ impl Line {
                 failure: SendError::Unsent("it was not tried yet".to_owned()),
             }),
         }
+    }
+
+    /// The metadata of a request whose receiver must support `version`.
+    pub(super) fn metadata(&self, version: u32) -> MetadataMap {
+        Hello { version, ..self.hello }.metadata()
     }
 
     /// The connection, made if need be. Whoever gives up waiting does not end the attempt, which others may wait for.

@@ -21,6 +21,7 @@ mod server;
 mod service;
 mod stream;
 mod verdict;
+mod version;
 
 /// The messages and the service, as generated.
 mod wire {
@@ -28,13 +29,14 @@ mod wire {
     tonic::include_proto!("dolomedes.peer.v1");
 }
 
-pub use bounds::{MAX_FRAME, PROTOCOL_VERSION};
+pub use bounds::{MAX_CLUSTER_VERSION, MAX_FRAME, PROTOCOL_VERSION};
 pub use client::{PeerClient, SNAPSHOT_RATE};
 pub use gate::{Gate, Membership, PeerConnection};
 pub use hello::Member;
 pub use security::{MutualTls, Security, SecurityError};
 pub use server::serve;
 pub use service::{Answering, Answers, PeerService, service};
+pub use version::VersionMismatch;
 
 use std::{fmt, future::Future, pin::Pin, time::Duration};
 

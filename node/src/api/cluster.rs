@@ -11,6 +11,7 @@ use dolomedes_raft::{
     command::{Command, Enrolled, NodeWish, Reply},
     group::Group,
     machine::read::NodeInfo,
+    version,
 };
 use tonic::{Request, Response, Status};
 
@@ -49,6 +50,7 @@ impl Cluster for ClusterService {
                     .map(|(number, state)| describe_group(*number, state, &members))
                     .collect(),
                 answered_by: node.number(),
+                cluster_version: version::of_cluster(nodes.iter().map(|info| &info.version)),
             })
         };
         self.api.serve(META, request, here, there!(status)).await
@@ -193,6 +195,7 @@ fn seen_here(node: &ClusterNode) -> v1::StatusReply {
         nodes: members.into_iter().map(describe).collect(),
         groups: picture.iter().map(|(number, state)| describe_group(*number, state, &numbers)).collect(),
         answered_by: node.number(),
+        cluster_version: node.cluster_version(),
     }
 }
 

@@ -8,6 +8,7 @@ use std::{
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use dolomedes_netproto::wire::{Client, v1};
+use dolomedes_raft::version::{self, FIRST_CLUSTER_VERSION};
 use serde_json::{Value, json};
 
 use super::{
@@ -223,12 +224,37 @@ fn role(node: &v1::Node) -> &'static str {
     }
 }
 
+/// The node's release without the cluster version suffix.
+fn release(node: &v1::Node) -> &str {
+    version::parse(&node.version).0
+}
+
+/// The newest cluster version that the node supports. A local status does not include it.
+fn max_cluster_version(node: &v1::Node) -> Option<u32> {
+    (!node.version.is_empty()).then(|| version::supported(&node.version))
+}
+
+/// The cluster version. Nodes of the first release do not report one.
+fn cluster_version(status: &v1::StatusReply) -> u32 {
+    status.cluster_version.max(FIRST_CLUSTER_VERSION)
+}
+
+/// Names the nodes that hold back the cluster version, if any do.
+fn upgrade_notice(nodes: &[v1::Node]) -> Option<String> {
+    let newest = nodes.iter().filter_map(max_cluster_version).max()?;
+    let outdated = nodes.iter().filter(|node| max_cluster_version(node) < Some(newest));
+    let outdated: Vec<String> = outdated.map(|node| format!("node {}", node.id)).collect();
+    (!outdated.is_empty())
+        .then(|| format!("to reach cluster version {newest}, upgrade {}", outdated.join(", ")))
+}
+
 fn node_as_json(node: &v1::Node) -> Value {
     json!({
         "id": node.id,
         "address": node.address,
         "role": role(node),
-        "version": node.version,
+        "version": release(node),
+        "max_cluster_version": max_cluster_version(node),
         "silent_ms": node.silent_ms,
         "draining": node.draining,
     })
@@ -239,7 +265,7 @@ fn node_as_text(node: &v1::Node) -> String {
         0 => "-".to_owned(),
         seconds => format!("{seconds}s"),
     };
-    format!("{:<6} {:<8} {:<24} {:<10} {silent}", node.id, role(node), node.address, node.version)
+    format!("{:<6} {:<8} {:<24} {:<10} {silent}", node.id, role(node), node.address, release(node))
 }
 
 fn as_json(status: &v1::StatusReply) -> Value {
@@ -264,11 +290,17 @@ fn as_json(status: &v1::StatusReply) -> Value {
             })
         })
         .collect();
-    json!({"cluster": status.cluster, "answered_by": status.answered_by, "nodes": nodes, "groups": groups})
+    json!({
+        "cluster": status.cluster,
+        "cluster_version": cluster_version(status),
+        "answered_by": status.answered_by,
+        "nodes": nodes,
+        "groups": groups,
+    })
 }
 
 fn as_text(status: &v1::StatusReply) -> String {
-    let mut lines = vec![format!("cluster {}", status.cluster)];
+    let mut lines = vec![format!("cluster {} (cluster version {})", status.cluster, cluster_version(status))];
     for node in &status.nodes {
         let leads: Vec<String> = status
             .groups
@@ -276,8 +308,11 @@ fn as_text(status: &v1::StatusReply) -> String {
             .filter(|group| group.leader == node.id)
             .map(|group| group.group.to_string())
             .collect();
+        let versions = max_cluster_version(node)
+            .map(|max| format!("{} (supports version {max})  ", release(node)))
+            .unwrap_or_default();
         lines.push(format!(
-            "  node {:<6} {:<8} {:<24} {}{}{}",
+            "  node {:<6} {:<8} {:<24} {versions}{}{}{}",
             node.id,
             role(node),
             node.address,
@@ -304,5 +339,6 @@ fn as_text(status: &v1::StatusReply) -> String {
         let changing = if group.changing { "; its members are being changed" } else { "" };
         lines.push(format!("  group {:<3} {leader}; {}{changing}", group.group, behind.join(", ")));
     }
+    lines.extend(upgrade_notice(&status.nodes));
     lines.join("\n")
 }

@@ -1,19 +1,35 @@
 //! `MANIFEST`: what a snapshot consists of. A line with the format and the BLAKE3 digest of the rest, and then JSON.
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
+use dolomedes_raft::version::{self, FIRST_CLUSTER_VERSION, MAX_CLUSTER_VERSION};
 use serde::{Deserialize, Serialize};
 
 use crate::record::rfc3339_ms;
 
 const HEADER: &str = "dolomedes snapshot";
-const FORMAT: u32 = 2;
+const MIN_FORMAT: u32 = format_at(FIRST_CLUSTER_VERSION);
+const MAX_FORMAT: u32 = format_at(MAX_CLUSTER_VERSION);
+
+/// The format rises with the cluster version, so that a binary never restores data it would misread.
+const fn format_at(cluster_version: u32) -> u32 {
+    cluster_version.saturating_add(1)
+}
+
+/// The manifest belongs to another release. It may well be intact.
+#[derive(Debug, thiserror::Error)]
+#[error("it has format {0}, this program reads {MIN_FORMAT} to {MAX_FORMAT}; use the release that wrote it")]
+pub(super) struct UnknownFormat(u32);
+
+fn check_format(format: u32) -> Result<(), UnknownFormat> {
+    if (MIN_FORMAT..=MAX_FORMAT).contains(&format) { Ok(()) } else { Err(UnknownFormat(format)) }
+}
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     /// The cluster's id.
     pub(crate) cluster: String,
-    /// The release that took it.
+    /// The release that took it, labelled with the cluster version at that time.
     pub(crate) version: String,
     /// Milliseconds since 1970.
     pub(crate) taken_at_ms: u64,
@@ -46,9 +62,13 @@ impl Manifest {
         self.groups.iter().flat_map(|group| &group.files).map(|file| file.bytes).sum()
     }
 
+    fn format(&self) -> u32 {
+        format_at(version::supported(&self.version))
+    }
+
     pub(super) fn text(&self) -> anyhow::Result<String> {
         let body = format!("{}\n", serde_json::to_string_pretty(self).context("the manifest has no text")?);
-        Ok(format!("{HEADER} {FORMAT} {}\n{body}", blake3::hash(body.as_bytes()).to_hex()))
+        Ok(format!("{HEADER} {} {}\n{body}", self.format(), blake3::hash(body.as_bytes()).to_hex()))
     }
 
     pub(super) fn parse(text: &[u8]) -> anyhow::Result<Self> {
@@ -58,11 +78,13 @@ impl Manifest {
         let line = head.strip_prefix(' ').and_then(|line| line.split_once(' '));
         let (format, digest) = line.context("its first line is damaged")?;
         let format: u32 = format.parse().context("its first line is damaged")?;
-        if format != FORMAT {
-            bail!("it has format {format}, this program reads {FORMAT}; use the release that wrote it");
-        }
+        check_format(format)?;
         ensure!(digest == blake3::hash(body.as_bytes()).to_hex().as_str(), "its checksum does not match");
-        serde_json::from_str(body).context("it makes no sense")
+        let manifest: Self = serde_json::from_str(body).context("it makes no sense")?;
+        // The first release's client writes its own format whatever the cluster version is.
+        ensure!([MIN_FORMAT, manifest.format()].contains(&format), "its first line is damaged");
+        check_format(manifest.format())?;
+        Ok(manifest)
     }
 }
 
@@ -124,8 +146,24 @@ mod tests {
     }
 
     #[test]
+    fn the_format_follows_the_cluster_version() {
+        for (label, format, readable) in
+            [("a", 2, true), ("b+cluster.2", 3, true), ("c+cluster.9", 10, false)]
+        {
+            let manifest =
+                Manifest { cluster: "c".into(), version: label.into(), taken_at_ms: 0, groups: Vec::new() };
+            let text = manifest.text().unwrap();
+            let rest = text.strip_prefix(&format!("{HEADER} {format} ")).unwrap();
+            let by_old_client = format!("{HEADER} 2 {rest}");
+            for text in [&text, &by_old_client] {
+                assert_eq!(Manifest::parse(text.as_bytes()).is_ok(), readable, "{text}");
+            }
+        }
+    }
+
+    #[test]
     fn another_format_is_named() {
-        for format in ["1", "3"] {
+        for format in ["1", "4"] {
             let text = format!("dolomedes snapshot {format} 00\n{{}}");
             let error = Manifest::parse(text.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(&format!("format {format}")), "{error}");

@@ -10,7 +10,7 @@ use object_store::{
     path::Path,
 };
 
-use super::manifest::{Manifest, is_name, name_at};
+use super::manifest::{Manifest, UnknownFormat, is_name, name_at};
 use crate::cli::Usage;
 
 pub(super) const MANIFEST: &str = "MANIFEST";
@@ -147,10 +147,11 @@ impl Place {
     async fn manifest(&self, name: &str) -> anyhow::Result<Option<anyhow::Result<Manifest>>> {
         let got = async { self.store.get(&self.path(name, MANIFEST)).await?.bytes().await };
         match got.await {
-            Ok(text) => {
-                let read = Manifest::parse(&text);
-                Ok(Some(read.with_context(|| format!("`{}` is damaged", self.shown(name, MANIFEST)))))
-            }
+            Ok(text) => Ok(Some(Manifest::parse(&text).map_err(|error| {
+                let problem =
+                    if error.is::<UnknownFormat>() { "is from another release" } else { "is damaged" };
+                error.context(format!("`{}` {problem}", self.shown(name, MANIFEST)))
+            }))),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(error).with_context(|| format!("cannot read `{}`", self.shown(name, MANIFEST))),
         }

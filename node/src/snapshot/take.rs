@@ -6,7 +6,10 @@ use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{
     GroupCut, SnapshotEnd, SnapshotHead, SnapshotPart, SnapshotPiece, snapshot_part::Part,
 };
-use dolomedes_raft::cluster::{ClusterNode, Cut};
+use dolomedes_raft::{
+    cluster::{ClusterNode, Cut},
+    version,
+};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::{
     sync::{Semaphore, mpsc},
@@ -53,7 +56,7 @@ impl Taker {
         let groups = cut.groups.iter();
         let head = SnapshotHead {
             cluster: format!("{:032x}", self.node.cluster()),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: version::label(env!("CARGO_PKG_VERSION"), self.node.cluster_version()),
             taken_at_ms: self.node.now_ms(),
             groups: groups
                 .map(|cut| GroupCut { group: cut.group, term: cut.term, index: cut.index })

@@ -12,7 +12,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::node::{ClusterNode, META};
+use super::{
+    node::{ClusterNode, META},
+    upgrade,
+};
 use crate::group::{
     Hold, LONGEST_HOLD,
     pieces::{self, Place},
@@ -67,6 +70,7 @@ pub struct Cut {
 
 impl ClusterNode {
     /// Takes a cut of the cluster, for which this node has to be a member of all groups. Writers wait for some milliseconds.
+    /// Afterwards, [`cluster_version`](Self::cluster_version) is at least that of the data in the cut.
     ///
     /// # Errors
     /// Why there is none; it may be tried again later, or on another node.
@@ -75,7 +79,7 @@ impl ClusterNode {
         for tried in 0..TRIES {
             sleep(PAUSE * tried).await;
             match self.try_cut().await {
-                Ok(cut) => return Ok(cut),
+                Ok(cut) => return upgrade::sync_local(self.shared()).await.map(|_| cut),
                 Err(Trouble::Moved(why)) => reason = why,
                 // Writers have waited for nothing: not again and again.
                 Err(Trouble::Behind(why)) => return Err(why),

@@ -13,6 +13,7 @@ mod restore;
 mod seat;
 mod secret;
 mod ticker;
+mod upgrade;
 mod wire;
 
 pub use self::{
@@ -21,4 +22,5 @@ pub use self::{
     restore::{NewCluster, Restore},
     seat::{Seat, SeatError},
     secret::SecretKeeper,
+    upgrade::VersionError,
 };

@@ -17,7 +17,7 @@ use dolomedes_netproto::peer::{
     Handler, Lane, Member, Membership, NodeNumber, PeerClient, PeerService, PeerStream, Pending, Security,
     service,
 };
-use dolomedes_storage::{Error, Result, directory::DataDir, rocks::RocksOptions};
+use dolomedes_storage::{Error, Result, directory::DataDir, floor::Floor, rocks::RocksOptions};
 use tokio::{
     runtime::{Builder, Runtime},
     sync::watch,
@@ -36,6 +36,7 @@ use crate::{
     command::{Life, NodeWish, TokenHash},
     group::{Clock, Group, GroupError, GroupHandler, GroupOptions},
     machine::read::{NodeInfo, State},
+    version,
 };
 
 /// The group that keeps the cluster itself.
@@ -148,6 +149,8 @@ pub(super) struct Shared {
     pub(super) disk_hangs: watch::Receiver<bool>,
     /// Why this node has to stop.
     pub(super) dismissed: watch::Sender<Option<String>>,
+    /// Records the cluster version on disk.
+    pub(super) floor: Arc<Mutex<Floor>>,
     seat: Mutex<Seat>,
     path: std::path::PathBuf,
 }
@@ -286,11 +289,9 @@ impl ClusterNode {
 
     /// The service that answers other nodes, to be served where the seat says.
     pub fn peer_service(&self) -> PeerService {
-        let shared = self.shared.clone();
-        let admits = move |node: u64| shared.admits(node);
         let local = Member { cluster: self.shared.cluster, node: self.shared.number };
         let handler = Arc::new(Answering { shared: self.shared.clone(), groups: self.shared.handler() });
-        service(local, &self.shared.options.security, Arc::new(admits) as Arc<dyn Membership>, handler)
+        service(local, &self.shared.options.security, self.shared.clone(), handler)
     }
 
     /// Asks the controller's leader to let another voter lead a group.
@@ -374,14 +375,6 @@ impl Shared {
         handler
     }
 
-    fn admits(&self, node: u64) -> std::result::Result<(), String> {
-        let removed = self.removed.lock().unwrap_or_else(PoisonError::into_inner);
-        if removed.contains(&node) {
-            return Err(format!("{}{node}", presence::REMOVED));
-        }
-        Ok(())
-    }
-
     /// Who leads a group: known for sure where this node is a member, else by hearsay.
     pub(super) fn leader(&self, group: u32) -> Option<u64> {
         let status = *self.groups.get(&group)?.watch().borrow();
@@ -404,6 +397,12 @@ impl Shared {
         if node == self.number { Duration::ZERO } else { self.heard.silent(node) }
     }
 
+    /// The members, according to the local replica of group 0. Blocks.
+    pub(super) fn read_nodes(&self) -> Result<Vec<NodeInfo>> {
+        let Some(meta) = self.meta() else { return Ok(Vec::new()) };
+        meta.view(|reader, generation| State::new(reader, META, generation).nodes())
+    }
+
     /// Takes over what group 0 says of the nodes, as far as this node has applied it.
     pub(super) fn refresh_from_rows(&self) -> Result<Vec<NodeInfo>> {
         let Some(meta) = self.meta() else { return Ok(Vec::new()) };
@@ -411,6 +410,7 @@ impl Shared {
             let state = State::new(reader, META, generation);
             Ok((state.nodes()?, state.removed_nodes(REMOVED_KNOWN)?))
         })?;
+        self.adopt_version(version::of_cluster(nodes.iter().map(|node| &node.version)))?;
         let present: BTreeMap<u64, String> =
             nodes.iter().map(|node| (node.node, node.address.clone())).collect();
         if !present.is_empty() {
@@ -466,6 +466,20 @@ impl Shared {
             // The next start only has fewer members to ask.
             tracing::warn!(%error, "the members cannot be noted for the next start");
         }
+    }
+}
+
+impl Membership for Shared {
+    fn admits(&self, node: u64) -> std::result::Result<(), String> {
+        let removed = self.removed.lock().unwrap_or_else(PoisonError::into_inner);
+        if removed.contains(&node) {
+            return Err(format!("{}{node}", presence::REMOVED));
+        }
+        Ok(())
+    }
+
+    fn cluster_version(&self) -> u32 {
+        self.peers.cluster_version()
     }
 }
 

@@ -7,14 +7,14 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_netproto::peer::{Lane, PeerClient, PeerError, Transport};
+use dolomedes_netproto::peer::{Lane, PeerClient, PeerError, Transport, VersionMismatch};
 use tokio::time::Instant;
 
 use super::{
     controller,
     node::{META, Shared},
     seat::Seat,
-    secret,
+    secret, upgrade,
     wire::{self, Answer, Ask},
 };
 use crate::{
@@ -142,6 +142,10 @@ pub(super) async fn tell(shared: Arc<Shared>) {
                 shared.dismissed.send_replace(Some(older(shared.number)));
                 return;
             }
+            Err(error) if VersionMismatch::of(&error) == Some(VersionMismatch::SenderTooOld) => {
+                shared.dismissed.send_replace(Some(error.to_string()));
+                return;
+            }
             Err(error) => {
                 tracing::debug!(%error, "no answer to a sign of life");
                 shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).remove(&META);
@@ -210,6 +214,9 @@ pub(super) async fn is_welcome(
                 },
                 Err(PeerError::Refused { detail, .. }) if detail.contains(&older(own)) => {
                     return Err(older(own));
+                }
+                Err(error) if VersionMismatch::of(&error) == Some(VersionMismatch::SenderTooOld) => {
+                    return Err(error.to_string());
                 }
                 Err(_) => {}
             }
@@ -300,6 +307,7 @@ pub(super) async fn answer(shared: &Arc<Shared>, from: u64, ask: Ask) -> Result<
             };
             Ok(Answer::Group(told))
         }
+        Ask::Versions => upgrade::sync_local(shared).await.map(Answer::Versions),
         Ask::Secret => secret::hand_over(shared, from).map(Answer::Secret),
         Ask::Outdated => {
             shared.dismissed.send_replace(Some(older(shared.number)));

@@ -28,6 +28,7 @@ use crate::{
     command::{Command, FirstNode, Reply, TokenHash},
     group::restored::RestoredGroup,
     machine::read::State,
+    version::{MAX_CLUSTER_VERSION, label},
 };
 
 /// Sessions that are ended in one step.
@@ -146,6 +147,7 @@ impl Restore {
     /// Makes the directory that of `node`, the first one of a new cluster. Durable on return.
     pub fn finish(mut self, node: u64, new: NewCluster) -> Result<()> {
         let NewCluster { cluster, uuid, version, access, now_ms } = new;
+        let version = label(&version, MAX_CLUSTER_VERSION);
         let first = FirstNode { node, uuid, address: NOWHERE.to_owned(), version };
         let fence = now_ms.saturating_mul(1_000);
         let founded = self.group(META)?.step(|machine, rows, index| {
@@ -177,6 +179,7 @@ impl Restore {
         };
         seat.save(self.dir.path())?;
         Floor::create(self.dir.floor(), node)?;
+        Floor::open(self.dir.floor(), node)?.raise_cluster_version(MAX_CLUSTER_VERSION)?;
         self.dir.complete(Identity::new(cluster, uuid, node))
     }
 

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
+use prost::Message as _;
 
 use super::{
     plan::{GroupState, Step},
     question::{self, Question, Told},
     secret::Secret,
+    upgrade::MemberVersions,
 };
 use crate::{command::Life, group::SubmitError};
 
@@ -44,6 +46,8 @@ pub(super) enum Ask {
     Secret,
     /// The receiver has lost what it had acknowledged, and must not go on.
     Outdated,
+    /// Which cluster version does each member support? Since cluster version 2.
+    Versions,
 }
 
 /// An answer.
@@ -70,6 +74,8 @@ pub(super) enum Answer {
     Secret(Secret),
     /// To a question about a group.
     Group(Result<Told, SubmitError>),
+    /// To [`Ask::Versions`].
+    Versions(MemberVersions),
 }
 
 pub(super) fn encode_ask(ask: &Ask) -> Bytes {
@@ -92,6 +98,7 @@ pub(super) fn encode_ask(ask: &Ask) -> Bytes {
         }
         Ask::Secret => to.u8(5),
         Ask::Outdated => to.u8(6),
+        Ask::Versions => to.u8(7),
     };
     to.finish().into()
 }
@@ -109,6 +116,7 @@ pub(super) fn decode_ask(bytes: &[u8]) -> Result<Ask, DecodeError> {
         4 => Ask::Group { group: from.uint32()?, question: question::question(&mut from)? },
         5 => Ask::Secret,
         6 => Ask::Outdated,
+        7 => Ask::Versions,
         _ => return Err(from.error("there is no such question")),
     };
     from.finish()?;
@@ -156,6 +164,9 @@ pub(super) fn encode_answer(answer: &Answer) -> Bytes {
         Answer::Secret(secret) => {
             to.u8(5).bytes(&secret.0);
         }
+        Answer::Versions(members) => {
+            to.u8(6).bytes(&members.encode_to_vec());
+        }
     }
     to.finish().into()
 }
@@ -182,6 +193,9 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, DecodeError> {
         3 => Answer::Carried,
         4 => Answer::Group(question::told(&mut from)?),
         5 => Answer::Secret(Secret(Bytes::copy_from_slice(from.bytes()?))),
+        6 => Answer::Versions(
+            MemberVersions::decode(from.bytes()?).map_err(|_| from.error("malformed member versions"))?,
+        ),
         _ => return Err(from.error("there is no such answer")),
     };
     from.finish()?;
@@ -325,13 +339,15 @@ mod tests {
             leaders in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..5),
         ) {
             let presence = Ask::Presence { address: "a:1".to_owned(), version: "1.2.3".to_owned(), life: Life { starts: 7, mark: u64::MAX } };
-            for ask in [presence, Ask::Picture, Ask::Carry(step), Ask::Secret, Ask::Outdated] {
+            for ask in [presence, Ask::Picture, Ask::Carry(step), Ask::Secret, Ask::Outdated, Ask::Versions] {
                 prop_assert_eq!(&decode_ask(&encode_ask(&ask)).unwrap(), &ask);
             }
             let secret = Answer::Secret(Secret(Bytes::from_static(b"key")));
+            let by_node = leaders.iter().map(|(version, node)| (*node, *version)).collect();
+            let versions = Answer::Versions(MemberVersions { by_node });
             let outside = leaders.keys().copied().skip(1).collect();
             let known = Answer::Known { leader, nodes, leaders, outside, draining: leader.is_some() };
-            for answer in [known, Answer::Picture(groups), Answer::Carried, secret] {
+            for answer in [known, Answer::Picture(groups), Answer::Carried, secret, versions] {
                 prop_assert_eq!(&decode_answer(&encode_answer(&answer)).unwrap(), &answer);
             }
         }

@@ -12,6 +12,7 @@ use crate::command::{
     Bootstrapped, Enrolled, Fence, FirstNode, Life, LogTime, MAX_VOTERS, NodeId, NodeWish, Refusal, Reply,
     SLOTS, TokenHash, TokenKind,
 };
+use crate::version;
 
 /// The label of the token that a cluster begins with.
 const FIRST_ACCESS: &str = "made with the cluster";
@@ -135,6 +136,9 @@ impl Work<'_, '_> {
         if self.cluster()?.is_none() {
             return refuse(Refusal::NoCluster);
         }
+        if let Some(refusal) = self.too_old(version)? {
+            return refuse(refusal);
+        }
         if let Some(value) = self.store.rows.get(Family::State, &self.tables.node_uuid(uuid))? {
             let NumberRow(node) = NumberRow::decode(&value)?;
             return match self.node(node)? {
@@ -189,6 +193,9 @@ impl Work<'_, '_> {
             node.address = address.to_owned();
         }
         if let Some(version) = version {
+            if let Some(refusal) = self.too_old(version)? {
+                return refuse(refusal);
+            }
             node.version = version.to_owned();
         }
         node.wish = wish.unwrap_or(node.wish);
@@ -276,6 +283,23 @@ impl Work<'_, '_> {
         let row = self.tables.numbered(Table::Voters, group.into());
         self.store.rows.put(Family::State, row, VotersRow(sorted).encode());
         Ok(Reply::Done)
+    }
+
+    /// Refuses a release label below the cluster version, which therefore never falls. Nothing is refused while a member
+    /// runs the first release, so replicas without this check reach the same state.
+    fn too_old(&self, label: &str) -> Result<Option<Refusal>> {
+        let (from, to) = self.tables.all(Table::Node);
+        let limit = usize::try_from(limits::NODES).unwrap_or(usize::MAX);
+        let rows = self.store.rows.first(Family::State, (&from, &to), limit)?;
+        let nodes = rows.iter().map(|(_, value)| Node::decode(value)).collect::<Result<Vec<_>>>()?;
+        let current = version::of_cluster(nodes.iter().map(|node| &node.version));
+        let supported = version::supported(label);
+        Ok((supported < current).then(|| {
+            Refusal::Invalid(format!(
+                "this binary supports cluster version {supported}, but the cluster is at version {current}; \
+                 start the node with a newer release"
+            ))
+        }))
     }
 
     /// Takes one use of a join token, if it is still good.

@@ -13,6 +13,7 @@ use dolomedes_netproto::{
     wire::{Access, Client, ClientOptions, Token, TokenKind, v1},
 };
 use dolomedes_raft::cluster::{ClusterStart, FIRST_NODE, Seat, plan::PlanRules};
+use dolomedes_raft::version::{self, MAX_CLUSTER_VERSION};
 use dolomedes_storage::directory::DataDir;
 use tokio::net::TcpListener;
 
@@ -262,7 +263,7 @@ async fn enrol(
     let mut request = v1::EnrolRequest {
         uuid: seat.uuid.to_be_bytes().to_vec().into(),
         address: seat.advertise.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: version::label(env!("CARGO_PKG_VERSION"), MAX_CLUSTER_VERSION),
         ..v1::EnrolRequest::default()
     };
     let mut access = Access::Insecure;

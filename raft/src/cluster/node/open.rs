@@ -21,13 +21,14 @@ use super::{
         controller, disk,
         presence::{self, Heard},
         seat::Seat,
-        secret, ticker,
+        secret, ticker, upgrade,
     },
     ClusterError, ClusterOptions, ClusterStart, FIRST_NODE, META, Shared,
 };
 use crate::{
     command::{Bootstrapped, Command, FirstNode, Life, Reply},
     group::{Group, GroupStart, SubmitError},
+    version::{self, MAX_CLUSTER_VERSION},
 };
 
 /// A node's shared part, its directory, and its tasks.
@@ -38,12 +39,12 @@ pub(super) async fn open(
     mut dir: DataDir,
     mut seat: Seat,
     start: ClusterStart,
-    options: ClusterOptions,
+    mut options: ClusterOptions,
 ) -> std::result::Result<Opened, ClusterError> {
+    options.version = version::label(&options.version, MAX_CLUSTER_VERSION);
     seat.starts += 1;
     let life = Life { starts: seat.starts, mark: fastrand::u64(..) };
     let identity = identity(&mut dir, &seat, start)?;
-    seat.save(dir.path())?;
     let bounds = options.engine;
     let (floor_path, db) = (dir.floor(), dir.db());
     let storage = tokio::task::spawn_blocking(move || {
@@ -53,11 +54,15 @@ pub(super) async fn open(
     let (floor, engine) = storage
         .await
         .map_err(|error| Error::Engine(format!("opening the data directory failed: {error}")))??;
+    // Only now: a directory that this binary cannot open stays unchanged.
+    seat.save(dir.path())?;
+    let cluster_version = floor.cluster_version();
     let (floor, work) = (Arc::new(Mutex::new(floor)), engine.work());
     let engine: Arc<dyn Engine> = Arc::new(engine);
     let sync = LogSync::start(engine.clone())?;
     let local = Member { cluster: identity.cluster, node: identity.node_id };
     let peers = PeerClient::new(local, options.security.clone(), Handle::current(), SNAPSHOT_RATE);
+    peers.raise_cluster_version(cluster_version);
     for (node, address) in seat.members.iter().filter(|(node, _)| **node != identity.node_id) {
         peers.set_address(*node, address.clone());
     }
@@ -102,6 +107,7 @@ pub(super) async fn open(
         outside: Mutex::default(),
         disk_hangs,
         dismissed,
+        floor,
         path: dir.path().to_owned(),
         seat: Mutex::new(seat),
     });
@@ -113,6 +119,7 @@ pub(super) async fn open(
         tokio::spawn(controller::run(shared.clone())),
         tokio::spawn(ticker::run(shared.clone())),
         tokio::spawn(secret::fetch(shared.clone())),
+        tokio::spawn(upgrade::follow(shared.clone())),
     ];
     Ok((shared, Arc::new(dir), background))
 }
