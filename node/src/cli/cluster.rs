@@ -34,18 +34,18 @@ pub(super) struct ClusterArgs {
 
 #[derive(Subcommand)]
 enum ClusterCommand {
-    /// Nodes with their roles, groups with their leaders and how far everybody is
+    /// Show the cluster version, the nodes, and each group's leader and replication lag
     Status {
         #[command(flatten)]
         to: To,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
-        /// Only what the member that answers sees by itself: it may be old, and is to be had while nobody leads
+        /// Show the answering node's own view, which works without a leader but may be stale
         #[arg(long)]
         local: bool,
     },
-    /// The nodes alone, one a line: number, role, address, release, and how long nothing was heard of them
+    /// List the nodes: ID, role, address, release and time since the last heartbeat
     Members {
         #[command(flatten)]
         to: To,
@@ -53,36 +53,36 @@ enum ClusterCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Take a node out for good; it stops, and its number is never given again
+    /// Remove a node permanently; it stops, and its ID is never reused
     Remove {
         #[command(flatten)]
         to: To,
-        /// The records that it has of jobs are exported: fetch nothing again for them
+        /// The node's records are already exported, so do not fetch its pages again
         #[arg(long)]
         exported: bool,
-        /// The node's number
+        /// Node ID
         node: u64,
     },
-    /// Give a node's leaderships and hosts to others, and its votes if another node can take them, before it is stopped for long
+    /// Move a node's leaderships and hosts to other nodes, and its votes if there is a spare node
     Drain {
         #[command(flatten)]
         to: To,
-        /// The node's number
+        /// Node ID
         node: u64,
-        /// Let it vote and lead again
+        /// End the drain, so that the node can vote, lead and crawl again
         #[arg(long)]
         undo: bool,
     },
-    /// Let another voter lead a group, for as long as leaders are spread evenly then
+    /// Transfer a group's leadership to another voter; rebalancing may move it again
     Transfer {
         #[command(flatten)]
         to: To,
-        /// The group
+        /// Group number
         group: u32,
-        /// The number of the node that shall lead it
+        /// ID of the new leader
         node: u64,
     },
-    /// Let nodes join and programs in, and shut them out again
+    /// Create, list and revoke join tokens and access tokens
     #[command(subcommand)]
     Token(TokenCommand),
 }
@@ -103,7 +103,7 @@ async fn carry_out(command: ClusterCommand) -> anyhow::Result<Ending> {
             let status = match local {
                 true => client.status_seen_by_member().await?,
                 false => client.status().await.context(
-                    "the cluster does not say how it is; `--local` shows what a member sees by itself",
+                    "cannot get the cluster status; `--local` shows one node's view without a leader",
                 )?,
             };
             if json { serde_json::to_string(&as_json(&status))? } else { as_text(&status) }
@@ -119,15 +119,15 @@ async fn carry_out(command: ClusterCommand) -> anyhow::Result<Ending> {
             let recalled = client.remove_node(node, exported).await?;
             let again = match recalled {
                 0 => String::new(),
-                pages => format!("; {pages} URLs whose records only it had are queued again"),
+                pages => format!("; {pages} URLs whose records were stored on it are queued again"),
             };
             match changing(&client, &others).await {
                 Some(groups) if groups.is_empty() => {
-                    format!("node {node} is removed, and in no group any more{again}")
+                    format!("node {node} is removed and has left all groups{again}")
                 }
                 _ => format!(
-                    "node {node} is removed{again}; take no other node away before `dolomedes cluster status` says that no group is \
-                     changing its members any more"
+                    "node {node} is removed{again}; do not stop or remove another node while `dolomedes cluster status` shows a \
+                     membership change in progress"
                 ),
             }
         }
@@ -135,7 +135,7 @@ async fn carry_out(command: ClusterCommand) -> anyhow::Result<Ending> {
             to.client()?.drain_node(v1::DrainNodeRequest { node, undo, for_good: false }).await?;
             match undo {
                 false => format!(
-                    "node {node} gives its leaderships and hosts away, and its votes if another node can take them"
+                    "node {node} is draining: its leaderships and hosts move to other nodes, and its votes if there is a spare node"
                 ),
                 true => format!("node {node} may vote, lead and crawl again"),
             }
@@ -173,13 +173,13 @@ async fn give_away(client: &Client, node: u64) -> anyhow::Result<Vec<String>> {
     };
     let mut status = until(client, CHANGE, |status| has_left(status) || !lives(status)).await?;
     if lives(&status) && !has_left(&status) {
-        eprintln!("the others are still receiving what they need to take the places of node {node}");
+        eprintln!("waiting for other nodes to catch up and replace node {node}");
         status = until(client, HAND_OVER, |status| has_left(status) || !lives(status)).await?;
     }
     if lives(&status) && !has_left(&status) {
         bail!(
-            "node {node} is not removed: the others cannot take its places in the groups, see `dolomedes cluster status`; \
-             `dolomedes cluster drain {node} --undo` lets it keep them, and once it is stopped it can be removed all the same"
+            "node {node} is not removed: no other node could replace it in its groups, see `dolomedes cluster status`; \
+             `dolomedes cluster drain {node} --undo` keeps it in service; to remove it anyway, stop it first"
         );
     }
     Ok(others)
@@ -330,13 +330,13 @@ fn as_text(status: &v1::StatusReply) -> String {
             .members
             .iter()
             .filter(|member| member.node != group.leader)
-            .map(|member| format!("node {} {} behind", member.node, member.behind))
+            .map(|member| format!("node {} lag {}", member.node, member.behind))
             .collect();
         let leader = match group.leader {
             0 => "no leader".to_owned(),
-            leader => format!("led by node {leader}, entry {}", group.last_index),
+            leader => format!("led by node {leader}, last index {}", group.last_index),
         };
-        let changing = if group.changing { "; its members are being changed" } else { "" };
+        let changing = if group.changing { "; membership change in progress" } else { "" };
         lines.push(format!("  group {:<3} {leader}; {}{changing}", group.group, behind.join(", ")));
     }
     lines.extend(upgrade_notice(&status.nodes));

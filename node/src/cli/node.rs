@@ -34,37 +34,37 @@ const STAND_BACK: i32 = 10;
 
 #[derive(Args)]
 pub(super) struct NodeArgs {
-    /// Where the node keeps its state; a new directory begins a cluster, or joins one
+    /// Data directory; an empty one bootstraps a new cluster unless --join is given
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Where to listen; kept for the next start
+    /// Address to listen on; remembered across restarts
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Where others reach this node, if not at --listen; kept for the next start
+    /// Address that other nodes connect to, if different from --listen; remembered across restarts
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// Join the cluster of this member; only with a new directory
+    /// Join a cluster through this member; applies only to a new data directory
     #[arg(long, value_name = "HOST:PORT")]
     join: Vec<String>,
-    /// The token to join with, which `dolomedes cluster token create --join` makes; by it the cluster is also recognised
+    /// Join token from `dolomedes cluster token create --join`; it also authenticates the cluster
     #[arg(long, value_name = "TOKEN", env = "DOLOMEDES_JOIN_TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// Speak without TLS and ask for no tokens, on loopback addresses only
+    /// Disable TLS and tokens; allowed only on loopback addresses
     #[arg(long)]
     insecure: bool,
-    /// Groups among which a new cluster spreads its queues [default: 4]
+    /// Number of Raft groups for the queues of a new cluster [default: 4]
     #[arg(long, value_name = "N")]
     groups: Option<u32>,
-    /// Voters wanted in each group, an odd number up to 5; kept for the next start [default: 3, or what the cluster has that is joined]
+    /// Voters per group: 1, 3 or 5; remembered across restarts [default: 3, or the joined cluster's setting]
     #[arg(long, value_name = "N")]
     voters: Option<usize>,
-    /// Keep snapshots of the cluster here; the node that leads group 0 takes them, so give it to all that may
+    /// Save periodic cluster snapshots here; set it on every node, because the leader of group 0 takes them
     #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
     snapshots: Option<String>,
-    /// How long after the newest snapshot the next one is taken, as in 30m, 6h, 1d
+    /// Interval between snapshots, such as 30m, 6h or 1d
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "6h", requires = "snapshots")]
     snapshot_every: u64,
-    /// How many snapshots of the cluster are kept
+    /// Number of snapshots to keep
     #[arg(long, value_name = "N", default_value_t = 28, requires = "snapshots", value_parser = super::snapshot::keep)]
     keep_snapshots: usize,
 }
@@ -132,7 +132,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Ending> {
         reason = node.failed() => Err(anyhow::anyhow!(reason)),
     };
     if let Ok(Ending::Stopped(_)) = ending {
-        eprintln!("stopping: finishing pages and handing leaderships over; once more to stop at once");
+        eprintln!("stopping: finishing pages and transferring leaderships; signal again to stop immediately");
         tokio::spawn(async move {
             tokio::select! {
                 _ = interrupt.recv() => {}
@@ -154,5 +154,5 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Ending> {
     let closed = node.close().await;
     stopping.cancel();
     let _ = serving.await;
-    ending.and_then(|ending| closed.map(|()| ending).context("the data directory was not closed in order"))
+    ending.and_then(|ending| closed.map(|()| ending).context("the data directory was not closed cleanly"))
 }

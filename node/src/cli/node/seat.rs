@@ -59,18 +59,18 @@ pub(super) async fn take_seat(args: &NodeArgs, dir: &DataDir) -> anyhow::Result<
     match (args.insecure, keys.are_there()) {
         (true, true) => {
             return Err(usage(anyhow!(
-                "`{place}` is of a node of a secure cluster, which does not speak without TLS: leave --insecure away, or use another --data-dir"
+                "`{place}` belongs to a secure cluster, which requires TLS: leave --insecure away, or use another --data-dir"
             )));
         }
         (false, false) if dir.identity().is_some() => {
             return Err(usage(anyhow!(
-                "`{place}` is of a node of an insecure cluster: pass --insecure; to have it secure, begin a new cluster in another --data-dir"
+                "`{place}` belongs to an insecure cluster: pass --insecure, or bootstrap a secure cluster in another --data-dir"
             )));
         }
         _ => {}
     }
     if args.insecure && args.token.is_some() {
-        return Err(usage(anyhow!("an insecure cluster takes no token: leave --token or --insecure away")));
+        return Err(usage(anyhow!("an insecure cluster takes no token: omit --token or --insecure")));
     }
     let (listener, mut seat) = listen(args, kept).await?;
     let mut start = ClusterStart::Again;
@@ -94,7 +94,7 @@ pub(super) async fn take_seat(args: &NodeArgs, dir: &DataDir) -> anyhow::Result<
         }
         if matches!(start, ClusterStart::Bootstrap { .. }) {
             eprintln!(
-                "began a cluster; `{}` has an access token for it, and on this machine `--data-dir {place}` needs none",
+                "bootstrapped a new cluster; its access token is in `{}`, and local commands can use `--data-dir {place}` instead",
                 keys.operator_token().display()
             );
         }
@@ -134,7 +134,7 @@ async fn listen(args: &NodeArgs, kept: Option<Seat>) -> anyhow::Result<(TcpListe
     ensure!(
         advertise.is_some() || !bound.ip().is_unspecified(),
         Usage(anyhow!(
-            "{bound} is every address of this machine: say with --advertise at which of them others reach it"
+            "{bound} is a wildcard address: pass --advertise with the address that other nodes connect to"
         ))
     );
     let advertise = advertise.unwrap_or_else(|| bound.to_string());
@@ -171,7 +171,7 @@ fn stays_where_it_is(args: &NodeArgs, dir: &DataDir, keys: &Keys) -> anyhow::Res
     }
     if member.node == FIRST_NODE {
         eprintln!(
-            "`{place}` has begun cluster {:032x} and stays in it: --join is for new directories",
+            "`{place}` bootstrapped cluster {:032x} and stays in it: --join is for new directories",
             member.cluster
         );
     }
@@ -194,7 +194,7 @@ async fn first_start(
     if asked.is_empty() {
         ensure!(
             args.token.is_none(),
-            Usage(anyhow!("--token is for joining: say with --join which member of the cluster to ask"))
+            Usage(anyhow!("--token needs --join with the address of a cluster member"))
         );
         seat.groups = args.groups.unwrap_or(DEFAULT_GROUPS);
         let cluster = random()?;
@@ -204,7 +204,7 @@ async fn first_start(
         }
         return Ok(ClusterStart::Bootstrap { cluster });
     }
-    ensure!(args.groups.is_none(), Usage(anyhow!("--groups is for the node that begins a cluster")));
+    ensure!(args.groups.is_none(), Usage(anyhow!("--groups applies only when bootstrapping a cluster")));
     for address in &asked {
         if !is_address(address) {
             return Err(usage(anyhow!("--join `{address}`: expected HOST:PORT")));
