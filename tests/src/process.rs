@@ -45,6 +45,21 @@ pub fn binary() -> PathBuf {
     })
 }
 
+/// The Python interpreter for `needs_python` tests: `DOLOMEDES_PYTHON`, or `python3`.
+///
+/// # Panics
+/// If it cannot import `modules`, a comma-separated list.
+#[track_caller]
+pub fn python_with(modules: &str) -> String {
+    let python = std::env::var("DOLOMEDES_PYTHON").unwrap_or_else(|_| "python3".into());
+    let import = Command::new(&python).args(["-c", &format!("import {modules}")]).status();
+    assert!(
+        import.is_ok_and(|status| status.success()),
+        "`{python}` cannot import {modules}; use tests/run, which installs them"
+    );
+    python
+}
+
 /// A crawl in directories of its own: flags, starts, and what came out. The defaults suit a site on loopback: no delay, short deadlines,
 /// few attempts.
 #[derive(Debug)]

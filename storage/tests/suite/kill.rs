@@ -14,13 +14,9 @@ const DIRECTORY: &str = "DOLOMEDES_KILL_TEST_DIR";
 const ROUNDS: usize = 4;
 const LINES_PER_ROUND: usize = 40;
 
-/// The child: writes numbered rows for ever, and says which are synced. Does nothing as a test.
-#[test]
-fn child() {
-    let Some(dir) = std::env::var_os(DIRECTORY) else {
-        return;
-    };
-    let engine = open(dir.as_ref()).unwrap();
+/// The child: writes numbered rows for ever, and says which are synced.
+fn child(dir: &std::path::Path) -> ! {
+    let engine = open(dir).unwrap();
     let mut number = next(&engine);
     loop {
         let mut batch = Batch::new();
@@ -52,10 +48,13 @@ fn next(engine: &dyn Reader) -> u64 {
 
 #[test]
 fn a_killed_process_loses_nothing_that_was_synced() {
+    if let Some(dir) = std::env::var_os(DIRECTORY) {
+        child(dir.as_ref());
+    }
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..ROUNDS {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "kill::child", "--nocapture"])
+            .args(["--exact", "kill::a_killed_process_loses_nothing_that_was_synced", "--nocapture"])
             .env(DIRECTORY, dir.path())
             .stdout(Stdio::piped())
             .spawn()

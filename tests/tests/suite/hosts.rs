@@ -24,7 +24,8 @@ fn two_thousand_hosts_are_crawled_each_for_itself() {
     for host in web.hosts() {
         assert_eq!(site.log().hits(host, "/robots.txt"), 1, "{host}");
         let gap = site.log().min_gap(host).unwrap();
-        assert!(gap >= Duration::from_millis(500), "{host}: {gap:?}");
+        // Arrival times are the kernel's. The margin covers rounding and conversion between clocks.
+        assert!(gap >= Duration::from_millis(990), "{host}: {gap:?}");
     }
     assert!(done.finished.peak_memory <= 400 << 20, "{} MiB", done.finished.peak_memory >> 20);
 }

@@ -5,29 +5,18 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use dolomedes_tests::cluster::{Cluster, PATIENCE};
-use dolomedes_tests::process::Process;
+use dolomedes_tests::process::{Process, python_with};
 use dolomedes_tests::wait::eventually;
 
 const PROTOS: [&str; 4] = ["queue", "lock", "registry", "checkpoint"];
-
-/// A Python with grpcio, its compiler and its reflection: that of `DOLOMEDES_PYTHON`, or the usual one.
-fn python() -> Option<String> {
-    let python = std::env::var("DOLOMEDES_PYTHON").unwrap_or_else(|_| "python3".into());
-    let found = Command::new(&python).args(["-c", "import grpc, grpc_tools, grpc_reflection"]).output();
-    let found = found.is_ok_and(|found| found.status.success());
-    if !found {
-        eprintln!("not checked: no Python with grpcio and its tools (`.ci/setup test` installs one)");
-    }
-    found.then_some(python)
-}
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
 #[test]
-fn a_python_program_loses_and_doubles_nothing_while_leaders_die() {
-    let Some(python) = python() else { return };
+fn a_python_program_loses_and_doubles_nothing_while_leaders_die_needs_python() {
+    let python = python_with("grpc, grpc_tools");
     let dir = tempfile::Builder::new().prefix("dolomedes-test-").tempdir().unwrap();
     let protos = repository().join("netproto/proto");
     let compiled = Command::new(&python)
@@ -66,8 +55,8 @@ fn a_python_program_loses_and_doubles_nothing_while_leaders_die() {
 }
 
 #[test]
-fn tools_learn_the_interface_from_a_node() {
-    let Some(python) = python() else { return };
+fn tools_learn_the_interface_from_a_node_needs_python() {
+    let python = python_with("grpc, grpc_reflection");
     let cluster = Cluster::start(1);
     cluster.command(&["checkpoint", "set", "import", "4711"]).expect_code(0);
     let mut program = Command::new(&python);

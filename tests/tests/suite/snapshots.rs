@@ -10,7 +10,7 @@ use std::time::Duration;
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_tests::cluster::{Cluster, PATIENCE, node_command, up};
 use dolomedes_tests::outcome::Records;
-use dolomedes_tests::process::{Finished, Process, binary, run};
+use dolomedes_tests::process::{Finished, Process, binary, python_with, run};
 use dolomedes_tests::site::Site;
 use dolomedes_tests::wait::eventually;
 use serde_json::Value;
@@ -263,24 +263,14 @@ fn a_cluster_keeps_snapshots_by_itself_and_not_too_many() {
     });
 }
 
-/// A Python with a small S3 to speak to, if there is one.
-fn s3() -> Option<String> {
-    let python = std::env::var("DOLOMEDES_PYTHON").unwrap_or_else(|_| "python3".into());
-    let found = Command::new(&python).args(["-c", "import moto.server"]).output();
-    found.is_ok_and(|found| found.status.success()).then_some(python)
-}
-
 #[test]
-fn a_bucket_is_as_good_as_a_directory() {
+fn a_bucket_is_as_good_as_a_directory_needs_python() {
     const SERVE: &str = "from moto.server import ThreadedMotoServer\nimport boto3, threading\n\
         server = ThreadedMotoServer(ip_address='127.0.0.1', port=0, verbose=False); server.start()\n\
         url = 'http://%s:%d' % server.get_host_and_port()\n\
         boto3.client('s3', endpoint_url=url, region_name='us-east-1', aws_access_key_id='a', aws_secret_access_key='b').create_bucket(Bucket='kept')\n\
         print(url, flush=True); threading.Event().wait()";
-    let Some(python) = s3() else {
-        eprintln!("not checked: no Python with moto (`.ci/setup test` installs one)");
-        return;
-    };
+    let python = python_with("moto.server");
     let mut serve = Command::new(python);
     serve.args(["-c", SERVE]);
     let serving = Process::start(serve);

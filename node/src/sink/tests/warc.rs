@@ -165,19 +165,9 @@ fn files_are_closed_when_they_have_their_size() {
     }
 }
 
-/// A Python with both tools: that of `DOLOMEDES_PYTHON`, or the usual one.
-fn python() -> Option<String> {
-    let python = std::env::var("DOLOMEDES_PYTHON").unwrap_or_else(|_| "python3".into());
-    let found = Command::new(&python).args(["-c", "import warcio, cdxj_indexer"]).output();
-    found.is_ok_and(|output| output.status.success()).then_some(python)
-}
-
 #[test]
-fn warcio_and_cdxj_indexer_agree() {
-    let Some(python) = python() else {
-        eprintln!("not checked: no Python with warcio and cdxj-indexer (set DOLOMEDES_PYTHON)");
-        return;
-    };
+fn warcio_and_cdxj_indexer_agree_needs_python() {
+    let python = std::env::var("DOLOMEDES_PYTHON").unwrap_or_else(|_| "python3".into());
     let place = deliver(&odd_fetches());
     let check =
         Command::new(&python).args(["-m", "warcio.cli", "check", "-v"]).args(place.warcs()).output().unwrap();
