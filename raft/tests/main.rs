@@ -13,3 +13,4 @@ mod group_queue;
 mod group_snapshot;
 mod group_suite;
 mod machine;
+mod upgrade;

@@ -7,6 +7,7 @@ mod line;
 mod model;
 mod ops;
 mod pending;
+mod pinned;
 mod promises;
 mod seen;
 mod stories;

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
-    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, LeaseRef, MessageId, MessageResult,
-    MoreOf, NewMessage, Outcome, Pace, QueueConfig, QueueId, QueueState, RecallFrom, Reply,
+    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, LeaseRef, MessageId,
+    MessageResult, MoreOf, NewMessage, Outcome, Pace, QueueConfig, QueueId, QueueState, RecallFrom, Reply,
 };
 
 use super::{
@@ -120,8 +120,8 @@ fn result(mut text: &str) -> MessageResult {
 }
 
 /// A story being told.
-struct Story {
-    node: Node,
+pub(super) struct Story {
+    pub(super) node: Node,
     now: u64,
     /// Queues by name, also those dropped.
     queues: BTreeMap<String, QueueId>,
@@ -131,7 +131,7 @@ struct Story {
 }
 
 impl Story {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             node: Node::new(),
             now: 0,
@@ -301,25 +301,33 @@ impl Story {
         Command::Complete { queue, consumer, completions, released_upto }
     }
 
-    /// Tells what `line` causes.
-    fn tell(&mut self, line: &str) -> String {
+    /// Applies `line`; `None` if it only sets the time.
+    pub(super) fn apply(&mut self, line: &str) -> Option<(Entry, Vec<Reply>)> {
         if let Some(time) = line.strip_prefix("at ") {
             self.now = number(time.trim());
-            return String::new();
+            return None;
         }
         let lines: Vec<&str> = line.split(';').map(str::trim).collect();
         let commands: Vec<Command> = lines.iter().map(|line| self.command(line)).collect();
         let replies = self.node.apply(self.now, commands.clone());
-        let mut story = String::new();
-        for (command, reply) in commands.iter().zip(replies) {
+        for (command, reply) in commands.iter().zip(&replies) {
             if let (Command::CreateQueue { name, .. }, Reply::Queue { queue, created: true }) =
-                (command, &reply)
+                (command, reply)
             {
                 self.queues.insert(name.clone(), *queue);
             }
-            if let Reply::Attached(attached) = &reply {
+            if let Reply::Attached(attached) = reply {
                 self.epochs.insert(attached.consumer.node, attached.consumer.epoch);
             }
+        }
+        Some((Entry { stamp: self.now, commands }, replies))
+    }
+
+    /// Tells what `line` causes.
+    fn tell(&mut self, line: &str) -> String {
+        let Some((_, replies)) = self.apply(line) else { return String::new() };
+        let mut story = String::new();
+        for reply in replies {
             tell_reply(&mut story, &reply);
         }
         self.tell_changes(&mut story);

@@ -4,6 +4,7 @@
 //! that hangs, not to measure: they are many times what is needed.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "these are tests")]
 
+mod api_compatibility;
 mod bad_input;
 mod bench;
 mod budgets;
@@ -24,4 +25,5 @@ mod security;
 mod sharing;
 mod smoke;
 mod snapshots;
+mod upgrade;
 mod zoo;

@@ -1,0 +1,139 @@
+//! Data written by the first release opens whole. `tests/fixtures/make.py` says what the fixtures hold.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use dolomedes_netproto::wire::v1;
+use dolomedes_tests::{
+    cluster::{Cluster, PATIENCE},
+    outcome::Records,
+    process::{Job, run},
+    site::{Reply, Request, Site},
+    wait::eventually,
+    warc,
+};
+use serde_json::Value;
+
+use crate::cluster::{client, runtime};
+
+const HOST: &str = "fixture.test";
+const PAGES: usize = 12;
+/// Pages that the old binary had fetched.
+const FETCHED: usize = 6;
+
+pub(crate) fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/version-1").join(name)
+}
+
+fn unpack(name: &str, into: &Path) {
+    let status = Command::new("tar").arg("-xmf").arg(fixture(name)).arg("-C").arg(into).status();
+    assert!(status.unwrap().success());
+}
+
+fn stdout(cluster: &Cluster, command: &str) -> String {
+    cluster.command(&command.split(' ').collect::<Vec<_>>()).expect_code(0).stdout.trim().to_owned()
+}
+
+fn json(cluster: &Cluster, command: &str) -> Value {
+    serde_json::from_str(&stdout(cluster, &format!("{command} --json"))).unwrap()
+}
+
+/// Checks that the records and the WARC files hold exactly the first `pages` pages, and that none was fetched again.
+fn assert_output(out: &Path, pages: usize) {
+    let records = Records::read(out).unwrap().checked();
+    assert_eq!(records.len(), pages);
+    for page in 0..pages {
+        let title = if page < FETCHED { format!("old {page}") } else { "new".to_owned() };
+        assert_eq!(records.at(&format!("http://{HOST}/{page}")).title(), title);
+    }
+    assert_eq!(warc::violations(&warc::read(out).unwrap(), &records), [""; 0]);
+}
+
+fn assert_replicated_state(cluster: &Cluster) {
+    assert_eq!(stdout(cluster, "registry get site/owner"), "crawler-7");
+    assert_eq!(stdout(cluster, "registry get site/region"), "north");
+    assert_eq!(stdout(cluster, "checkpoint get import"), "4711");
+    assert!(stdout(cluster, "checkpoint history import").contains("4710"));
+    assert!(stdout(cluster, "queue dead mail").contains("undeliverable"));
+    assert_eq!(stdout(cluster, "queue take mail"), "first\nsecond");
+    assert_eq!(json(cluster, "job show site")["state"], "paused");
+}
+
+fn job_counts(cluster: &Cluster) -> (usize, usize) {
+    let queue = runtime().block_on(async { client(cluster).describe_queue("job/site").await });
+    let counts = queue.unwrap().counts.unwrap();
+    (counts.done as usize, counts.ready as usize)
+}
+
+#[test]
+fn a_killed_crawl_of_the_first_release_resumes() {
+    let site = Site::start();
+    site.host(HOST, |request: &Request| match request.path_only() {
+        "/robots.txt" => Reply::not_found(),
+        // Known pages must stay known, and the rest must come from the stored frontier.
+        _ => Reply::page("new", (0..FETCHED).map(|page| format!("/{page}"))),
+    });
+    let mut job = Job::new(&site);
+    unpack("crawl.tar.gz", job.dir());
+    let delivered = Records::read(&job.out()).unwrap().len();
+    assert!((1..FETCHED).contains(&delivered), "some records must be in the spool only");
+    job.seed(format!("http://{HOST}/0")).set("--proxy", site.url("127.0.0.1", "")).flag("--warc");
+    job.complete(PATIENCE);
+    assert_output(&job.out(), PAGES);
+    for page in 0..PAGES {
+        assert_eq!(site.log().hits(HOST, &format!("/{page}")), usize::from(page >= FETCHED), "page {page}");
+    }
+}
+
+#[test]
+fn a_node_of_the_first_release_opens_and_upgrades() {
+    let mut cluster = Cluster::empty(true);
+    let root = cluster.next_dir().parent().unwrap().to_owned();
+    unpack("node.tar.gz", &root);
+    std::fs::rename(root.join("node"), cluster.next_dir()).unwrap();
+    cluster.join();
+    assert_replicated_state(&cluster);
+    assert_eq!(job_counts(&cluster), (FETCHED, PAGES - FETCHED));
+
+    // The absent worker of the first release holds the version back.
+    let worker = cluster.join().dir().display().to_string();
+    let status = cluster.status().unwrap();
+    assert_eq!(status["cluster_version"], 1);
+    assert_eq!([0, 1, 2].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [2, 1, 2]);
+    let old = &status["nodes"][1]["id"];
+    assert!(stdout(&cluster, "cluster status").ends_with(&format!("upgrade node {old}")));
+
+    stdout(&cluster, &format!("cluster remove {old}"));
+    assert_eq!(cluster.status().unwrap()["cluster_version"], 2);
+    eventually("a worker without a replica learns the version", PATIENCE, || {
+        let local = run(["cluster", "status", "--local", "--json", "--data-dir", &worker]);
+        let local = local.expect_code(0).summary();
+        let learned = local["answered_by"] == cluster.nodes[1].id && local["cluster_version"] == 2;
+        if learned { Ok(()) } else { Err(local) }
+    });
+    let old_binary = v1::EnrolRequest {
+        uuid: vec![7; 16].into(),
+        address: "127.0.0.1:0".to_owned(),
+        version: "0.1.0".to_owned(),
+        ..v1::EnrolRequest::default()
+    };
+    let refusal = runtime().block_on(async { client(&cluster).enrol(old_binary).await }).unwrap_err();
+    assert!(refusal.to_string().contains("the cluster is at version 2"), "{refusal}");
+
+    let out = root.join("out");
+    cluster.command(&["job", "export", "site", "--out", out.to_str().unwrap()]).expect_code(0);
+    assert_output(&out, FETCHED);
+}
+
+#[test]
+fn a_snapshot_of_the_first_release_restores_at_the_newest_version() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack("snapshot.tar.gz", dir.path());
+    let cluster = Cluster::restored("latest", &dir.path().join("snapshot"));
+    assert_eq!(json(&cluster, "cluster status --local")["cluster_version"], 2);
+    assert_replicated_state(&cluster);
+    // A snapshot holds no records, so the fetched pages are queued again.
+    assert_eq!(job_counts(&cluster), (0, PAGES));
+}
