@@ -2,6 +2,7 @@
 //! (what to fetch, how often, what to do with a redirect) is the caller's.
 
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -11,7 +12,7 @@ use http::header::{self, HeaderValue};
 use http::{HeaderMap, Method};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep_until};
-use url::Url;
+use url::{Host, Url};
 
 use super::body::{Cut, Intake};
 use super::config::{ConfigError, Deadlines, FetcherConfig, HttpVersions};
@@ -44,6 +45,7 @@ pub struct Fetcher {
 
 struct Shared {
     client: reqwest::Client,
+    names: Names,
     guard: AddressGuard,
     headers: HeaderMap,
     via_proxy: bool,
@@ -80,7 +82,7 @@ impl Fetcher {
             Names::new(config.static_names, resolver, guard.clone(), proxy_host, config.dns.concurrency);
         let mut builder = reqwest::Client::builder()
             .tls_backend_preconfigured(tls::client_config(config.ca_pem.as_deref(), config.http)?)
-            .dns_resolver(Arc::new(names))
+            .dns_resolver(Arc::new(names.clone()))
             .connector_layer(PhaseLayer)
             .connect_timeout(config.connect_bound)
             .redirect(reqwest::redirect::Policy::none())
@@ -110,7 +112,22 @@ impl Fetcher {
         }
         let large_bodies = Arc::new(Semaphore::new(LARGE_BODIES));
         let client = builder.build().map_err(|error| ConfigError::Client(error.to_string()))?;
-        Ok(Self { shared: Arc::new(Shared { client, guard, headers, via_proxy, large_bodies }) })
+        Ok(Self { shared: Arc::new(Shared { client, names, guard, headers, via_proxy, large_bodies }) })
+    }
+
+    /// The lowest permitted address of the URL's host, whatever order the name server answers in. `None` if the lookup
+    /// fails or takes longer than `timeout`, and for names that a proxy resolves.
+    pub async fn address_of(&self, url: &Url, timeout: Duration) -> Option<IpAddr> {
+        let literal = match url.host()? {
+            Host::Ipv4(address) => IpAddr::V4(address),
+            Host::Ipv6(address) => IpAddr::V6(address),
+            Host::Domain(_) if self.shared.via_proxy => return None,
+            Host::Domain(name) => {
+                let found = tokio::time::timeout(timeout, self.shared.names.addresses(name)).await;
+                return found.ok()?.ok()?.iter().map(IpAddr::to_canonical).min();
+            }
+        };
+        self.shared.guard.check(literal).is_ok().then(|| literal.to_canonical())
     }
 
     /// Makes one exchange: one hop, no redirect is followed, and no failed one is tried again, but for one case: if a

@@ -52,6 +52,7 @@ pub enum ResolveErrorKind {
 }
 
 /// The resolver that the HTTP library gets.
+#[derive(Clone)]
 pub(super) struct Names {
     shared: Arc<Shared>,
 }
@@ -79,6 +80,11 @@ impl Names {
         let permits = Semaphore::new(concurrency.clamp(1, Semaphore::MAX_PERMITS));
         Self { shared: Arc::new(Shared { table, resolver, guard, unguarded, failing, permits }) }
     }
+
+    /// The permitted addresses of `name`.
+    pub(super) async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, ResolveError> {
+        self.shared.addresses(name).await
+    }
 }
 
 impl reqwest::dns::Resolve for Names {
@@ -89,7 +95,8 @@ impl reqwest::dns::Resolve for Names {
             let addresses = shared.addresses(name.as_str()).await?;
             phase::enter(Phase::Connect);
             // Port 0 stands for the port of the URL.
-            let addresses = addresses.into_iter().map(|address| SocketAddr::new(address, 0));
+            let addresses =
+                addresses.into_iter().take(MAX_ADDRESSES).map(|address| SocketAddr::new(address, 0));
             Ok(Box::new(addresses) as reqwest::dns::Addrs)
         })
     }
@@ -141,7 +148,6 @@ impl Shared {
                 }
             });
         }
-        found.truncate(MAX_ADDRESSES);
         if !found.is_empty() {
             return Ok(found);
         }
