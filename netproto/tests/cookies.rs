@@ -144,3 +144,19 @@ fn many_threads() {
         thread.join().unwrap();
     }
 }
+
+#[test]
+fn a_pile_of_cookies_keeps_the_header_small_and_the_login() {
+    for (bytes, from) in [(1, "/"), (200, "/"), (3000, "/"), (200, "/elsewhere")] {
+        let jar = CookieJar::new(64);
+        set(&jar, 1, "http://a.test/", &["auth=me; Max-Age=1000; Path=/p"]);
+        for n in 0..120 {
+            let path = if from == "/" { "/" } else { "/p" };
+            let cookie = format!("viewed{n}={}; Path={path}", "v".repeat(bytes));
+            set(&jar, 1, &format!("http://a.test{from}"), &[&cookie]);
+            let header = sent(&jar, 1, "http://a.test/p");
+            assert!(header.len() < 8000 && header.contains("auth=me"), "{bytes} {n}");
+            assert!(from != "/" || header.contains(&format!("viewed{n}=")), "{bytes} {n}");
+        }
+    }
+}

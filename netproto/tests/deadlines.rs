@@ -35,7 +35,7 @@ async fn dns() {
 }
 
 /// A listener whose queue is full, so that the kernel answers no further SYN, and what fills it.
-async fn deaf() -> (SocketAddr, Vec<TcpStream>, tokio::net::TcpListener) {
+pub(crate) async fn deaf() -> (SocketAddr, Vec<TcpStream>, tokio::net::TcpListener) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = socket.listen(1).unwrap();

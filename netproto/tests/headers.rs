@@ -36,7 +36,8 @@ fn e16_redirect_targets() {
         (b"\\\\b.test\\x", "http://b.test/x"),
         ("/ü".as_bytes(), "http://a.test/%C3%BC"),
         ("http://bücher.test/".as_bytes(), "http://xn--bcher-kva.test/"),
-        (b"/\xfc", "http://a.test/%EF%BF%BD"),
+        (b"/\xfc", "http://a.test/%FC"),
+        (b"/\xc3\xa9\xe9?q=\xe9\xc2\x85", "http://a.test/%C3%A9%E9?q=%E9%C2%85"),
         (b"/a b", "http://a.test/a%20b"),
         (b"http://b.test:0080/", "http://b.test/"),
     ] {

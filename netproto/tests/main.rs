@@ -3,8 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot set itself up has failed")]
 
 mod calls;
+mod certificates;
 mod claims;
 mod codings;
+mod connections;
 mod cookies;
 mod deadlines;
 mod framing;

@@ -249,3 +249,36 @@ async fn http2_bodies_are_decoded_under_the_same_caps() {
     // The connection goes on.
     assert!(fetcher.fetch(get(&server.named("https", "a.test", "/"))).await.unwrap().timings.reused);
 }
+
+#[tokio::test]
+async fn accept_encoding_is_the_users_or_suits_the_archive() {
+    let server = web(None, |request| page(request.headers()["accept-encoding"].as_bytes().to_vec())).await;
+    for (own, keep_wire, sent) in [
+        (None, true, "gzip, deflate, br"),
+        (Some("identity"), false, "identity"),
+        (Some("zstd"), true, "zstd"),
+    ] {
+        let mut config = config();
+        config.headers.extend(own.map(|own| (http::header::ACCEPT_ENCODING, HeaderValue::from_static(own))));
+        let request = Request { keep_wire, ..get(&server.url("/")) };
+        assert_eq!(Fetcher::new(config).unwrap().fetch(request).await.unwrap().body, sent);
+    }
+}
+
+#[tokio::test]
+async fn credentials_are_sent_but_not_archived() {
+    let server = web(None, |request| page(echo(&request))).await;
+    let mut request = Request { keep_wire: true, ..get(&server.url("/")) };
+    for name in ["authorization", "proxy-authorization", "cookie", "x-api-key"] {
+        let mut value = HeaderValue::from_static("secret");
+        value.set_sensitive(name == "x-api-key");
+        request.headers.insert(name, value);
+    }
+    let fetched = fetcher().fetch(request).await.unwrap();
+    let count = |bytes: &[u8], word| String::from_utf8_lossy(bytes).matches(word).count();
+    let head = fetched.request_head.unwrap();
+    assert_eq!(
+        [count(&fetched.body, "secret"), count(&head, "secret"), count(&head, "[redacted]")],
+        [4, 0, 4]
+    );
+}

@@ -112,3 +112,12 @@ async fn a_proxy_that_is_not_there() {
     assert_eq!(kind(fetcher.fetch(get("http://hidden.example/")).await), "proxy");
     assert_eq!(kind(fetcher.fetch(get("https://hidden.example/")).await), "proxy");
 }
+
+#[tokio::test]
+async fn a_407_is_the_proxys_failure() {
+    let proxy = canned("HTTP/1.1 407 Proxy Authentication Required\r\nContent-Length: 0\r\n\r\n").await;
+    for target in ["http://a.test/", "https://a.test/"] {
+        let failure = via("http", &proxy, None).fetch(get(target)).await.unwrap_err();
+        assert!(failure.kind.as_str() == "proxy" && failure.message.contains("status 407"), "{failure}");
+    }
+}

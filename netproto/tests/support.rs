@@ -86,7 +86,14 @@ where
     S: Fn(TcpStream) -> F + Send + 'static,
     F: Future<Output = ()> + Send + 'static,
 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    serve_on(TcpListener::bind("127.0.0.1:0").await.unwrap(), serve)
+}
+
+/// The same on a given listener.
+pub(crate) fn serve_on<F>(listener: TcpListener, serve: impl Fn(TcpStream) -> F + Send + 'static) -> Server
+where
+    F: Future<Output = ()> + Send + 'static,
+{
     let addr = listener.local_addr().unwrap();
     let connections = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&connections);
@@ -151,7 +158,16 @@ impl Authority {
         let key = rcgen::KeyPair::generate().unwrap();
         let params =
             rcgen::CertificateParams::new(vec!["a.test".to_owned(), "127.0.0.1".to_owned()]).unwrap();
-        let certificate = params.signed_by(&key, &issuer).unwrap();
+        Self::serving(pem, &params.signed_by(&key, &issuer).unwrap(), &key, alpn)
+    }
+
+    /// For a server that presents `certificate` alone.
+    pub(crate) fn serving(
+        pem: Vec<u8>,
+        certificate: &rcgen::Certificate,
+        key: &rcgen::KeyPair,
+        alpn: &[&str],
+    ) -> Self {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

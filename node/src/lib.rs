@@ -6,6 +6,7 @@ pub mod cli;
 pub mod clock;
 pub mod config;
 pub mod crawl;
+mod descriptors;
 pub mod extract;
 mod jobs;
 mod keys;

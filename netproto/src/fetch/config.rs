@@ -28,9 +28,9 @@ pub enum HttpVersions {
 pub struct FetcherConfig {
     /// The `User-Agent`.
     pub user_agent: String,
-    /// Headers of every request that does not set them itself, beside `Accept` and `Accept-Encoding`.
+    /// Headers of every request that does not set them itself. `Accept` and `Accept-Encoding` have defaults.
     pub headers: HeaderMap,
-    /// Certificates of further authorities to trust, PEM.
+    /// Further certificates to trust, PEM: those of authorities, or a server's own.
     pub ca_pem: Option<Vec<u8>>,
     /// A proxy for everything: `http://`, `https://` or `socks5h://`, with user and password if needed. The guard still
     /// judges URLs (scheme, port, literal addresses), but host names are resolved by the proxy, so it is the proxy
@@ -46,13 +46,11 @@ pub struct FetcherConfig {
     pub dns: DnsConfig,
     /// Which HTTP versions are spoken.
     pub http: HttpVersions,
-    /// Idle connections kept per scheme, host and port. The HTTP library has no bound over all hosts: there are as many
-    /// as were used within [`FetcherConfig::idle_timeout`].
+    /// Idle connections kept per scheme, host and port. The process-wide descriptor budget bounds them over all hosts.
     pub idle_per_host: usize,
     /// How long an idle connection is kept.
     pub idle_timeout: Duration,
-    /// The end of connecting in any case, also for connections that nobody waits for any more (a request may be given
-    /// another one that became free). Divided among the addresses of a name that are tried in turn.
+    /// Upper bound on DNS, connecting and TLS together, whatever the deadlines of a request allow.
     pub connect_bound: Duration,
 }
 
@@ -98,7 +96,7 @@ pub enum ConfigError {
 /// How long each phase of an exchange may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadlines {
-    /// Resolving the name, waiting for a free resolver included.
+    /// Resolving the name.
     pub dns: Duration,
     /// Opening the TCP connection, all addresses together.
     pub connect: Duration,

@@ -2,19 +2,22 @@
 //! (registrable domain), so that no job sees another's and no site can fill the memory. Matching and parsing are
 //! cookie_store's; the public suffix rules, the bounds and the form on disk are here.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use cookie_store::{CookieDomain, CookieExpiration, CookieStore, RawCookie};
+use cookie_store::{Cookie, CookieDomain, CookieExpiration, CookieStore, RawCookie};
 use http::header::{self, HeaderMap, HeaderValue};
 use url::{Host, Url};
 
-/// Cookies of one site at most; beyond that, the one that ends first makes room.
+/// Cookies of one site at most; beyond that, one is evicted.
 pub const MAX_PER_SITE: usize = 50;
 /// Size of a `Set-Cookie` header at most; larger ones are ignored.
 pub const MAX_COOKIE_BYTES: usize = 4096;
+/// Size of the `Cookie` header at most. Common servers reject a header line, or a whole request head, of 8 KiB.
+const MAX_HEADER_BYTES: usize = 7 * 1024;
 /// `Set-Cookie` headers of one response that are looked at.
 const MAX_PER_RESPONSE: usize = 50;
 /// Sites are spread over so many locks.
@@ -70,6 +73,10 @@ impl CookieJar {
         cookies.sort_by(|a, b| (b.path.len(), a.name()).cmp(&(a.path.len(), b.name())));
         let mut header = String::new();
         for cookie in cookies {
+            // Cookies set for other paths or subdomains can add up to more than eviction has seen.
+            if header.len() + sent_bytes(cookie) > MAX_HEADER_BYTES {
+                continue;
+            }
             let (name, value) = cookie.name_value();
             if !header.is_empty() {
                 header.push_str("; ");
@@ -126,7 +133,7 @@ impl CookieJar {
         if site.store.insert_raw(cookie, url).is_err() {
             return false;
         }
-        bound(&mut site.store);
+        bound(&mut site.store, url, cookie.name());
         true
     }
 
@@ -235,15 +242,38 @@ fn acceptable(text: &str, url: &Url) -> Option<RawCookie<'static>> {
     Some(cookie)
 }
 
-/// Removes the cookies that end first until there are no more than allowed; session cookies end last.
-fn bound(store: &mut CookieStore) {
-    // Expired ones are only marked by the store.
-    while store.iter_any().count() > MAX_PER_SITE {
-        let first = store.iter_any().min_by_key(|cookie| match &cookie.expires {
-            CookieExpiration::AtUtc(at) => (at.unix_timestamp(), cookie.name().to_owned()),
-            CookieExpiration::SessionEnd => (i64::MAX, cookie.name().to_owned()),
-        });
-        let Some(first) = first else { return };
+/// What a cookie adds to the `Cookie` header.
+fn sent_bytes(cookie: &Cookie<'_>) -> usize {
+    cookie.name().len() + cookie.value().len() + "=; ".len()
+}
+
+/// The cookie to evict. Cookies that pile up have similar names (`viewed1`, `viewed2`), so it is taken from the largest
+/// such family, which spares the login. Within the family it is the one that expires first, but not the `newest`.
+fn victim<'a>(cookies: &[&'a Cookie<'static>], newest: &str) -> Option<&'a Cookie<'static>> {
+    let family =
+        |cookie: &'a Cookie<'static>| cookie.name().bytes().take_while(|b| !b.is_ascii_digit()).take(4);
+    cookies.iter().copied().min_by_key(|&cookie| {
+        let relatives = cookies.iter().filter(|other| family(other).eq(family(cookie))).count();
+        let expires = match &cookie.expires {
+            CookieExpiration::AtUtc(at) => at.unix_timestamp(),
+            CookieExpiration::SessionEnd => i64::MAX,
+        };
+        // The store only marks expired cookies.
+        (!cookie.is_expired(), cookie.name() == newest, Reverse(relatives), expires, cookie.name())
+    })
+}
+
+/// Evicts cookies until the site has no more than allowed and those for `url` fit into one header.
+fn bound(store: &mut CookieStore, url: &Url, newest: &str) {
+    loop {
+        let mut candidates: Vec<_> = store.iter_any().collect();
+        if candidates.len() <= MAX_PER_SITE {
+            candidates = store.matches(url);
+            if candidates.iter().map(|cookie| sent_bytes(cookie)).sum::<usize>() <= MAX_HEADER_BYTES {
+                return;
+            }
+        }
+        let Some(first) = victim(&candidates, newest) else { return };
         let (domain, path, name) =
             (String::from(&first.domain), String::from(&first.path), first.name().to_owned());
         if store.remove(&domain, &path, &name).is_none() {
@@ -253,7 +283,7 @@ fn bound(store: &mut CookieStore) {
 }
 
 /// `partition, scheme, host, domain or -, path, expiry or -, flags, name, value`.
-fn line(partition: u64, cookie: &cookie_store::Cookie<'_>) -> Option<String> {
+fn line(partition: u64, cookie: &Cookie<'_>) -> Option<String> {
     let (host, suffix) = match &cookie.domain {
         CookieDomain::HostOnly(host) => (host, false),
         CookieDomain::Suffix(domain) => (domain, true),

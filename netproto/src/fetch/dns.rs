@@ -1,21 +1,36 @@
 //! Look-ups in the DNS with the system's configuration: `/etc/hosts` first, then the name servers of
 //! `/etc/resolv.conf`. Made at the first look-up, so that fetching from addresses needs no configuration at all.
 
-use std::sync::{Arc, OnceLock};
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{LookupIpStrategy, ResolveHosts, ResolverConfig};
+use hickory_resolver::config::{ResolveHosts, ResolverConfig, ResolverOpts};
 use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::proto::rr::Name;
+use hickory_resolver::proto::rr::{Name, RecordType};
+use hickory_resolver::system_conf::read_system_conf;
+use tokio::sync::Semaphore;
 
+use super::budget::BUDGET;
 use super::names::{Resolve, ResolveError, ResolveErrorKind, Resolving};
+use super::phase;
+
+/// How long the AAAA answer is awaited once there is an IPv4 address. Some name servers never send it.
+const AAAA_GRACE: Duration = Duration::from_millis(250);
+/// Sockets that a lookup can hold per name server: hickory transmits each of the two queries from up to three.
+const SOCKETS_PER_SERVER: usize = 6;
+
+/// The DNS share of the descriptor budget.
+static SOCKETS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(BUDGET.dns_sockets));
 
 /// How the DNS is used.
 #[derive(Clone, Debug)]
 pub struct DnsConfig {
-    /// Look-ups in flight at most; more wait, within their DNS deadline.
+    /// Look-ups in flight at most; more wait, which does not count towards their deadlines.
     pub concurrency: usize,
     /// Answers kept.
     pub cache: u64,
@@ -50,6 +65,8 @@ pub(super) struct SystemResolver {
 
 struct System {
     resolver: TokioResolver,
+    /// Sockets reserved for each lookup.
+    sockets: u32,
     /// Why there are no name servers, if so.
     without_servers: Option<String>,
 }
@@ -70,18 +87,24 @@ impl Resolve for SystemResolver {
 
 impl System {
     fn new(config: &DnsConfig) -> Result<Self, ResolveError> {
-        let (mut builder, without_servers) = match TokioResolver::builder_tokio() {
-            Ok(builder) => (builder, None),
+        match read_system_conf() {
+            Ok((servers, options)) => Self::with_servers(config, servers, options),
             // The hosts file still works without name servers.
-            Err(error) => {
-                let runtime = TokioRuntimeProvider::default();
-                let builder = TokioResolver::builder_with_config(ResolverConfig::default(), runtime);
-                (builder, Some(error.to_string()))
-            }
-        };
-        let options = builder.options_mut();
+            Err(error) => Ok(Self {
+                without_servers: Some(error.to_string()),
+                ..Self::with_servers(config, ResolverConfig::default(), ResolverOpts::default())?
+            }),
+        }
+    }
+
+    fn with_servers(
+        config: &DnsConfig,
+        servers: ResolverConfig,
+        mut options: ResolverOpts,
+    ) -> Result<Self, ResolveError> {
+        let parallel = servers.name_servers().len().min(options.num_concurrent_reqs).max(1);
+        let sockets = u32::try_from((parallel * SOCKETS_PER_SERVER).min(BUDGET.dns_sockets)).unwrap_or(1);
         options.use_hosts_file = ResolveHosts::Always;
-        options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
         options.cache_size = config.cache;
         options.positive_min_ttl = Some(config.min_ttl);
         options.positive_max_ttl = Some(config.max_ttl);
@@ -89,14 +112,15 @@ impl System {
         options.timeout = config.attempt_timeout;
         options.attempts = 1;
         options.max_active_requests = config.concurrency.saturating_mul(2);
-        let resolver = builder.build().map_err(|error| ResolveError {
+        let builder = TokioResolver::builder_with_config(servers, TokioRuntimeProvider::default());
+        let resolver = builder.with_options(options).build().map_err(|error| ResolveError {
             kind: ResolveErrorKind::Failed,
             message: format!("cannot set up the resolver: {error}"),
         })?;
-        Ok(Self { resolver, without_servers })
+        Ok(Self { resolver, sockets, without_servers: None })
     }
 
-    async fn look_up(&self, name: &str) -> Result<Vec<std::net::IpAddr>, ResolveError> {
+    async fn look_up(&self, name: &str) -> Result<Vec<IpAddr>, ResolveError> {
         // With the root named, search domains of the system are not tried: the web knows only full names.
         let query = Name::from_ascii(name).map(|mut query| {
             query.set_fqdn(true);
@@ -106,10 +130,27 @@ impl System {
             kind: ResolveErrorKind::NoAddress,
             message: format!("{name} is not a name of the DNS: {error}"),
         })?;
-        match self.resolver.lookup_ip(query).await {
-            Ok(found) => Ok(found.iter().collect()),
-            Err(error) => Err(self.explain(name, &error)),
+        let _sockets = phase::queue_for_dns(&SOCKETS, self.sockets).await;
+        let v4 = pin!(self.records(query.clone(), RecordType::A));
+        let v6 = pin!(self.records(query, RecordType::AAAA));
+        let answers = match select(v4, v6).await {
+            Either::Left((v4, v6)) => {
+                let v6 = other_family(&v4, v6, AAAA_GRACE).await;
+                (v4, v6)
+            }
+            // Many machines have no IPv6 route, so the A answer is worth a longer wait.
+            Either::Right((v6, v4)) => (other_family(&v6, v4, self.resolver.options().timeout).await, v6),
+        };
+        match answers {
+            (Ok(v4), Ok(v6)) => Ok([v4, v6].concat()),
+            (Ok(found), Err(_)) | (Err(_), Ok(found)) => Ok(found),
+            (Err(error), Err(_)) => Err(self.explain(name, &error)),
         }
+    }
+
+    async fn records(&self, name: Name, kind: RecordType) -> Answer {
+        let found = self.resolver.lookup(name, kind).await?;
+        Ok(found.answers().iter().filter_map(|record| record.data.ip_addr()).collect())
     }
 
     fn explain(&self, name: &str, error: &NetError) -> ResolveError {
@@ -135,9 +176,72 @@ impl System {
     }
 }
 
+type Answer = Result<Vec<IpAddr>, NetError>;
+
+/// Waits for the `second` answer; only for `grace` if the `first` has addresses or says that the name does not exist.
+async fn other_family(first: &Answer, second: impl Future<Output = Answer>, grace: Duration) -> Answer {
+    if first.as_ref().map_or_else(NetError::is_nx_domain, |found| !found.is_empty()) {
+        tokio::time::timeout(grace, second).await.unwrap_or(Err(NetError::Timeout))
+    } else {
+        second.await
+    }
+}
+
 /// NOERROR without records; the library reports SERVFAIL and REFUSED in the same variant.
 fn is_empty_answer(error: &NetError) -> bool {
     use hickory_resolver::net::DnsError;
     use hickory_resolver::proto::op::ResponseCode;
     matches!(error, NetError::Dns(DnsError::NoRecordsFound(found)) if found.response_code == ResponseCode::NoError)
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_resolver::config::NameServerConfig;
+    use hickory_resolver::proto::op::Message;
+    use hickory_resolver::proto::rr::{RData, Record};
+    use tokio::net::UdpSocket;
+
+    use super::*;
+
+    /// A resolver whose name server answers with `addresses` and drops queries for any other record type.
+    async fn resolver(addresses: Vec<IpAddr>, attempt_timeout: Duration) -> System {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let mut server = NameServerConfig::udp(socket.local_addr().unwrap().ip());
+        server.connections[0].port = socket.local_addr().unwrap().port();
+        tokio::spawn(async move {
+            let mut packet = [0; 1500];
+            while let Ok((length, client)) = socket.recv_from(&mut packet).await {
+                let mut message = Message::from_vec(&packet[..length]).unwrap().into_response();
+                let query = message.queries[0].clone();
+                let mut records = addresses.iter().map(|address| RData::from(*address));
+                if let Some(data) = records.find(|data| data.record_type() == query.query_type()) {
+                    message.add_answer(Record::from_rdata(query.name().clone(), 60, data));
+                    socket.send_to(&message.to_vec().unwrap(), client).await.unwrap();
+                }
+            }
+        });
+        let config = DnsConfig { attempt_timeout, ..DnsConfig::default() };
+        System::with_servers(
+            &config,
+            ResolverConfig::from_name_servers(vec![server]),
+            ResolverOpts::default(),
+        )
+        .unwrap()
+    }
+
+    #[tokio::test]
+    async fn dropped_queries_for_one_family_do_not_fail_the_other() {
+        let [v4, v6]: [IpAddr; 2] = ["127.0.0.1", "::1"].map(|it| it.parse().unwrap());
+        for (addresses, attempt_seconds) in [(vec![v4], 600), (vec![v6], 1), (vec![v4, v6], 600)] {
+            let system = resolver(addresses.clone(), Duration::from_secs(attempt_seconds)).await;
+            let found = tokio::time::timeout(Duration::from_secs(30), system.look_up("a.test")).await;
+            assert_eq!(found.unwrap().unwrap(), addresses);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_silent_name_server_is_a_timeout() {
+        let system = resolver(Vec::new(), Duration::from_millis(100)).await;
+        assert_eq!(system.look_up("a.test").await.unwrap_err().kind, ResolveErrorKind::Timeout);
+    }
 }

@@ -86,7 +86,8 @@ pub struct Fetched {
     pub remote_addr: Option<SocketAddr>,
     /// What the handshake agreed on, if the connection was opened for this exchange and has TLS.
     pub tls: Option<TlsInfo>,
-    /// The request head, if it was to be kept. Written anew in HTTP/1.1 form, whatever the protocol.
+    /// The request head, if it was to be kept. Written anew in HTTP/1.1 form, whatever the protocol. The values of
+    /// `Authorization`, `Proxy-Authorization`, `Cookie` and headers marked sensitive are `[redacted]`.
     pub request_head: Option<Bytes>,
     /// The response head, likewise. `Transfer-Encoding` is renamed to `X-Crawler-Transfer-Encoding`, because the body
     /// that belongs to it has no such framing any more.
@@ -141,7 +142,16 @@ pub(super) fn request_headers(
     Ok(headers)
 }
 
-/// The request head as it would be in HTTP/1.1.
+/// Removes the user name and password, so that they reach neither the host nor a message.
+pub(super) fn strip_userinfo(url: &mut Url) {
+    if !url.username().is_empty() || url.password().is_some() {
+        // Both fail only for URLs without a host, which the guard refuses.
+        let _ = url.set_username("");
+        let _ = url.set_password(None);
+    }
+}
+
+/// The request head as it would be in HTTP/1.1, without credentials.
 pub(super) fn request_head(method: &Method, url: &Url, headers: &HeaderMap) -> Bytes {
     let mut head = BytesMut::with_capacity(512);
     let host = &url[url::Position::BeforeHost..url::Position::AfterPort];
@@ -149,7 +159,9 @@ pub(super) fn request_head(method: &Method, url: &Url, headers: &HeaderMap) -> B
     // Writing to memory cannot fail.
     let _ = write!(head, "{method} {target} HTTP/1.1\r\nhost: {host}\r\n");
     for (name, value) in headers {
-        put_field(&mut head, name.as_str(), value.as_bytes());
+        let secret = value.is_sensitive()
+            || matches!(*name, header::AUTHORIZATION | header::PROXY_AUTHORIZATION | header::COOKIE);
+        put_field(&mut head, name.as_str(), if secret { b"[redacted]" } else { value.as_bytes() });
     }
     head.put_slice(b"\r\n");
     head.freeze()

@@ -7,6 +7,10 @@ use std::io;
 use super::names::{ResolveError, ResolveErrorKind};
 use super::phase::Phase;
 use super::timings::Timings;
+use super::tls_message;
+
+/// The message for a proxy's 407.
+pub(super) const PROXY_AUTH_REQUIRED: &str = "the proxy requires a valid user name and password (status 407)";
 
 /// What kept an exchange from giving a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -153,10 +157,13 @@ pub(super) fn classify(error: &reqwest::Error, phase: Phase, via_proxy: bool) ->
             (_, Some(found)) => Some(found),
             (known, None) => known,
         };
-        innermost = error.to_string();
+        innermost = error.downcast_ref().map_or_else(|| error.to_string(), tls_message::explain);
     });
+    if innermost == "tunnel error: proxy authorization required" {
+        return (FailureKind::Proxy, PROXY_AUTH_REQUIRED.to_owned());
+    }
     let kind = kind.unwrap_or(match phase {
-        Phase::Dns => FailureKind::DnsFailure,
+        Phase::Queued | Phase::Dns => FailureKind::DnsFailure,
         Phase::Connect => FailureKind::Connect,
         Phase::Tls => FailureKind::Tls,
         Phase::Waiting => FailureKind::Protocol,

@@ -30,13 +30,24 @@ pub enum Refused {
     #[error("port {0} belongs to another protocol and is not fetched")]
     Port(u16),
     /// The address is private or special.
-    #[error("address {address} is {what}; allow its network by name to fetch from it")]
+    #[error("{}", refusal(*address, what))]
     Address {
         /// As it was asked for.
         address: IpAddr,
         /// What it is.
         what: &'static str,
     },
+}
+
+/// The message for a refused address. Beyond the ordinary private networks, it suggests allowing only that address.
+fn refusal(address: IpAddr, what: &str) -> String {
+    const PRIVATE: [&str; 6] =
+        ["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "::1/128", "fc00::/7"];
+    let canonical = address.to_canonical();
+    let private =
+        PRIVATE.iter().filter_map(|net| net.parse::<IpNet>().ok()).find(|net| net.contains(&canonical));
+    let (what, net) = private.map_or((what, canonical.into()), |net| ("a private address", net));
+    format!("{address} is {what}; pass `--allow-net {net}` to crawl it")
 }
 
 impl Refused {

@@ -7,33 +7,45 @@
 //! | file | idea |
 //! |---|---|
 //! | `fetcher`, `exchange` | the exchange; what goes in and comes out |
+//! | `send`, `read`, `deadline` | its two halves, each under deadlines |
+//! | `budget`, `pool`, `transport` | the descriptor budget; the pool policy; HTTP/1.1 and HTTP/2 connections |
 //! | `phase`, `timings` | which phase it is in, although the HTTP library connects on its own |
 //! | `guard` | which addresses, ports, schemes are refused (pure) |
-//! | `names`, `static_names`, `failing_names`, `dns` | from name to permitted addresses |
-//! | `tls` | trust, protocols offered, what was agreed |
+//! | `names`, `static_names`, `failing_names`, `dns`, `failover` | from name to permitted addresses, and their order |
+//! | `tls`, `trust`, `intermediates`, `tls_message` | trust, protocols offered, what was agreed |
 //! | `body`, `decode` | taking in a body under caps (no I/O) |
 //! | `failure` | stable names for what went wrong |
 //! | `redirect`, `retry_after`, `link_header` | reading those headers (pure) |
 //! | `cookies` | the jar |
 
 mod body;
+mod budget;
 mod config;
 pub mod cookies;
+mod deadline;
 mod decode;
 mod dns;
 mod exchange;
 mod failing_names;
+mod failover;
 mod failure;
 mod fetcher;
 pub mod guard;
+mod intermediates;
 pub mod link_header;
 mod names;
 mod phase;
+mod pool;
+mod read;
 pub mod redirect;
 pub mod retry_after;
+mod send;
 mod static_names;
 mod timings;
 mod tls;
+mod tls_message;
+mod transport;
+mod trust;
 mod written;
 
 pub use body::{Cut, Limits, MAX_CODINGS};
@@ -42,8 +54,9 @@ pub use decode::Coding;
 pub use dns::DnsConfig;
 pub use exchange::{Conditional, Fetched, Request};
 pub use failure::{FailureKind, FetchFailure};
-pub use fetcher::{Fetcher, LARGE_BODIES};
+pub use fetcher::Fetcher;
 pub use names::{Resolve, ResolveError, ResolveErrorKind, Resolving};
+pub use read::LARGE_BODIES;
 pub use static_names::{BadStaticName, StaticNames};
 pub use timings::Timings;
 pub use tls::TlsInfo;

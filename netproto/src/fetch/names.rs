@@ -4,19 +4,25 @@
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroUsize;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use lru::LruCache;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::failing_names::FailingNames;
+use super::failover::Failover;
 use super::guard::AddressGuard;
 use super::phase::{self, Phase};
 use super::static_names::StaticNames;
 
-/// Addresses of one name that are tried at most.
-const MAX_ADDRESSES: usize = 8;
+/// Addresses that are remembered as having failed to connect.
+const MAX_DEMOTED: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
+/// How long such an address is tried last.
+const DEMOTION: Duration = Duration::from_secs(10 * 60);
 
 /// What [`Resolve::resolve`] returns.
 pub type Resolving = Pin<Box<dyn Future<Output = Result<Vec<IpAddr>, ResolveError>> + Send>>;
@@ -64,6 +70,8 @@ struct Shared {
     /// The proxy's name: the operator chose it, so it may be anywhere.
     unguarded: Option<String>,
     failing: Mutex<FailingNames>,
+    /// When connecting to an address last failed.
+    demoted: Mutex<LruCache<IpAddr, Instant>>,
     /// Bounds look-ups in flight.
     permits: Semaphore,
 }
@@ -77,8 +85,14 @@ impl Names {
         concurrency: usize,
     ) -> Self {
         let failing = Mutex::default();
+        let demoted = Mutex::new(LruCache::sparse(MAX_DEMOTED));
         let permits = Semaphore::new(concurrency.clamp(1, Semaphore::MAX_PERMITS));
-        Self { shared: Arc::new(Shared { table, resolver, guard, unguarded, failing, permits }) }
+        Self { shared: Arc::new(Shared { table, resolver, guard, unguarded, failing, demoted, permits }) }
+    }
+
+    /// Makes later connections try `address` after the other addresses of its host.
+    pub(super) fn demote(&self, address: IpAddr) {
+        self.shared.demoted().put(address, Instant::now());
     }
 
     /// The permitted addresses of `name`.
@@ -91,18 +105,35 @@ impl reqwest::dns::Resolve for Names {
     fn resolve(&self, name: reqwest::dns::Name) -> reqwest::dns::Resolving {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
-            phase::enter(Phase::Dns);
-            let addresses = shared.addresses(name.as_str()).await?;
-            phase::enter(Phase::Connect);
+            let address = match phase::failover(|failover| failover.current()).flatten() {
+                Some(next) => Some(next),
+                None => shared.first_address(name.as_str()).await?,
+            };
             // Port 0 stands for the port of the URL.
-            let addresses =
-                addresses.into_iter().take(MAX_ADDRESSES).map(|address| SocketAddr::new(address, 0));
+            let addresses = address.into_iter().map(|address| SocketAddr::new(address, 0));
             Ok(Box::new(addresses) as reqwest::dns::Addrs)
         })
     }
 }
 
 impl Shared {
+    /// Resolves `name`, leaves its addresses with the exchange for failover, and returns the one to dial first.
+    async fn first_address(&self, name: &str) -> Result<Option<IpAddr>, ResolveError> {
+        phase::enter(Phase::Dns);
+        let addresses = self.addresses(name).await?;
+        phase::enter(Phase::Connect);
+        let failed =
+            |address: &IpAddr| self.demoted().peek(address).is_some_and(|at| at.elapsed() < DEMOTION);
+        let order = Failover::new(addresses, failed);
+        let first = order.current();
+        phase::failover(|failover| *failover = order);
+        Ok(first)
+    }
+
+    fn demoted(&self) -> MutexGuard<'_, LruCache<IpAddr, Instant>> {
+        self.demoted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, ResolveError> {
         let name = name.strip_suffix('.').unwrap_or(name);
         let found = match self.table.get(name) {
@@ -117,11 +148,7 @@ impl Shared {
             let message = format!("{message} (remembered)");
             return Err(ResolveError { kind: ResolveErrorKind::Failed, message });
         }
-        let failed = || ResolveError {
-            kind: ResolveErrorKind::Failed,
-            message: format!("cannot resolve {name}: the resolver is shut down"),
-        };
-        let _permit = self.permits.acquire().await.map_err(|_| failed())?;
+        let _permit = phase::queue_for_dns(&self.permits, 1).await;
         let answer = self.resolver.resolve(name).await;
         let mut failing = self.failing();
         match &answer {
@@ -143,7 +170,7 @@ impl Shared {
             found.retain(|address| match self.guard.check(*address) {
                 Ok(()) => true,
                 Err(refused) => {
-                    refusal = Some(refused);
+                    refusal.get_or_insert(refused);
                     false
                 }
             });

@@ -2,8 +2,8 @@
 //! one timing be kept per phase, although the HTTP library opens connections inside of itself. Not the deadlines.
 //!
 //! How it is known: the request's future is polled with a task-local [`Progress`]. A layer around the library's connector
-//! ([`PhaseLayer`]) picks it up when a connection is begun and sets it again around each poll of the connecting, which
-//! the library may go on with in a task of its own. The resolver marks the beginning and the end of DNS; rustls asks
+//! ([`PhaseLayer`]) marks the beginning and the end of connecting, and cancels a connection that the library would finish
+//! in the background, outside the descriptor budget. The resolver marks the beginning and the end of DNS; rustls asks
 //! its session store for a hint exactly when it builds a ClientHello, which marks the beginning of TLS.
 
 use std::future::Future;
@@ -12,8 +12,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
+use url::Url;
 
+use super::failover::Failover;
 use super::timings::Timings;
 use super::tls::TlsInfo;
 
@@ -24,6 +27,8 @@ tokio::task_local! {
 /// What an exchange waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
+    /// Capacity for a DNS lookup. This is not the host's doing, so no deadline runs.
+    Queued,
     /// Addresses of a name.
     Dns,
     /// A TCP connection.
@@ -47,18 +52,17 @@ struct State {
     tls: Option<Duration>,
     /// The connection that carries the request was opened for it.
     opened: bool,
-    /// The request was given another connection; what becomes of the one begun for it is not its business any more.
-    detached: bool,
+    queued: Option<Duration>,
+    failover: Failover,
+    missing_issuer: Option<Url>,
     tls_info: Option<TlsInfo>,
 }
 
 impl State {
     fn enter(&mut self, phase: Phase) {
-        if self.detached {
-            return;
-        }
         let now = Instant::now();
         let slot = match self.phase {
+            Phase::Queued => Some(&mut self.queued),
             Phase::Dns => Some(&mut self.dns),
             Phase::Connect => Some(&mut self.connect),
             Phase::Tls => Some(&mut self.tls),
@@ -81,7 +85,9 @@ impl Progress {
             connect: None,
             tls: None,
             opened: false,
-            detached: false,
+            queued: None,
+            failover: Failover::default(),
+            missing_issuer: None,
             tls_info: None,
         })))
     }
@@ -99,6 +105,26 @@ impl Progress {
     pub(super) fn phase(&self) -> (Phase, Instant) {
         let state = self.state();
         (state.phase, state.since)
+    }
+
+    /// Ends the current phase and begins `phase`.
+    pub(super) fn enter(&self, phase: Phase) {
+        self.state().enter(phase);
+    }
+
+    /// Time spent in [`Phase::Queued`].
+    pub(super) fn queued(&self) -> Duration {
+        self.state().queued.unwrap_or_default()
+    }
+
+    /// Reads or changes the addresses left to try.
+    pub(super) fn failover<R>(&self, with: impl FnOnce(&mut Failover) -> R) -> R {
+        with(&mut self.state().failover)
+    }
+
+    /// The URL of the certificate that the server's chain lacked.
+    pub(super) fn take_missing_issuer(&self) -> Option<Url> {
+        self.state().missing_issuer.take()
     }
 
     /// Whether this exchange opened its connection.
@@ -119,7 +145,7 @@ impl Progress {
             connect: state.connect,
             tls: state.tls,
             first_byte: None,
-            total: started.elapsed(),
+            total: started.elapsed().saturating_sub(state.queued.unwrap_or_default()),
             reused: phase == Phase::Waiting && !state.opened,
         }
     }
@@ -133,7 +159,25 @@ impl Progress {
 
 /// Marks on the note of the exchange that is being polled, if any.
 pub(super) fn enter(phase: Phase) {
-    let _ = CURRENT.try_with(|progress| progress.state().enter(phase));
+    let _ = CURRENT.try_with(|progress| progress.enter(phase));
+}
+
+/// [`Progress::failover`] of the exchange that is being polled, if any.
+pub(super) fn failover<R>(with: impl FnOnce(&mut Failover) -> R) -> Option<R> {
+    CURRENT.try_with(|progress| progress.failover(with)).ok()
+}
+
+/// Takes permits for a DNS lookup, with the exchange's deadlines paused. `None` if the semaphore is closed.
+pub(super) async fn queue_for_dns(semaphore: &Semaphore, permits: u32) -> Option<SemaphorePermit<'_>> {
+    enter(Phase::Queued);
+    let permit = semaphore.acquire_many(permits).await.ok();
+    enter(Phase::Dns);
+    permit
+}
+
+/// Records where the certificate that the server's chain lacks can be downloaded.
+pub(super) fn note_missing_issuer(url: Url) {
+    let _ = CURRENT.try_with(|progress| progress.state().missing_issuer = Some(url));
 }
 
 /// Marks the beginning of a TLS handshake.
@@ -167,51 +211,41 @@ pub(super) struct PhaseService<S> {
 
 impl<S, R> tower::Service<R> for PhaseService<S>
 where
-    S: tower::Service<R>,
+    S: tower::Service<R, Error = tower::BoxError>,
+    S::Future: Send + 'static,
 {
     type Response = S::Response;
     type Error = S::Error;
-    type Future = Connecting<S::Future>;
+    type Future = Pin<Box<dyn Future<Output = Result<S::Response, S::Error>> + Send>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, target: R) -> Connecting<S::Future> {
-        enter(Phase::Connect);
+    fn call(&mut self, target: R) -> Self::Future {
         let progress = CURRENT.try_with(Arc::clone).ok();
-        Connecting { inner: Box::pin(self.inner.call(target)), progress }
-    }
-}
-
-/// A connection being opened.
-pub(super) struct Connecting<F> {
-    inner: Pin<Box<F>>,
-    progress: Option<Arc<Progress>>,
-}
-
-impl<F, C, E> Future for Connecting<F>
-where
-    F: Future<Output = Result<C, E>>,
-{
-    type Output = F::Output;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        let Some(progress) = self.progress.clone() else { return self.inner.as_mut().poll(cx) };
-        let foreground = CURRENT.try_with(|current| Arc::ptr_eq(current, &progress)).unwrap_or(false);
-        if !foreground {
-            let mut state = progress.state();
-            state.enter(Phase::Waiting);
-            state.detached = true;
-        }
-        let polled = progress.poll(|| self.inner.as_mut().poll(cx));
-        if let Poll::Ready(Ok(_)) = &polled {
-            let mut state = progress.state();
-            if !state.detached {
+        let connecting = self.inner.call(target);
+        Box::pin(async move {
+            // Connections are closed and returned for reuse by their own tasks. Let those run before opening a socket.
+            tokio::task::yield_now().await;
+            enter(Phase::Connect);
+            let mut connecting = std::pin::pin!(connecting);
+            let connection = std::future::poll_fn(|cx| {
+                if CURRENT.try_with(|_| ()).is_ok() {
+                    return connecting.as_mut().poll(cx);
+                }
+                if let Some(progress) = &progress {
+                    progress.enter(Phase::Waiting);
+                }
+                Poll::Ready(Err("the request got another connection".into()))
+            })
+            .await?;
+            if let Some(progress) = progress {
+                let mut state = progress.state();
                 state.enter(Phase::Waiting);
                 state.opened = true;
             }
-        }
-        polled
+            Ok(connection)
+        })
     }
 }

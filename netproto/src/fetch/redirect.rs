@@ -16,7 +16,7 @@ pub enum RedirectError {
     /// The value is not a URL.
     #[error("a redirect to {location:?}, which is not a URL: {reason}")]
     Invalid {
-        /// As received; bytes that are not UTF-8 are replaced.
+        /// As received; bytes that are not UTF-8 are percent-encoded.
         location: String,
         /// What the URL parser says.
         reason: url::ParseError,
@@ -31,7 +31,7 @@ pub enum RedirectError {
 /// 301, 302, 303, 307 and 308 redirect. 300 is not followed: its `Location` is only the server's preference among
 /// choices in the body (RFC 9110 15.4.1), which is a page with links. 304, 305 and 306 are no redirects.
 ///
-/// Bytes outside of ASCII are taken as UTF-8, as browsers do, and end up percent-encoded. A target without a fragment
+/// Bytes outside of ASCII are percent-encoded as they came, whether UTF-8 or not. A target without a fragment
 /// inherits the one of `base` (RFC 9110 10.2.2). Of several `Location` headers the first counts.
 ///
 /// # Errors
@@ -41,8 +41,8 @@ pub fn location(base: &Url, status: StatusCode, headers: &HeaderMap) -> Result<O
         return Ok(None);
     }
     let value = headers.get(header::LOCATION).ok_or(RedirectError::Missing)?;
-    let text = String::from_utf8_lossy(value.as_bytes());
-    let text = text.trim_matches(|c: char| c.is_ascii_whitespace() || c.is_control());
+    let text = escape_invalid_utf8(value.as_bytes());
+    let text = text.trim_matches(|c: char| c.is_ascii_whitespace() || c.is_ascii_control());
     if text.is_empty() {
         return Err(RedirectError::Empty);
     }
@@ -56,4 +56,14 @@ pub fn location(base: &Url, status: StatusCode, headers: &HeaderMap) -> Result<O
         target.set_fragment(base.fragment());
     }
     Ok(Some(target))
+}
+
+/// Valid UTF-8 is left to the URL parser, which encodes it to the same bytes.
+fn escape_invalid_utf8(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|byte| format!("%{byte:02X}")));
+    }
+    text
 }

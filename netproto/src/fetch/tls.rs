@@ -1,4 +1,4 @@
-//! The TLS client: which roots are trusted, which protocols are offered, and the two places where rustls lets one look
+//! The TLS client: how certificates are verified, which protocols are offered, and the two places where rustls lets one look
 //! on, which tell when a handshake begins and what it agreed on.
 
 use std::sync::Arc;
@@ -8,12 +8,13 @@ use rustls::client::{
     ClientSessionMemoryCache, ClientSessionStore, Resumption, Tls12ClientSessionValue,
     Tls13ClientSessionValue, WebPkiServerVerifier,
 };
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, NamedGroup, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, NamedGroup, SignatureScheme};
 
 use super::config::{ConfigError, HttpVersions};
+use super::intermediates::{self, Intermediates};
 use super::phase;
+use super::trust::{self, Trust};
 
 /// Servers whose sessions are remembered for resumption.
 const SESSIONS: usize = 4096;
@@ -29,21 +30,23 @@ pub struct TlsInfo {
     pub certificate: Option<Vec<u8>>,
 }
 
-/// The client configuration: the bundled Mozilla roots, and those of `ca_pem` beside them.
-pub(super) fn client_config(ca_pem: Option<&[u8]>, http: HttpVersions) -> Result<ClientConfig, ConfigError> {
+/// The client configuration: the bundled and system roots, and those of `ca_pem` beside them.
+pub(super) fn client_config(
+    ca_pem: Option<&[u8]>,
+    http: HttpVersions,
+    downloaded: Arc<Intermediates>,
+) -> Result<ClientConfig, ConfigError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
-    if let Some(pem) = ca_pem {
-        add_pem(&mut roots, pem)?;
-    }
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
-        .build()
-        .map_err(|error| ConfigError::Tls(error.to_string()))?;
+    let trust = Trust::new(ca_pem)?;
+    let verifier =
+        WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), Arc::clone(&provider))
+            .build()
+            .map_err(|error| ConfigError::Tls(error.to_string()))?;
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| ConfigError::Tls(error.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Onlooker { verifier }))
+        .with_custom_certificate_verifier(Arc::new(Verifier { verifier, trust, downloaded }))
         .with_no_client_auth();
     config.resumption =
         Resumption::store(Arc::new(Sessions { cache: ClientSessionMemoryCache::new(SESSIONS) }));
@@ -53,19 +56,6 @@ pub(super) fn client_config(ca_pem: Option<&[u8]>, http: HttpVersions) -> Result
         HttpVersions::Http2 => vec![b"h2".to_vec()],
     };
     Ok(config)
-}
-
-fn add_pem(roots: &mut RootCertStore, pem: &[u8]) -> Result<(), ConfigError> {
-    let mut added = 0;
-    for certificate in CertificateDer::pem_slice_iter(pem) {
-        let certificate = certificate.map_err(|error| ConfigError::CaPem(error.to_string()))?;
-        roots.add(certificate).map_err(|error| ConfigError::CaPem(error.to_string()))?;
-        added += 1;
-    }
-    if added == 0 {
-        return Err(ConfigError::CaPem("it has no CERTIFICATE section".to_owned()));
-    }
-    Ok(())
 }
 
 /// A session store that also tells when a handshake begins: rustls asks for the hint when it builds a ClientHello.
@@ -114,13 +104,15 @@ impl ClientSessionStore for Sessions {
     }
 }
 
-/// Verifies as webpki does, and notes what it saw.
+/// Verifies with webpki, which it extends by pinned certificates and downloaded intermediates, and notes what it saw.
 #[derive(Debug)]
-struct Onlooker {
+struct Verifier {
     verifier: Arc<WebPkiServerVerifier>,
+    trust: Trust,
+    downloaded: Arc<Intermediates>,
 }
 
-impl ServerCertVerifier for Onlooker {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -130,7 +122,38 @@ impl ServerCertVerifier for Onlooker {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         phase::note_tls(|tls| tls.certificate = Some(end_entity.to_vec()));
-        self.verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+        let verify = |chain: &[CertificateDer<'_>]| {
+            self.verifier.verify_server_cert(end_entity, chain, server_name, ocsp_response, now)
+        };
+        let mut verdict = verify(intermediates);
+        if verdict.is_ok() {
+            return verdict;
+        }
+        if self.trust.pins(end_entity) {
+            return trust::verify_pinned(end_entity, server_name, now)
+                .map(|()| ServerCertVerified::assertion());
+        }
+        let unknown_issuer = rustls::Error::from(CertificateError::UnknownIssuer);
+        if matches!(verdict, Err(rustls::Error::InvalidCertificate(CertificateError::Other(_))))
+            && trust::is_self_issued(end_entity)
+        {
+            // webpki would complain about `CA:TRUE`, which hides the cause.
+            return Err(unknown_issuer);
+        }
+        let mut chain = intermediates.to_vec();
+        while verdict.as_ref().err() == Some(&unknown_issuer)
+            && chain.len() < intermediates.len() + intermediates::MAX_MISSING
+            && let Some(url) = intermediates::missing_issuer(end_entity, &chain)
+        {
+            let Some(issuer) = self.downloaded.get(&url) else {
+                // Verification cannot wait for a download. The fetcher makes it and connects again.
+                phase::note_missing_issuer(url);
+                break;
+            };
+            chain.push(issuer);
+            verdict = verify(&chain);
+        }
+        verdict
     }
 
     fn verify_tls12_signature(

@@ -97,6 +97,7 @@ pub fn main() -> ExitCode {
         }
     };
     logging();
+    crate::descriptors::raise_limit();
     let result = match cli.command {
         Command::Crawl(options) => crawl::run(*options),
         Command::Fetch(args) => fetch::run(*args),

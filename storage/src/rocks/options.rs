@@ -4,6 +4,7 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
     DataBlockIndexType, LogLevel, Options, WriteBufferManager,
 };
+use rustix::process::{Resource, getrlimit};
 
 use crate::engine::Family;
 
@@ -16,7 +17,7 @@ pub struct RocksOptions {
     pub memtable_bytes: usize,
     /// Bytes of live write-ahead log, which bound the time of a restart. Families that hold old log files are flushed.
     pub wal_bytes: u64,
-    /// Files held open.
+    /// Files held open. By default an eighth of the soft limit on open files, from 20 to 4,096.
     pub open_files: i32,
     /// Threads for flushes and compactions.
     pub background_jobs: i32,
@@ -30,11 +31,16 @@ impl Default for RocksOptions {
             cache_bytes: 64 << 20,
             memtable_bytes: 64 << 20,
             wal_bytes: 64 << 20,
-            open_files: 512,
+            open_files: open_files(getrlimit(Resource::Nofile).current),
             background_jobs: 2,
             niceness: 0,
         }
     }
+}
+
+/// RocksDB's share of the limit on open files. It does not go below 20 itself; the upper bound is for memory.
+fn open_files(limit: Option<u64>) -> i32 {
+    limit.and_then(|limit| i32::try_from(limit / 8).ok()).unwrap_or(i32::MAX).clamp(20, 4096)
 }
 
 /// Options of the whole database.
@@ -56,6 +62,8 @@ pub(super) fn database(bounds: &RocksOptions, memtables: Option<&WriteBufferMana
 
     options.set_max_total_wal_size(bounds.wal_bytes);
     options.set_max_open_files(bounds.open_files);
+    // The bound is split among the table cache's shards and rounded up; the default 64 are too many for a small one.
+    options.set_table_cache_num_shard_bits(if bounds.open_files < 512 { 2 } else { 6 });
     options.set_max_background_jobs(bounds.background_jobs);
     if let Some(memtables) = memtables {
         options.set_write_buffer_manager(memtables);

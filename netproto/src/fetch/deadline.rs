@@ -1,0 +1,48 @@
+//! Polling under a deadline that moves as an exchange proceeds.
+
+use std::pin::Pin;
+use std::task::Poll;
+
+use tokio::time::{Instant, Sleep};
+
+use super::failure::FailureKind;
+
+/// Polls until there is a result or `due` fails. `due` says when it must be asked again at the latest; it is not asked
+/// more often than the polling goes on, so that a body that flows costs no timer operations.
+pub(super) async fn within<T>(
+    mut sleep: Pin<&mut Sleep>,
+    mut due: impl FnMut(Instant) -> Result<Instant, FailureKind>,
+    mut poll: impl FnMut(&mut std::task::Context<'_>) -> Poll<T>,
+) -> Result<T, FailureKind> {
+    std::future::poll_fn(|cx| {
+        if let Poll::Ready(value) = poll(cx) {
+            return Poll::Ready(Ok(value));
+        }
+        let mut next = match due(Instant::now()) {
+            Ok(next) => next,
+            Err(kind) => return Poll::Ready(Err(kind)),
+        };
+        loop {
+            if next < sleep.deadline() || sleep.is_elapsed() {
+                sleep.as_mut().reset(next);
+            }
+            if sleep.as_mut().poll(cx).is_pending() {
+                return Poll::Pending;
+            }
+            next = match due(Instant::now()) {
+                Ok(next) => next,
+                Err(kind) => return Poll::Ready(Err(kind)),
+            };
+        }
+    })
+    .await
+}
+
+/// The earlier of two deadlines, or the failure of the first that has passed.
+pub(super) fn earliest(now: Instant, ends: [(Instant, FailureKind); 2]) -> Result<Instant, FailureKind> {
+    let [(first, _), (second, _)] = ends;
+    match ends.into_iter().find(|(end, _)| *end <= now) {
+        Some((_, kind)) => Err(kind),
+        None => Ok(first.min(second)),
+    }
+}

@@ -1,0 +1,228 @@
+//! The connection pool's policy, for any transport: a connection is a value that closes when its last clone is dropped.
+//!
+//! Every request in flight counts as one descriptor, and so does every pooled connection. That includes requests on a
+//! multiplexed connection, since each may have to reconnect. Requests wait for a slot in FIFO order, and pooled
+//! connections make room for them, least recently used origin first.
+
+use std::collections::VecDeque;
+use std::hash::Hash;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use lru::LruCache;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// The bounds of a [`Pool`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PoolLimits {
+    /// Requests in flight and pooled connections together.
+    pub(super) total: usize,
+    /// Requests in flight.
+    pub(super) active: usize,
+    /// Pooled connections.
+    pub(super) idle: usize,
+}
+
+/// Connections `C` by origin `K`.
+pub(super) struct Pool<K, C> {
+    limits: PoolLimits,
+    slots: Semaphore,
+    state: Mutex<State<K, C>>,
+}
+
+struct State<K, C> {
+    origins: LruCache<K, Origin<C>>,
+    pooled: usize,
+    active: usize,
+}
+
+struct Origin<C> {
+    /// Oldest first, never empty.
+    connections: VecDeque<C>,
+    /// There is one connection, which stays in the pool while requests use it.
+    multiplexed: bool,
+}
+
+impl<K, C> Pool<K, C> {
+    fn state(&self) -> MutexGuard<'_, State<K, C>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<K: Hash + Eq + Clone, C: Clone> Pool<K, C> {
+    pub(super) fn new(limits: PoolLimits) -> Self {
+        let state = State { origins: LruCache::unbounded(), pooled: 0, active: 0 };
+        Self { limits, slots: Semaphore::new(limits.active), state: Mutex::new(state) }
+    }
+
+    /// Waits for a slot. If no pooled connection comes with it, the caller may open one.
+    pub(super) async fn acquire(&self, key: K) -> (Slot<'_, K, C>, Option<C>) {
+        // The semaphore is never closed.
+        let permit = self.slots.acquire().await.ok();
+        let mut state = self.state();
+        state.active += 1;
+        let (connection, shared) = match state.origins.get(&key) {
+            Some(origin) if origin.multiplexed => (origin.connections.front().cloned(), true),
+            Some(_) => (state.take(&key, VecDeque::pop_back), false),
+            None => (None, false),
+        };
+        state.evict(self.limits);
+        (Slot { pool: self, key, shared, counted: true, _permit: permit }, connection)
+    }
+
+    /// Closes the pooled connections of the origins that match.
+    pub(super) fn close(&self, matches: impl Fn(&K) -> bool) {
+        let State { origins, pooled, .. } = &mut *self.state();
+        origins.retain(|key, origin| {
+            let close = matches(key);
+            if close {
+                *pooled -= origin.connections.len();
+            }
+            !close
+        });
+    }
+}
+
+impl<K: Hash + Eq + Clone, C> State<K, C> {
+    fn take(&mut self, key: &K, pop: fn(&mut VecDeque<C>) -> Option<C>) -> Option<C> {
+        let origin = self.origins.peek_mut(key)?;
+        let connection = pop(&mut origin.connections)?;
+        self.pooled -= 1;
+        if origin.connections.is_empty() {
+            self.origins.pop(key);
+        }
+        Some(connection)
+    }
+
+    fn remove(&mut self, key: &K) {
+        self.pooled -= self.origins.pop(key).map_or(0, |origin| origin.connections.len());
+    }
+
+    fn evict(&mut self, limits: PoolLimits) {
+        while self.pooled > limits.idle.min(limits.total.saturating_sub(self.active)) {
+            let Some(key) = self.origins.peek_lru().map(|(key, _)| key.clone()) else { return };
+            self.take(&key, VecDeque::pop_front);
+        }
+    }
+}
+
+/// The right to have one request in flight. Dropping it returns no connection to the pool.
+pub(super) struct Slot<'a, K, C> {
+    pool: &'a Pool<K, C>,
+    key: K,
+    /// The request uses the origin's multiplexed connection.
+    shared: bool,
+    /// Still part of [`State::active`].
+    counted: bool,
+    _permit: Option<SemaphorePermit<'a>>,
+}
+
+impl<K: Hash + Eq + Clone, C: Clone> Slot<'_, K, C> {
+    /// Offers a multiplexed connection to all requests for the origin. If another was offered first, returns that one.
+    pub(super) fn share(&mut self, connection: &C) -> Option<C> {
+        if std::mem::replace(&mut self.shared, true) {
+            return None;
+        }
+        let mut state = self.pool.state();
+        if let Some(origin) = state.origins.get(&self.key).filter(|origin| origin.multiplexed) {
+            return origin.connections.front().cloned();
+        }
+        state.remove(&self.key);
+        let origin = Origin { connections: [connection.clone()].into(), multiplexed: true };
+        state.origins.put(self.key.clone(), origin);
+        state.pooled += 1;
+        state.evict(self.pool.limits);
+        None
+    }
+
+    /// Withdraws the shared connection, if this request used it: the origin no longer multiplexes.
+    pub(super) fn unshare(&self) {
+        if self.shared {
+            self.pool.state().remove(&self.key);
+        }
+    }
+
+    /// Ends the request and pools its exclusive connection, unless the origin already has `per_origin` idle ones.
+    pub(super) fn keep(mut self, connection: C, per_origin: usize) {
+        if self.shared || per_origin == 0 {
+            return;
+        }
+        let mut state = self.pool.state();
+        self.counted = false;
+        state.active -= 1;
+        let empty = || Origin { connections: VecDeque::new(), multiplexed: false };
+        let origin = state.origins.get_or_insert_mut_ref(&self.key, empty);
+        if !origin.multiplexed && origin.connections.len() < per_origin {
+            origin.connections.push_back(connection);
+            state.pooled += 1;
+            state.evict(self.pool.limits);
+        }
+    }
+}
+
+impl<K, C> Drop for Slot<'_, K, C> {
+    fn drop(&mut self) {
+        if self.counted {
+            self.pool.state().active -= 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures_util::FutureExt as _;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const LIMITS: PoolLimits = PoolLimits { total: 4, active: 3, idle: 3 };
+
+    #[tokio::test]
+    async fn the_least_recently_used_origin_is_evicted() {
+        let pool = Pool::new(LIMITS);
+        let mut reused = String::new();
+        for origin in "abcadacb".chars() {
+            let (slot, connection) = pool.acquire(origin).await;
+            reused.push(connection.unwrap_or('-'));
+            slot.keep(origin, 1);
+        }
+        assert_eq!(reused, "---a-ac-");
+    }
+
+    #[tokio::test]
+    async fn the_first_multiplexed_connection_serves_all_until_it_is_withdrawn() {
+        let pool = Pool::new(LIMITS);
+        let (mut first, mut second) = (pool.acquire('a').await.0, pool.acquire('a').await.0);
+        assert_eq!((first.share(&1), second.share(&2)), (None, Some(1)));
+        assert_eq!(pool.acquire('a').await.1, Some(1));
+        first.unshare();
+        assert_eq!(pool.acquire('a').await.1, None);
+    }
+
+    proptest! {
+        #[test]
+        fn open_connections_stay_within_the_limits(steps in prop::collection::vec((0..8, 0..5), 0..100)) {
+            let (pool, open) = (Pool::new(LIMITS), Arc::new(()));
+            let mut held = VecDeque::new();
+            for (step, origin) in steps {
+                if step < 4 {
+                    let acquired = pool.acquire(origin).now_or_never();
+                    prop_assert_eq!(acquired.is_some(), held.len() < LIMITS.active);
+                    held.extend(acquired.map(|(slot, kept)| (slot, kept.unwrap_or_else(|| open.clone()))));
+                } else if let Some((mut slot, connection)) = held.pop_front() {
+                    match step {
+                        4 => drop(slot.share(&connection)),
+                        5 => slot.unshare(),
+                        _ => slot.keep(connection, 2),
+                    }
+                }
+                prop_assert!(Arc::strong_count(&open) - 1 <= LIMITS.total.min(held.len() + LIMITS.idle));
+            }
+            drop(held);
+            pool.close(|_| true);
+            let state = pool.state();
+            prop_assert_eq!((Arc::strong_count(&open), state.pooled, state.active), (1, 0, 0));
+        }
+    }
+}

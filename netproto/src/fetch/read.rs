@@ -1,0 +1,107 @@
+//! Reading a response body under its deadlines and the bound on large bodies.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, Sleep};
+
+use super::body::{Cut, Intake};
+use super::config::Deadlines;
+use super::deadline::{earliest, within};
+use super::failure::{FailureKind, walk};
+
+/// Bodies over 1 MiB that are in memory at the same time; further ones wait for their turn, which counts against
+/// none of their deadlines. It bounds memory whatever the servers send: with the default caps to some 300 MiB.
+pub const LARGE_BODIES: usize = 8;
+/// Bytes, as received or decoded, from which on a body is large.
+const LARGE_BODY: u64 = 1 << 20;
+
+/// A large body's place in memory.
+pub(super) struct Room<'a> {
+    pub(super) places: &'a Arc<Semaphore>,
+    pub(super) taken: Option<OwnedSemaphorePermit>,
+}
+
+impl Room<'_> {
+    /// Waits for a place and returns how long that took. It ends: whoever has a place has deadlines.
+    async fn wait(&mut self) -> Duration {
+        let since = Instant::now();
+        // It is never closed; if it were, there would be no bound to keep.
+        self.taken = self.places.clone().acquire_owned().await.ok();
+        since.elapsed()
+    }
+}
+
+/// Reads the body to its end or to a cap. `Ok(Some)`: it ended too early or is broken.
+pub(super) async fn read_body(
+    mut response: reqwest::Response,
+    intake: &mut Intake,
+    room: &mut Room<'_>,
+    deadlines: &Deadlines,
+    started: Instant,
+    mut sleep: Pin<&mut Sleep>,
+) -> Result<Option<Cut>, FailureKind> {
+    let mut end = started + deadlines.total;
+    let mut last = Instant::now();
+    let mut window_end = last;
+    let mut window_bytes = 0;
+    if let Some(rate) = deadlines.min_rate {
+        window_end += rate.window;
+    }
+    loop {
+        let received = intake.wire_bytes();
+        let due = |now: Instant| {
+            let next = earliest(
+                now,
+                [(last + deadlines.idle, FailureKind::IdleTimeout), (end, FailureKind::TotalTimeout)],
+            )?;
+            let Some(rate) = deadlines.min_rate else { return Ok(next) };
+            if now >= window_end {
+                if received - window_bytes < rate.bytes {
+                    return Err(FailureKind::TooSlow);
+                }
+                window_bytes = received;
+                window_end = now + rate.window;
+            }
+            Ok(next.min(window_end))
+        };
+        let mut chunk = std::pin::pin!(response.chunk());
+        match within(sleep.as_mut(), due, |cx| chunk.as_mut().poll(cx)).await? {
+            Ok(Some(bytes)) => {
+                if !intake.push(bytes) {
+                    return Ok(None);
+                }
+                if intake.held_bytes() > LARGE_BODY && room.taken.is_none() {
+                    // Our own waiting is not the server's slowness.
+                    let waited = room.wait().await;
+                    end += waited;
+                    window_end += waited;
+                }
+            }
+            Ok(None) => return Ok(None),
+            Err(error) => return Ok(Some(cut_of(&error))),
+        }
+        last = Instant::now();
+    }
+}
+
+/// What an error while reading the body says about the body.
+fn cut_of(error: &reqwest::Error) -> Cut {
+    let mut cut = Cut::Incomplete;
+    walk(error, &mut |error| {
+        if let Some(error) = error.downcast_ref::<std::io::Error>() {
+            use std::io::ErrorKind as K;
+            if matches!(error.kind(), K::InvalidInput | K::InvalidData) && error.raw_os_error().is_none() {
+                cut = Cut::Framing;
+            }
+        }
+        if let Some(error) = error.downcast_ref::<h2::Error>()
+            && error.reason() == Some(h2::Reason::PROTOCOL_ERROR)
+        {
+            cut = Cut::Framing;
+        }
+    });
+    cut
+}

@@ -1,0 +1,167 @@
+//! HTTP/1.1 and HTTP/2 connections for the process-wide [`Pool`].
+//!
+//! reqwest can neither bound its pool over all hosts nor close one connection. So each connection is a `Client` of its
+//! own, which serves one origin, keeps one socket, and closes it when dropped. Clients share their resolver and TLS state.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use http::{StatusCode, Version, header};
+use reqwest::{Client, Response};
+use url::{Position, Url};
+
+use super::budget::BUDGET;
+use super::config::{ConfigError, FetcherConfig, HttpVersions};
+use super::names::Names;
+use super::phase::PhaseLayer;
+use super::pool::{Pool, Slot};
+
+/// Header fields of a response that are taken; more make the exchange fail.
+const MAX_HEADERS: usize = 256;
+/// Size of an HTTP/2 response head that is taken, decompressed, each field counted with 32 bytes more (RFC 9113 6.5.2).
+const MAX_HEADER_LIST: u32 = 64 * 1024;
+/// What an HTTP/2 server may send ahead of being read, per stream and per connection.
+const STREAM_WINDOW: u32 = 256 * 1024;
+const CONNECTION_WINDOW: u32 = 1024 * 1024;
+/// A quiet HTTP/2 connection with requests on it is asked for a sign of life this often, and is given up after this long.
+const PING_EVERY: Duration = Duration::from_secs(20);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The transport's id and an origin. Fetchers differ in trust, guard and proxy, so they never share a connection.
+type Key = (u64, Box<str>);
+
+static POOL: LazyLock<Pool<Key, Client>> = LazyLock::new(|| Pool::new(BUDGET.pool));
+static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+
+/// Makes the connections of one fetcher. Dropping it closes the idle ones.
+pub(super) struct Transport {
+    id: u64,
+    names: Arc<Names>,
+    tls: rustls::ClientConfig,
+    proxy: Option<reqwest::Proxy>,
+    http: HttpVersions,
+    idle_per_host: usize,
+    idle_timeout: Duration,
+}
+
+impl Transport {
+    pub(super) fn new(
+        config: &FetcherConfig,
+        names: Names,
+        tls: rustls::ClientConfig,
+    ) -> Result<Self, ConfigError> {
+        let transport = Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            names: Arc::new(names),
+            tls,
+            proxy: config.proxy.as_ref().map(proxy).transpose()?,
+            http: config.http,
+            idle_per_host: config.idle_per_host,
+            idle_timeout: config.idle_timeout,
+        };
+        // Reports a configuration that reqwest rejects now, not at the first request.
+        transport.client()?;
+        Ok(transport)
+    }
+
+    /// Waits for a slot in the pool. A new connection is dialled by its first request.
+    pub(super) async fn connection(&self, url: &Url) -> Result<Connection, ConfigError> {
+        let (mut slot, pooled) = POOL.acquire((self.id, url[..Position::BeforePath].into())).await;
+        let mut client = pooled.map_or_else(|| self.client(), Ok)?;
+        if self.http == HttpVersions::Http2 {
+            client = slot.share(&client).unwrap_or(client);
+        }
+        Ok(Connection { client, slot, reusable: false })
+    }
+
+    /// Pools a connection whose response was read to its end.
+    pub(super) fn release(&self, connection: Connection) {
+        if connection.reusable {
+            connection.slot.keep(connection.client, self.idle_per_host);
+        }
+    }
+
+    fn client(&self) -> Result<Client, ConfigError> {
+        let mut builder = Client::builder()
+            .tls_backend_preconfigured(self.tls.clone())
+            .dns_resolver(Arc::clone(&self.names))
+            .connector_layer(PhaseLayer)
+            .redirect(reqwest::redirect::Policy::none())
+            .retry(reqwest::retry::never())
+            .referer(false)
+            // Else the proxies of the environment are used.
+            .no_proxy()
+            .tcp_nodelay(true)
+            .pool_max_idle_per_host(self.idle_per_host.min(1))
+            .pool_idle_timeout(self.idle_timeout)
+            .http1_max_headers(MAX_HEADERS)
+            .http1_allow_obsolete_multiline_headers_in_responses(true)
+            .http1_ignore_invalid_headers_in_responses(true)
+            .http1_allow_spaces_after_header_name_in_responses(true)
+            .http2_max_header_list_size(MAX_HEADER_LIST)
+            .http2_initial_stream_window_size(STREAM_WINDOW)
+            .http2_initial_connection_window_size(CONNECTION_WINDOW)
+            .http2_keep_alive_interval(PING_EVERY)
+            .http2_keep_alive_timeout(PING_TIMEOUT);
+        builder = match self.http {
+            HttpVersions::Auto => builder,
+            HttpVersions::Http1 => builder.http1_only(),
+            HttpVersions::Http2 => builder.http2_prior_knowledge(),
+        };
+        if let Some(proxy) = &self.proxy {
+            builder = builder.proxy(proxy.clone());
+        }
+        builder.build().map_err(|error| ConfigError::Client(error.to_string()))
+    }
+}
+
+impl Drop for Transport {
+    fn drop(&mut self) {
+        POOL.close(|(id, _)| *id == self.id);
+    }
+}
+
+/// A connection in use by one request. Unless it is shared or released, dropping it closes it.
+pub(super) struct Connection {
+    pub(super) client: Client,
+    slot: Slot<'static, Key, Client>,
+    reusable: bool,
+}
+
+impl Connection {
+    /// Learns from a response head whether the connection can be shared or reused.
+    pub(super) fn observe(&mut self, response: &Response) {
+        if response.version() == Version::HTTP_2 {
+            self.slot.share(&self.client);
+        } else {
+            self.slot.unshare();
+            let closes = response.headers().get(header::CONNECTION).is_some_and(|value| value == "close");
+            self.reusable = !may_have_stray_body(response) && !closes;
+        }
+    }
+}
+
+/// Whether the server may send a body although the status forbids one. It would be read as the next response.
+fn may_have_stray_body(response: &Response) -> bool {
+    let headers = response.headers();
+    match response.status() {
+        // Its framing headers describe the cached page, so they tell nothing.
+        StatusCode::NOT_MODIFIED => true,
+        StatusCode::NO_CONTENT => {
+            headers.contains_key(header::TRANSFER_ENCODING)
+                || headers.get(header::CONTENT_LENGTH).is_some_and(|length| length != "0")
+        }
+        _ => false,
+    }
+}
+
+fn proxy(url: &Url) -> Result<reqwest::Proxy, ConfigError> {
+    let host = url.host_str().unwrap_or_default();
+    // No password in the message.
+    let bad = || ConfigError::Proxy(format!("{}://{host}", url.scheme()));
+    if host.is_empty() || !matches!(url.scheme(), "http" | "https" | "socks5h") {
+        return Err(bad());
+    }
+    reqwest::Proxy::all(url.as_str()).map_err(|_| bad())
+}
