@@ -56,6 +56,9 @@ struct DrillArgs {
     /// commands that kill, stop, start, freeze and thaw a node of it, cut a way and heal it.
     #[arg(long, value_name = "FILE")]
     on: Option<PathBuf>,
+    /// The `dolomedes` binary of an older release, for drills that upgrade. Without it, `all` skips them.
+    #[arg(long, value_name = "PATH", value_parser = old_binary)]
+    old_binary: Option<PathBuf>,
     /// How often to break it; each drill has its own default.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
@@ -68,6 +71,18 @@ struct DrillArgs {
     /// Write the report with its timelines as a page.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
+}
+
+/// The absolute path of a binary that says it is Dolomedes.
+fn old_binary(path: &str) -> Result<PathBuf, String> {
+    let path = fs::canonicalize(path).map_err(|error| error.to_string())?;
+    let version =
+        Command::new(&path).arg("--version").output().map_err(|error| format!("cannot run it: {error}"))?;
+    if version.stdout.starts_with(b"dolomedes ") {
+        Ok(path)
+    } else {
+        Err("not a `dolomedes` binary".to_owned())
+    }
 }
 
 fn main() -> ExitCode {
@@ -96,7 +111,7 @@ fn drills(args: &DrillArgs, out: &mut impl std::io::Write) -> ExitCode {
         say(format_args!("dolomedes-chaos: {wrong}"));
         ExitCode::from(2)
     };
-    let chosen = match choose(&args.names) {
+    let mut chosen = match choose(&args.names) {
         Ok(chosen) => chosen,
         Err(wrong) => return usage(wrong),
     };
@@ -112,6 +127,13 @@ fn drills(args: &DrillArgs, out: &mut impl std::io::Write) -> ExitCode {
     }
     if args.show {
         return code(chosen.iter().try_for_each(|plan| write!(out, "{}", plan.text)).map(|()| true));
+    }
+    if let Some(binary) = &args.old_binary {
+        chosen.iter_mut().for_each(|plan| plan.set_old_binary(binary));
+    } else if args.names == ["all"] {
+        for plan in chosen.extract_if(.., |plan| plan.needs_old_binary()) {
+            say(format_args!("{}: skipped, it needs `--old-binary PATH`", plan.name));
+        }
     }
     drill::own_mounts(&chosen, on.as_ref());
     if let Err(error) = mind_signals() {

@@ -26,13 +26,6 @@ fn is_kept(args: &[&str]) {
     assert_eq!(report["verdict"], "kept", "{report:#}");
 }
 
-/// The same for drills that need disks of their own, which only root can make.
-#[track_caller]
-fn is_kept_on_disks(name: &str) {
-    let root = Command::new("id").arg("-u").output().is_ok_and(|user| user.stdout == b"0\n");
-    if root { is_kept(&[name]) } else { assert_eq!(drill(&[name])["verdict"], "unknown") }
-}
-
 #[test]
 fn a_cluster_survives_its_leader() {
     is_kept(&["leader-kill"]);
@@ -78,24 +71,48 @@ fn all_nodes_can_be_restarted_one_after_the_other() {
     is_kept(&["rolling-restart"]);
 }
 
+/// The test suite has no older release, so this upgrades the current one to itself.
 #[test]
-fn a_power_cut_loses_nothing() {
-    is_kept_on_disks("power-cut");
+fn nodes_can_be_upgraded_one_by_one() {
+    is_kept(&["rolling-upgrade", "--old-binary", binary().to_str().unwrap()]);
 }
 
 #[test]
-fn a_disk_that_fails_ends_its_node_and_no_other() {
-    is_kept_on_disks("dead-disk");
+fn an_upgrade_drill_asks_for_the_old_binary() {
+    let report = drill(&["rolling-upgrade"]);
+    assert!(
+        report["verdict"] == "unknown" && report["found"].to_string().contains("--old-binary"),
+        "{report:#}"
+    );
 }
 
 #[test]
-fn a_disk_that_hangs_holds_up_no_cluster() {
-    is_kept_on_disks("hung-disk");
+fn a_job_crawls_more_hosts_than_the_nodes_have_descriptors() {
+    let dir = tempfile::tempdir().unwrap();
+    let plan = dir.path().join("small.yaml");
+    let text = "about: a small broad crawl\nopen-files: 256\nsteps: [broad-crawl: {hosts: 1500, pages: 2}]";
+    fs::write(&plan, text).unwrap();
+    is_kept(&[plan.to_str().unwrap()]);
 }
 
 #[test]
-fn full_disks_are_survived() {
-    is_kept_on_disks("full-disk");
+fn a_power_cut_loses_nothing_needs_root() {
+    is_kept(&["power-cut"]);
+}
+
+#[test]
+fn a_disk_that_fails_ends_its_node_and_no_other_needs_root() {
+    is_kept(&["dead-disk"]);
+}
+
+#[test]
+fn a_disk_that_hangs_holds_up_no_cluster_needs_root() {
+    is_kept(&["hung-disk"]);
+}
+
+#[test]
+fn full_disks_are_survived_needs_root() {
+    is_kept(&["full-disk"]);
 }
 
 #[test]

@@ -15,6 +15,7 @@ use dolomedes_netproto::wire::{Client, ClientError, v1};
 use dolomedes_tests::{
     cluster::Cluster,
     outcome::{Records, differences},
+    process::Process,
     site::{Scope, Site, Web, WebShape},
     wait::eventually,
 };
@@ -25,7 +26,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Stop, rig::wait_for};
+use super::{Stop, machines::Machines, rig::wait_for};
 use crate::invariant::{Violation, violation};
 
 /// Between two requests to a host.
@@ -68,7 +69,7 @@ pub(super) struct Crawled {
 
 impl Crawls {
     pub(super) fn start(
-        cluster: &Cluster,
+        machines: &Machines,
         client: Client,
         runtime: &Runtime,
         (seed, pages_per_host): (u64, usize),
@@ -79,7 +80,7 @@ impl Crawls {
         args.extend(["--allow-net", "127.0.0.0/8", "--delay", &delay, "--retry-delay", "50", "--seed"]);
         let seeds = first.seeds();
         args.extend(seeds.iter().map(String::as_str));
-        cluster.command(&args).expect_code(0);
+        Process::start(machines.original_client(&args)).wait(PATIENCE).expect_code(0);
         let over = Arc::new(AtomicBool::new(false));
         let all = runtime.spawn(follow(client, first, (seed, pages_per_host), over.clone()));
         let delays = DELAY * u32::try_from(pages_per_host).unwrap_or(u32::MAX);

@@ -3,6 +3,7 @@
 
 mod clocks;
 mod disks;
+mod launch;
 mod limits;
 
 use std::{
@@ -17,6 +18,7 @@ use dolomedes_tests::{
     say,
     wait::within,
 };
+use launch::Launch;
 pub(super) use limits::Limit;
 use limits::Torment;
 use tokio::runtime::Handle;
@@ -40,6 +42,7 @@ pub(super) struct Machines {
     pub(super) cluster: Cluster,
     /// If the cluster was not started here.
     hooks: Option<Hooks>,
+    launch: Launch,
     disks: Option<BTreeMap<u64, Disk>>,
     links: Option<Links>,
     /// Programs that do something to a node for as long as they run.
@@ -58,12 +61,16 @@ impl Machines {
     /// Starts as many nodes as the plan wants, or finds those that are there.
     pub(super) fn new(plan: &Plan, elsewhere: Option<&Elsewhere>, runtime: &Handle) -> Result<Self, Stop> {
         let own = elsewhere.is_none();
+        if own && plan.needs_old_binary() && plan.old_binary.is_none() {
+            return Err(not_here("pass `--old-binary PATH`, the `dolomedes` binary to upgrade from"));
+        }
         let mut machines = Self {
             cluster: match elsewhere {
                 Some(elsewhere) => elsewhere.cluster(plan)?,
                 None => Cluster::empty(false),
             },
             hooks: elsewhere.map(Hooks::new),
+            launch: Launch::new(plan),
             disks: (own && plan.breaks_disks()).then(BTreeMap::new),
             links: (own && plan.breaks_links()).then(|| Links::new(runtime.clone())),
             tormentors: BTreeMap::new(),
@@ -90,6 +97,7 @@ impl Machines {
 
     /// Starts one more node, and returns its number.
     pub(super) fn join(&mut self) -> Result<u64, Stop> {
+        self.launch.store(&self.cluster.next_dir())?;
         let disk = self.disks.as_ref().map(|_| Disk::new(self.cluster.next_dir())).transpose();
         let disk = disk.map_err(not_here)?;
         let node = match self.links.as_mut().map(Links::add).transpose().map_err(not_here)? {

@@ -3,6 +3,7 @@
 //!
 //! A verdict is `kept`, `broken`, or `unknown` where a fault could not be made here: what did not happen proves nothing.
 
+mod broad;
 mod crawl;
 mod disk;
 mod elsewhere;
@@ -16,6 +17,7 @@ mod report;
 mod rig;
 mod steps;
 mod totals;
+mod upgrade;
 
 use std::{
     os::unix::process::CommandExt as _,

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -20,6 +20,10 @@ const MOST: u32 = 10_000;
 const MOST_PAGES: usize = 10_000;
 /// Messages of a storm, at most: what is seen of each is kept.
 const MOST_MESSAGES: u32 = 1_000_000;
+/// Pages of a broad crawl at most: every request and record is kept in memory.
+const MAX_BROAD_PAGES: usize = 1_000_000;
+/// The lowest limit on open files that a plan may set.
+const MIN_OPEN_FILES: u32 = 256;
 /// Words that stand for nodes, beside the names that a plan gives and `n1`, `n2` … for the order of joining.
 const WORDS: [&str; 7] = ["leader", "queue-leader", "follower", "any", "others", "everybody", "it"];
 /// Whoever is no node. Only ways can be cut from and to them.
@@ -39,6 +43,7 @@ const OWN: &[(&str, &str)] = plans![
     "leader-freeze",
     "starvation",
     "rolling-restart",
+    "rolling-upgrade",
     "long-absence",
     "wrong-clocks",
     "node-lost",
@@ -55,6 +60,7 @@ const OWN: &[(&str, &str)] = plans![
     "bad-links",
     "two-incidents",
     "no-descriptors",
+    "broad-crawl",
     "no-memory",
     "late-consumers",
     "due-at-once",
@@ -89,6 +95,12 @@ pub struct Plan {
     /// Pages on each of eight hosts, five in a second, of each crawl: one follows the other until the drill is over.
     #[serde(default = "fifty")]
     pub(super) pages: usize,
+    /// The soft and hard limit on open files of each node.
+    #[serde(default)]
+    pub(super) open_files: Option<u32>,
+    /// The binary that nodes run until they are upgraded.
+    #[serde(skip)]
+    pub(super) old_binary: Option<PathBuf>,
     /// How often the steps are gone through, unless told otherwise.
     #[serde(default = "once")]
     pub rounds: u32,
@@ -124,6 +136,8 @@ pub(super) enum Step {
     Flood(u64),
     /// Puts many messages of one kind, lets all of them come up at once, and waits until they are worked off.
     Storm(Storm),
+    /// Runs a job over many hosts to its end.
+    BroadCrawl(BroadCrawl),
     /// Lets consumers take longer than their leases last, for so long.
     LateConsumers(Time),
     /// Waits until it is so, a minute at most.
@@ -139,6 +153,8 @@ pub(super) enum Step {
     Stop(Who),
     /// Starts nodes again that are down, on disks that are well.
     Start(Who),
+    /// Restarts nodes with the current binary. In a plan with this step, nodes start on the old binary.
+    Upgrade(Who),
     /// Lets processes stand still: they do not know that time passes.
     Freeze(Who),
     /// Lets them go on.
@@ -263,6 +279,15 @@ pub(super) struct Repeat {
     pub(super) steps: Vec<Step>,
 }
 
+/// See [`Step::BroadCrawl`].
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BroadCrawl {
+    pub(super) hosts: usize,
+    /// Pages per host.
+    pub(super) pages: usize,
+}
+
 /// See [`Step::Storm`].
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -298,6 +323,10 @@ pub(super) enum Expected {
     Whole,
     /// The nodes that the last step spoke of have gone on behind a snapshot since they were started.
     Snapshot,
+    /// The cluster version is the newest that every node supports.
+    Upgraded,
+    /// The old binary's command line works against the cluster.
+    OldClient,
 }
 
 /// See [`Step::Refused`].
@@ -378,6 +407,9 @@ fn parse(name: &str, text: &str) -> Result<Plan, String> {
     if !(1..=MOST).contains(&plan.rounds) {
         return Err(format!("`rounds: {}`: expected 1 to {MOST}", plan.rounds));
     }
+    if let Some(limit) = plan.open_files.filter(|limit| *limit < MIN_OPEN_FILES) {
+        return Err(format!("`open-files: {limit}`: expected at least {MIN_OPEN_FILES}"));
+    }
     let mut names: BTreeSet<String> = WORDS.iter().map(|word| (*word).to_owned()).collect();
     names.extend((1..=plan.nodes).map(|number| format!("n{number}")));
     check(&plan.steps, &mut names)?;
@@ -406,6 +438,13 @@ fn check(steps: &[Step], names: &mut BTreeSet<String>) -> Result<(), String> {
             Step::Storm(storm) if !(1..=MOST_MESSAGES).contains(&storm.messages) => {
                 return Err(format!("`messages: {}`: expected 1 to {MOST_MESSAGES}", storm.messages));
             }
+            Step::BroadCrawl(BroadCrawl { hosts, pages })
+                if !(1..=MAX_BROAD_PAGES).contains(&hosts.saturating_mul(*pages)) =>
+            {
+                return Err(format!(
+                    "`hosts: {hosts}, pages: {pages}`: expected 1 to {MAX_BROAD_PAGES} pages in all"
+                ));
+            }
             Step::Repeat(_) | Step::Storm(_) => check(step.inner(), names)?,
             _ => {}
         }
@@ -420,9 +459,19 @@ fn means_something(word: &str) -> bool {
 }
 
 impl Plan {
+    /// Whether the plan needs the binary of an older release.
+    pub fn needs_old_binary(&self) -> bool {
+        any(&self.steps, &|step| matches!(step, Step::Upgrade(_) | Step::Expect(Expected::OldClient)))
+    }
+
+    /// Sets that binary, by its absolute path. Plans that need none ignore it.
+    pub fn set_old_binary(&mut self, binary: &Path) {
+        self.old_binary = self.needs_old_binary().then(|| binary.to_owned());
+    }
+
     /// What has to be possible to do this to a cluster that is there; `None` if it is not possible at all.
     pub(super) fn hooks(&self) -> Option<BTreeSet<Hook>> {
-        hooks(&self.steps)
+        hooks(&self.steps).filter(|_| self.open_files.is_none())
     }
 
     /// Whether nodes need disks of their own.
@@ -456,7 +505,7 @@ fn hooks(steps: &[Step]) -> Option<BTreeSet<Hook>> {
     for step in steps {
         needed.extend(hooks(step.inner())?);
         let hooks: &[Hook] = match step {
-            Expect(Expected::Snapshot) => return None,
+            Expect(Expected::Snapshot | Expected::OldClient) => return None,
             Call(_) | Wait(_) | Expect(_) | Repeat(_) | Flood(_) | Storm(_) | LateConsumers(_) | Heal(()) => {
                 &[]
             }
@@ -498,7 +547,7 @@ impl Step {
             Self::SetClock(clock) => vec![&clock.node],
             Self::Damage(damage) => vec![&damage.node],
             Self::Wait(_) | Self::Flood(_) | Self::Repeat(_) | Self::Expect(_) => Vec::new(),
-            Self::SlowLinks(_) | Self::Storm(_) | Self::LateConsumers(_) => Vec::new(),
+            Self::BroadCrawl(_) | Self::SlowLinks(_) | Self::Storm(_) | Self::LateConsumers(_) => Vec::new(),
             Self::ResetLinks(()) | Self::FlipBytes(_) | Self::Heal(()) | Self::Join(_) => Vec::new(),
             Self::Ended(who) | Self::Kill(who) | Self::Stop(who) | Self::Start(who) | Self::Freeze(who) => {
                 vec![who]
@@ -512,7 +561,7 @@ impl Step {
             Self::MendDisk(who) | Self::LoseDisk(who) | Self::CopyDisk(who) | Self::PutBackDisk(who) => {
                 vec![who]
             }
-            Self::Remove(who) | Self::Replace(who) => vec![who],
+            Self::Upgrade(who) | Self::Remove(who) | Self::Replace(who) => vec![who],
         }
     }
 }
@@ -555,6 +604,8 @@ mod tests {
             (with("- call: {leader: n2}"), "`leader` means something already"),
             (with("- call: {n7: leader}"), "`n7` means something already"),
             ("about: x\nsteps: []".to_owned(), "nothing to do"),
+            (with("- broad-crawl: {hosts: 9, pages: 0}"), "expected 1 to 1000000 pages"),
+            (with("- expect: writes\nopen-files: 9"), "`open-files: 9`: expected at least"),
             (with("- wait: 3"), "`3` is no time"),
             (with("- set-clock: {node: n1, off-by: 3}"), "`3` is no time"),
             (with("- set-clock: {node: n1, off-by: -5ms}"), "expected a second"),

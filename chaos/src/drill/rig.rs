@@ -117,7 +117,8 @@ impl Rig {
         let load = load.map_err(|error| Stop::Broken(format!("the load cannot begin: {error}")))?;
         runtime.spawn(leaders::watch(client.clone(), begun, events.clone()));
         // Nodes elsewhere could not reach a web on this machine.
-        let crawls = machines.are_own().then(|| Crawls::start(cluster, client, &runtime, (seed, plan.pages)));
+        let crawls =
+            machines.are_own().then(|| Crawls::start(&machines, client, &runtime, (seed, plan.pages)));
         let named = |(place, node): (usize, &Node)| (format!("n{}", place + 1), vec![node.id]);
         let names = cluster.nodes.iter().enumerate().map(named).collect();
         Ok(Self {

@@ -157,6 +157,9 @@ impl Rig {
             }
             Step::Flood(megabytes) => self.flood(*megabytes)?,
             Step::Repeat(repeat) => (0..repeat.times).try_for_each(|_| self.follow(&repeat.steps))?,
+            Step::BroadCrawl(shape) => self.broad_crawl(*shape)?,
+            Step::Expect(Expected::Upgraded) => self.upgraded(),
+            Step::Expect(Expected::OldClient) => self.old_client()?,
             Step::Expect(Expected::Writes) => self.serves(),
             Step::Expect(Expected::Whole) => self.whole(),
             Step::Expect(Expected::Snapshot) => {
@@ -187,6 +190,7 @@ impl Rig {
             Step::Kill(who) => self.each(who, Fault, "is killed", Machines::kill)?,
             Step::Stop(who) => self.each(who, Fault, "is stopped with SIGTERM", Machines::stop)?,
             Step::Start(who) => self.each(who, Mended, "is up again", Machines::start)?,
+            Step::Upgrade(who) => self.each(who, Fault, "restarts with the new binary", Machines::upgrade)?,
             Step::Freeze(who) => self.each(who, Fault, "stands still", Machines::freeze)?,
             Step::Thaw(who) => self.each(who, Mended, "goes on", Machines::thaw)?,
             Step::Starve(who) => {

@@ -28,8 +28,9 @@ pub(in crate::drill) enum Limit {
     Memory,
 }
 
-/// Has a node say what drills wait for.
-pub(super) fn told(command: &mut Command, _: &Path) {
+/// Applies a node's launch settings, and has it log what drills wait for.
+pub(super) fn told(command: &mut Command, dir: &Path) {
+    super::launch::apply(command, dir);
     let log = std::env::var("DOLOMEDES_LOG").unwrap_or_else(|_| "error,openraft=off".to_owned());
     command.env("DOLOMEDES_LOG", format!("{log},{SAID_BY}"));
 }

@@ -1,0 +1,95 @@
+//! Which binary a node runs, and under which limit on open files. Both are stored beside its data directory, so they
+//! hold across restarts.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use dolomedes_tests::process::binary;
+
+use super::{Machines, Plan, Stop, not_here};
+
+/// How new nodes are started.
+pub(super) struct Launch {
+    old_binary: Option<PathBuf>,
+    open_files: Option<u32>,
+}
+
+fn binary_link(dir: &Path) -> PathBuf {
+    dir.with_extension("binary")
+}
+
+fn limit_file(dir: &Path) -> PathBuf {
+    dir.with_extension("open-files")
+}
+
+impl Launch {
+    pub(super) fn new(plan: &Plan) -> Self {
+        Self { old_binary: plan.old_binary.clone(), open_files: plan.open_files }
+    }
+
+    /// Stores the settings for the node that will use `dir`.
+    pub(super) fn store(&self, dir: &Path) -> Result<(), Stop> {
+        if let Some(old) = &self.old_binary {
+            std::os::unix::fs::symlink(old, binary_link(dir)).map_err(not_here)?;
+        }
+        self.open_files
+            .map_or(Ok(()), |limit| fs::write(limit_file(dir), limit.to_string()))
+            .map_err(not_here)
+    }
+}
+
+/// Applies the stored settings to the command of the node that uses `dir`.
+pub(super) fn apply(command: &mut Command, dir: &Path) {
+    if let Ok(old) = fs::read_link(binary_link(dir)) {
+        *command = with_arguments_of(Command::new(old), command);
+    }
+    if let Ok(limit) = fs::read_to_string(limit_file(dir)) {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &limit]).arg(command.get_program());
+        *command = with_arguments_of(shell, command);
+    }
+}
+
+fn with_arguments_of(mut program: Command, command: &Command) -> Command {
+    program.args(command.get_args());
+    program.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    program
+}
+
+impl Machines {
+    /// A client command of the release that the cluster was started with.
+    pub(in crate::drill) fn original_client(&self, args: &[&str]) -> Command {
+        let command = self.cluster.prepared(args);
+        match &self.launch.old_binary {
+            Some(old) => with_arguments_of(Command::new(old), &command),
+            None => command,
+        }
+    }
+
+    /// Stops a node and starts the current binary on its data.
+    pub(in crate::drill) fn upgrade(&mut self, node: u64) -> Result<(), Stop> {
+        let link = binary_link(&self.dir(node)?);
+        if link.exists() {
+            self.check_binary(node, &link)?;
+            fs::remove_file(link).map_err(not_here)?;
+        }
+        self.stop(node)?;
+        self.start(node)?;
+        self.check_binary(node, &binary())
+    }
+
+    fn check_binary(&mut self, node: u64, binary: &Path) -> Result<(), Stop> {
+        let binary = binary.canonicalize().map_err(not_here)?;
+        let process = self.process(node)?;
+        if !process.is_running() {
+            return Err(Stop::Broken(format!("node {node} has exited: {}", process.stderr())));
+        }
+        match process.has_loaded(&binary) {
+            true => Ok(()),
+            false => Err(not_here(format!("node {node} does not run `{}`", binary.display()))),
+        }
+    }
+}
