@@ -9,7 +9,7 @@ use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Class {
-    /// A page with a 2xx status (or 304).
+    /// A page with a 2xx status (or a requested 304).
     Ok,
     /// A page with another status.
     ErrorStatus,
@@ -17,7 +17,7 @@ pub enum Class {
     Redirect,
     /// No page came of it: given up, or a redirect that leads nowhere.
     Failed,
-    /// Not requested: robots.txt, a guard, the trap defence.
+    /// Not requested: robots.txt or a guard.
     Refused,
     /// A sitemap.
     Sitemap,

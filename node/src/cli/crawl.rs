@@ -31,8 +31,12 @@ async fn crawl_and_report(config: CrawlConfig) -> anyhow::Result<Ending> {
     let stop = CancellationToken::new();
     let signalled = tokio::spawn(signals(stop.clone(), watch.clone())?);
     let output = config.output;
-    let shown = (!output.quiet).then(|| tokio::spawn(progress::show(watch.clone(), output.hosts)));
-    let result = crawl::run(config, watch.clone(), stop.clone()).await;
+    let screen = indicatif::MultiProgress::new();
+    let shown =
+        (!output.quiet).then(|| tokio::spawn(progress::show(watch.clone(), screen.clone(), output.hosts)));
+    let result =
+        progress::with_notices(&watch, &screen, Box::pin(crawl::run(config, watch.clone(), stop.clone())))
+            .await;
     if let Some(shown) = shown {
         shown.abort();
     }
@@ -42,6 +46,7 @@ async fn crawl_and_report(config: CrawlConfig) -> anyhow::Result<Ending> {
     Ok(match (summary.end, signal) {
         (End::Stopped, Some(number)) => Ending::Stopped(number),
         (End::Stopped, None) => Ending::Failed,
+        _ if summary.no_seed_reached() => Ending::Failed,
         _ => Ending::Done,
     })
 }

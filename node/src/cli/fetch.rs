@@ -12,14 +12,11 @@ use super::{Ending, Usage};
 use crate::{
     clock::Clock,
     config::{self, NetworkOptions},
-    crawl::{Meaning, Requester, meaning},
+    crawl::{Hsts, MAX_HOPS, Meaning, Requester, meaning},
     record::{blake3_digest, millis},
     robots::VerdictKind,
     url::host_key::host_key,
 };
-
-/// Redirects followed at most.
-const MAX_HOPS: usize = 10;
 
 #[derive(Args)]
 pub(super) struct FetchArgs {
@@ -41,7 +38,8 @@ pub(super) fn run(args: FetchArgs) -> anyhow::Result<Ending> {
     let network = config::resolve::network(&args.network).map_err(Usage)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let requester = Requester::new(&network, false, 2_000, Clock::start())?;
+        let requester =
+            Requester::new(&network, false, 2_000, Clock::start())?.with_seeds(&[url.to_string()], &[]);
         fetch(&requester, url, &args).await
     })
 }
@@ -56,7 +54,10 @@ struct Hop {
 async fn fetch(requester: &Requester, mut url: Url, args: &FetchArgs) -> anyhow::Result<Ending> {
     let mut hops: Vec<Hop> = Vec::new();
     let mut host = String::new();
+    let (hsts, clock) = (Hsts::default(), Clock::start());
     loop {
+        // The requester has the login, and it must not be printed. Neither call can fail on an http URL.
+        let _ = (url.set_username(""), url.set_password(None));
         let key = host_key(&url).into_owned();
         let robots = if key == host || args.body {
             None
@@ -78,8 +79,11 @@ async fn fetch(requester: &Requester, mut url: Url, args: &FetchArgs) -> anyhow:
         };
         host = key;
         let (exchange, _) = requester.get(&url, &|| {}).await;
+        if let Ok(response) = &exchange {
+            hsts.learn(&url, &response.headers, clock.now_ms());
+        }
         let next = match meaning(&url, &exchange) {
-            Meaning::Redirect(target) => Ok(Some(target)),
+            Meaning::Redirect(target) => Ok(Some(hsts.upgrade(target, clock.now_ms()))),
             Meaning::BrokenRedirect(word) => Err(word),
             Meaning::Page | Meaning::Incomplete | Meaning::Retry(_) | Meaning::Failed(_) => Ok(None),
         };
@@ -88,7 +92,11 @@ async fn fetch(requester: &Requester, mut url: Url, args: &FetchArgs) -> anyhow:
             Ok(Some(target)) if hops.len() > MAX_HOPS => {
                 Some(format!("not followed to {target}: {MAX_HOPS} redirects"))
             }
-            Ok(Some(target)) if hops.iter().any(|hop| hop.url == target) && hops.len() > 2 => {
+            Ok(Some(target))
+                if hops.iter().any(|hop| hop.url == target)
+                    && !requester.has_cookies(&target)
+                    && hops.len() > 2 =>
+            {
                 Some(format!("not followed to {target}: a loop"))
             }
             Ok(Some(target)) => {

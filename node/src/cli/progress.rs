@@ -18,7 +18,7 @@ const LINE: Duration = Duration::from_secs(5);
 const HOSTS_SHOWN: usize = 8;
 
 /// Shows the crawl until dropped or cancelled.
-pub(super) async fn show(watch: Arc<Watch>, with_hosts: bool) {
+pub(super) async fn show(watch: Arc<Watch>, screen: MultiProgress, with_hosts: bool) {
     let said = watch.clone();
     let resuming = async move {
         let before = said.resumed().await;
@@ -32,20 +32,19 @@ pub(super) async fn show(watch: Arc<Watch>, with_hosts: bool) {
     };
     tokio::select! {
         () = resuming => {}
-        () = keep_showing(&watch, with_hosts) => {}
+        () = keep_showing(&watch, &screen, with_hosts) => {}
     }
 }
 
-async fn keep_showing(watch: &Watch, with_hosts: bool) {
+async fn keep_showing(watch: &Watch, screen: &MultiProgress, with_hosts: bool) {
     if std::io::stderr().is_terminal() {
-        redraw(watch, with_hosts).await
+        redraw(watch, screen, with_hosts).await
     } else {
         lines(watch, with_hosts).await
     }
 }
 
-async fn redraw(watch: &Watch, with_hosts: bool) {
-    let screen = MultiProgress::new();
+async fn redraw(watch: &Watch, screen: &MultiProgress, with_hosts: bool) {
     let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") else { return };
     let main = screen.add(ProgressBar::new_spinner().with_style(style));
     let mut host_lines: Vec<ProgressBar> = Vec::new();
@@ -81,6 +80,25 @@ async fn lines(watch: &Watch, with_hosts: bool) {
     }
 }
 
+/// Runs `crawl` and prints its notices above the progress line as they come.
+pub(super) async fn with_notices<T>(
+    watch: &Watch,
+    screen: &MultiProgress,
+    crawl: impl Future<Output = T>,
+) -> T {
+    let mut crawl = std::pin::pin!(crawl);
+    loop {
+        let ended = tokio::select! {
+            result = &mut crawl => Some(result),
+            () = watch.noticed() => None,
+        };
+        screen.suspend(|| watch.take_notices().iter().for_each(|notice| eprintln!("{notice}")));
+        if let Some(result) = ended {
+            return result;
+        }
+    }
+}
+
 /// Prints the state of the busiest hosts once.
 pub(super) fn print_hosts(watch: &Watch) {
     watch.hosts(64).iter().for_each(|line| eprintln!("  {line}"));
@@ -98,6 +116,9 @@ impl Meter {
     }
 
     fn line(&mut self, watch: &Watch) -> String {
+        if let seeds @ 1.. = watch.seeds_read() {
+            return format!("reading seeds: {}", HumanCount(seeds));
+        }
         let stats = &watch.stats;
         let pages = Stats::get(&stats.pages);
         let passed = self.at.elapsed().as_secs_f64();

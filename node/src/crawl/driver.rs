@@ -48,7 +48,8 @@ enum Event {
     Claimed { answer: Result<Reply, SubmitError>, asked_at: u64 },
     Renewed { answer: Result<Reply, SubmitError>, leases: Vec<LeaseRef>, asked_at: u64 },
     Sent { host: HostId },
-    Robots { host: HostId, key: Bytes, fetched: RobotsFetched },
+    Robots { host: HostId, key: Bytes, fetched: RobotsFetched, sitemaps: Vec<NewMessage> },
+    Grouped { host: HostId, group: String },
     RobotsGivenUp { host: HostId },
     Visited { host: HostId, lease: LeaseRef, work: WorkRef, visited: Box<Visited> },
 }
@@ -210,6 +211,13 @@ impl Run {
         while let Some(returned) = self.driver.window.poll_return(now) {
             self.give_back(returned)?;
         }
+        while let Some((host, key)) = self.driver.window.poll_ungrouped() {
+            let (visitor, events) = (self.driver.visitor.clone(), self.events_in.clone());
+            tokio::spawn(async move {
+                let group = visitor.group(&String::from_utf8_lossy(&key)).await;
+                let _ = events.send(Event::Grouped { host, group }).await;
+            });
+        }
         if self.may_start() {
             while let Some(start) = self.driver.window.poll_start(now) {
                 self.start(start);
@@ -276,14 +284,15 @@ impl Run {
         let (visits, stopped) = (self.visits.clone(), self.robots.clone());
         match start {
             Start::Robots { host, key, previous, pause_ms } => {
+                let next = self.driver.window.next_work(host).cloned();
                 tokio::spawn(async move {
                     let name = String::from_utf8_lossy(&key).into_owned();
                     let pause = Duration::from_millis(pause_ms);
                     let sent = Sent::new(host, &events);
                     let tell = || sent.tell();
                     let event = tokio::select! {
-                        fetched = visitor.requester.robots(&name, previous, pause, &tell) => {
-                            Event::Robots { host, key, fetched }
+                        (fetched, sitemaps) = visitor.check_host(&name, next, previous, pause, &tell) => {
+                            Event::Robots { host, key, fetched, sitemaps }
                         }
                         () = stopped.cancelled() => Event::RobotsGivenUp { host },
                     };
@@ -376,15 +385,18 @@ impl Run {
                 }
             }
             Event::Sent { host } => self.driver.window.handle_sent(host, now),
-            Event::Robots { host, key, fetched: RobotsFetched { verdict, result, redirected } } => {
-                let rules = &self.driver.visitor.rules;
-                let messages: Vec<NewMessage> =
-                    verdict.sitemaps().iter().filter_map(|sitemap| rules.sitemap(sitemap)).collect();
-                // A host that only keeps a sitemap of ours has others of its own.
-                if !messages.is_empty() && rules.is_own_host(&key) {
-                    self.sitemaps.insert(key, messages);
+            Event::Grouped { host, group } => self.driver.window.handle_group(host, group, now),
+            Event::Robots { host, key, fetched, sitemaps } => {
+                if !sitemaps.is_empty() {
+                    self.sitemaps.insert(key, sitemaps);
                 }
-                self.driver.window.handle_robots(host, verdict, result, redirected, now);
+                self.driver.window.handle_robots(
+                    host,
+                    fetched.verdict,
+                    fetched.result,
+                    fetched.redirected,
+                    now,
+                );
             }
             Event::RobotsGivenUp { host } => self.driver.window.handle_robots_given_up(host, now),
             Event::Visited { host, lease, work, visited } => {
@@ -424,7 +436,8 @@ impl Run {
     fn finish(&mut self, mut result: Finished) -> anyhow::Result<()> {
         self.outstanding += 1;
         if let Some(sitemaps) = self.sitemaps.remove(&result.lease.key) {
-            result.outlinks.extend(sitemaps);
+            // Ahead of a plain link to the same URL, to which depth limits and robots.txt would apply.
+            result.outlinks.splice(..0, sitemaps);
         }
         result.weigh();
         self.outstanding_bytes += result.bytes;

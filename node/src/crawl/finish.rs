@@ -161,57 +161,14 @@ impl Finisher {
                 .flat_map(|result| std::mem::take(&mut result.outlinks))
                 .filter(|message| message.fingerprint.is_none_or(|identity| seen.insert(identity)))
                 .collect();
-            let grew = self.put(outlinks).await?;
+            let grew = enqueue(&self.frontier, self.queue, outlinks, |known| self.rules.known.insert(known))
+                .await?
+                > 0;
             if next.send((finished, grew)).await.is_err() {
                 break;
             }
         }
         Ok(())
-    }
-
-    /// Puts messages and remembers what the frontier knows then. Returns whether any was new.
-    pub(super) async fn put(&self, messages: Vec<NewMessage>) -> anyhow::Result<bool> {
-        let mut messages = VecDeque::from(messages);
-        let mut grew = false;
-        while !messages.is_empty() {
-            let mut bytes = 0;
-            let fits = messages.iter().take(PUT_MESSAGES).take_while(|message| {
-                bytes += message.payload.len() + message.key.len();
-                bytes <= PUT_BYTES
-            });
-            let fits = fits.count().max(1);
-            let sent: Vec<NewMessage> = messages.drain(..fits).collect();
-            let identities: Vec<Option<u128>> = sent.iter().map(|message| message.fingerprint).collect();
-            let retained = sent.clone();
-            let put = Command::Put { queue: self.queue, messages: sent };
-            let span = tracing::debug_span!("scheduler.enqueue", messages = identities.len());
-            let statuses =
-                match self.frontier.submit(put).instrument(span).await.context("cannot queue links")? {
-                    Reply::Put(statuses) => statuses,
-                    Reply::Refused(refusal) => bail!("cannot queue links: {refusal}"),
-                    other => bail!("cannot queue links: unexpected answer {other:?}"),
-                };
-            let mut again = VecDeque::new();
-            for ((status, identity), message) in statuses.into_iter().zip(identities).zip(retained) {
-                match status {
-                    PutStatus::Accepted | PutStatus::Duplicate => {
-                        grew |= status == PutStatus::Accepted;
-                        identity.iter().for_each(|&identity| self.rules.known.insert(identity));
-                    }
-                    PutStatus::Full => again.push_back(message),
-                    PutStatus::Invalid => {
-                        tracing::warn!(key = ?message.key, "a link exceeds the frontier's bounds and is left out");
-                    }
-                }
-            }
-            if !again.is_empty() {
-                // Back-pressure: completions make room.
-                tokio::time::sleep(FULL_WAIT).await;
-                again.append(&mut messages);
-                messages = again;
-            }
-        }
-        Ok(grew)
     }
 
     fn spool_records(
@@ -317,6 +274,55 @@ impl Finisher {
             .map_err(|failure| anyhow!(failure).context("records cannot be delivered"))?;
         Ok(after)
     }
+}
+
+/// Queues messages and returns how many were new. `on_known` gets each fingerprint that the frontier then has.
+pub(super) async fn enqueue(
+    frontier: &Frontier,
+    queue: QueueId,
+    messages: Vec<NewMessage>,
+    on_known: impl Fn(u128),
+) -> anyhow::Result<u64> {
+    let mut messages = VecDeque::from(messages);
+    let mut accepted = 0;
+    while !messages.is_empty() {
+        let mut bytes = 0;
+        let fits = messages.iter().take(PUT_MESSAGES).take_while(|message| {
+            bytes += message.payload.len() + message.key.len();
+            bytes <= PUT_BYTES
+        });
+        let fits = fits.count().max(1);
+        let sent: Vec<NewMessage> = messages.drain(..fits).collect();
+        let identities: Vec<Option<u128>> = sent.iter().map(|message| message.fingerprint).collect();
+        let retained = sent.clone();
+        let put = Command::Put { queue, messages: sent };
+        let span = tracing::debug_span!("scheduler.enqueue", messages = identities.len());
+        let statuses = match frontier.submit(put).instrument(span).await.context("cannot queue links")? {
+            Reply::Put(statuses) => statuses,
+            Reply::Refused(refusal) => bail!("cannot queue links: {refusal}"),
+            other => bail!("cannot queue links: unexpected answer {other:?}"),
+        };
+        let mut again = VecDeque::new();
+        for ((status, identity), message) in statuses.into_iter().zip(identities).zip(retained) {
+            match status {
+                PutStatus::Accepted | PutStatus::Duplicate => {
+                    accepted += u64::from(status == PutStatus::Accepted);
+                    identity.into_iter().for_each(&on_known);
+                }
+                PutStatus::Full => again.push_back(message),
+                PutStatus::Invalid => {
+                    tracing::warn!(key = ?message.key, "a link exceeds the frontier's bounds and is left out");
+                }
+            }
+        }
+        if !again.is_empty() {
+            // Back-pressure: completions make room.
+            tokio::time::sleep(FULL_WAIT).await;
+            again.append(&mut messages);
+            messages = again;
+        }
+    }
+    Ok(accepted)
 }
 
 /// Cuts completions into commands that stay well below what one may have: notes are up to 64 KiB each.

@@ -9,13 +9,16 @@ use http::{HeaderMap, header};
 use url::Url;
 
 use super::{
-    rules::{LinkVerdict, Rules},
+    redirect::{self, Hop},
+    rules::{LinkVerdict, Rules, Source},
     task::{Task, TaskKind},
 };
 use crate::{
     extract::{self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax},
     record::{PageRecord, RobotsFlags, blake3_digest},
-    sitemap::{self, SitemapFormat, SitemapLimits, SitemapReport},
+    sitemap::{self, SitemapFormat, SitemapLimits},
+    trap::{self, Suspicion},
+    url::CanonicalError,
 };
 
 /// Notes in one record at most.
@@ -23,50 +26,74 @@ const MAX_NOTES: usize = 8;
 /// Bytes of links that are taken from one page, as they are put.
 const OUTLINK_BYTES: usize = 8 << 20;
 
+/// The same for a sitemap, which has absolute URLs and may be 50 MiB long.
+const SITEMAP_OUTLINK_BYTES: usize = 96 << 20;
+
 /// What a link on its way to the frontier takes, about.
 pub(super) fn message_bytes(message: &NewMessage) -> usize {
     size_of::<NewMessage>() + message.key.len() + message.payload.len()
 }
 
-/// Reads what `response`, to the task at `url`, contains: fills the record's content fields and returns the messages to
-/// put.
-pub(super) fn harvest(
-    rules: &Rules,
-    url: &Url,
-    task: &Task,
-    response: &Fetched,
-    record: &mut PageRecord,
-) -> Vec<NewMessage> {
-    let mut basket =
-        Basket { rules, task, record, outlinks: Vec::new(), outlink_bytes: 0, nofollow_page: false };
-    let content_type = header_text(&response.headers, &header::CONTENT_TYPE).and_then(ContentType::parse);
+/// What a response leads to.
+pub(super) struct Parsed {
+    pub outlinks: Vec<NewMessage>,
+    /// One entry for each link that was skipped as part of a trap.
+    pub skipped: Vec<Suspicion>,
+    /// False for a sitemap that robots.txt or an index named.
+    pub is_page: bool,
+}
+
+/// Parses the response to `source`: fills the record's content fields and returns the links to queue.
+pub(super) fn harvest(source: &Source<'_>, response: &Fetched, record: &mut PageRecord) -> Parsed {
+    let Source { rules, url, task, .. } = *source;
+    let Fetched { headers, body, .. } = response;
+    let mut basket = Basket {
+        source,
+        rules,
+        task,
+        record,
+        outlinks: Vec::new(),
+        skipped: Vec::new(),
+        outlink_room: OUTLINK_BYTES,
+        nofollow_page: false,
+    };
+    let content_type = ContentType::of(headers);
     basket.describe(response, content_type.as_ref());
-    if let TaskKind::Sitemap { nesting } = task.kind {
-        basket.sitemap(url, &response.body, nesting);
-        return basket.outlinks;
-    }
     let mut robots = MetaRobots::default();
-    for value in response.headers.get_all("x-robots-tag") {
+    for value in headers.get_all("x-robots-tag") {
         robots.add_header(&String::from_utf8_lossy(value.as_bytes()), &rules.agent);
     }
-    let kind = DocumentKind::of(content_type.as_ref(), &response.body);
+    let kind = DocumentKind::of(content_type.as_ref(), body);
     // An error page's links are the site's navigation, which is known, or nonsense.
     let readable = response.status.is_success();
-    match kind {
-        DocumentKind::Html | DocumentKind::Xhtml if readable => {
-            basket.page(url, &response.body, content_type.as_ref(), kind, &response.headers, robots);
-        }
+    let labelled_html = matches!(kind, DocumentKind::Html | DocumentKind::Xhtml);
+    // Scripts often serve sitemaps and feeds as text/html.
+    let is_sitemap = readable
+        && !(labelled_html && DocumentKind::of(None, body) == DocumentKind::Html)
+        && sitemap::is_sitemap(body);
+    let is_html = readable && labelled_html && !is_sitemap;
+    // A URL is fetched once, so a page that was announced as a sitemap still has to be read as a page.
+    let is_page = task.kind == TaskKind::Page || is_html && source.scope(url).is_in();
+    match task.kind {
+        TaskKind::Sitemap { nesting } if !is_page => basket.sitemap(url, body, nesting),
+        _ if is_html => basket.page(url, body, content_type.as_ref(), kind, headers, robots),
         _ => {
             basket.directives(robots);
             if readable {
-                basket.header_links(url, &response.headers);
-                if content_type.as_ref().is_some_and(|parsed| parsed.essence.ends_with("xml")) {
-                    basket.linked_sitemap(url, &response.body);
-                }
+                let digest = basket.record.digest.clone().unwrap_or_default();
+                basket.header_links(url, headers);
+                basket.skip_traps(&digest, false);
+                basket.refresh(None, headers);
+            }
+            if is_sitemap
+                && (task.is_seed() || rules.sitemaps && !basket.nofollow_page)
+                && !basket.at_last_depth()
+            {
+                basket.sitemap(url, body, 0);
             }
         }
     }
-    basket.outlinks
+    Parsed { outlinks: basket.outlinks, skipped: basket.skipped, is_page }
 }
 
 fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<&'a str> {
@@ -74,11 +101,14 @@ fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<
 }
 
 struct Basket<'a> {
+    source: &'a Source<'a>,
     rules: &'a Rules,
     task: &'a Task,
     record: &'a mut PageRecord,
     outlinks: Vec<NewMessage>,
-    outlink_bytes: usize,
+    skipped: Vec<Suspicion>,
+    /// Bytes left for outlinks.
+    outlink_room: usize,
     nofollow_page: bool,
 }
 
@@ -149,21 +179,42 @@ impl Basket<'_> {
             }
         }
         self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
-        if let Some(refresh) = &page.refresh {
-            self.refresh(absolute(&refresh.href));
-        }
-        if self.at_last_depth() {
-            return;
-        }
-        let links = extract::resolve(&page, url, text.encoding);
-        for link in links.iter() {
-            if link.kind.is_asset() && !self.rules.assets {
-                continue;
+        if !self.at_last_depth() {
+            for link in extract::resolve(&page, url, text.encoding).iter() {
+                if link.kind.is_asset() && !self.rules.assets {
+                    continue;
+                }
+                let shuns =
+                    link.rel.nofollow && !self.rules.ignore_robots && link.kind != LinkKind::Canonical;
+                self.link(link.url, shuns);
             }
-            let shuns = link.rel.nofollow && !self.rules.ignore_robots && link.kind != LinkKind::Canonical;
-            self.link(link.url, shuns);
+            self.header_links(url, headers);
         }
-        self.header_links(url, headers);
+        self.skip_traps(&text.text, true);
+        self.refresh(page.refresh.as_ref().and_then(|refresh| absolute(&refresh.href)), headers);
+    }
+
+    /// Shows the page to the trap detector and removes the links that only prolong a trap.
+    fn skip_traps(&mut self, content: &str, is_html: bool) {
+        let (Some(traps), Some(referrer)) = (&self.rules.traps, self.task.referrer_url()) else { return };
+        let title = self.record.title.as_deref().unwrap_or_default();
+        let page =
+            trap::Page { url: self.source.url, referrer, depth: self.task.depth, title, content, is_html };
+        let Some(stale) = traps.observe(&page) else { return };
+        let target = |message: &NewMessage| Url::parse(&Task::decode(&message.payload).ok()?.url).ok();
+        let Some(links) = self.outlinks.iter().map(target).collect::<Option<Vec<Url>>>() else { return };
+        let reasons = traps.check(&page, &stale, &links);
+        for (message, reason) in std::mem::take(&mut self.outlinks).into_iter().zip(reasons) {
+            match reason {
+                None => self.outlinks.push(message),
+                Some(reason) => {
+                    self.record.links.followed -= 1;
+                    self.record.links.trap += 1;
+                    self.note(|| reason.to_string());
+                    self.skipped.push(reason);
+                }
+            }
+        }
     }
 
     fn at_last_depth(&self) -> bool {
@@ -175,7 +226,7 @@ impl Basket<'_> {
             self.record.links.nofollow += 1;
             return;
         }
-        let verdict = self.rules.judge_link(link, self.task.depth + 1, TaskKind::Page, &self.task.url);
+        let verdict = self.source.link(link, self.task.depth + 1, TaskKind::Page);
         self.take(verdict);
     }
 
@@ -184,39 +235,49 @@ impl Basket<'_> {
             LinkVerdict::Known => self.record.links.followed += 1,
             LinkVerdict::New(message) => {
                 let bytes = message_bytes(&message);
-                // Short links on a page with a long base take far more than the page itself. A sitemap holds absolute
-                // ones, and is bounded by its size.
-                if self.task.kind == TaskKind::Page && self.outlink_bytes + bytes > OUTLINK_BYTES {
+                // Short links on a page with a long base take far more than the page itself.
+                if bytes > self.outlink_room {
                     return self.note(|| "the page's links are longer than are kept of one page".into());
                 }
-                self.outlink_bytes += bytes;
+                self.outlink_room -= bytes;
                 self.record.links.followed += 1;
                 self.outlinks.push(message);
             }
             LinkVerdict::OutOfScope => self.record.links.out_of_scope += 1,
-            LinkVerdict::Trap(suspicion) => {
-                self.record.links.trap += 1;
-                self.note(|| suspicion.to_string());
+            LinkVerdict::Unusable(error @ CanonicalError::TooLong { .. }) => {
+                self.note(|| format!("link skipped: {error}"))
             }
-            LinkVerdict::Unusable => {}
+            LinkVerdict::Unusable(_) => {}
         }
     }
 
-    /// A declared refresh is a redirect: its target takes this page's depth and one hop more.
-    fn refresh(&mut self, target: Option<Url>) {
-        let Some(target) = target else { return };
-        if self.nofollow_page || self.task.via.len() >= super::task::MAX_HOPS {
+    /// A `Refresh` header, or else a meta refresh, is a redirect: its target takes this page's depth and one hop more.
+    fn refresh(&mut self, meta: Option<Url>, headers: &HeaderMap) {
+        let from_header = header_text(headers, &header::REFRESH)
+            .and_then(|value| self.source.url.join(extract::refresh::parse(value)?.1?).ok());
+        let Some(target) = from_header.or(meta).filter(|_| !self.nofollow_page) else { return };
+        let canonical = |url: &Url| crate::url::canonicalize(url.clone(), &self.rules.canonical).ok();
+        // A page that reloads itself with a new session id each time is followed once.
+        if !self.task.via.is_empty() && canonical(&target) == canonical(self.source.url) {
             return;
         }
-        match self.rules.judge_redirect(target, self.task) {
-            Ok((url, verdict)) => {
-                if url.as_str() != self.task.url {
-                    self.record.redirect_to = Some(url.into());
-                    self.take(verdict);
-                }
+        let (url, hop) =
+            match redirect::next_hop(self.source, target, headers.contains_key(header::SET_COOKIE)) {
+                Ok(next) => next,
+                Err(error) => return self.note(|| error.to_string()),
+            };
+        match hop {
+            Hop::ToItself => return,
+            Hop::Follow(message) => {
+                self.record.links.followed += 1;
+                // Ahead of a plain link to the same URL, which would add to its depth.
+                self.outlinks.insert(0, message);
             }
-            Err(error) => self.note(|| error.to_string()),
+            Hop::OutOfScope => self.record.links.out_of_scope += 1,
+            Hop::Loop => self.note(|| "the refresh is not followed: it closes a loop".into()),
+            Hop::TooMany => self.note(|| "the refresh is not followed: too many redirects".into()),
         }
+        self.record.redirect_to = Some(url.into());
     }
 
     /// `Link` headers (RFC 8288) of the relations that lead to pages.
@@ -242,24 +303,10 @@ impl Basket<'_> {
         }
     }
 
-    /// A sitemap that a page linked to before robots.txt or an index named it: it is fetched once only, so it is read as
-    /// what it is.
-    fn linked_sitemap(&mut self, url: &Url, body: &[u8]) {
-        if !self.rules.sitemaps || self.nofollow_page || self.at_last_depth() {
-            return;
-        }
-        let (entries, report) = sitemap_entries(body);
-        if matches!(report.format, SitemapFormat::UrlSet | SitemapFormat::Index) {
-            self.sitemap_links(url, entries, &report, 0);
-        }
-    }
-
     fn sitemap(&mut self, url: &Url, body: &[u8], nesting: u8) {
-        let (entries, report) = sitemap_entries(body);
-        self.sitemap_links(url, entries, &report, nesting);
-    }
-
-    fn sitemap_links(&mut self, url: &Url, entries: Vec<String>, report: &SitemapReport, nesting: u8) {
+        let mut entries = Vec::new();
+        let report = sitemap::read(body, &SitemapLimits::default(), |entry| entries.push(entry.loc));
+        self.outlink_room = SITEMAP_OUTLINK_BYTES;
         let nested = report.format == SitemapFormat::Index;
         self.record.links.found = report.entries;
         if report.errors > 0 {
@@ -278,8 +325,12 @@ impl Basket<'_> {
             true => TaskKind::Sitemap { nesting: nesting + 1 },
             false => TaskKind::Page,
         };
-        // A sitemap's pages count as linked from a seed.
-        let depth = if nested { self.task.depth } else { 1 };
+        let depth = match (report.format, self.task.kind) {
+            (SitemapFormat::Index, _) => self.task.depth,
+            // A sitemap's pages count as linked from a seed; the entries of a linked feed are ordinary links.
+            (SitemapFormat::UrlSet, _) | (_, TaskKind::Sitemap { .. }) => 1,
+            _ => self.task.depth + 1,
+        };
         if !nested && self.rules.max_depth == Some(0) {
             return;
         }
@@ -288,14 +339,8 @@ impl Basket<'_> {
                 Ok(absolute) => String::from(absolute).into(),
                 Err(_) => loc.into(),
             };
-            let verdict = self.rules.judge_link(&link, depth, kind, &self.task.url);
+            let verdict = self.source.link(&link, depth, kind);
             self.take(verdict);
         }
     }
-}
-
-fn sitemap_entries(body: &[u8]) -> (Vec<String>, SitemapReport) {
-    let mut entries = Vec::new();
-    let report = sitemap::read(body, &SitemapLimits::default(), |entry| entries.push(entry.loc));
-    (entries, report)
 }

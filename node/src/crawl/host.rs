@@ -53,6 +53,8 @@ pub(super) struct Host {
     pub(super) turned_away: Vec<u64>,
     /// It is to go to others: nothing more of it is started or claimed here.
     pub(super) leaving: bool,
+    /// See [`super::Window::set_run`].
+    pub(super) run: u64,
     /// Its place in `due`, if it is there.
     pub(super) due_at: Option<u64>,
 }
@@ -134,12 +136,14 @@ impl Host {
                 Robots::Known(verdict) | Robots::Fetching(Some(verdict)) => Some(verdict.as_ref()),
                 Robots::Unknown | Robots::Fetching(None) => None,
             };
-            Bytes::from(HostNote::encode(robots, &self.pace, &self.turned_away))
+            Bytes::from(HostNote::encode(robots, &self.pace, &self.turned_away, self.run))
         });
         let mut pace = self.pace.pace(now, note);
         pace.hold_ms = pace.hold_ms.max(self.robots_retry_at(now).saturating_sub(now));
         if self.given_up(limits, now).is_some() {
-            pace.hold_ms = pace.hold_ms.min(LONGEST_GIVEN_UP_MS).max(self.pace.asked_to_wait(now));
+            // In an embedded crawl the host state alone keeps requests away, and the next run may retry at once.
+            let longest = if self.run == 0 { LONGEST_GIVEN_UP_MS } else { 0 };
+            pace.hold_ms = pace.hold_ms.min(longest).max(self.pace.asked_to_wait(now));
         }
         pace
     }

@@ -1,19 +1,26 @@
 //! A crawl of one job on one node: opens the node and the job, takes up what an earlier run left, drives it to its end.
 //! The walk of a URL through these files is in ARCHITECTURE.md.
 
+mod cause;
+mod credentials;
 mod driver;
 mod finish;
 mod frontier;
+mod gate;
 mod harvest;
 mod host;
+mod hsts;
 mod judge;
 mod known;
+mod large_sitemaps;
 mod limit;
 mod log;
 mod note;
 mod open;
+mod redirect;
 mod request;
 mod rules;
+mod seeding;
 mod share;
 mod stats;
 mod summary;
@@ -26,8 +33,7 @@ mod weight;
 mod window;
 
 use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -38,10 +44,12 @@ use tokio_util::sync::CancellationToken;
 use self::{driver::Driver, finish::Finisher, visit::Visitor};
 pub(crate) use self::{
     frontier::{Frontier, Shared},
+    hsts::Hsts,
     judge::{Meaning, meaning},
     log::JobLog,
     open::{Place, Taken, queue_rules, random_seed},
     request::Requester,
+    task::MAX_HOPS,
 };
 pub use self::{
     stats::Stats,
@@ -51,7 +59,13 @@ pub use self::{
     weight::WeightNews,
     window::{AfterResult, ClaimPlan, HostId, LEASE_TTL_MS, Returned, Start, Window, WindowLimits, Work},
 };
-use crate::{clock::Clock, config::CrawlConfig, politeness::PaceRules, sink::WarcOptions, totals::Totals};
+use crate::{
+    clock::Clock,
+    config::{CrawlConfig, PolitenessBy},
+    politeness::PaceRules,
+    sink::WarcOptions,
+    totals::Totals,
+};
 
 /// Failed probes of a host, after the failures that opened its breaker, until it is given up.
 const PROBES: u32 = 3;
@@ -66,12 +80,21 @@ const RESULTS_PER_REQUEST: usize = 4;
 /// # Errors
 /// If the state or the output cannot be opened or written. Nothing acknowledged is lost then, and the same call goes on
 /// once the cause is gone.
-pub async fn run(config: CrawlConfig, watch: Arc<Watch>, stop: CancellationToken) -> anyhow::Result<Summary> {
+pub async fn run(
+    mut config: CrawlConfig,
+    watch: Arc<Watch>,
+    stop: CancellationToken,
+) -> anyhow::Result<Summary> {
     let started = Instant::now();
     let clock = Clock::start();
     // Mistakes in the options are reported before anything is touched, above all before --fresh.
     let requester = Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, clock)
         .map_err(crate::cli::Usage)?;
+    let seed_file = tokio::select! {
+        biased;
+        opened = seeding::open_file(&mut config) => opened.map_err(crate::cli::Usage)?,
+        () = stop.cancelled() => anyhow::bail!("stopped while waiting for seeds; nothing was changed"),
+    };
     let node = open::embedded(&config, clock).await?;
     let failed = node.failed();
     let frontier = Frontier::Embedded(node.group());
@@ -85,9 +108,16 @@ pub async fn run(config: CrawlConfig, watch: Arc<Watch>, stop: CancellationToken
     let run = async {
         let taken = open::take_job(&node.group(), &config).await?;
         let queue = taken.queue;
+        seeding::retry_failed(&frontier, &taken, config.retry_failed, &watch).await?;
+        let seeded =
+            stop.run_until_cancelled(seeding::add_seeds(&frontier, &taken, &config, seed_file, &watch)).await;
+        let interrupted = seeded.transpose()?.is_none();
         let limits = limits(&config);
-        let worked =
+        let mut worked =
             work(&frontier, &place, taken, &config, limits, requester, watch.clone(), clock, stop).await?;
+        if interrupted {
+            (worked.end, worked.already_finished) = (End::Stopped, false);
+        }
         let ended = Ended { worked, started };
         open::summarize(&frontier, queue, &config, &watch, ended).await
     };
@@ -133,6 +163,8 @@ pub(crate) async fn work(
     stop: CancellationToken,
 ) -> anyhow::Result<Worked> {
     let queue = taken.queue;
+    let requester = requester.with_seeds(&config.job.seeds, &taken.spec.seeds);
+    let embedded = matches!(frontier, Frontier::Embedded(_));
     let open::Job { consumer, spool, delivery, rules, already_finished } =
         open::open(frontier, place, taken, config, &watch, clock).await?;
     let delivery = Arc::new(delivery);
@@ -147,14 +179,23 @@ pub(crate) async fn work(
             job: place.job.clone(),
             max_attempts: config.run.max_attempts,
             retry_delay_ms: config.run.retry_delay_ms,
-            traps: Mutex::new(HashMap::new()),
+            politeness_by: config.run.politeness_by,
+            causes: gate::Causes::new(),
+            large_sitemaps: large_sitemaps::LargeSitemaps::new(config.network.max_body),
+            nothing_reached: (embedded && config.seed_file.is_none() && watch.counters().units == 0).into(),
         };
         let frontier = frontier.clone();
         let finisher =
             Finisher { frontier: frontier.clone(), queue, consumer, rules, delivery: delivery.clone() };
         let depth = RESULTS_PER_REQUEST * config.run.concurrency as usize;
         let (finisher, settled) = finisher.start(spool, depth);
-        let window = Window::new(limits);
+        let mut window = Window::new(limits);
+        if embedded {
+            window.set_run(consumer.epoch);
+        }
+        if config.run.politeness_by != PolitenessBy::Host {
+            window.enable_groups();
+        }
         let visitor = Arc::new(visitor);
         let driver =
             Driver { window, visitor, frontier, queue, consumer, finisher, settled, watch, clock, stop };

@@ -15,11 +15,18 @@ pub(super) struct HostNote<'a> {
     pub pace: Option<&'a [u8]>,
     /// Workers whom it refused or did not answer since it last answered anybody.
     pub turned_away: Vec<u64>,
+    /// The run of an embedded crawl that wrote it; 0 in a cluster.
+    pub run: u64,
 }
 
 impl<'a> HostNote<'a> {
     /// The note's bytes.
-    pub(super) fn encode(robots: Option<&RobotsVerdict>, pace: &HostPace, turned_away: &[u64]) -> Vec<u8> {
+    pub(super) fn encode(
+        robots: Option<&RobotsVerdict>,
+        pace: &HostPace,
+        turned_away: &[u64],
+        run: u64,
+    ) -> Vec<u8> {
         let mut out = Encoder::versioned(1);
         out.option(robots, |out, robots| {
             out.bytes(&robots.encode());
@@ -28,6 +35,7 @@ impl<'a> HostNote<'a> {
         out.list(turned_away, |out, worker| {
             out.uint(*worker);
         });
+        out.uint(run);
         out.finish()
     }
 
@@ -41,10 +49,12 @@ impl<'a> HostNote<'a> {
             let (robots, pace) = (input.option(Decoder::bytes)?, input.bytes()?);
             // Notes of earlier releases end here.
             let turned_away = if input.remaining() > 0 { input.list(Decoder::uint)? } else { Vec::new() };
-            Ok((robots, pace, turned_away))
+            let run = if input.remaining() > 0 { input.uint()? } else { 0 };
+            Ok((robots, pace, turned_away, run))
         })();
         match parts {
-            Ok((robots, pace, turned_away)) => Self {
+            Ok((robots, pace, turned_away, run)) => Self {
+                run,
                 robots: robots.and_then(|robots| RobotsVerdict::decode(robots).ok()),
                 pace: Some(pace),
                 turned_away,
@@ -62,7 +72,7 @@ mod tests {
     #[test]
     fn notes_come_back_also_those_of_earlier_releases() {
         let pace = HostPace::new(PaceRules::default());
-        let note = HostNote::encode(None, &pace, &[3, 1 << 63]);
+        let note = HostNote::encode(None, &pace, &[3, 1 << 63], 0);
         let read = HostNote::decode(&note);
         assert_eq!((read.pace, read.turned_away), (Some(&pace.encode()[..]), vec![3, 1 << 63]));
         let mut earlier = Encoder::versioned(1);

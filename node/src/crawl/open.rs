@@ -17,7 +17,7 @@ use dolomedes_storage::{
     spool::{Spool, SpoolOptions, SpoolReader},
 };
 
-use super::{Ended, Stats, Summary, Watch, Worked, finish::Finisher, frontier::Frontier, rules::Rules};
+use super::{Ended, Stats, Summary, Watch, Worked, finish::enqueue, frontier::Frontier, rules::Rules};
 use crate::{
     clock::Clock,
     config::{CrawlConfig, JobSpec},
@@ -32,6 +32,8 @@ pub(super) const JOB: &str = "crawl";
 pub(super) const WORKER: u64 = 1;
 /// URLs waiting at most: far above any crawl on one disk.
 const CAPACITY: u64 = 1 << 40;
+/// Bytes of seeds in a job's stored description, which has 1 MiB at most. Further seeds carry their own scope.
+const MAX_STORED_SEED_BYTES: usize = 768 << 10;
 /// Records handed in again by one command: they carry no notes, so it stays well below its bound.
 const TAKE_UP_RECORDS: usize = 512;
 /// Bytes of the spool that are read at once when it is taken up.
@@ -135,21 +137,15 @@ pub(super) async fn open(
     }
     let consumer = attach(frontier, place, spool.last_seq(), first, &delivery).await?;
 
-    let finisher = Finisher {
-        frontier: frontier.clone(),
-        queue,
-        consumer,
-        rules: rules.clone(),
-        delivery: Arc::new(delivery),
-    };
     let mut seeds = Vec::new();
     for seed in &config.job.seeds {
         seeds.push(rules.seed(seed).map_err(|error| crate::cli::Usage(error.into()))?);
     }
-    finisher.put(seeds).await?;
-    let delivery = Arc::into_inner(finisher.delivery).context("the delivery is in use")?;
+    enqueue(frontier, queue, seeds, |known| rules.known.insert(known)).await?;
 
-    let state = frontier.info(queue).await?.state;
+    let info = frontier.info(queue).await?;
+    watch.set_counters(info.counters);
+    let state = info.state;
     let already_finished = before == Some(QueueState::Finished) && state == QueueState::Finished;
     if state == QueueState::Finished && !already_finished {
         tracing::debug!("nothing is left to do");
@@ -191,7 +187,8 @@ pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Res
         Ok(state.spec(queue)?.zip(state.queue(queue)?).map(|(spec, info)| (queue, spec, info)))
     })?;
     let Some((queue, spec, info)) = stored else {
-        let spec = JobSpec { hash_seed: random_seed()?, ..config.job.clone() };
+        let mut spec = JobSpec { hash_seed: random_seed()?, seeds: Vec::new(), ..config.job.clone() };
+        store_seeds(&mut spec, &config.job.seeds);
         let create = Command::CreateQueue {
             name: JOB.to_owned(),
             config: rules,
@@ -204,13 +201,25 @@ pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Res
     let mut spec: JobSpec = serde_json::from_slice(&spec)
         .context("the data directory's job has a description that this release cannot read")?;
     spec.check_resumable(&config.job)?;
-    let known: std::collections::HashSet<String> = spec.seeds.iter().cloned().collect();
-    spec.seeds.extend(config.job.seeds.iter().filter(|seed| !known.contains(*seed)).cloned());
+    store_seeds(&mut spec, &config.job.seeds);
     let configure =
         Command::ConfigureQueue { queue, config: rules, spec: Some(Bytes::from(serde_json::to_vec(&spec)?)) };
     let reply = group.submit(configure).await.context("cannot go on with the job")?;
     ensure!(reply == Reply::Done, "cannot go on with the job: {reply:?}");
     Ok(Taken { queue, spec, before: Some(info.state) })
+}
+
+/// Adds new seeds to the description as long as they fit.
+fn store_seeds(spec: &mut JobSpec, seeds: &[String]) {
+    let json_bytes = |seed: &String| seed.len() + r#""","#.len();
+    let mut known: std::collections::HashSet<String> = spec.seeds.iter().cloned().collect();
+    let mut bytes: usize = spec.seeds.iter().map(json_bytes).sum();
+    for seed in seeds {
+        if bytes < MAX_STORED_SEED_BYTES && known.insert(seed.clone()) {
+            bytes += json_bytes(seed);
+            spec.seeds.push(seed.clone());
+        }
+    }
 }
 
 /// An unpredictable key for the hash of URLs.
@@ -298,11 +307,14 @@ pub(super) async fn summarize(
     let pages_now = Stats::get(&stats.pages);
     let Ended { worked: Worked { end, already_finished, totals }, started } = ended;
     let seconds = started.elapsed().as_secs_f64();
+    let failed_records = totals.of(Class::ErrorStatus) + totals.of(Class::Failed) + totals.of(Class::Refused);
+    // A retried URL has more than one record, and only the last one counts.
+    let superseded = totals.all().saturating_sub(counters.done + counters.dead);
     Ok(Summary {
         end,
         pages: counters.units,
         ok: totals.of(Class::Ok),
-        failed: totals.of(Class::ErrorStatus) + totals.of(Class::Failed) + totals.of(Class::Refused),
+        failed: failed_records.saturating_sub(superseded),
         redirects: totals.of(Class::Redirect),
         bytes: counters.bytes,
         seconds,
@@ -311,6 +323,7 @@ pub(super) async fn summarize(
         queued: counters.ready + counters.delayed + counters.leased,
         dead: counters.dead,
         errors: stats.errors(),
+        skipped: stats.skipped(),
         already_finished,
         out: config.job.out.clone(),
     })

@@ -5,13 +5,17 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use dolomedes_netproto::fetch::{
-    Deadlines, FetchFailure, Fetched, Fetcher, FetcherConfig, HttpVersions, Limits, MinRate, Request,
+    Cut, Deadlines, FetchFailure, Fetched, Fetcher, FetcherConfig, HttpVersions, Limits, MinRate, Request,
     StaticNames, cookies::CookieJar, redirect,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use url::Url;
 
-use super::judge;
+use super::{
+    cause::Cause,
+    credentials::{Credentials, is_credential, merge_cookies},
+    judge,
+};
 use crate::{
     clock::Clock,
     config::{HttpChoice, resolve::NetworkConfig},
@@ -31,6 +35,10 @@ pub(crate) struct Requester {
     limits: Limits,
     keep_wire: bool,
     cookies: CookieJar,
+    credentials: Credentials,
+    /// The user's headers ask for a 304, or for a 206.
+    conditional: bool,
+    ranged: bool,
     robots: RobotsPolicy,
     clock: Clock,
 }
@@ -48,9 +56,20 @@ impl Requester {
         clock: Clock,
     ) -> anyhow::Result<Self> {
         let mut headers = HeaderMap::new();
+        let http_proxy = config.proxy.as_ref().is_some_and(|proxy| proxy.scheme().starts_with("http"));
+        let mut credentials = Credentials::new(config.credentials_hosts.clone(), http_proxy);
         for (name, value) in &config.headers {
-            headers.append(HeaderName::try_from(name.as_str())?, HeaderValue::try_from(value.as_str())?);
+            let (name, value) =
+                (HeaderName::try_from(name.as_str())?, HeaderValue::try_from(value.as_str())?);
+            if is_credential(name.as_str()) {
+                credentials.add_header(name, value);
+            } else {
+                headers.append(name, value);
+            }
         }
+        let conditional =
+            headers.contains_key(header::IF_NONE_MATCH) || headers.contains_key(header::IF_MODIFIED_SINCE);
+        let ranged = headers.contains_key(header::RANGE);
         let ca_pem = match &config.ca_file {
             None => None,
             Some(path) => Some(
@@ -103,6 +122,9 @@ impl Requester {
             },
             keep_wire,
             cookies: CookieJar::new(COOKIE_SITES),
+            credentials,
+            conditional,
+            ranged,
             robots: RobotsPolicy {
                 token: robots::product_token(&config.user_agent).to_owned(),
                 forbidden_disallows: false,
@@ -112,6 +134,33 @@ impl Requester {
         })
     }
 
+    /// Sends credentials to the origins of `seeds`. The `earlier` seeds of a resumed crawl keep only their own logins.
+    pub(crate) fn with_seeds(mut self, seeds: &[String], earlier: &[String]) -> Self {
+        let parse = |seed: &String| Url::parse(seed).ok();
+        earlier.iter().filter_map(parse).for_each(|seed| self.credentials.add_login(&seed));
+        seeds.iter().filter_map(parse).for_each(|seed| self.credentials.add_seed(&seed));
+        self
+    }
+
+    /// Whether a status is a success for the requests made here: 304 and 206 are only if they were asked for.
+    pub(super) fn is_success(&self, status: StatusCode) -> bool {
+        match status {
+            StatusCode::NOT_MODIFIED => self.conditional,
+            StatusCode::PARTIAL_CONTENT => self.ranged,
+            _ => status.is_success(),
+        }
+    }
+
+    /// Whether a request for `url` would carry cookies that a site has set.
+    pub(crate) fn has_cookies(&self, url: &Url) -> bool {
+        self.cookies.header(JOB, url).is_some()
+    }
+
+    /// The address that stands for the URL's host in politeness groups.
+    pub(super) async fn address_of(&self, url: &Url) -> Option<std::net::IpAddr> {
+        self.fetcher.address_of(url, self.deadlines.dns).await
+    }
+
     /// One exchange, with the site's cookies; `sent` is called when the request goes out. The flag says whether the response
     /// changed the cookies.
     pub(crate) async fn get(
@@ -119,17 +168,56 @@ impl Requester {
         url: &Url,
         sent: &(dyn Fn() + Send + Sync),
     ) -> (Result<Fetched, FetchFailure>, bool) {
-        let mut request = self.request(url.clone(), self.keep_wire);
+        self.get_up_to(url, None, sent).await
+    }
+
+    /// The same with another limit than `--max-body`.
+    pub(super) async fn get_up_to(
+        &self,
+        url: &Url,
+        max_body: Option<u64>,
+        sent: &(dyn Fn() + Send + Sync),
+    ) -> (Result<Fetched, FetchFailure>, bool) {
+        let mut request = self.request(url.clone(), max_body, self.keep_wire);
         if let Some(cookie) = self.cookies.header(JOB, url) {
-            request.headers.insert(header::COOKIE, cookie);
+            merge_cookies(&mut request.headers, cookie);
         }
         let exchange = self.fetcher.fetch_telling(request, sent).await;
         let changed = exchange.as_ref().is_ok_and(|response| self.cookies.store(JOB, url, &response.headers));
         (exchange, changed)
     }
 
-    fn request(&self, url: Url, keep_wire: bool) -> Request {
-        Request { deadlines: self.deadlines, limits: self.limits, keep_wire, ..Request::get(url) }
+    fn request(&self, url: Url, max_body: Option<u64>, keep_wire: bool) -> Request {
+        let limits = max_body.map_or(self.limits, |bytes| Limits {
+            wire_bytes: bytes,
+            decoded_bytes: bytes,
+            ..self.limits
+        });
+        Request {
+            headers: self.credentials.headers(&url),
+            deadlines: self.deadlines,
+            limits,
+            keep_wire,
+            ..Request::get(url)
+        }
+    }
+
+    /// Finds out whether a host responds at all, for crawls that do not fetch robots.txt. The verdict allows everything.
+    pub(super) async fn probe(&self, host_key: &str, sent: &(dyn Fn() + Send + Sync)) -> RobotsFetched {
+        let mut fetched = self.without_rules();
+        if let Ok(url) = Url::parse(host_key) {
+            let request = Request { method: http::Method::HEAD, ..self.request(url, None, false) };
+            let exchange = self.fetcher.fetch_telling(request, sent).await;
+            fetched.result = judge::host_result(&exchange, std::time::SystemTime::now());
+            fetched.cause = exchange.as_ref().err().map(Cause::of);
+        }
+        fetched
+    }
+
+    fn without_rules(&self) -> RobotsFetched {
+        let verdict =
+            RobotsVerdict::judge(RobotsAnswer::RedirectsExceeded, &self.robots, None, self.clock.now_ms());
+        RobotsFetched { verdict, result: FetchResult::Abandoned, redirected: false, cause: None }
     }
 
     /// Fetches the robots.txt of a host key and judges it, and says what that shows of the host. Redirects are followed
@@ -141,56 +229,59 @@ impl Requester {
         pause: Duration,
         sent: &(dyn Fn() + Send + Sync),
     ) -> RobotsFetched {
-        let mut redirected = false;
-        let answer = match Url::parse(host_key).and_then(|host| host.join("/robots.txt")) {
-            Ok(url) => self.follow_robots(url, pause, &mut redirected, sent).await,
-            Err(_) => (None, FetchResult::Abandoned),
+        let verdict = |answer: RobotsAnswer<'_>, url: Option<&Url>| {
+            RobotsVerdict::judge_at(answer, url, &self.robots, previous.as_deref(), self.clock.now_ms())
         };
-        let now = self.clock.now_ms();
-        let judge = |answer| RobotsVerdict::judge(answer, &self.robots, previous.as_deref(), now);
-        let verdict = match &answer.0 {
-            Some(Hop::Response(response)) => judge(RobotsAnswer::Response {
-                status: response.status.as_u16(),
-                body: &response.body,
-                truncated: response.truncated.is_some(),
-            }),
-            Some(Hop::Lost) => judge(RobotsAnswer::RedirectsExceeded),
-            None => judge(RobotsAnswer::Unreachable),
+        let mut fetched = self.without_rules();
+        let Ok(mut url) = Url::parse(host_key).and_then(|host| host.join("/robots.txt")) else {
+            return RobotsFetched { verdict: verdict(RobotsAnswer::Unreachable, None), ..fetched };
         };
-        RobotsFetched { verdict, result: answer.1, redirected }
-    }
-
-    async fn follow_robots(
-        &self,
-        mut url: Url,
-        pause: Duration,
-        redirected: &mut bool,
-        sent: &(dyn Fn() + Send + Sync),
-    ) -> (Option<Hop>, FetchResult) {
-        let mut first = None;
         for hop in 0..=robots::MAX_REDIRECTS {
             if hop > 0 {
-                *redirected = true;
+                fetched.redirected = true;
                 tokio::time::sleep(pause).await;
             }
-            let mut request = self.request(url.clone(), false);
-            request.limits = Limits {
-                wire_bytes: robots::BYTE_LIMIT as u64 + 1,
-                decoded_bytes: robots::BYTE_LIMIT as u64 + 1,
-                ..self.limits
-            };
+            let request = self.request(url.clone(), Some(robots::BYTE_LIMIT as u64 + 1), false);
             let exchange = self.fetcher.fetch_telling(request, sent).await;
             // Only the first hop is an answer of the host itself.
-            let result =
-                *first.get_or_insert_with(|| judge::host_result(&exchange, std::time::SystemTime::now()));
-            let Ok(response) = exchange else { return (None, result) };
-            match redirect::location(&url, response.status, &response.headers) {
-                Ok(Some(target)) => url = target,
-                Ok(None) => return (Some(Hop::Response(Box::new(response))), result),
-                Err(_) => return (Some(Hop::Lost), result),
+            if hop == 0 {
+                fetched.result = judge::host_result(&exchange, std::time::SystemTime::now());
+            }
+            match exchange
+                .as_ref()
+                .map(|response| redirect::location(&url, response.status, &response.headers))
+            {
+                Ok(Ok(Some(target))) => url = target,
+                Ok(Err(_)) => break,
+                Ok(Ok(None)) | Err(_) => {
+                    let answer = exchange
+                        .as_ref()
+                        .map_err(Cause::of)
+                        .and_then(|response| self.robots_answer(response));
+                    fetched.verdict =
+                        verdict(*answer.as_ref().unwrap_or(&RobotsAnswer::Unreachable), Some(&url));
+                    fetched.cause = answer.err();
+                    break;
+                }
             }
         }
-        (Some(Hop::Lost), first.unwrap_or(FetchResult::Abandoned))
+        fetched
+    }
+
+    /// The response as a robots.txt, or why the file counts as unreachable. A part of a file may lack the very rule that
+    /// forbids a URL, so only our own size limit may cut it.
+    fn robots_answer<'a>(&self, response: &'a Fetched) -> Result<RobotsAnswer<'a>, Cause> {
+        let status = response.status.as_u16();
+        match (status, response.truncated) {
+            (206 | 304, _) if !self.is_success(response.status) => {
+                Err(Cause::robots(format_args!("has the unrequested status {status}")))
+            }
+            (407 | 429 | 500.., _) => Err(Cause::robots(format_args!("has status {status}"))),
+            (200..=299, Some(cut)) if !matches!(cut, Cut::WireSize | Cut::DecodedSize) => {
+                Err(Cause::robots(format_args!("did not arrive intact ({})", cut.as_str())))
+            }
+            (_, cut) => Ok(RobotsAnswer::Response { status, body: &response.body, truncated: cut.is_some() }),
+        }
     }
 }
 
@@ -201,9 +292,6 @@ pub(crate) struct RobotsFetched {
     pub result: FetchResult,
     /// Whether further requests followed the first.
     pub redirected: bool,
-}
-
-enum Hop {
-    Response(Box<Fetched>),
-    Lost,
+    /// Why the file is unreachable, if it is.
+    pub cause: Option<Cause>,
 }

@@ -4,17 +4,19 @@ use dolomedes_raft::command::NewMessage;
 use url::Url;
 
 use super::{
+    hsts::Hsts,
     known::KnownCache,
     task::{Task, TaskKind},
+    window::Work,
 };
 use crate::{
-    config::CrawlConfig,
-    trap::{self, Suspicion, TrapRules},
+    config::{CrawlConfig, JobSpec},
+    trap::{Detector, TrapRules},
     url::{
         canonical::{self, CanonicalError, CanonicalRules},
         fingerprint::fingerprint,
         host_key::host_key,
-        scope::{OutReason, Scope, ScopeError, Verdict},
+        scope::{OutReason, Places, Scope, ScopeError, ScopeKind, Verdict},
     },
 };
 
@@ -29,9 +31,12 @@ pub(super) struct Rules {
     /// How URLs are spelt.
     pub canonical: CanonicalRules,
     /// Which URLs are wanted.
-    pub scope: Scope,
-    /// What looks like a trap.
-    pub traps: TrapRules,
+    scope: Scope,
+    scope_kind: ScopeKind,
+    /// `None` with `--traps off`.
+    pub traps: Option<Detector>,
+    /// Hosts that require https.
+    pub hsts: Hsts,
     /// Links from a seed.
     pub max_depth: Option<u32>,
     /// Whether embedded resources are wanted.
@@ -59,22 +64,15 @@ pub(super) enum LinkVerdict {
     New(NewMessage),
     /// Out of scope.
     OutOfScope,
-    /// Part of a trap by its looks.
-    Trap(Suspicion),
     /// Not a URL that can be crawled.
-    Unusable,
+    Unusable(CanonicalError),
 }
 
 impl Rules {
     /// The rules of a job whose fingerprints are keyed with `hash_seed`. `year` is the present one.
     pub(super) fn new(config: &CrawlConfig, hash_seed: u64, year: u16) -> Result<Self, ScopeError> {
         let job = &config.job;
-        let canonical = CanonicalRules {
-            strip_session_ids: !job.keep_tracking,
-            strip_tracking: !job.keep_tracking,
-            sort_query: job.sort_query,
-            ..CanonicalRules::default()
-        };
+        let canonical = Self::canonical(job);
         // Seeds that have no canonical form are reported where they are put; here they only widen nothing.
         let seeds: Vec<Url> = job
             .seeds
@@ -86,7 +84,9 @@ impl Rules {
         Ok(Self {
             scope: Scope::new(job.scope, &seeds, &job.include, &job.exclude)?,
             canonical,
-            traps: TrapRules::new(year),
+            scope_kind: job.scope,
+            hsts: Hsts::default(),
+            traps: config.run.traps.then(|| Detector::new(TrapRules::new(year))),
             max_depth: job.max_depth,
             assets: job.assets,
             ignore_robots: job.ignore_robots,
@@ -98,93 +98,131 @@ impl Rules {
         })
     }
 
+    /// How the URLs of a job are canonicalised.
+    pub(super) fn canonical(job: &JobSpec) -> CanonicalRules {
+        CanonicalRules {
+            strip_session_ids: !job.keep_tracking,
+            strip_tracking: !job.keep_tracking,
+            sort_query: job.sort_query,
+            ..CanonicalRules::default()
+        }
+    }
+
     /// Identity of a canonical URL in this job.
     pub(super) fn fingerprint(&self, canonical: &str) -> u128 {
         fingerprint(canonical, self.hash_seed)
     }
 
-    /// Judges the absolute URL `link`, found at `depth` on the page `referrer`.
+    /// The message of a seed.
+    pub(super) fn seed(&self, seed: &str) -> Result<NewMessage, CanonicalError> {
+        crate::seeds::message(canonical::parse(seed, &self.canonical)?, &self.canonical, self.hash_seed)
+    }
+}
+
+/// A URL as the source of links: the job's rules, with the scope that the URL inherits from its seed.
+pub(super) struct Source<'a> {
+    pub rules: &'a Rules,
+    pub url: &'a Url,
+    pub task: &'a Task,
+    pub now_ms: u64,
+    /// See [`Task::referrer`].
+    root: Option<Url>,
+    root_scope: Option<Places>,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(rules: &'a Rules, work: &'a Work, now_ms: u64) -> Self {
+        let Work { url, task, .. } = work;
+        let root = if task.is_seed() {
+            let outside = matches!(
+                rules.scope.judge(url),
+                Verdict::Out(OutReason::Host | OutReason::Domain | OutReason::Prefix)
+            );
+            outside.then(|| canonical::join(url, "./", &rules.canonical).ok()).flatten()
+        } else {
+            task.scope_root().and_then(|root| Url::parse(root).ok())
+        };
+        let root_scope = root.as_ref().map(|root| {
+            let seeds: Vec<Url> = www_twin(root).into_iter().chain([root.clone()]).collect();
+            Places::new(rules.scope_kind, &seeds)
+        });
+        Self { rules, url, task, now_ms, root, root_scope }
+    }
+
+    /// Whether a link from here to a canonical URL is in scope.
+    pub(super) fn scope(&self, url: &Url) -> Verdict {
+        self.rules.scope.judge_with(url, self.root_scope.as_ref())
+    }
+
+    /// Classifies the absolute URL `link`, to be fetched at `depth`.
     ///
     /// The common cases are settled by its spelling alone: most links are canonical as written and known.
-    pub(super) fn judge_link(&self, link: &str, depth: u32, kind: TaskKind, referrer: &str) -> LinkVerdict {
-        let as_written = self.fingerprint(link);
-        if self.known.contains(as_written) {
+    pub(super) fn link(&self, link: &str, depth: u32, kind: TaskKind) -> LinkVerdict {
+        let rules = self.rules;
+        let as_written = rules.fingerprint(link);
+        if rules.known.contains(as_written) {
             return LinkVerdict::Known;
         }
         let is_page = kind == TaskKind::Page;
-        if is_page && self.foreign.contains(as_written) {
+        let cacheable = is_page && self.root.is_none();
+        if cacheable && rules.foreign.contains(as_written) {
             return LinkVerdict::OutOfScope;
         }
-        let Ok(url) = canonical::parse(link, &self.canonical) else { return LinkVerdict::Unusable };
-        let wanted = match self.scope.judge(&url) {
+        let written = match canonical::parse(link, &rules.canonical) {
+            Ok(url) => url,
+            Err(error) => return LinkVerdict::Unusable(error),
+        };
+        let wanted = match self.scope(&written) {
             Verdict::In => true,
-            // What a page needs to be shown may come from elsewhere, and a site may keep its sitemaps anywhere.
-            Verdict::Out(OutReason::Host | OutReason::Domain | OutReason::Prefix) => !is_page,
-            Verdict::Out(_) => false,
+            Verdict::Out(OutReason::Excluded | OutReason::Scheme) => false,
+            // A site may keep its sitemaps anywhere, under any name.
+            Verdict::Out(_) => !is_page,
         };
         if !wanted {
-            if is_page {
-                self.foreign.insert(as_written);
+            if cacheable {
+                rules.foreign.insert(as_written);
             }
             return LinkVerdict::OutOfScope;
         }
-        let identity = self.fingerprint(url.as_str());
-        if self.known.contains(identity) {
+        let url = rules.hsts.upgrade(written, self.now_ms);
+        let identity = rules.fingerprint(url.as_str());
+        if rules.known.contains(identity) {
             return LinkVerdict::Known;
         }
-        if let Some(suspicion) = trap::suspect(&url, &self.traps) {
-            return LinkVerdict::Trap(suspicion);
-        }
-        let task =
-            Task { kind, referrer: Some(referrer.to_owned()), ..Task::page(url.as_str().to_owned(), depth) };
-        LinkVerdict::New(message(&url, &task, Some(identity)))
-    }
-
-    /// Judges the target of a redirect from the task `from`.
-    pub(super) fn judge_redirect(
-        &self,
-        target: Url,
-        from: &Task,
-    ) -> Result<(Url, LinkVerdict), CanonicalError> {
-        let url = canonical::canonicalize(target, &self.canonical)?;
-        // A seed is the user's wish, wherever its site has moved to within the same registrable domain.
-        let follows_seed = from.referrer.is_none()
-            && from.depth == 0
-            && Url::parse(&from.url).is_ok_and(|seed| same_site(&seed, &url));
-        if !follows_seed && !self.scope.judge(&url).is_in() && !matches!(from.kind, TaskKind::Sitemap { .. })
+        let referrer = Some(Task::referrer_of(&self.task.url, self.root.as_ref()));
+        let mut message =
+            message(&url, &Task { kind, referrer, ..Task::page(url.as_str().to_owned(), depth) }, identity);
+        if self.task.kind == TaskKind::Page
+            && rules.traps.as_ref().is_some_and(|traps| traps.is_suspicious(&url))
         {
-            return Ok((url, LinkVerdict::OutOfScope));
+            message.priority = 0;
         }
-        let identity = self.fingerprint(url.as_str());
-        let mut via = from.via.clone();
-        via.push(self.fingerprint(&from.url));
-        let task = Task { via, ..from.clone() };
-        let task = Task { url: url.as_str().to_owned(), ..task };
-        let message = message(&url, &task, Some(identity));
-        Ok((url, LinkVerdict::New(message)))
+        LinkVerdict::New(message)
     }
 
-    /// Whether a host, given as its key, is one that the crawl is about, whatever the paths and patterns.
-    pub(super) fn is_own_host(&self, host_key: &[u8]) -> bool {
-        let url = std::str::from_utf8(host_key).ok().and_then(|key| Url::parse(key).ok());
-        url.is_some_and(|url| {
-            !matches!(self.scope.judge(&url), Verdict::Out(OutReason::Host | OutReason::Domain))
-        })
-    }
-
-    /// The message of a sitemap that robots.txt names, unless sitemaps are not wanted or it has no canonical form.
-    pub(super) fn sitemap(&self, sitemap: &Url) -> Option<NewMessage> {
-        let url = canonical::canonicalize(sitemap.clone(), &self.canonical).ok().filter(|_| self.sitemaps)?;
-        let kind = TaskKind::Sitemap { nesting: 0 };
-        let task = Task { kind, ..Task::page(url.as_str().to_owned(), 0) };
-        Some(message(&url, &task, Some(self.fingerprint(url.as_str()))))
-    }
-
-    /// The message of a seed.
-    pub(super) fn seed(&self, seed: &str) -> Result<NewMessage, CanonicalError> {
-        let url = canonical::parse(seed, &self.canonical)?;
-        let task = Task::page(url.as_str().to_owned(), 0);
-        Ok(message(&url, &task, Some(self.fingerprint(url.as_str()))))
+    /// The messages for the sitemaps named by the robots.txt of this URL's host.
+    pub(super) fn robots_sitemaps(&self, sitemaps: Vec<Url>) -> Vec<NewMessage> {
+        let rules = self.rules;
+        // A host that only stores one of our sitemaps has others that are not ours.
+        if !rules.sitemaps
+            || matches!(self.scope(self.url), Verdict::Out(OutReason::Host | OutReason::Domain))
+        {
+            return Vec::new();
+        }
+        let referrer = self
+            .root
+            .as_ref()
+            .map(|root| Task::referrer_of(&format!("{}/robots.txt", host_key(self.url)), Some(root)));
+        let to_message = |url: Url| {
+            let kind = TaskKind::Sitemap { nesting: 0 };
+            let task = Task { kind, referrer: referrer.clone(), ..Task::page(url.to_string(), 0) };
+            message(&url, &task, rules.fingerprint(url.as_str()))
+        };
+        sitemaps
+            .into_iter()
+            .filter_map(|url| canonical::canonicalize(url, &rules.canonical).ok())
+            .map(to_message)
+            .collect()
     }
 }
 
@@ -200,20 +238,13 @@ fn www_twin(seed: &Url) -> Option<Url> {
     Some(url)
 }
 
-fn same_site(one: &Url, other: &Url) -> bool {
-    use crate::url::host_key::registrable_domain;
-    match (registrable_domain(one), registrable_domain(other)) {
-        (Some(one), Some(other)) => one == other,
-        _ => one.host_str() == other.host_str(),
-    }
-}
-
-fn message(url: &Url, task: &Task, fingerprint: Option<u128>) -> NewMessage {
+/// The frontier message of a task, deduplicated by `fingerprint`.
+pub(super) fn message(url: &Url, task: &Task, fingerprint: u128) -> NewMessage {
     NewMessage {
         key: bytes::Bytes::from(host_key(url).into_owned()),
         priority: task.priority(),
         delay_ms: 0,
-        fingerprint,
+        fingerprint: Some(fingerprint),
         payload: bytes::Bytes::from(task.encode()),
     }
 }

@@ -9,6 +9,9 @@ use std::{
     },
 };
 
+/// Trap patterns counted one by one; further ones are summed up as `other`.
+const MAX_PATTERNS: usize = 1_000;
+
 /// Counts since the start of this process.
 #[derive(Debug, Default)]
 pub struct Stats {
@@ -34,6 +37,8 @@ pub struct Stats {
     pub weight: AtomicU64,
     /// Failures by their short word; the words are a fixed vocabulary, so the map is bounded.
     errors: Mutex<BTreeMap<String, u64>>,
+    /// Links skipped as parts of traps, by URL pattern.
+    skipped: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Stats {
@@ -51,6 +56,20 @@ impl Stats {
     /// Failures by kind, so far.
     pub fn errors(&self) -> BTreeMap<String, u64> {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Counts a link that was skipped as part of a trap, and returns whether it is the first of its pattern.
+    pub(super) fn skip(&self, pattern: &str) -> bool {
+        let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        let fits = skipped.len() < MAX_PATTERNS || skipped.contains_key(pattern);
+        let count = skipped.entry(if fits { pattern } else { "other" }.to_owned()).or_default();
+        *count += 1;
+        *count == 1
+    }
+
+    /// Links skipped as parts of traps so far, by URL pattern.
+    pub fn skipped(&self) -> BTreeMap<String, u64> {
+        self.skipped.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Adds to a counter.

@@ -44,15 +44,30 @@ pub struct Summary {
     pub dead: u64,
     /// Failures of this run by kind, retried ones included.
     pub errors: BTreeMap<String, u64>,
+    /// Links that this run skipped as parts of traps, by URL pattern.
+    pub skipped: BTreeMap<String, u64>,
     /// Whether the job was finished before this run began.
     pub already_finished: bool,
     /// Where the records are.
     pub out: PathBuf,
 }
 
+/// Trap patterns listed in the text form.
+const PATTERNS_SHOWN: usize = 10;
+
+impl Summary {
+    /// Whether the crawl ended without a single page because its seeds were given up.
+    pub fn no_seed_reached(&self) -> bool {
+        self.end == End::Finished && self.pages == 0 && self.dead > 0
+    }
+}
+
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let head = match (self.end, self.already_finished) {
+            _ if self.no_seed_reached() => {
+                "failed: no seed could be reached; fix the cause and run the same command again"
+            }
             (_, true) => "this crawl is finished already; use --fresh to start over",
             (End::Finished, _) => "finished",
             (End::BudgetReached, _) => "budget reached; run again with a higher one to go on",
@@ -73,6 +88,25 @@ impl fmt::Display for Summary {
             let errors: Vec<String> =
                 self.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
             writeln!(f, "  errors: {}", errors.join(", "))?;
+        }
+        if !self.skipped.is_empty() {
+            let links: u64 = self.skipped.values().sum();
+            writeln!(f, "  links skipped as traps: {links} (--traps off --fresh follows them)")?;
+            let mut patterns: Vec<_> = self.skipped.iter().collect();
+            patterns.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+            for (pattern, count) in patterns.iter().take(PATTERNS_SHOWN) {
+                writeln!(f, "    {count} {pattern}")?;
+            }
+            if patterns.len() > PATTERNS_SHOWN {
+                writeln!(
+                    f,
+                    "    and {} more patterns; see `notes` in the records",
+                    patterns.len() - PATTERNS_SHOWN
+                )?;
+            }
+        }
+        if self.dead > 0 && !self.no_seed_reached() {
+            writeln!(f, "  --retry-failed retries the URLs that were given up")?;
         }
         write!(f, "  records: {}", self.out.join("pages.jsonl").display())
     }

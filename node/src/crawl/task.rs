@@ -2,8 +2,8 @@
 
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 
-/// Redirects followed from one URL before giving up, as browsers' order of magnitude (Fetch standard: 20) halved.
-pub(super) const MAX_HOPS: usize = 10;
+/// Redirects followed from one URL, as in the Fetch Standard.
+pub(crate) const MAX_HOPS: usize = 20;
 
 /// What to expect behind a URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub enum TaskKind {
 /// One URL to fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {
-    /// Canonical URL.
+    /// The URL to request: canonical, unless a redirect insisted on another spelling.
     pub url: String,
     /// Links followed from a seed; redirects do not add to it.
     pub depth: u32,
@@ -29,6 +29,9 @@ pub struct Task {
     /// Fingerprints of the URLs that redirected here, first to last; at most [`MAX_HOPS`].
     pub via: Vec<u128>,
     /// The page on which it was found first; `None` for seeds.
+    ///
+    /// A fragment names the scope root: the seed that this task descends from, if that seed is not in the job's stored
+    /// list (a redirect target, or a streamed seed). Requested URLs have no fragment, and 0.1.0 can still read the task.
     pub referrer: Option<String>,
 }
 
@@ -36,6 +39,26 @@ impl Task {
     /// A page `depth` links away from a seed.
     pub fn page(url: String, depth: u32) -> Self {
         Self { url, depth, kind: TaskKind::Page, via: Vec::new(), referrer: None }
+    }
+
+    /// Whether this is a seed or the target of a seed's redirect.
+    pub(super) fn is_seed(&self) -> bool {
+        self.kind == TaskKind::Page && self.referrer.is_none()
+    }
+
+    /// The referring page, without the scope root.
+    pub(super) fn referrer_url(&self) -> Option<&str> {
+        self.referrer.as_deref()?.split('#').next()
+    }
+
+    /// See [`Task::referrer`].
+    pub(super) fn scope_root(&self) -> Option<&str> {
+        Some(self.referrer.as_deref()?.split_once('#')?.1)
+    }
+
+    /// The value of [`Task::referrer`] for a link on `page`.
+    pub(super) fn referrer_of(page: &str, scope_root: Option<&url::Url>) -> String {
+        scope_root.map_or_else(|| page.to_owned(), |root| format!("{page}#{root}"))
     }
 
     /// A frontier priority that makes the crawl breadth-first: sitemaps and seeds first, then by depth.

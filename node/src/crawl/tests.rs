@@ -128,7 +128,7 @@ fn the_last_owners_clock_does_not_keep_others_waiting() {
     pace.on_result(ahead, FetchResult::Failed);
     let policy = RobotsPolicy { token: String::new(), forbidden_disallows: false, retry_min_ms: 30_000 };
     let verdict = RobotsVerdict::judge(RobotsAnswer::Unreachable, &policy, None, ahead);
-    let note = Some(HostNote::encode(Some(&verdict), &pace, &[2]).into());
+    let note = Some(HostNote::encode(Some(&verdict), &pace, &[2], 0).into());
     let mut window = Window::new(WindowLimits { robots: true, poll_ms: Some(500), ..limits() });
     window.handle_grant(Grant { note, ..grant(&[("http://a.test/", 0)]) }, now, now);
     assert!(matches!(window.poll_start(now), Some(Start::Robots { .. })));
@@ -202,7 +202,7 @@ fn what_turns_others_away_as_well_costs_no_weight() {
     for (others, weight) in [(&[][..], 10), (&[1], 10), (&[7], 100), (&[1, 7], 100)] {
         let mut window = among_others(1);
         let pace = HostPace::new(PaceRules::default());
-        let note = Some(HostNote::encode(None, &pace, others).into());
+        let note = Some(HostNote::encode(None, &pace, others, 0).into());
         let lease = LeaseRef { key: Bytes::from_static(b"http://h1.test"), fence: 9 };
         let urls = ["http://h1.test/1", "http://h1.test/2", "http://h1.test/3"].map(|url| (url, 0));
         window.handle_grant(Grant { lease, note, ..grant(&urls) }, 1_000, 1_000);
@@ -221,7 +221,7 @@ fn who_does_badly_passes_on_what_turned_it_away_before() {
         while window.poll_return(1_000).is_some() {}
         let held = window.hosts();
         assert_eq!(window.claim_plan(8_500).unwrap().keys, 1);
-        let note = Some(HostNote::encode(None, &HostPace::new(PaceRules::default()), turned_away).into());
+        let note = Some(HostNote::encode(None, &HostPace::new(PaceRules::default()), turned_away, 0).into());
         let lease = LeaseRef { key: Bytes::from_static(b"http://h30.test"), fence: 30 };
         let granted = Grant { lease, note, ..grant(&[("http://h30.test/", 0)]) };
         let again = Grant { lease: LeaseRef { fence: 31, ..granted.lease.clone() }, ..granted.clone() };
@@ -259,4 +259,47 @@ fn fewer_requests_are_made_at_once_while_the_node_lags() {
     assert_eq!((started, window.slots()), (44, 44));
     window.review(0, 1_500);
     assert_eq!(std::iter::from_fn(|| window.poll_start(1_500)).count(), 4);
+}
+
+#[test]
+fn the_crawl_delay_is_capped_only_by_the_option() {
+    let policy = RobotsPolicy { token: String::new(), forbidden_disallows: false, retry_min_ms: 1 };
+    let answer =
+        RobotsAnswer::Response { status: 200, body: b"User-agent: *\nCrawl-delay: 90", truncated: false };
+    for (max_crawl_delay_ms, expected) in [(120_000, 90_000), (60_000, 60_000)] {
+        let mut window = Window::new(WindowLimits { robots: true, max_crawl_delay_ms, ..limits() });
+        window.handle_grant(grant(&[("http://a.test/", 0)]), 0, 0);
+        let Some(Start::Robots { host, .. }) = window.poll_start(0) else { panic!("no robots.txt") };
+        let ok = FetchResult::Response { status: 200, retry_after_ms: None };
+        window.handle_robots(host, RobotsVerdict::judge(answer, &policy, None, 0), ok, false, 0);
+        assert_eq!(window.poll_return(0).unwrap().pace.hold_ms, expected);
+    }
+}
+
+#[test]
+fn a_large_politeness_group_shares_one_delay_and_leaves_room_for_others() {
+    let mut window = Window::new(WindowLimits { pace: PaceRules::default(), ..limits() });
+    window.enable_groups();
+    for fence in 0..13 {
+        let lease = LeaseRef { key: format!("http://h{fence}.test").into(), fence };
+        window.handle_grant(Grant { lease, ..grant(&[("http://a.test/", 0)]) }, 0, 0);
+        let (host, _) = window.poll_ungrouped().unwrap();
+        window.handle_group(host, if fence < 12 { "farm" } else { "other" }.to_owned(), 0);
+    }
+    let deferred: Vec<u64> =
+        std::iter::from_fn(|| window.poll_return(0)).map(|back| back.pace.hold_ms).collect();
+    assert_eq!(deferred, [3_000, 2_000, 1_000]);
+    let mut started = Vec::new();
+    for now in (0..3_000).step_by(100) {
+        while let Some(Start::Fetch { host, lease, .. }) = window.poll_start(now) {
+            window.handle_sent(host, now);
+            window.handle_result(
+                host,
+                Some(FetchResult::Response { status: 200, retry_after_ms: None }),
+                now,
+            );
+            started.push((now, lease.fence));
+        }
+    }
+    assert_eq!(started, [(0, 0), (0, 12), (1_000, 1), (2_000, 2)]);
 }

@@ -3,7 +3,11 @@
 
 use std::{
     borrow::Cow,
-    sync::{Arc, Mutex, PoisonError},
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::SystemTime,
 };
 
@@ -15,29 +19,30 @@ use tracing::Instrument as _;
 use url::Url;
 
 use super::{
+    cause::Cause,
     finish::Recorded,
-    harvest::harvest,
+    gate::Causes,
+    harvest::{Parsed, harvest},
     judge::{self, Meaning},
+    large_sitemaps::LargeSitemaps,
+    redirect::{self, Hop},
     request::Requester,
-    rules::{LinkVerdict, Rules},
+    rules::{Rules, Source},
     stats::Stats,
-    task::{MAX_HOPS, TaskKind},
     watch::Watch,
     window::Work,
 };
 use crate::{
     clock::Clock,
+    config::PolitenessBy,
     politeness::FetchResult,
     record::{Exchange, PageRecord, Timings, Truncated, millis, rfc3339_ms},
     totals::Class,
-    trap::{HostTraps, Suspicion},
 };
 
 /// Bodies up to this size are read where they were received; larger ones would hold up the other requests of the thread
 /// and go to a thread of their own.
 const INLINE_BODY: usize = 256 << 10;
-/// Hosts whose URL statistics are kept; one more makes all begin anew, which only makes the trap defence more lenient.
-const TRAP_HOSTS: usize = 4_096;
 
 /// Attempts of a page that keeps ending too early, before what there is of it is taken. A connection that broke is worth
 /// another try; a server that is wrong about its lengths is so every time, and browsers show such pages.
@@ -55,8 +60,17 @@ pub(super) struct Visited {
 impl Visited {
     /// A visit that was broken off because the crawl stops.
     pub(super) fn given_back() -> Self {
-        let outcome = Outcome::Retry { after_ms: 0, reason: "given_back".into(), free: true };
-        Self { outcome, outlinks: Vec::new(), record: None, host: Some(FetchResult::Abandoned) }
+        Self { host: Some(FetchResult::Abandoned), ..Self::again(0, "given_back".into(), true) }
+    }
+
+    /// A visit to repeat. `free`: it does not count as a failed attempt.
+    fn again(after_ms: u64, reason: String, free: bool) -> Self {
+        Self {
+            outcome: Outcome::Retry { after_ms, reason, free },
+            outlinks: Vec::new(),
+            record: None,
+            host: None,
+        }
     }
 }
 
@@ -69,32 +83,38 @@ pub(super) struct Visitor {
     pub job: String,
     pub max_attempts: u32,
     pub retry_delay_ms: u64,
-    pub traps: Mutex<std::collections::HashMap<String, HostTraps>>,
+    pub politeness_by: PolitenessBy,
+    pub causes: Causes,
+    pub large_sitemaps: LargeSitemaps,
+    /// See [`Cause::attempts`].
+    pub nothing_reached: AtomicBool,
 }
 
 impl Visitor {
     /// Visits the URL of `work`; `sent` is called when the request goes out.
     pub(super) async fn visit(&self, work: Work, sent: &(dyn Fn() + Send + Sync)) -> Visited {
         let mut record = self.blank_record(&work);
-        // Sitemaps and second attempts are no new URLs of the site.
-        let counts = work.attempt == 1 && work.task.kind == TaskKind::Page;
-        if let Some(suspicion) = counts.then(|| self.suspect(&work.url)).flatten() {
-            record.notes.push(suspicion.to_string());
-            let refused = self.refuse(&work, record, "trap");
-            return Visited { host: Some(FetchResult::Abandoned), ..refused };
-        }
+        let fingerprint = self.rules.fingerprint(&work.task.url);
+        let (max_body, _permit) = self.large_sitemaps.allowance(fingerprint, work.task.kind).await.unzip();
         let trace_id = record.trace_id.clone();
         let span = tracing::debug_span!("http.request", trace_id, url = %work.url, attempt = work.attempt);
         async {
             let download = tracing::debug_span!("http.download");
-            let (exchange, cookies_changed) = self.requester.get(&work.url, sent).instrument(download).await;
+            let (exchange, cookies_changed) =
+                self.requester.get_up_to(&work.url, max_body, sent).instrument(download).await;
             let host = Some(judge::host_result(&exchange, SystemTime::now()));
             let meaning = judge::meaning(&work.url, &exchange);
             describe(&mut record, &exchange);
             if let Ok(response) = &exchange {
                 Stats::add(&self.watch.stats.bytes_wire, response.wire_bytes);
                 Stats::add(&self.watch.stats.bytes_decoded, response.decoded_bytes);
+                self.on_reached();
+                self.rules.hsts.learn(&work.url, &response.headers, self.clock.now_ms());
+                if max_body.is_none() && self.large_sitemaps.needs_allowance(fingerprint, response) {
+                    return Visited { host, ..Visited::again(0, "large_sitemap".into(), true) };
+                }
             }
+            self.report_seed_failure(&work, &exchange);
             let visited = match meaning {
                 Meaning::Page => self.page(&work, record, exchange).await,
                 Meaning::Incomplete if work.failures + 1 < self.max_attempts.min(INCOMPLETE_ATTEMPTS) => {
@@ -117,11 +137,17 @@ impl Visitor {
 
     /// Settles a URL that is not to be requested, because of robots.txt or of its host.
     pub(super) fn settle_unvisited(&self, work: Work, reason: &'static str) -> Visited {
-        let record = self.blank_record(&work);
-        match reason {
-            "robots" => self.refuse(&work, record, reason),
-            _ => self.give_up(&work, record, None, "failed", reason.into()),
+        let mut record = self.blank_record(&work);
+        if reason == "robots" {
+            self.warn_of_seed(
+                &work,
+                format_args!("is disallowed by robots.txt; pass --ignore-robots if the site is yours"),
+            );
+            return self.refuse(&work, record, reason);
         }
+        self.watch.stats.error(reason);
+        record.notes.extend(self.causes.get(&work.url).map(|cause| cause.to_string()));
+        self.give_up(&work, record, None, "failed", reason.into())
     }
 
     fn blank_record(&self, work: &Work) -> PageRecord {
@@ -131,7 +157,7 @@ impl Visitor {
             attempt: work.attempt,
             depth: task.depth,
             hops: u32::try_from(task.via.len()).unwrap_or(u32::MAX),
-            referrer: task.referrer.clone(),
+            referrer: task.referrer_url().map(str::to_owned),
             fetched_at: rfc3339_ms(self.clock.now_ms()),
             job: self.job.clone(),
             trace_id: format!("{:032x}", self.rules.fingerprint(&task.url)),
@@ -139,22 +165,44 @@ impl Visitor {
         }
     }
 
-    fn suspect(&self, url: &Url) -> Option<Suspicion> {
-        let mut traps = self.traps.lock().unwrap_or_else(PoisonError::into_inner);
-        let host = crate::url::host_key::host_key(url);
-        if !traps.contains_key(host.as_ref()) && traps.len() >= TRAP_HOSTS {
-            traps.clear();
-        }
-        match traps.get_mut(host.as_ref()) {
-            Some(host) => host.on_fetch(url, &self.rules.traps),
-            None => traps.entry(host.into_owned()).or_default().on_fetch(url, &self.rules.traps),
+    /// Notes that a server has responded.
+    pub(super) fn on_reached(&self) {
+        self.nothing_reached.store(false, Relaxed);
+    }
+
+    /// The attempts that a failure deserves.
+    pub(super) fn attempts(&self, cause: &Cause) -> u32 {
+        cause.attempts(self.max_attempts, self.nothing_reached.load(Relaxed))
+    }
+
+    /// Tells the user of a problem with `work` if it is a seed.
+    pub(super) fn warn_of_seed(&self, work: &Work, problem: fmt::Arguments<'_>) {
+        if work.task.is_seed() {
+            self.watch.warn(&self.job, self.clock.now_ms(), format!("seed {} {problem}", work.task.url));
         }
     }
 
-    fn content_seen(&self, url: &Url, digest: &str) {
-        let mut traps = self.traps.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(host) = traps.get_mut(crate::url::host_key::host_key(url).as_ref()) {
-            host.on_content(url, xxhash_rust::xxh3::xxh3_64(digest.as_bytes()));
+    fn report_seed_failure(&self, work: &Work, exchange: &Result<Fetched, FetchFailure>) {
+        match exchange.as_ref().map(|response| response.status.as_u16()) {
+            Err(failure) => self.warn_of_seed(work, format_args!("cannot be reached: {}", Cause::of(failure))),
+            Ok(401) => self.warn_of_seed(work, format_args!(
+                "has status 401; give a valid login in the URL or with --header, and name hosts other than the seed's with --credentials-host"
+            )),
+            Ok(status @ 400..) => self.warn_of_seed(work, format_args!("has status {status}")),
+            Ok(_) => {}
+        }
+    }
+
+    /// Tells the user when the scope leaves nothing to follow from a seed.
+    fn report_dead_end(&self, work: &Work, record: &PageRecord) {
+        if record.links.followed > 0 || record.links.out_of_scope == 0 {
+            return;
+        }
+        match &record.redirect_to {
+            Some(target) => self.warn_of_seed(work, format_args!(
+                "redirects to another site, {target}, which is not followed; add that URL as a seed to crawl it"
+            )),
+            None => self.warn_of_seed(work, format_args!("has only links that are out of scope; see --scope, --include and --exclude")),
         }
     }
 
@@ -171,20 +219,24 @@ impl Visitor {
         let inline = response.body.len() <= INLINE_BODY;
         let read = |response: &Fetched, record: &mut PageRecord| {
             let _span = tracing::debug_span!("html.parse", bytes = response.body.len()).entered();
-            harvest(&self.rules, &work.url, &work.task, response, record)
+            harvest(&Source::new(&self.rules, work, self.clock.now_ms()), response, record)
         };
-        let outlinks = if inline {
+        let Parsed { outlinks, skipped, is_page } = if inline {
             read(&response, &mut record)
         } else {
             tokio::task::block_in_place(|| read(&response, &mut record))
         };
-        if let Some(digest) = record.digest.as_deref().filter(|_| work.task.kind == TaskKind::Page) {
-            self.content_seen(&work.url, digest);
+        for reason in skipped {
+            if self.watch.stats.skip(&reason.pattern) {
+                let text = format!("{reason}; skipping its links (--traps off follows them)");
+                self.watch.warn(&self.job, self.clock.now_ms(), text);
+            }
         }
+        self.report_dead_end(work, &record);
         let status = response.status;
-        let error = (!status.is_success() && status != http::StatusCode::NOT_MODIFIED)
-            .then(|| Cow::from(format!("status_{}", status.as_u16())));
-        let outcome = if work.task.kind == TaskKind::Page { "fetched" } else { "sitemap" };
+        let error =
+            (!self.requester.is_success(status)).then(|| Cow::from(format!("status_{}", status.as_u16())));
+        let outcome = if is_page { "fetched" } else { "sitemap" };
         let mut visited = self.settle(work, record, Ok(response), outcome, error);
         visited.outlinks = outlinks;
         visited
@@ -198,43 +250,40 @@ impl Visitor {
         target: Url,
         cookies_changed: bool,
     ) -> Visited {
-        let task = &work.task;
-        let (url, verdict) = match self.rules.judge_redirect(target, task) {
-            Ok(judged) => judged,
+        let has_cookies = cookies_changed || self.requester.has_cookies(&target);
+        let source = Source::new(&self.rules, work, self.clock.now_ms());
+        let (url, hop) = match redirect::next_hop(&source, target, has_cookies) {
+            Ok(next) => next,
             Err(error) => {
                 record.notes.push(error.to_string());
                 return self.settle(work, record, exchange, "failed", Some("redirect_invalid".into()));
             }
         };
-        let to_itself = url.as_str() == task.url;
-        if to_itself && cookies_changed && work.failures + 1 < self.max_attempts {
-            // The usual cookie check: the same URL again, now with the cookie.
-            let outcome = Outcome::Retry { after_ms: 0, reason: "cookie".into(), free: false };
-            return Visited { outcome, outlinks: Vec::new(), record: None, host: None };
-        }
-        let identity = self.rules.fingerprint(url.as_str());
         record.redirect_to = Some(url.into());
-        if to_itself || task.via.contains(&identity) {
-            return self.settle(work, record, exchange, "failed", Some("redirect_loop".into()));
-        }
-        if task.via.len() >= MAX_HOPS {
-            return self.settle(work, record, exchange, "failed", Some("too_many_redirects".into()));
-        }
         let mut outlinks = Vec::new();
-        match verdict {
-            LinkVerdict::New(message) => {
+        let last_attempt = work.failures + 1 >= self.max_attempts;
+        match hop {
+            // The usual cookie check: the same URL again, now with the cookie.
+            Hop::ToItself if cookies_changed && (!last_attempt || work.attempt == 1) => {
+                return Visited::again(0, "cookie".into(), last_attempt);
+            }
+            Hop::ToItself | Hop::Loop => {
+                return self.settle(work, record, exchange, "failed", Some("redirect_loop".into()));
+            }
+            Hop::TooMany => {
+                return self.settle(work, record, exchange, "failed", Some("too_many_redirects".into()));
+            }
+            Hop::Follow(message) => {
                 record.links.followed += 1;
                 outlinks.push(message);
             }
-            LinkVerdict::OutOfScope => {
+            Hop::OutOfScope => {
                 record.links.out_of_scope += 1;
-                if task.referrer.is_none() {
-                    record
-                        .notes
-                        .push("the redirect leaves the crawl's scope; name its target as a URL, too".into());
-                }
+                record.notes.push(
+                    "the redirect leaves the crawl's scope; add its target as a seed to crawl it".into(),
+                );
+                self.report_dead_end(work, &record);
             }
-            LinkVerdict::Known | LinkVerdict::Trap(_) | LinkVerdict::Unusable => {}
         }
         let mut visited = self.settle(work, record, exchange, "redirected", None);
         visited.outlinks = outlinks;
@@ -250,14 +299,15 @@ impl Visitor {
         reason: String,
     ) -> Visited {
         self.watch.stats.error(&reason);
-        if work.failures + 1 >= self.max_attempts {
+        let attempts =
+            exchange.as_ref().err().map_or(self.max_attempts, |failure| self.attempts(&Cause::of(failure)));
+        if work.failures + 1 >= attempts {
             return self.lost(work, record, exchange, "failed", reason.into());
         }
         Stats::add(&self.watch.stats.retries, 1);
         let salt = self.rules.fingerprint(&work.task.url) as u64;
         let after_ms = judge::retry_delay_ms(self.retry_delay_ms, work.failures, salt);
-        let outcome = Outcome::Retry { after_ms, reason, free: false };
-        Visited { outcome, outlinks: Vec::new(), record: None, host: None }
+        Visited::again(after_ms, reason, false)
     }
 
     /// The end of a URL that was requested and answered, or leads nowhere.
@@ -379,7 +429,7 @@ impl Visitor {
                 _ => Truncated::Unspecified,
             }),
             decoded_digest: record.digest.clone(),
-            via: work.task.referrer.clone(),
+            via: record.referrer.clone(),
             depth: work.task.depth,
         })
     }

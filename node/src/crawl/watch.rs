@@ -1,12 +1,21 @@
 //! What a running crawl shows to whoever looks: its counts, the job's counters, and a line per busy host.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::{
+    collections::HashSet,
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
 
 use dolomedes_raft::command::Counters;
 
 use tokio::sync::Notify;
 
 use super::{log::JobLog, stats::Stats};
+
+/// Distinct warnings of one run. The records have the details of all others.
+const MAX_WARNINGS: usize = 50;
 
 /// Shared between the crawl, which writes, and its watchers.
 #[derive(Debug, Default)]
@@ -18,6 +27,11 @@ pub struct Watch {
     resumed: OnceLock<Counters>,
     told: Notify,
     log: Arc<JobLog>,
+    warned: Mutex<HashSet<String>>,
+    /// Messages for the terminal. Each sender bounds its own.
+    notices: Mutex<Vec<String>>,
+    noticed: Notify,
+    seeds_read: AtomicU64,
 }
 
 impl Watch {
@@ -30,6 +44,46 @@ impl Watch {
     pub(crate) fn say(&self, job: &str, at_ms: u64, text: String) {
         tracing::info!(job, "{text}");
         self.log.say(at_ms, text);
+    }
+
+    /// Warns once, on the terminal and in the job's log.
+    pub(super) fn warn(&self, job: &str, at_ms: u64, mut text: String) {
+        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned.len() > MAX_WARNINGS || !warned.insert(text.clone()) {
+            return;
+        }
+        if warned.len() > MAX_WARNINGS {
+            text = "further warnings are not shown; see `error` and `notes` in the records".to_owned();
+        }
+        // Parts of it come from servers.
+        text.retain(|c| !c.is_control());
+        self.notify(format!("warning: {text}"));
+        self.say(job, at_ms, text);
+    }
+
+    /// Leaves a message for the terminal.
+    pub(super) fn notify(&self, text: String) {
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(text);
+        self.noticed.notify_one();
+    }
+
+    /// Removes and returns the messages for the user: warnings, bad lines of a seed file, added seeds.
+    pub fn take_notices(&self) -> Vec<String> {
+        std::mem::take(&mut self.notices.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Waits until [`Watch::take_notices`] may have something new.
+    pub async fn noticed(&self) {
+        self.noticed.notified().await;
+    }
+
+    /// URLs read so far while a seed file is being queued; otherwise 0.
+    pub(crate) fn seeds_read(&self) -> u64 {
+        self.seeds_read.load(Relaxed)
+    }
+
+    pub(super) fn set_seeds_read(&self, seeds: u64) {
+        self.seeds_read.store(seeds, Relaxed);
     }
 
     /// The job's counters, at most about a second old.

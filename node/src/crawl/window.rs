@@ -5,6 +5,7 @@
 //! Drain after each `handle_*`: [`Window::poll_return`], [`Window::poll_start`], then [`Window::claim_plan`] and
 //! [`Window::next_timeout`].
 
+mod groups;
 mod leases;
 mod steps;
 
@@ -16,6 +17,7 @@ use std::{
 use bytes::Bytes;
 use dolomedes_raft::command::LeaseRef;
 
+use self::groups::{GroupEvent, Groups};
 pub use self::steps::{AfterResult, ClaimPlan, HostId, Returned, Start, Work};
 use super::{
     host::{Host, LONGEST_LOCAL_HOLD_MS, Robots},
@@ -25,7 +27,7 @@ use super::{
     weight::{Sign, WeightNews},
 };
 use crate::{
-    politeness::{FetchResult, HostPace, PaceRules},
+    politeness::{BreakerState, FetchResult, HostPace, PaceRules},
     robots::RobotsVerdict,
 };
 
@@ -94,6 +96,9 @@ pub struct Window {
     /// Which hosts fall to this crawler, where others work, too.
     share: Option<Share>,
     news: Option<WeightNews>,
+    /// Present if hosts share politeness limits.
+    groups: Option<Groups>,
+    run: u64,
 }
 
 impl Window {
@@ -119,8 +124,20 @@ impl Window {
             limit: Limit::new(limits.concurrency),
             share: limits.poll_ms.map(Share::new),
             news: None,
+            groups: None,
+            run: 0,
             limits,
         }
+    }
+
+    /// Numbers the run of an embedded crawl, from 1. Hosts that another run gave up get a new chance.
+    pub(super) fn set_run(&mut self, run: u64) {
+        self.run = run;
+    }
+
+    /// The URL that is next in a host's queue.
+    pub(super) fn next_work(&self, id: HostId) -> Option<&Work> {
+        self.hosts.get(&id)?.queue.front()
     }
 
     /// How long the leases are that it asks for, in milliseconds.
@@ -171,8 +188,9 @@ impl Window {
         asked.min(self.limits.max_crawl_delay_ms)
     }
 
-    fn forget(&mut self, id: HostId) {
+    fn forget(&mut self, id: HostId, now: u64) {
         if let Some(host) = self.hosts.remove(&id) {
+            self.update_group(id, GroupEvent::Left(host.pace.in_flight()), now);
             if let Some(at) = host.due_at {
                 self.due.remove(&(at, self.turns.get(&id).copied().unwrap_or(0), id));
             }
@@ -198,7 +216,8 @@ impl Window {
         if matches!(host.robots, Robots::Fetching(_)) {
             return;
         }
-        let at = if host.given_up(&self.limits, now).is_some() {
+        let given_up = host.given_up(&self.limits, now).is_some();
+        let mut at = if given_up {
             now
         } else {
             match host.pace.next_at(now) {
@@ -208,6 +227,10 @@ impl Window {
         };
         if at > now + LONGEST_LOCAL_HOLD_MS {
             return self.leaving.push(id);
+        }
+        if let Some(groups) = self.groups.as_ref().filter(|_| !given_up) {
+            let Some(free_at) = groups.next_at(id, now) else { return };
+            at = at.max(free_at);
         }
         host.due_at = Some(at);
         let turn = self.next_turn;
@@ -236,9 +259,18 @@ impl Window {
                 continue;
             }
             let given_up = host.given_up(&self.limits, now);
+            if given_up.is_none()
+                && self.groups.as_ref().is_some_and(|groups| groups.next_at(id, now) != Some(now))
+            {
+                // It was scheduled while it was given up, which does not wait for the group.
+                self.reschedule(id, now);
+                continue;
+            }
+            // The next URL may belong to the broken section that opened the breaker, so it says little about the host.
+            let probe = host.pace.breaker(now) == BreakerState::HalfOpen;
             let verdict = match &host.robots {
-                _ if !self.limits.robots || given_up.is_some() => None,
-                Robots::Known(verdict) if verdict.is_fresh(now) => Some(verdict.clone()),
+                _ if given_up.is_some() || !self.limits.robots && !probe => None,
+                Robots::Known(verdict) if verdict.is_fresh(now) && !probe => Some(verdict.clone()),
                 Robots::Fetching(_) => continue,
                 Robots::Known(_) | Robots::Unknown => {
                     // Others of this host may be in flight under the old verdict; that is what its lifetime allows.
@@ -251,7 +283,9 @@ impl Window {
                     self.in_flight += 1;
                     host.pace.on_start(now);
                     let pause_ms = host.pace.delay_ms();
-                    return Some(Start::Robots { host: id, key: host.lease.key.clone(), previous, pause_ms });
+                    let key = host.lease.key.clone();
+                    self.update_group(id, GroupEvent::Started, now);
+                    return Some(Start::Robots { host: id, key, previous, pause_ms });
                 }
             };
             let Some(work) = host.queue.pop_front() else { continue };
@@ -267,7 +301,9 @@ impl Window {
                 Some(reason) => Start::Settle { host: id, lease, work, reason },
                 None => {
                     host.pace.on_start(now);
-                    Start::Fetch { host: id, lease, work, paced: host.pace.delay_ms() > 0 }
+                    let paced = host.pace.delay_ms() > 0;
+                    self.update_group(id, GroupEvent::Started, now);
+                    Start::Fetch { host: id, lease, work, paced }
                 }
             };
             self.reschedule(id, now);
@@ -279,6 +315,7 @@ impl Window {
     pub fn handle_sent(&mut self, id: HostId, now: u64) {
         if let Some(host) = self.hosts.get_mut(&id) {
             host.pace.on_sent(now);
+            self.update_group(id, GroupEvent::Sent, now);
             self.reschedule(id, now);
         }
     }
@@ -293,23 +330,37 @@ impl Window {
         now: u64,
     ) {
         self.in_flight = self.in_flight.saturating_sub(1);
+        self.update_group(id, GroupEvent::Ended, now);
+        let verdict = match self.hosts.get(&id).map(|host| &host.robots) {
+            // A failed probe does not shorten the life of the rules.
+            Some(Robots::Fetching(Some(known)))
+                if verdict.failures() > 0 && known.failures() == 0 && known.is_fresh(now) =>
+            {
+                known.clone()
+            }
+            _ => Arc::new(verdict),
+        };
         let crawl_delay = self.crawl_delay(&verdict);
         let Some(host) = self.hosts.get_mut(&id) else { return };
         host.in_flight = host.in_flight.saturating_sub(1);
         host.note_changed = true;
         let sign = host.sign(result, self.limits.worker, now);
-        host.pace.on_result(now, result);
+        // A probe that could not be sent has failed, or it would be repeated without end.
+        let unsent_probe =
+            result == FetchResult::Abandoned && host.pace.breaker(now) == BreakerState::HalfOpen;
+        host.pace.on_result(now, if unsent_probe { FetchResult::Failed } else { result });
         host.pace.set_crawl_delay(crawl_delay);
         if redirected {
             host.pace.hold(now, host.pace.delay_ms());
         }
-        host.robots = Robots::Known(Arc::new(verdict));
+        host.robots = Robots::Known(verdict);
         self.take_sign(id, sign, now);
         self.after_robots(id, now);
     }
 
     /// Takes in that robots.txt of a host was not fetched to its end, because the crawl stops.
     pub fn handle_robots_given_up(&mut self, id: HostId, now: u64) {
+        self.update_group(id, GroupEvent::Ended, now);
         self.in_flight = self.in_flight.saturating_sub(1);
         let Some(host) = self.hosts.get_mut(&id) else { return };
         host.in_flight = host.in_flight.saturating_sub(1);
@@ -368,6 +419,9 @@ impl Window {
     /// To be called about twice a second, with the time by which the caller was late: adjusts what is done at once.
     pub fn review(&mut self, lag_ms: u64, now: u64) {
         self.limit.review(lag_ms, self.in_flight);
+        if let Some(groups) = &mut self.groups {
+            groups.expire(now);
+        }
         if let Some(share) = &mut self.share {
             self.news = share.rise(now).or(self.news);
         }
@@ -387,6 +441,7 @@ impl Window {
             let sign = host.sign(result, self.limits.worker, now);
             host.pace.on_result(now, result);
             host.note_changed |= trouble(&host.pace) != before;
+            self.update_group(id, GroupEvent::Ended, now);
             self.take_sign(id, sign, now);
         }
         let Some(host) = self.hosts.get_mut(&id) else { return lost };
@@ -399,7 +454,7 @@ impl Window {
         let release = host.is_done() && (self.stopping || !settling && !ran_dry);
         let pace = host.outgoing_pace(&self.limits, now, release);
         if release {
-            self.forget(id);
+            self.forget(id, now);
             self.want_claim(now);
         } else {
             if host.wants_more(&self.limits, now) {

@@ -38,6 +38,24 @@ pub enum DocumentKind {
 }
 
 impl ContentType {
+    /// The type of a response: of several values, the last valid one (Fetch Standard, "extract a MIME type").
+    pub fn of(headers: &http::HeaderMap) -> Option<ContentType> {
+        let mut found: Option<ContentType> = None;
+        for value in headers.get_all(http::header::CONTENT_TYPE) {
+            let (value, mut quoted) = (String::from_utf8_lossy(value.as_bytes()), false);
+            let values = value.split(|c| {
+                quoted ^= c == '"';
+                c == ',' && !quoted
+            });
+            for mut parsed in values.filter_map(Self::parse).filter(|parsed| parsed.essence != "*/*") {
+                let earlier = found.take().filter(|earlier| earlier.essence == parsed.essence);
+                parsed.charset = parsed.charset.or(earlier.and_then(|earlier| earlier.charset));
+                found = Some(parsed);
+            }
+        }
+        found
+    }
+
     /// Parses a field value; `None` when it names no type.
     pub fn parse(value: &str) -> Option<ContentType> {
         let value = value.trim_matches(is_http_space);

@@ -175,6 +175,11 @@ impl HostPace {
         }
     }
 
+    /// Closes the circuit breaker. Delays and blocks that the host asked for remain.
+    pub(crate) fn reset_breaker(&mut self) {
+        (self.failures, self.breaker) = (0, None);
+    }
+
     /// Takes over the hold that came with the key's grant.
     pub fn hold(&mut self, now_ms: u64, hold_ms: u64) {
         self.next_start_ms = self.next_start_ms.max(now_ms.saturating_add(hold_ms));

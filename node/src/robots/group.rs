@@ -2,11 +2,10 @@
 //! here, because it differs from that crate's in three points that real files need: `User-agent` values are cut to the
 //! product token, `Crawl-delay` does not end a list of agents, and lines have a length limit.
 
+use super::rules::MAX_SITEMAPS;
+
 /// Bytes of a line that are looked at, as in Google's parser.
 const MAX_LINE: usize = 2083 * 8 - 1;
-
-/// Sitemap lines at most.
-const MAX_SITEMAPS: usize = 1000;
 
 /// The lines of a file that concern one crawler.
 #[derive(Debug, Default)]

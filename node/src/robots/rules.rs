@@ -1,7 +1,7 @@
 //! The rules of a robots.txt file for one crawler: which URLs, how often, which sitemaps. What a missing or broken file
 //! means is decided in [`super::verdict`].
 
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
 use robotxt::Robots;
 use url::Url;
@@ -12,11 +12,11 @@ use super::group::{is_token, select};
 /// cut by the limit, are ignored.
 pub const BYTE_LIMIT: usize = 500 * 1024;
 
-/// The longest crawl-delay that is obeyed: a greater one is taken for this.
-pub const MAX_CRAWL_DELAY: Duration = Duration::from_secs(60);
+/// Upper bound of a parsed crawl delay: half the lifetime of a robots.txt. `--max-crawl-delay` sets the limit of a crawl.
+pub const MAX_CRAWL_DELAY: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// Sitemaps taken from one file at most.
-pub const MAX_SITEMAPS: usize = 100;
+/// Sitemaps taken from one file at most: more than fit into [`BYTE_LIMIT`].
+pub const MAX_SITEMAPS: usize = 60_000;
 
 /// Longest sitemap URL, in bytes.
 const MAX_SITEMAP_BYTES: usize = 2048;
@@ -46,14 +46,26 @@ impl RobotsRules {
     /// Reads a file for the crawler with the product token `token`. `truncated` says that the file went on behind
     /// `file`, so that its last line may be cut. Never fails: what is no rule is no rule, and an HTML page has none.
     pub fn parse(file: &[u8], truncated: bool, token: &str) -> Self {
-        let file = without_byte_order_mark(whole_lines(file, truncated));
+        Self::parse_at(file, truncated, token, None)
+    }
+
+    /// The same for a file fetched from `base`, against which relative sitemap URLs are resolved.
+    pub(super) fn parse_at(file: &[u8], truncated: bool, token: &str, base: Option<&Url>) -> Self {
+        let file = from_utf16(file);
+        let file = without_byte_order_mark(whole_lines(&file, truncated));
         if is_html(file) {
             return Self::default();
         }
         let selection = select(file, token.as_bytes());
         let delay = selection.crawl_delay.map(|seconds| seconds.min(MAX_CRAWL_DELAY.as_secs_f64()));
         let sitemaps = selection.sitemaps.into_iter().filter(|text| text.len() <= MAX_SITEMAP_BYTES);
-        let sitemaps = sitemaps.filter_map(|text| Url::parse(text).ok());
+        let sitemaps = sitemaps.filter_map(|text| Url::options().base_url(base).parse(text).ok());
+        // A long base must not multiply the size of the file.
+        let mut bytes = 0;
+        let sitemaps = sitemaps.take_while(|url| {
+            bytes += url.as_str().len();
+            bytes <= 16 * BYTE_LIMIT
+        });
         let sitemaps =
             sitemaps.filter(|url| matches!(url.scheme(), "http" | "https")).take(MAX_SITEMAPS).collect();
         Self::from_parts(&selection.rules, delay.map(Duration::from_secs_f64), sitemaps)
@@ -92,10 +104,24 @@ impl RobotsRules {
         &self.sitemaps
     }
 
+    pub(super) fn take_sitemaps(&mut self) -> Vec<Url> {
+        std::mem::take(&mut self.sitemaps)
+    }
+
     /// The normalised rules in order of precedence.
     pub(super) fn patterns(&self) -> impl ExactSizeIterator<Item = (bool, &str)> {
         self.robots.rules().iter().map(|rule| (rule.is_allow(), rule.pattern()))
     }
+}
+
+/// Converts a UTF-16 file, with or without a byte order mark, to UTF-8. Other files stay as they are.
+fn from_utf16(file: &[u8]) -> Cow<'_, [u8]> {
+    let encoding = match file {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => encoding_rs::UTF_16LE,
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => encoding_rs::UTF_16BE,
+        _ => return Cow::Borrowed(file),
+    };
+    Cow::Owned(encoding.decode_with_bom_removal(file).0.into_owned().into_bytes())
 }
 
 fn whole_lines(file: &[u8], truncated: bool) -> &[u8] {
@@ -191,8 +217,8 @@ mod tests {
             ("User-agent: *\nDisallow: /a\nCrawl-delay: 5", Some(5000)),
             ("User-agent: *\nCrawl-delay: 5\nUser-agent: bot\nDisallow: /a", None),
             ("User-agent: bot\nCrawl-delay: 9\nCrawl-delay: 4", Some(4000)),
-            ("User-agent: bot\nCrawl-delay: 86400", Some(60_000)),
-            ("User-agent: bot\nCrawl-delay: 1e300", Some(60_000)),
+            ("User-agent: bot\nCrawl-delay: 86400", Some(43_200_000)),
+            ("User-agent: bot\nCrawl-delay: 1e300", Some(43_200_000)),
             ("User-agent: bot\nCrawl-delay: -1", None),
             ("User-agent: bot\nCrawl-delay: NaN", None),
             ("User-agent: bot\nCrawl-delay: soon", None),
@@ -229,6 +255,17 @@ mod tests {
         let url = Url::parse("http://a.test/b").unwrap();
         assert!(RobotsRules::parse(cut, true, "bot").allows(&url));
         assert!(!RobotsRules::parse(cut, false, "bot").allows(&url));
+    }
+
+    #[test]
+    fn utf16_files_are_read() {
+        for mark in ["", "\u{feff}"] {
+            for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+                let file: Vec<u8> =
+                    format!("{mark}User-agent: *\r\nDisallow: /a").encode_utf16().flat_map(bytes).collect();
+                assert!(!allows(&file, "bot", "/a") && allows(&file, "bot", "/b"), "{file:?}");
+            }
+        }
     }
 
     #[test]

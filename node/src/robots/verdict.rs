@@ -22,6 +22,9 @@ const STALE_MS: u64 = 30 * LIFE_MS;
 /// Longest wait before an unreachable file is tried again.
 const RETRY_MAX_MS: u64 = 60 * 60 * 1000;
 
+/// Shortest time for which a file that was given up is not tried again: enough to settle the URLs that wait for it.
+const GIVEN_UP_MS: u64 = 10_000;
+
 /// Largest encoded verdict in bytes: leaves room beside it in a key's note of 64 KiB.
 pub const MAX_ENCODED_BYTES: usize = 60 * 1024;
 
@@ -92,6 +95,17 @@ impl RobotsVerdict {
         previous: Option<&Self>,
         now_ms: u64,
     ) -> Self {
+        Self::judge_at(answer, None, policy, previous, now_ms)
+    }
+
+    /// The same for an answer from `url`, against which relative sitemap URLs are resolved.
+    pub(crate) fn judge_at(
+        answer: RobotsAnswer<'_>,
+        url: Option<&Url>,
+        policy: &RobotsPolicy,
+        previous: Option<&Self>,
+        now_ms: u64,
+    ) -> Self {
         let settled = |kind, rules| Self {
             kind,
             rules,
@@ -101,7 +115,7 @@ impl RobotsVerdict {
         };
         match answer {
             RobotsAnswer::Response { status: 200..=299, body, truncated } => {
-                settled(VerdictKind::Rules, RobotsRules::parse(body, truncated, &policy.token))
+                settled(VerdictKind::Rules, RobotsRules::parse_at(body, truncated, &policy.token, url))
             }
             RobotsAnswer::Response { status: 401 | 403, .. } if policy.forbidden_disallows => {
                 settled(VerdictKind::Forbidden, RobotsRules::default())
@@ -116,7 +130,8 @@ impl RobotsVerdict {
 
     fn unreachable(policy: &RobotsPolicy, previous: Option<&Self>, now_ms: u64) -> Self {
         let failures = previous.map_or(0, |verdict| verdict.failures).saturating_add(1);
-        let wait = policy.retry_min_ms.saturating_mul(3u64.saturating_pow(failures - 1)).min(RETRY_MAX_MS);
+        let wait =
+            policy.retry_min_ms.max(1).saturating_mul(3u64.saturating_pow(failures - 1)).min(RETRY_MAX_MS);
         let verdict = |kind, rules, since_ms| Self {
             kind,
             rules,
@@ -177,6 +192,19 @@ impl RobotsVerdict {
         if self.kind == VerdictKind::Unreachable {
             (self.since_ms, self.expires_ms) = (now_ms, 0);
         }
+    }
+
+    /// Counts an unreachable file as having failed `attempts` times, because further attempts are not worth the wait.
+    pub(crate) fn give_up(&mut self, attempts: u32, now_ms: u64) {
+        if self.kind == VerdictKind::Unreachable && self.failures < attempts {
+            self.failures = attempts;
+            self.expires_ms = self.expires_ms.max(now_ms.saturating_add(GIVEN_UP_MS));
+        }
+    }
+
+    /// Removes the sitemaps, which are queued once and need not be replicated with the host state.
+    pub(crate) fn take_sitemaps(&mut self) -> Vec<Url> {
+        self.rules.take_sitemaps()
     }
 
     /// How many times in a row the file could not be reached.

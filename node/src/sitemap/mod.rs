@@ -98,6 +98,17 @@ pub fn read(file: &[u8], limits: &SitemapLimits, mut on_entry: impl FnMut(Sitema
     }
 }
 
+/// Whether a file begins like a sitemap or feed, whatever its name and content type.
+pub(crate) fn is_sitemap(file: &[u8]) -> bool {
+    let report = read(file, &SitemapLimits { max_bytes: 8 << 10, ..SitemapLimits::default() }, drop);
+    match report.format {
+        SitemapFormat::Unknown => false,
+        // Prose with an occasional URL is no list.
+        SitemapFormat::Text => report.entries > report.errors,
+        _ => true,
+    }
+}
+
 fn read_decoded<R: BufRead>(
     input: R,
     limits: &SitemapLimits,

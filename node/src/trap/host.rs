@@ -25,6 +25,7 @@ const MIN_TOKEN: usize = 8;
 
 /// Counters of one host.
 #[derive(Clone, Debug, Default)]
+#[deprecated(note = "counts URL shapes, which also rejects large catalogues; the crawler does not use it")]
 pub struct HostTraps {
     shapes: Table<u32>,
     contents: Table<Contents>,

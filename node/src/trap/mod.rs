@@ -1,13 +1,19 @@
-//! Defence against spaces of URLs without end. Two parts: [`suspect`] looks at the shape of one URL and is for links
-//! before they are queued; [`HostTraps`] counts, per host, what was fetched and is for URLs just before their fetch,
-//! once per URL. Both are heuristics with generous limits: sites of tens of thousands of pages with descriptive names
-//! never come near them. Not here: depth and page budgets, which end every crawl even where no trap is recognised.
+//! Defence against endless URL spaces. [`suspect`] looks at the shape of one URL, which can only lower its priority. The
+//! detector skips links on the evidence of fetched pages. Depth and page budgets end a crawl where no trap is recognised.
 
+mod detector;
+#[allow(deprecated, reason = "defines the deprecated type")]
 mod host;
+mod pattern;
 mod shape;
+mod signature;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 
+pub(crate) use detector::{Detector, Page};
+#[allow(deprecated, reason = "public in 0.1.0")]
 pub use host::HostTraps;
 pub use shape::suspect;
 

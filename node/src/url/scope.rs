@@ -135,12 +135,37 @@ impl fmt::Display for OutReason {
 
 /// The seeds' places, prepared for look-up.
 #[derive(Clone, Debug)]
-enum Places {
+pub(crate) enum Places {
     Any,
     Hosts(HashSet<String>),
     Domains(HashSet<String>),
     /// Per host ascending path prefixes, none of which begins with another.
     Prefixes(HashMap<String, Vec<String>>),
+}
+
+impl Places {
+    pub(crate) fn new(kind: ScopeKind, seeds: &[Url]) -> Self {
+        match kind {
+            ScopeKind::Any => Self::Any,
+            ScopeKind::Host => Self::Hosts(seeds.iter().map(|seed| place_host(seed).to_owned()).collect()),
+            ScopeKind::Domain => {
+                Self::Domains(seeds.iter().map(|seed| place_domain(seed).to_owned()).collect())
+            }
+            ScopeKind::Prefix => Self::Prefixes(prefixes(seeds)),
+        }
+    }
+
+    fn excludes(&self, url: &Url) -> Option<OutReason> {
+        match self {
+            Self::Any => None,
+            Self::Hosts(hosts) => (!hosts.contains(place_host(url))).then_some(OutReason::Host),
+            Self::Domains(domains) => (!domains.contains(place_domain(url))).then_some(OutReason::Domain),
+            Self::Prefixes(hosts) => match hosts.get(place_host(url)) {
+                None => Some(OutReason::Host),
+                Some(prefixes) => (!begins_with_one(url.path(), prefixes)).then_some(OutReason::Prefix),
+            },
+        }
+    }
 }
 
 /// A compiled scope.
@@ -161,33 +186,23 @@ impl Scope {
         include: &[String],
         exclude: &[String],
     ) -> Result<Self, ScopeError> {
-        let places = match kind {
-            ScopeKind::Any => Places::Any,
-            ScopeKind::Host => Places::Hosts(seeds.iter().map(|seed| place_host(seed).to_owned()).collect()),
-            ScopeKind::Domain => {
-                Places::Domains(seeds.iter().map(|seed| place_domain(seed).to_owned()).collect())
-            }
-            ScopeKind::Prefix => Places::Prefixes(prefixes(seeds)),
-        };
+        let places = Places::new(kind, seeds);
         Ok(Self { places, include: compile("include", include)?, exclude: compile("exclude", exclude)? })
     }
 
     /// Judges a canonical URL.
     pub fn judge(&self, url: &Url) -> Verdict {
+        self.judge_with(url, None)
+    }
+
+    /// Judges a canonical URL as if the seeds of `more` were seeds of this scope too.
+    pub(crate) fn judge_with(&self, url: &Url, more: Option<&Places>) -> Verdict {
         if !matches!(url.scheme(), "http" | "https") {
             return Verdict::Out(OutReason::Scheme);
         }
-        let out = match &self.places {
-            Places::Any => None,
-            Places::Hosts(hosts) => (!hosts.contains(place_host(url))).then_some(OutReason::Host),
-            Places::Domains(domains) => (!domains.contains(place_domain(url))).then_some(OutReason::Domain),
-            Places::Prefixes(hosts) => match hosts.get(place_host(url)) {
-                None => Some(OutReason::Host),
-                Some(prefixes) => (!begins_with_one(url.path(), prefixes)).then_some(OutReason::Prefix),
-            },
-        };
-        if let Some(reason) = out {
-            return Verdict::Out(reason);
+        match (self.places.excludes(url), more.map(|more| more.excludes(url))) {
+            (None, _) | (_, Some(None)) => {}
+            (Some(OutReason::Host), Some(Some(reason))) | (Some(reason), _) => return Verdict::Out(reason),
         }
         if self.include.as_ref().is_some_and(|patterns| !patterns.is_match(url.as_str())) {
             return Verdict::Out(OutReason::NotIncluded);

@@ -23,6 +23,7 @@ mod queues;
 mod resume;
 mod security;
 mod sharing;
+mod sites;
 mod smoke;
 mod snapshots;
 mod upgrade;

@@ -114,16 +114,20 @@ fn private_addresses_are_refused_unless_allowed() {
 #[test]
 fn a_redirect_into_a_private_network_is_refused() {
     let site = Site::start();
-    let done = mini::crawl_exhibits(&site, &["redirects/to-metadata", "redirects/to-private"], |job| {
-        job.set("--scope", "any");
-    });
-    for record in done
-        .records
-        .all
-        .iter()
-        .filter(|record| record.url().contains("169.254") || record.url().contains("10.0.0.1"))
-    {
-        assert!(record.status().is_none() && !record.error().is_empty(), "{}", record.0);
+    mini::serve_zoo(&site);
+    let mut job = Job::new(&site);
+    job.seed(mini::exhibit(&site, "redirects/to-metadata"))
+        .seed(mini::exhibit(&site, "redirects/to-private"));
+    job.set("--scope", "any").run(DEADLINE).expect_code(1);
+    let records = job.records().checked();
+    let targets: Vec<_> = records.all.iter().filter(|record| record.outcome() != "redirected").collect();
+    assert_eq!(targets.len(), 2);
+    for record in targets {
+        assert!(
+            record.status().is_none() && record.0["notes"].to_string().contains("refused_address"),
+            "{}",
+            record.0
+        );
     }
 }
 

@@ -36,7 +36,7 @@ impl Window {
             Some(&id) if self.hosts.get(&id).is_some_and(|host| host.lease.fence == grant.lease.fence) => id,
             old => {
                 if let Some(&old) = old {
-                    self.forget(old);
+                    self.forget(old, now);
                 }
                 self.admit(&grant, until, now)
             }
@@ -81,6 +81,19 @@ impl Window {
             pace.forget_waits();
             note.robots.iter_mut().for_each(|verdict| verdict.forget_times(now));
         }
+        if note.run != self.run {
+            if pace.failed_probes() >= self.limits.give_up_probes {
+                pace.reset_breaker();
+            }
+            let attempts = self.limits.give_up_robots;
+            if note
+                .robots
+                .take_if(|old| old.kind() == VerdictKind::Unreachable && old.failures() >= attempts)
+                .is_some()
+            {
+                pace.reset_breaker();
+            }
+        }
         pace.hold(now, grant.hold_ms);
         // Where robots.txt is not asked for, there is no telling.
         let answered = note.robots.as_ref().is_some_and(|verdict| verdict.kind() != VerdictKind::Unreachable);
@@ -105,6 +118,7 @@ impl Window {
             answered,
             leaving: passes_on,
             turned_away: note.turned_away,
+            run: self.run,
             due_at: None,
         };
         if host.leaving {
@@ -114,6 +128,9 @@ impl Window {
         }
         self.by_key.insert(grant.lease.key.clone(), id);
         self.hosts.insert(id, host);
+        if let Some(groups) = &mut self.groups {
+            groups.unassigned.push(id);
+        }
         id
     }
 
@@ -145,7 +162,7 @@ impl Window {
             let pace = host.outgoing_pace(&self.limits, now, true);
             let returned = Returned { lease: host.lease.clone(), messages, pace, release };
             if release {
-                self.forget(id);
+                self.forget(id, now);
             }
             return Some(returned);
         }
@@ -247,7 +264,7 @@ impl Window {
             return;
         }
         if !stands {
-            self.forget(id);
+            self.forget(id, now);
             self.want_claim(now);
             return;
         }

@@ -31,7 +31,8 @@ pub struct Work {
 /// A request to make now.
 #[derive(Debug)]
 pub enum Start {
-    /// Fetch the host's robots.txt; tell [`Window::handle_sent`] when it goes out, and answer with
+    /// Fetch the host's robots.txt, which is also the probe of its circuit breaker;
+    /// tell [`Window::handle_sent`] when it goes out, and answer with
     /// [`Window::handle_robots`] or [`Window::handle_robots_given_up`].
     Robots {
         /// The host.

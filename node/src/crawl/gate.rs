@@ -1,0 +1,87 @@
+//! What precedes the pages of a host: its politeness group, its robots.txt with the sitemaps named there, and the probe
+//! of a host whose circuit breaker is open. Keeps the cause of each failure for the records of that host.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use dolomedes_raft::command::NewMessage;
+use lru::LruCache;
+use url::Url;
+
+use super::{cause::Cause, request::RobotsFetched, rules::Source, visit::Visitor, window::Work};
+use crate::{
+    config::PolitenessBy,
+    robots::RobotsVerdict,
+    url::{host_key, registrable_domain},
+};
+
+/// Hosts whose last failure is remembered.
+const MAX_CAUSES: usize = 16_384;
+
+/// The last failure of each host that recently failed.
+pub(super) struct Causes(Mutex<LruCache<String, Cause>>);
+
+impl Causes {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new(LruCache::unbounded()))
+    }
+
+    pub(super) fn get(&self, url: &Url) -> Option<Cause> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(host_key(url).as_ref()).cloned()
+    }
+
+    fn put(&self, host: &str, cause: Cause) {
+        let mut causes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        causes.put(host.to_owned(), cause);
+        if causes.len() > MAX_CAUSES {
+            causes.pop_lru();
+        }
+    }
+}
+
+impl Visitor {
+    /// The politeness group of a host key. A host without a known address falls back to its domain.
+    pub(super) async fn group(&self, host: &str) -> String {
+        let Ok(url) = Url::parse(host) else { return host.to_owned() };
+        if self.politeness_by == PolitenessBy::Ip
+            && let Some(address) = self.requester.address_of(&url).await
+        {
+            return address.to_string();
+        }
+        registrable_domain(&url).or(url.host_str()).unwrap_or(host).to_owned()
+    }
+
+    /// Fetches the robots.txt of a host and returns the sitemaps to queue. `next` is the URL that waits for it.
+    pub(super) async fn check_host(
+        &self,
+        host: &str,
+        next: Option<Work>,
+        previous: Option<Arc<RobotsVerdict>>,
+        pause: Duration,
+        sent: &(dyn Fn() + Send + Sync),
+    ) -> (RobotsFetched, Vec<NewMessage>) {
+        let mut fetched = if self.rules.ignore_robots {
+            self.requester.probe(host, sent).await
+        } else {
+            self.requester.robots(host, previous, pause, sent).await
+        };
+        match fetched.cause.take() {
+            None => self.on_reached(),
+            Some(cause) => {
+                if let Some(work) = &next {
+                    self.warn_of_seed(work, format_args!("cannot be reached: {cause}"));
+                }
+                if fetched.verdict.failures() >= self.attempts(&cause) {
+                    fetched.verdict.give_up(self.max_attempts, self.clock.now_ms());
+                }
+                self.causes.put(host, cause);
+            }
+        }
+        let sitemaps = fetched.verdict.take_sitemaps();
+        let messages =
+            next.map(|work| Source::new(&self.rules, &work, self.clock.now_ms()).robots_sitemaps(sitemaps));
+        (fetched, messages.unwrap_or_default())
+    }
+}

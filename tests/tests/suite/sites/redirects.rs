@@ -1,0 +1,106 @@
+//! Redirect chains that a browser completes, and seeds that have moved.
+
+use dolomedes_tests::process::Job;
+use dolomedes_tests::site::{Reply, Request, Site};
+
+use super::{assert_titles, leaf};
+use crate::mini::{DEADLINE, as_is, crawl};
+
+#[test]
+fn a_cookie_bounce_is_no_loop() {
+    for by_refresh in [false, true] {
+        let site = Site::start();
+        site.host("a.test", move |request: &Request| match request.path.as_str() {
+            "/" if request.header("cookie").is_some() => Reply::page("Home", ["/a"]),
+            "/" => Reply::redirect(302, "/welcome"),
+            "/welcome" if by_refresh => {
+                leaf(request).header("Refresh", "0; url=/").header("Set-Cookie", "seen=1")
+            }
+            "/welcome" => Reply::redirect(302, "/").header("Set-Cookie", "seen=1"),
+            _ => leaf(request),
+        });
+        let mut job = Job::new(&site);
+        job.seed(site.url("a.test", "/")).complete(DEADLINE);
+        assert_titles(&job.records(), ["Home", "/a"]);
+    }
+}
+
+#[test]
+fn a_loop_that_sets_cookies_ends() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| {
+        let to = if request.path == "/" { "/b" } else { "/" };
+        Reply::redirect(302, to).header("Set-Cookie", format!("n={}", request.visit))
+    });
+    let mut job = Job::new(&site);
+    job.seed(site.url("a.test", "/")).flag("--ignore-robots").complete(DEADLINE);
+    assert_eq!((site.log().len(), job.records().all.last().unwrap().error()), (6, "redirect_loop"));
+}
+
+#[test]
+fn a_target_that_canonicalises_to_its_source_is_requested_as_written() {
+    let moves =
+        [("/a", "/a?PHPSESSID=1"), ("/b", "/b?utm_source=x"), ("/~c", "/%7Ec"), ("/d", "/d;jsessionid=1")];
+    let site = Site::start();
+    site.host("a.test", move |request: &Request| {
+        let moved = moves.iter().find(|(from, _)| *from == request.path);
+        moved.map_or_else(|| leaf(request), |(_, to)| Reply::redirect(302, to))
+    });
+    let done = crawl(&site, moves.map(|(from, _)| site.url("a.test", from)), as_is);
+    assert_titles(&done.records, moves.map(|(_, to)| to));
+}
+
+#[test]
+fn the_scope_moves_with_a_seed_and_survives_a_restart() {
+    for (scope, outside) in [("host", 1), ("prefix", 0)] {
+        let site = Site::start();
+        let (target, other) = (site.secure_url("docs.a.test", "/v2/"), site.url("shop.a.test", "/v2/"));
+        site.host("a.test", move |_: &Request| Reply::redirect(301, &target));
+        site.hosts_under(".a.test", move |request: &Request| match request.path.as_str() {
+            "/robots.txt" => Reply::text("Sitemap: /map.txt"),
+            "/map.txt" => Reply::text(format!("{}/v2/listed", request.origin())),
+            "/v2/" => Reply::page("Home", ["deep/a"]),
+            "/v2/deep/a" => Reply::page("A", ["/v2/b", "/v1/", &other]),
+            _ => leaf(request),
+        });
+        let mut job = Job::new(&site);
+        job.seed(site.url("a.test", "/docs/"))
+            .set("--scope", scope)
+            .set("--max-pages", "1")
+            .complete(DEADLINE);
+        job.unset("--max-pages").complete(DEADLINE);
+        let records = job.records().checked();
+        assert_titles(&records, ["Home", "A", "/v2/b", "/v2/listed"]);
+        let referrer = records.at(&site.secure_url("docs.a.test", "/v2/b")).text("referrer");
+        assert_eq!(referrer, site.secure_url("docs.a.test", "/v2/deep/a"));
+        assert_eq!(
+            (site.log().hits("docs.a.test", "/v1/"), site.log().of("shop.a.test").len()),
+            (outside, 0)
+        );
+    }
+}
+
+#[test]
+fn a_seed_that_moved_to_another_site_is_reported() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| {
+        Reply::redirect(301, request.origin_of("b.test") + &request.path)
+    });
+    site.host("b.test", leaf);
+    crawl(&site, [site.url("a.test", "/")], as_is).finished.says(&["another site", &site.url("b.test", "/")]);
+}
+
+#[test]
+fn hsts_upgrades_links_and_redirects() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| {
+        let plain = |path| format!("http://a.test:{}{path}", request.port);
+        match request.path.as_str() {
+            "/" => Reply::page("Home", [plain("/a"), plain("/old")])
+                .header("Strict-Transport-Security", "max-age=600"),
+            "/old" => Reply::redirect(301, plain("/new")),
+            _ => leaf(request),
+        }
+    });
+    assert_titles(&crawl(&site, [site.secure_url("a.test", "/")], as_is).records, ["/a", "/new"]);
+}
