@@ -13,6 +13,7 @@ mod keys;
 pub mod politeness;
 pub mod record;
 pub mod robots;
+pub mod rules;
 pub mod seeds;
 pub mod sink;
 pub mod sitemap;

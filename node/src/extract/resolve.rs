@@ -101,7 +101,7 @@ pub fn resolve_one(href: &str, base: &Url, encoding: &'static Encoding) -> Optio
     matches!(url.scheme(), "http" | "https").then_some(url)
 }
 
-fn join(href: &str, base: &Url, encoding: &'static Encoding) -> Result<Url, url::ParseError> {
+pub(crate) fn join(href: &str, base: &Url, encoding: &'static Encoding) -> Result<Url, url::ParseError> {
     let output = encoding.output_encoding();
     if output == UTF_8 {
         return base.join(href);

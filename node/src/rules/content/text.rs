@@ -1,0 +1,59 @@
+//! Visible text: one line per block, tabs between table cells, and whitespace collapsed outside `pre`.
+
+use ego_tree::iter::Edge;
+use scraper::Html;
+
+use super::{tag, visible};
+
+/// The separator before the next word. The largest pending one wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Gap {
+    None,
+    Space,
+    Cell,
+    Line,
+}
+
+impl Gap {
+    pub(super) fn around(tag: &str) -> Self {
+        match tag {
+            "button" => Self::Space,
+            "td" | "th" => Self::Cell,
+            "address" | "article" | "aside" | "blockquote" | "br" | "caption" | "center" | "dd"
+            | "details" | "dialog" | "div" | "dl" | "dt" | "fieldset" | "figcaption" | "figure"
+            | "footer" | "form" | "h1" | "h2" | "h3" | "h4" | "h5" | "h6" | "header" | "hr" | "legend"
+            | "li" | "main" | "nav" | "ol" | "option" | "p" | "pre" | "section" | "summary" | "table"
+            | "textarea" | "tr" | "ul" => Self::Line,
+            _ => Self::None,
+        }
+    }
+}
+
+pub(super) fn render(html: &Html) -> String {
+    let (mut out, mut gap, mut open_pre) = (String::new(), Gap::None, 0_usize);
+    for edge in visible(html, |_| false) {
+        let (Edge::Open(node) | Edge::Close(node)) = edge;
+        let name = tag(node.value());
+        gap = gap.max(Gap::around(name));
+        if matches!(edge, Edge::Close(_)) {
+            open_pre -= usize::from(name == "pre");
+            continue;
+        }
+        open_pre += usize::from(name == "pre");
+        for c in node.value().as_text().map_or("", |text| text).chars() {
+            if open_pre == 0 && c.is_ascii_whitespace() {
+                gap = gap.max(Gap::Space);
+                continue;
+            }
+            match std::mem::replace(&mut gap, Gap::None) {
+                Gap::None => {}
+                _ if out.is_empty() || out.ends_with('\n') => {}
+                Gap::Space => out.push(' '),
+                Gap::Cell => out.push('\t'),
+                Gap::Line => out.push('\n'),
+            }
+            out.push(c);
+        }
+    }
+    out
+}

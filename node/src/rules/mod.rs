@@ -1,0 +1,28 @@
+//! Data extraction: rule files, selectors and page content. `docs/extraction.md` is the user's reference.
+//!
+//! [`RuleSet::parse`] compiles a rule file and [`extract`] applies it to a page. Both are pure. Extraction is
+//! CPU-bound and needs a thread with an 8 MiB stack.
+
+mod budget;
+mod compile;
+mod content;
+mod convert;
+mod document;
+mod evaluate;
+mod html;
+mod json;
+mod output;
+mod rule;
+mod select;
+pub mod xpath;
+mod yaml;
+
+#[cfg(test)]
+mod tests;
+
+pub use content::{Content, ContentFormat};
+pub use document::Page;
+pub use evaluate::extract;
+pub use output::{Data, Extraction, FieldError, Follow, Item, RuleCounts};
+pub use rule::RuleSet;
+pub use yaml::RuleError;

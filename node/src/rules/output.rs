@@ -1,0 +1,115 @@
+//! The results of extraction.
+
+use std::sync::Arc;
+
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+use url::Url;
+
+/// Everything extracted from one page.
+#[derive(Clone, Debug, Default)]
+pub struct Extraction {
+    /// Items in rule order, then in document order.
+    pub items: Vec<Item>,
+    /// Links selected by `follow`, each URL once.
+    pub follow: Vec<Follow>,
+    /// Counters for each rule that matched the page.
+    pub counts: Vec<(String, RuleCounts)>,
+    /// The page's content, if it was requested and the page is textual.
+    pub content: Option<String>,
+    /// Limits that were reached and documents that could not be parsed.
+    pub notes: Vec<String>,
+}
+
+/// One extracted record.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Item {
+    /// The name of the rule.
+    pub rule: String,
+    /// Position among the rule's matches on the page, from 0.
+    pub index: u32,
+    /// The fields.
+    pub data: Data,
+    /// Fields that failed, or are required and missing.
+    pub errors: Vec<FieldError>,
+}
+
+/// A JSON value whose objects keep the field order of the rule file.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Data {
+    /// A selected or default value.
+    Value(Value),
+    /// The values of a field with `all`.
+    List(Vec<Data>),
+    /// Named fields.
+    Object(Vec<(Arc<str>, Data)>),
+}
+
+impl Serialize for Data {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Value(value) => value.serialize(serializer),
+            Self::List(values) => values.serialize(serializer),
+            Self::Object(fields) => serializer.collect_map(fields.iter().map(|(name, value)| (name, value))),
+        }
+    }
+}
+
+/// Why a field has no value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct FieldError {
+    /// The field's name, with dots for nested fields: `offers.price`.
+    pub field: String,
+    /// The cause.
+    pub message: String,
+}
+
+/// A link to crawl.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Follow {
+    /// An absolute HTTP or HTTPS URL without a fragment.
+    pub url: Url,
+    /// The priority from 0 to 9, if the rule states one.
+    pub priority: Option<u8>,
+}
+
+/// Counters of one rule.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct RuleCounts {
+    /// Pages that matched.
+    pub pages: u64,
+    /// Items emitted.
+    pub items: u64,
+    /// Pages that matched but gave no item. Always 0 for a rule without fields.
+    pub empty: u64,
+    /// Items that lack a required field.
+    pub missing_required: u64,
+    /// Items with any error.
+    pub errors: u64,
+}
+
+/// An upper bound on the length of `value` as JSON.
+pub(super) fn json_size(value: &Value) -> usize {
+    match value {
+        Value::Null | Value::Bool(_) => 5,
+        Value::Number(_) => 24,
+        Value::String(text) => string_size(text),
+        Value::Array(values) => 2 + values.iter().map(|value| json_size(value) + 1).sum::<usize>(),
+        // The surcharge bounds memory, since even a small map allocates a whole B-tree node.
+        Value::Object(map) => {
+            64 + map.iter().map(|(key, value)| string_size(key) + json_size(value) + 2).sum::<usize>()
+        }
+    }
+}
+
+pub(super) fn string_size(text: &str) -> usize {
+    2 + text.bytes().map(escaped_size).sum::<usize>()
+}
+
+pub(super) fn escaped_size(byte: u8) -> usize {
+    match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
+        ..0x20 => 6,
+        _ => 1,
+    }
+}

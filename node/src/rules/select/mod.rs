@@ -1,0 +1,191 @@
+//! The selector trait and its implementations. A new selector language is one implementation here and one key in
+//! `compile`.
+
+mod css;
+mod element;
+mod json_path;
+
+use std::fmt::Debug;
+
+use serde_json::Value;
+
+pub(super) use css::Css;
+pub(super) use json_path::JsonPath;
+
+use super::convert::json_number;
+use super::document::{Document, Format, Node};
+use super::json::Projection;
+use super::xpath::{self, XPath};
+
+const MAX_LENGTH: usize = 2048;
+const MAX_NESTING: usize = 8;
+
+/// Whether the caller of a selector wants further matches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Flow {
+    Continue,
+    Stop,
+}
+
+/// Receives the matches of a selector.
+pub(super) type Visit<'v, 'a> = &'v mut dyn FnMut(Node<'a>) -> Result<Flow, String>;
+
+pub(super) trait Selector: Debug + Send + Sync {
+    /// Whether the selector works on documents of this format.
+    fn reads(&self, format: Format) -> bool;
+
+    /// The format of the matches: HTML for any markup, or JSON.
+    fn yields(&self) -> Format {
+        Format::Html
+    }
+
+    /// Visits the matches in document order. A context of another format has none.
+    fn select<'a>(
+        &self,
+        document: &'a Document<'a>,
+        context: &Node<'a>,
+        visit: Visit<'_, 'a>,
+    ) -> Result<Flow, String>;
+
+    /// Marks what the selector reads of a JSON page, and returns the projection of its matches if they need one.
+    fn project<'p>(&self, _context: &'p mut Projection) -> Option<&'p mut Projection> {
+        None
+    }
+}
+
+pub(super) fn visit_all<T>(
+    values: impl IntoIterator<Item = T>,
+    mut visit: impl FnMut(T) -> Result<Flow, String>,
+) -> Result<Flow, String> {
+    for value in values {
+        if visit(value)? == Flow::Stop {
+            return Ok(Flow::Stop);
+        }
+    }
+    Ok(Flow::Continue)
+}
+
+/// The characters outside strings and escapes, each with its offset and bracket depth. Rejects selectors that are
+/// too large for the recursive parsers.
+fn structure(text: &str) -> Result<Vec<(usize, char, usize)>, String> {
+    if text.len() > MAX_LENGTH {
+        return Err(format!("the selector is longer than {MAX_LENGTH} bytes; split it into fallbacks"));
+    }
+    let (mut found, mut quote, mut depth) = (Vec::new(), None, 0_usize);
+    let mut chars = text.char_indices();
+    while let Some((at, c)) = chars.next() {
+        match (c, quote) {
+            ('\\', _) => _ = chars.next(),
+            (_, Some(open)) => quote = (c != open).then_some(open),
+            ('"' | '\'', None) => quote = Some(c),
+            _ => {
+                depth = (depth + usize::from(matches!(c, '(' | '[')))
+                    .saturating_sub(usize::from(matches!(c, ')' | ']')));
+                found.push((at, c, depth));
+            }
+        }
+        if depth > MAX_NESTING {
+            return Err(format!("the selector is nested more than {MAX_NESTING} levels deep; simplify it"));
+        }
+    }
+    if depth > 0 || quote.is_some() {
+        return Err("the selector has an unclosed bracket or quote; close it".into());
+    }
+    Ok(found)
+}
+
+impl Selector for XPath {
+    fn reads(&self, format: Format) -> bool {
+        matches!(format, Format::Html | Format::Xml)
+    }
+
+    fn select<'a>(
+        &self,
+        document: &'a Document<'a>,
+        context: &Node<'a>,
+        visit: Visit<'_, 'a>,
+    ) -> Result<Flow, String> {
+        let Some((tree, context)) = document.as_xpath(context)? else { return Ok(Flow::Continue) };
+        match self.evaluate(tree, context).map_err(|error| error.to_string())? {
+            xpath::Value::Nodes(nodes) => {
+                document.work.spend(1 + nodes.len())?;
+                visit_all(nodes, |node| visit(Node::XPath(tree, node)))
+            }
+            // String functions return "" when their argument selects nothing.
+            xpath::Value::String(text) if text.is_empty() => Ok(Flow::Continue),
+            xpath::Value::String(text) => visit(Node::Text(text.into())),
+            xpath::Value::Number(number) => visit_all(json_number(number).map(Node::Computed), visit),
+            xpath::Value::Boolean(flag) => visit(Node::Computed(Value::Bool(flag))),
+        }
+    }
+}
+
+/// An attribute of the selected elements.
+#[derive(Debug)]
+pub(super) struct Attribute {
+    pub elements: Box<dyn Selector>,
+    pub name: String,
+}
+
+impl Selector for Attribute {
+    fn reads(&self, format: Format) -> bool {
+        self.elements.reads(format)
+    }
+
+    fn select<'a>(
+        &self,
+        document: &'a Document<'a>,
+        context: &Node<'a>,
+        visit: Visit<'_, 'a>,
+    ) -> Result<Flow, String> {
+        self.elements.select(document, context, &mut |node| {
+            visit_all(node.attribute(&self.name).map(Node::Text), &mut *visit)
+        })
+    }
+}
+
+/// JSON in the text of the selected nodes, such as JSON-LD.
+#[derive(Debug)]
+pub(super) struct EmbeddedJson {
+    pub containers: Box<dyn Selector>,
+    /// Fallbacks in order.
+    pub paths: Vec<JsonPath>,
+}
+
+impl Selector for EmbeddedJson {
+    fn reads(&self, format: Format) -> bool {
+        self.containers.reads(format)
+    }
+
+    fn yields(&self) -> Format {
+        Format::Json
+    }
+
+    fn select<'a>(
+        &self,
+        document: &'a Document<'a>,
+        context: &Node<'a>,
+        visit: Visit<'_, 'a>,
+    ) -> Result<Flow, String> {
+        // One broken block must not hide the others, so it is reported only if nothing is found.
+        let (mut found, mut failure) = (false, None);
+        for path in &self.paths {
+            let flow = self.containers.select(document, context, &mut |node| match document
+                .embedded_json(&node)
+            {
+                Ok(json) => path.select(document, &Node::Json(json), &mut |node| {
+                    found |= !node.is_null();
+                    visit(node)
+                }),
+                Err(error) => {
+                    failure.get_or_insert(error);
+                    Ok(Flow::Continue)
+                }
+            })?;
+            if found {
+                return Ok(flow);
+            }
+        }
+        failure.map_or(Ok(Flow::Continue), Err)
+    }
+}
