@@ -2,7 +2,7 @@
 //! already. Content codings (gzip and the like) are removed before.
 //!
 //! The order: byte order mark, `charset` of the HTTP header, declaration in the document's first 1,024 bytes,
-//! guess. A label that names no encoding counts as absent. Labels mean what the Encoding standard says:
+//! a later `meta` element, guess. A label that names no encoding counts as absent. Labels mean what the Encoding standard says:
 //! `gb2312` is GBK, `iso-8859-1` is windows-1252.
 
 use std::borrow::Cow;
@@ -72,8 +72,15 @@ fn find(body: &[u8], hints: CharsetHints<'_>) -> (&'static Encoding, CharsetSour
     if let Some(encoding) = prescan::declared(body, hints.is_xml) {
         return (encoding, CharsetSource::Document);
     }
-    let encoding = if hints.is_xml { UTF_8 } else { guess(body, hints.tld) };
-    (encoding, CharsetSource::Guess)
+    if hints.is_xml {
+        return (UTF_8, CharsetSource::Guess);
+    }
+    // Text in a legacy encoding is almost never valid UTF-8, so that outweighs a stray `meta` from a pasted fragment.
+    let is_utf8 = !body.is_ascii() && Encoding::utf8_valid_up_to(body) == body.len();
+    if !is_utf8 && let Some(encoding) = prescan::declared_late(body) {
+        return (encoding, CharsetSource::Document);
+    }
+    (guess(body, hints.tld), CharsetSource::Guess)
 }
 
 fn guess(body: &[u8], tld: Option<&str>) -> &'static Encoding {

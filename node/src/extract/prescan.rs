@@ -1,12 +1,18 @@
-//! What the first bytes of a document say about its encoding: the `meta` prescan and the XML declaration. It
-//! decodes nothing.
+//! The encoding that a document declares: the `meta` prescan, the XML declaration, and later `meta` elements.
 //!
 //! Source: WHATWG HTML 13.2.3.2, "prescan a byte stream to determine its encoding" and "get an XML encoding".
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252, X_USER_DEFINED};
 use memchr::memmem;
 
-/// Bytes that a declaration must lie within.
+use super::{
+    element::{Element, ElementSet},
+    tokenizer::{Syntax, Tokenizer},
+};
+
+/// Bytes that are searched for a `meta` element that the prescan missed.
+const LATE_BYTES: usize = 1 << 20;
+/// Bytes that the prescan reads.
 pub(super) const PRESCAN_BYTES: usize = 1024;
 
 pub(super) fn is_space(b: u8) -> bool {
@@ -31,6 +37,32 @@ pub(super) fn declared(body: &[u8], is_xml: bool) -> Option<&'static Encoding> {
         _ => {}
     }
     if is_xml { xml_declaration(head) } else { meta(head).or_else(|| xml_declaration(head)) }
+}
+
+/// The encoding of the first `meta` element that declares one, which makes a browser change the encoding while parsing
+/// (WHATWG HTML 13.2.3.4). Unlike the prescan, this ignores the content of scripts and styles.
+pub(super) fn declared_late(body: &[u8]) -> Option<&'static Encoding> {
+    let head = &body[..body.len().min(LATE_BYTES)];
+    // Saves tokenizing most undeclared pages twice.
+    memchr::memchr2_iter(b'h', b'H', head)
+        .find(|&at| starts_ignoring_case(&head[at.saturating_sub(1)..], b"charset"))?;
+    let (text, _) = WINDOWS_1252.decode_without_bom_handling(head);
+    let mut tags = Tokenizer::new(&text, Syntax::Html, ElementSet::of(&[Element::Meta]), ElementSet::of(&[]));
+    loop {
+        tags.next_tag()?;
+        let value = |name: &str| {
+            let attribute = tags.attributes().find(|it| it.raw_name.eq_ignore_ascii_case(name))?;
+            Some(attribute.value().as_bytes().to_ascii_lowercase())
+        };
+        let pragma = || {
+            value("http-equiv").filter(|name| name == b"content-type")?;
+            charset_in_content(&value("content")?)
+        };
+        if let Some(encoding) = value("charset").and_then(|label| Encoding::for_label(&label)).or_else(pragma)
+        {
+            return Some(usable(encoding));
+        }
+    }
 }
 
 /// What was just read as ASCII cannot be UTF-16, and what says `x-user-defined` in a `meta` means

@@ -57,13 +57,25 @@ fn xml_declares_only_in_its_declaration() {
 }
 
 #[test]
-fn a_declaration_beyond_the_first_1024_bytes_is_not_seen() {
-    let mut body = b" ".repeat(1000);
-    body.extend_from_slice(b"<meta charset=koi8-r>");
-    assert_eq!(decode(&body, hints(None)).encoding.name(), "KOI8-R");
-    let mut body = b" ".repeat(2048);
-    body.extend_from_slice(b"<meta charset=koi8-r>");
-    assert_eq!(decode(&body, hints(None)).source, CharsetSource::Guess);
+fn a_declaration_beyond_the_first_1024_bytes_counts() {
+    for padding in [1_000, 1_015, 200_000] {
+        for meta in
+            ["<meta charSet=koi8-r>", "<META content='text/html; CHARSET=koi8-r' http-equiv=Content-Type>"]
+        {
+            let body = [&b" ".repeat(padding), meta.as_bytes(), b"caf\xe9"].concat();
+            assert!(decode(&body, hints(None)).text.ends_with("cafИ"), "{padding}, {meta}");
+            assert_eq!(decode(&body, hints(Some("latin1"))).source, CharsetSource::Header);
+        }
+    }
+    for ignored in [
+        "<script>'<meta charset=koi8-r>'</script>",
+        "<!-- <meta charset=koi8-r> -->",
+        "<meta content='charset=koi8-r'>",
+        "<meta charset=koi8-r>grün",
+    ] {
+        let body = " ".repeat(2_048) + ignored;
+        assert_eq!(decode(body.as_bytes(), hints(None)).source, CharsetSource::Guess, "{ignored}");
+    }
 }
 
 #[test]
