@@ -1,21 +1,21 @@
 //! OUT/pages.jsonl: one line of JSON per record. The lines were made when the records went into the spool.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::{
-    Result, Sink,
+    OutDir, Result, Sink,
     mark::{Mark, Marks},
-    output::{Output, open_out, sync_dir},
+    output::{Output, sync_dir},
 };
 use crate::{record::Envelope, totals::Totals};
 
 pub(super) const NAME: &str = "jsonl";
-const FILE: &str = "pages.jsonl";
+pub(super) const FILE: &str = "pages.jsonl";
 
 /// The sink of pages.jsonl.
 #[derive(Debug)]
 pub struct JsonLines {
-    out: PathBuf,
+    out: OutDir,
     marks: Marks,
     file: Output,
     delivered: u64,
@@ -26,19 +26,22 @@ impl JsonLines {
     /// Opens OUT/pages.jsonl, made if need be, and cuts it back to the sink's mark.
     ///
     /// # Errors
-    /// [`Foreign`](super::SinkError::Foreign) if there is one already and no mark; otherwise if it is not as the mark says.
+    /// [`Foreign`](super::SinkError::Foreign) if there is one already and no mark; otherwise if it is not as the mark says,
+    /// or if OUT has another owner or writer.
     pub fn open(out: &Path, marks: &Marks) -> Result<Self> {
-        let out = open_out(out)?;
+        let out = OutDir::lock(out)?;
+        out.check_crawl(marks)?;
         let (file, delivered, totals) = match marks.load(NAME)? {
             Some(mark) if !mark.files.is_empty() => {
-                (Output::resume(&out, &mark.files[0], &mark)?, mark.seq, mark.totals)
+                (Output::resume(out.path(), &mark.files[0], &mark)?, mark.seq, mark.totals)
             }
             _ => {
-                let file = Output::create(&out.join(FILE), true)?;
-                sync_dir(&out)?;
+                let file = Output::create(&out.path().join(FILE), true)?;
+                sync_dir(out.path())?;
                 (file, marks.start(), Totals::default())
             }
         };
+        out.claim_for_crawl(marks)?;
         let mut sink = Self { out, marks: marks.clone(), file, delivered, totals };
         sink.sync(delivered)?;
         Ok(sink)
@@ -65,7 +68,8 @@ impl Sink for JsonLines {
         self.file.sync()?;
         let seq = upto.max(self.delivered);
         let files = vec![self.file.marked(FILE.to_owned())?];
-        let mark = Mark { seq, out: self.out.display().to_string(), number: 1, files, totals: self.totals };
+        let mark =
+            Mark { seq, out: self.out.path().display().to_string(), number: 1, files, totals: self.totals };
         self.marks.store(NAME, &mark)?;
         self.delivered = seq;
         Ok(())

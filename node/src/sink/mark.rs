@@ -13,7 +13,7 @@ use dolomedes_storage::{
 };
 
 use super::{
-    Result, SinkError, jsonl,
+    OutDir, Result, SinkError, jsonl,
     output::{Output, create_dir, replace, sync_dir},
     warc,
 };
@@ -119,14 +119,21 @@ impl Marks {
 
     /// Removes the marks, and the files below `out` that they prove to be of the crawl that left them. For a fresh start.
     /// Files elsewhere, or that are not as they were left, stay.
+    ///
+    /// # Errors
+    /// If `out` has another owner or writer. Nothing is removed then.
     pub fn discard(dir: &Path, out: &Path) -> Result<()> {
         let marks = Self { dir: dir.to_path_buf(), start: 0 };
-        let out = fs::canonicalize(out).unwrap_or_else(|_| out.to_path_buf());
+        let locked = OutDir::lock(out)?;
+        if !locked.check_crawl(&marks)? && locked.has_records() {
+            return Err(locked.foreign());
+        }
+        let out = locked.path();
         for name in [jsonl::NAME, warc::NAME] {
             let paths = [marks.path(name), marks.off_path(name)];
             for path in &paths {
                 let Some(mark) = read(path)? else { continue };
-                if mark.files.iter().all(|file| Output::matches(&out, file, &mark)) {
+                if mark.files.iter().all(|file| Output::matches(out, file, &mark)) {
                     let owned = if name == warc::NAME { warc::owned_files(&mark) } else { Vec::new() };
                     // The files that prove the others come last, in case this is interrupted.
                     for file in owned.into_iter().chain(mark.files.iter().map(|file| file.name.clone())) {
@@ -136,12 +143,21 @@ impl Marks {
                 remove(path)?;
             }
         }
-        Ok(())
+        locked.release(&marks)
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The mark of the sink `name`, if it took part in the last run.
+    pub(super) fn load_active(&self, name: &str) -> Result<Option<Mark>> {
+        read(&self.path(name))
     }
 
     /// The mark that the sink `name` left, whether or not it took part in the last run.
     pub(super) fn load(&self, name: &str) -> Result<Option<Mark>> {
-        if let Some(mark) = read(&self.path(name))? {
+        if let Some(mark) = self.load_active(name)? {
             return Ok(Some(mark));
         }
         // Records up to the start may be gone from the spool, and those that it missed with them.
@@ -188,7 +204,7 @@ impl Marks {
     }
 }
 
-fn remove(path: &Path) -> Result<()> {
+pub(super) fn remove(path: &Path) -> Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(SinkError::io("remove", path, error)),
         _ => Ok(()),

@@ -9,6 +9,7 @@ mod head;
 mod jsonl;
 mod mark;
 mod output;
+mod owner;
 #[cfg(test)]
 mod tests;
 mod warc;
@@ -19,6 +20,7 @@ pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
 pub use head::{request_head, response_head};
 pub use jsonl::JsonLines;
 pub use mark::Marks;
+pub(crate) use owner::OutDir;
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
 use crate::{record::Envelope, totals::Totals};

@@ -13,7 +13,7 @@ use dolomedes_netproto::wire::{Client, v1};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
-use crate::sink::merge_indexes;
+use crate::sink::{OutDir, merge_indexes};
 
 const PAGES: &str = "pages.jsonl";
 const INDEX: &str = "index.cdxj";
@@ -61,8 +61,10 @@ pub(super) async fn gather(
     let job = client.show_job(name).await?;
     let nodes = client.status().await?.nodes;
     let out = std::path::absolute(out).context("--out")?;
+    let locked = OutDir::lock(&out)?;
     let pages = out.join(PAGES);
     ensure!(replace || !pages.exists(), "`{}` exists; name another --out, or --replace it", pages.display());
+    locked.claim_for_export(name)?;
     let mut files = Files::new(out.clone())?;
     for node in nodes {
         receive(client, name, node.id, &mut files).await.with_context(|| {
@@ -100,7 +102,6 @@ struct Files {
 
 impl Files {
     fn new(out: PathBuf) -> anyhow::Result<Self> {
-        fs::create_dir_all(&out).with_context(|| format!("cannot create `{}`", out.display()))?;
         let mut files = Self { out, open: BTreeMap::new(), records: 0, bytes: 0 };
         // Also where no node has any.
         files.begin(PAGES)?;

@@ -2,6 +2,7 @@
 
 mod crash;
 mod files;
+mod ownership;
 mod read;
 mod warc;
 
