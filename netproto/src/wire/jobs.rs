@@ -7,8 +7,9 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{
     Client, ClientError, Connection,
     v1::{
-        ExportChunk, ExportRequest, Job, JobOnNodeReply, JobOnNodeRequest, JobState, ListJobsRequest,
-        SetJobStateRequest, ShowJobRequest, SubmitJobRequest, jobs_client::JobsClient,
+        AddSeedsReply, AddSeedsRequest, ExportChunk, ExportRequest, Job, JobOnNodeReply, JobOnNodeRequest,
+        JobState, ListJobsRequest, SetJobStateRequest, ShowJobRequest, SubmitJobRequest,
+        jobs_client::JobsClient,
     },
 };
 
@@ -42,6 +43,11 @@ impl Client {
         let reply =
             self.jobs(request, |mut client, request| async move { client.submit_job(request).await }).await?;
         Ok(reply.created)
+    }
+
+    /// Queues a batch of seeds for a job. Safe to repeat.
+    pub async fn add_seeds(&self, request: AddSeedsRequest) -> Result<AddSeedsReply, ClientError> {
+        self.jobs(request, |mut client, request| async move { client.add_seeds(request).await }).await
     }
 
     /// All jobs.

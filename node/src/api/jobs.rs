@@ -1,11 +1,14 @@
 //! The service for crawl jobs. A job's queue lives in the group that its name falls to, and so does what is known of it;
 //! its records are on the nodes.
 
+mod seeds;
+
 use std::{io::Read as _, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{self, jobs_client::JobsClient, jobs_server::Jobs as JobsApi};
 use dolomedes_raft::{
+    cluster::VersionError,
     command::{Command, QueueState, Reply},
     group::Group,
     machine::read::{QueueInfo, State},
@@ -20,7 +23,8 @@ use crate::{
     jobs::{
         Jobs, Spec,
         files::{Deliverable, deliverables},
-        spec::{PREFIX, check_name},
+        spec::{PREFIX, check_name, newest_option},
+        versions,
     },
 };
 
@@ -59,6 +63,22 @@ impl JobService {
         self.api.node.group_of(&queue_name(job))
     }
 
+    /// Refuses `feature` until every node supports it.
+    async fn require(&self, version: u32, feature: &str) -> Result<(), Status> {
+        self.api.node.require_version(version, feature).await.map_err(|error| match error {
+            VersionError::Unavailable { .. } => Status::unavailable(error.to_string()),
+            _ => Status::failed_precondition(error.to_string()),
+        })
+    }
+
+    /// Refuses options that some node does not know.
+    async fn require_options(&self, json: &str) -> Result<(), Status> {
+        match Spec::options(json).and_then(|options| newest_option(&options)).map_err(bad)? {
+            Some((version @ 2.., name)) => self.require(version, &format!("--{name}")).await,
+            _ => Ok(()),
+        }
+    }
+
     /// Notes on a job that runs if it does so only in name: no node can work on it.
     async fn check(&self, job: &mut v1::Job) {
         if job.state() == v1::JobState::Running && self.is_stuck(&job.name).await {
@@ -92,7 +112,20 @@ impl JobsApi for JobService {
         request: Request<v1::SubmitJobRequest>,
     ) -> Result<Response<v1::SubmitJobReply>, Status> {
         let group = self.group_of(&request.get_ref().name);
+        self.require_options(&request.get_ref().options).await?;
         self.api.serve(group, request, submit_job, there!(submit_job)).await
+    }
+
+    async fn add_seeds(
+        &self,
+        request: Request<v1::AddSeedsRequest>,
+    ) -> Result<Response<v1::AddSeedsReply>, Status> {
+        let group = self.group_of(&request.get_ref().name);
+        self.require(versions::ADD_SEEDS, "--seeds").await?;
+        if let Some(definition) = &request.get_ref().definition {
+            self.require_options(&definition.options).await?;
+        }
+        self.api.serve(group, request, seeds::add, there!(add_seeds)).await
     }
 
     async fn list_jobs(
@@ -225,8 +258,12 @@ fn queue_name(job: &str) -> String {
     format!("{PREFIX}{job}")
 }
 
-async fn submit_job(group: Group, request: v1::SubmitJobRequest) -> Result<v1::SubmitJobReply, Status> {
-    let bad = |error: anyhow::Error| Status::invalid_argument(format!("{error:#}"));
+fn bad(error: anyhow::Error) -> Status {
+    Status::invalid_argument(format!("{error:#}"))
+}
+
+/// Validates a job and creates it unless its name is taken. Returns the requested spec and whether it was created.
+async fn create(group: &Group, request: v1::SubmitJobRequest) -> Result<(Spec, bool), Status> {
     check_name(&request.name).map_err(bad)?;
     let options = Spec::options(&request.options).map_err(bad)?;
     let spec = Spec::new(&request.seeds, options, request.ca).map_err(bad)?;
@@ -240,15 +277,20 @@ async fn submit_job(group: Group, request: v1::SubmitJobRequest) -> Result<v1::S
         config: queue_rules(&config, FOR_EVER_MS),
         spec: bytes.into(),
     };
-    let reply = submit(&group, create, None).await?;
+    let reply = submit(group, create, None).await?;
     let Reply::Queue { created, .. } = reply else { return Err(unexpected(&reply)) };
+    Ok((spec, created))
+}
+
+async fn submit_job(group: Group, request: v1::SubmitJobRequest) -> Result<v1::SubmitJobReply, Status> {
+    let name = request.name.clone();
+    let (spec, created) = create(&group, request).await?;
     if !created {
-        let (_, stored) = find(&group, &request.name).await?;
+        let (_, stored) = find(&group, &name).await?;
         let stored = stored.and_then(|stored| Spec::read(&stored).ok());
         if !stored.is_some_and(|stored| stored.is_same(&spec)) {
             return Err(Status::already_exists(format!(
-                "there is another job `{}`; choose another name",
-                request.name
+                "there is another job `{name}`; choose another name, or add seeds to it with --seeds"
             )));
         }
     }
@@ -277,7 +319,7 @@ fn describe(group: u32, info: QueueInfo, spec: Option<&Bytes>) -> v1::Job {
         QueueState::Finished | QueueState::BudgetReached => v1::JobState::Finished,
     };
     let counters = info.counters;
-    let spec = spec.and_then(|spec| Spec::read(spec).ok());
+    let spec = spec.and_then(|spec| Spec::read(spec).ok()).map(Spec::redacted);
     v1::Job {
         name: info.name.strip_prefix(PREFIX).unwrap_or(&info.name).to_owned(),
         state: state as i32,

@@ -18,6 +18,7 @@ use super::{
     signals::Signals,
     to::To,
 };
+use crate::config::units;
 
 /// Holds the fence in the command's environment.
 const FENCE: &str = "DOLOMEDES_FENCE";
@@ -32,27 +33,27 @@ pub(super) struct LockArgs {
 enum LockCommand {
     /// Run a command while holding a lock; it is stopped if the lock is lost. The exit code is the command's
     ///
-    /// What the command has started is stopped with it, unless standard input is a terminal.
+    /// The command's child processes are stopped with it, unless standard input is a terminal.
     Run {
         #[command(flatten)]
         to: To,
-        /// Wait for the lock so long at most
-        #[arg(long, value_name = "SECONDS", default_value_t = 86_400)]
+        /// Maximum time to wait for the lock; a bare number is seconds
+        #[arg(long, value_name = "DURATION", value_parser = units::seconds, default_value_t = 86_400)]
         wait: u64,
-        /// The lock is free again so long after this machine was heard of last
-        #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+        /// Lock TTL, counted from the last keepalive; a bare number is seconds
+        #[arg(long, value_name = "DURATION", value_parser = units::seconds, default_value_t = 10)]
         ttl: u64,
-        /// The lock
+        /// Lock name
         name: String,
-        /// What to run; finds the lock's fence in DOLOMEDES_FENCE
+        /// Command to run; DOLOMEDES_FENCE holds the fencing token
         #[arg(last = true, required = true, value_name = "COMMAND")]
         command: Vec<OsString>,
     },
-    /// Who holds a lock
+    /// Show a lock's holder, fencing token and number of waiters
     Show {
         #[command(flatten)]
         to: To,
-        /// The lock
+        /// Lock name
         name: String,
         /// Print one JSON object
         #[arg(long)]

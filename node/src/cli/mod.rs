@@ -13,6 +13,8 @@ mod lock;
 mod node;
 mod progress;
 mod queue;
+#[cfg(test)]
+mod reference;
 mod registry;
 mod signals;
 mod snapshot;
@@ -22,10 +24,15 @@ mod token;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{
+    Parser, Subcommand,
+    error::{ContextKind, ContextValue},
+};
+
+use crate::config::redact;
 
 const AFTER_HELP: &str = "\
-Exit codes: 0 done, 1 failed, 2 wrong usage, 130/143 stopped by SIGINT/SIGTERM (run the same command to go on).
+Exit codes: 0 done, 1 failed, 2 wrong usage, 130/143 stopped by SIGINT/SIGTERM (run the same command to resume).
 Logs: set DOLOMEDES_LOG, e.g. DOLOMEDES_LOG=info or DOLOMEDES_LOG=dolomedes=debug.";
 
 #[derive(Parser)]
@@ -39,25 +46,25 @@ struct Cli {
 enum Command {
     /// Crawl from one or more URLs; the same command resumes after a stop or a crash
     Crawl(Box<crate::config::CrawlOptions>),
-    /// Fetch one URL and show how it went: hops, protocol, TLS, timings, headers, robots verdict
+    /// Fetch one URL and show its redirects, protocol, TLS, timings, headers and robots.txt verdict
     Fetch(Box<fetch::FetchArgs>),
-    /// Run a node of a cluster: begin one, join one, or go on after a stop
+    /// Run a cluster node: bootstrap a cluster, join one, or restart
     Node(node::NodeArgs),
-    /// Look at a cluster, and change who belongs to it
+    /// Show cluster status and manage members and tokens
     Cluster(cluster::ClusterArgs),
-    /// Crawl with a cluster: submit jobs, watch and steer them, fetch their records
+    /// Submit, monitor and export crawl jobs on a cluster
     Job(job::JobArgs),
-    /// Queues of a cluster: put messages in, work them off, look after them
+    /// Manage queues, and publish and consume messages
     Queue(queue::QueueArgs),
-    /// Hold a lock of a cluster while a command runs
+    /// Run a command under a distributed lock, or inspect a lock
     Lock(lock::LockArgs),
-    /// Small values of a cluster that are changed together and can be watched
+    /// Read, write and watch the cluster's key-value store
     Registry(registry::RegistryArgs),
-    /// Named values of a cluster with versions
+    /// Read, write and watch versioned checkpoints
     Checkpoint(registry::CheckpointArgs),
-    /// Save all that a cluster keeps, and make a new cluster of that
+    /// Back up and restore a cluster
     Snapshot(snapshot::SnapshotArgs),
-    /// Measure how fast a cluster is
+    /// Benchmark a cluster
     Bench(bench::BenchArgs),
 }
 
@@ -90,7 +97,8 @@ impl std::error::Error for Usage {}
 pub fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(error) => {
+        Err(mut error) => {
+            redact_arguments(&mut error);
             // Help and version are "errors" of kind success to clap; a closed pipe on printing them is nobody's loss.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
@@ -119,6 +127,16 @@ pub fn main() -> ExitCode {
         Err(error) => {
             eprintln!("dolomedes: {error:#}");
             ExitCode::from(if error.is::<Usage>() { 2 } else { 1 })
+        }
+    }
+}
+
+/// Masks credentials in a misplaced URL or header, which clap would quote.
+fn redact_arguments(error: &mut clap::Error) {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
+        if let Some(ContextValue::String(text)) = error.get(kind) {
+            let masked = redact::header(&redact::url(text));
+            error.insert(kind, ContextValue::String(masked));
         }
     }
 }

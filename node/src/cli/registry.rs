@@ -24,7 +24,7 @@ enum RegistryCommand {
     Get {
         #[command(flatten)]
         to: To,
-        /// The key
+        /// Key
         key: String,
         /// Print one JSON object with its revisions
         #[arg(long)]
@@ -34,14 +34,14 @@ enum RegistryCommand {
     Set {
         #[command(flatten)]
         to: To,
-        /// Only if the key has this revision; 0: only if there is none
+        /// Only if the key has this revision; 0 means that it must not exist
         #[arg(long, value_name = "REVISION")]
         expect: Option<u64>,
         #[command(flatten)]
         guard: Guard,
-        /// The key
+        /// Key
         key: String,
-        /// Its value
+        /// Value
         value: String,
     },
     /// Remove a key
@@ -53,28 +53,28 @@ enum RegistryCommand {
         expect: Option<u64>,
         #[command(flatten)]
         guard: Guard,
-        /// The key
+        /// Key
         key: String,
     },
     /// Print the keys that begin with a prefix, with their values
     List {
         #[command(flatten)]
         to: To,
-        /// The prefix
+        /// Prefix to match
         #[arg(default_value = "")]
         prefix: String,
         /// Print one JSON object per key
         #[arg(long)]
         json: bool,
     },
-    /// Print every change of the keys that begin with a prefix, one JSON object per line, until stopped
+    /// Stream changes to keys with a prefix, as JSON Lines
     Watch {
         #[command(flatten)]
         to: To,
-        /// From this revision on, instead of from now on
+        /// Start at this revision instead of the current one
         #[arg(long, value_name = "REVISION", default_value_t = 0)]
         from: u64,
-        /// The prefix
+        /// Prefix to match
         #[arg(default_value = "")]
         prefix: String,
     },
@@ -92,7 +92,7 @@ enum CheckpointCommand {
     Get {
         #[command(flatten)]
         to: To,
-        /// Its name
+        /// Checkpoint name
         name: String,
         /// Print one JSON object with its version
         #[arg(long)]
@@ -102,7 +102,7 @@ enum CheckpointCommand {
     Set {
         #[command(flatten)]
         to: To,
-        /// Only if it has this version; 0: only if there is none
+        /// Only if the checkpoint has this version; 0 means that it must not exist
         #[arg(long, value_name = "VERSION")]
         expect: Option<u64>,
         /// How many versions to keep
@@ -110,39 +110,39 @@ enum CheckpointCommand {
         keep: u32,
         #[command(flatten)]
         guard: Guard,
-        /// Its name
+        /// Checkpoint name
         name: String,
-        /// Its value
+        /// Value
         value: String,
     },
     /// Remove a checkpoint with its history
     Delete {
         #[command(flatten)]
         to: To,
-        /// Only if it has this version
+        /// Only if the checkpoint has this version
         #[arg(long, value_name = "VERSION")]
         expect: Option<u64>,
         #[command(flatten)]
         guard: Guard,
-        /// Its name
+        /// Checkpoint name
         name: String,
     },
-    /// Print every new version of the checkpoints whose names begin with a prefix, one JSON object per line, until stopped
+    /// Stream new versions of checkpoints with a name prefix, as JSON Lines
     Watch {
         #[command(flatten)]
         to: To,
-        /// From this revision on, instead of from now on
+        /// Start at this revision instead of the current one
         #[arg(long, value_name = "REVISION", default_value_t = 0)]
         from: u64,
-        /// The prefix
+        /// Prefix to match
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Print the earlier versions that are kept, one JSON object per line
+    /// Print a checkpoint's retained versions, as JSON Lines
     History {
         #[command(flatten)]
         to: To,
-        /// Its name
+        /// Checkpoint name
         name: String,
     },
 }
@@ -150,7 +150,7 @@ enum CheckpointCommand {
 /// A lock that must be held for a change.
 #[derive(Args)]
 struct Guard {
-    /// Only while this lock is held with this fence, which `lock run` gives its command as DOLOMEDES_FENCE
+    /// Only if this lock is held with this fencing token (DOLOMEDES_FENCE under `lock run`)
     #[arg(long = "guard", value_name = "LOCK:FENCE", value_parser = guard)]
     held: Option<v1::LockHeld>,
 }

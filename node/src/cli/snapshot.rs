@@ -21,40 +21,40 @@ pub(super) struct SnapshotArgs {
 
 #[derive(Subcommand)]
 enum SnapshotCommand {
-    /// Save everything that a cluster keeps, as of one moment, and print the snapshot's name
+    /// Save a consistent snapshot of the cluster state and print its name
     Save {
         #[command(flatten)]
         to: To,
-        /// Where snapshots are kept; for a bucket, AWS_ACCESS_KEY_ID and the like are taken from the environment
+        /// Snapshot location; S3 credentials are read from the AWS_* environment variables
         #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
         into: String,
-        /// Remove all but the newest N of this cluster afterwards
+        /// After saving, keep only this cluster's newest N snapshots
         #[arg(long, value_name = "N", value_parser = keep)]
         keep: Option<usize>,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
-    /// Make the data directory of the first node of a new cluster; `dolomedes node` then starts it, and others join
+    /// Restore a snapshot as the first node of a new cluster; start it with `dolomedes node`
     Restore {
         /// The snapshot's name, or `latest`
         name: String,
-        /// Where it is kept
+        /// Snapshot location
         #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
         from: String,
-        /// The new directory
+        /// Data directory to create
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// For a cluster without TLS and tokens, on loopback addresses only
+        /// Restore as a cluster without TLS or tokens (loopback addresses only)
         #[arg(long)]
         insecure: bool,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
-    /// The snapshots that are kept, the oldest first
+    /// List snapshots, oldest first
     List {
-        /// Where they are kept
+        /// Snapshot location
         #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
         from: String,
         /// Print one JSON object

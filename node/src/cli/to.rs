@@ -19,16 +19,16 @@ use crate::keys::Keys;
 
 #[derive(Args)]
 pub(super) struct To {
-    /// Members of the cluster; the first that answers is used
+    /// Comma-separated addresses of cluster members; the first that answers is used
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required_unless_present = "data_dir")]
     to: Vec<String>,
-    /// An access token of the cluster, by which it is also recognised
+    /// Access token; also verifies the cluster's identity
     #[arg(long, value_name = "TOKEN", env = "DOLOMEDES_TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// Speak as the node of this directory, on its machine: needs neither --to nor a token
+    /// Connect with the address and certificate of the local node in this directory, instead of --to and --token
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Speak without TLS, with an insecure cluster
+    /// Connect to an insecure cluster, without TLS
     #[arg(long)]
     insecure: bool,
 }

@@ -21,24 +21,24 @@ const LEAST_ID: usize = 4;
 
 #[derive(Subcommand)]
 pub(super) enum TokenCommand {
-    /// Make an access token, or with --join one with which nodes join, and print it; it is shown this once
+    /// Create an access token or a join token; it is printed only once
     Create {
         #[command(flatten)]
         to: To,
-        /// For nodes to join, instead of for programs to use the cluster
+        /// Create a join token for new nodes instead of an access token
         #[arg(long)]
         join: bool,
-        /// How long it is good for, as in 90s, 30m, 24h, 7d; at most a year [default: 24h to join, else until it is revoked]
-        #[arg(long, value_name = "TIME", value_parser = time)]
+        /// Token lifetime, such as 30m or 7d, up to a year [default: 24h for join tokens, otherwise unlimited]
+        #[arg(long, value_name = "DURATION", value_parser = time)]
         ttl: Option<u64>,
-        /// How many nodes may join with it [default: any number]
+        /// Maximum number of nodes that can join with it [default: unlimited]
         #[arg(long, value_name = "N", requires = "join", value_parser = clap::value_parser!(u32).range(1..))]
         uses: Option<u32>,
-        /// What it is for, to tell it from others
+        /// Label shown in the token list
         #[arg(long, value_name = "TEXT", default_value = "")]
         label: String,
     },
-    /// The tokens that are good, without their secrets
+    /// List valid tokens, without their secrets
     List {
         #[command(flatten)]
         to: To,
@@ -46,11 +46,11 @@ pub(super) enum TokenCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Make a token good for nothing, within two seconds
+    /// Revoke a token; takes effect within two seconds
     Revoke {
         #[command(flatten)]
         to: To,
-        /// The token's id as in the list, or the beginning of it, or the token itself
+        /// Token id, a prefix of the id, or the token itself
         #[arg(value_name = "ID")]
         which: String,
     },

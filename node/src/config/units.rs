@@ -34,6 +34,12 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     })
 }
 
+/// As [`bytes`], for a value that must lie in `range`.
+pub(crate) fn bytes_in(text: &str, range: std::ops::RangeInclusive<u32>) -> Result<u32, String> {
+    let size = u32::try_from(bytes(text)?).ok().filter(|size| range.contains(size));
+    size.ok_or_else(|| format!("expected {} to {} bytes", range.start(), range.end()))
+}
+
 /// Rounds up to whole MiB.
 pub(crate) fn mebibytes(text: &str) -> Result<u64, String> {
     text.trim().parse().or_else(|_| Ok(bytes(text)?.div_ceil(1 << 20)))

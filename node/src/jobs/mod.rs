@@ -6,6 +6,7 @@ pub(crate) mod files;
 mod recall;
 mod runner;
 pub(crate) mod spec;
+pub(crate) mod versions;
 
 use std::{
     collections::BTreeMap,

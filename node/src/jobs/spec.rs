@@ -5,10 +5,13 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
+use super::versions;
 use crate::{
-    config::{CrawlConfig, JobOptions, document::Document, file, resolve},
+    config::{CrawlConfig, JobOptions, document::Document, file, redact, resolve},
     crawl::random_seed,
+    url::canonical::CanonicalRules,
 };
 
 /// What the names of jobs' queues begin with.
@@ -20,7 +23,7 @@ const MOST_CA_BYTES: usize = 256 << 10;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Spec {
-    /// Of this format.
+    /// The version of its newest option. 0.1.0 ignores unknown options, but refuses any version other than 1.
     version: u32,
     /// Start URLs, parsed.
     pub seeds: Vec<String>,
@@ -46,7 +49,8 @@ impl Spec {
         );
         let seeds = resolve::seeds(seeds)?;
         resolve::job(seeds.clone(), &options, "/".into(), "/".into())?;
-        Ok(Self { version: 1, seeds, options, ca, hash_seed: random_seed()? })
+        let version = newest_option(&options)?.map_or(1, |(version, _)| version);
+        Ok(Self { version, seeds, options, ca, hash_seed: random_seed()? })
     }
 
     /// The options in a JSON object; unknown keys are refused.
@@ -60,25 +64,43 @@ impl Spec {
 
     /// The options as a JSON object, those that were left out left out.
     pub(crate) fn options_json(&self) -> anyhow::Result<String> {
-        let mut value = serde_json::to_value(&self.options)?;
-        if let Some(object) = value.as_object_mut() {
-            object.retain(|_, value| {
-                !(value.is_null()
-                    || value == &serde_json::Value::Bool(false)
-                    || value == &serde_json::json!([]))
-            });
-        }
-        Ok(value.to_string())
+        Ok(serde_json::to_string(&set_options(&self.options)?)?)
     }
 
-    /// Reads what [`bytes`](Self::bytes) wrote.
+    /// Masks all credentials, for display.
+    pub(crate) fn redacted(mut self) -> Self {
+        let network = &mut self.options.network;
+        self.seeds.iter_mut().chain(&mut network.proxy).for_each(|url| *url = redact::url(url));
+        network.header.iter_mut().for_each(|line| *line = redact::header(line));
+        self
+    }
+
+    /// How the job's URLs are canonicalized.
+    pub(crate) fn canonical_rules(&self) -> CanonicalRules {
+        CanonicalRules {
+            strip_session_ids: !self.options.keep_tracking,
+            strip_tracking: !self.options.keep_tracking,
+            sort_query: self.options.sort_query,
+            ..CanonicalRules::default()
+        }
+    }
+
+    /// Reads what [`bytes`](Self::bytes) wrote. Refuses a job with options that this release does not know.
     pub(crate) fn read(bytes: &[u8]) -> anyhow::Result<Self> {
-        let spec: Self = serde_json::from_slice(bytes)
-            .context("the job has a description that this release cannot read")?;
+        const UNREADABLE: &str = "the job has a description that this release cannot read";
+        let stored: Value = serde_json::from_slice(bytes).context(UNREADABLE)?;
+        for option in stored["options"].as_object().into_iter().flat_map(Map::keys) {
+            ensure!(
+                versions::of(option).is_some(),
+                "the job uses the option `{option}`, which this release does not know; upgrade this node"
+            );
+        }
+        let spec: Self = serde_json::from_value(stored).context(UNREADABLE)?;
         ensure!(
-            spec.version == 1,
-            "the job's description is of format {}; this release knows 1",
-            spec.version
+            (1..=versions::LATEST).contains(&spec.version),
+            "the job has format {}, but this release supports up to {}; upgrade this node",
+            spec.version,
+            versions::LATEST
         );
         Ok(spec)
     }
@@ -105,6 +127,20 @@ impl Spec {
         config.job.hash_seed = self.hash_seed;
         Ok(config)
     }
+}
+
+/// The options that are set, by name.
+fn set_options(options: &JobOptions) -> anyhow::Result<Map<String, Value>> {
+    let mut map: Map<String, Value> = serde_json::from_value(serde_json::to_value(options)?)?;
+    map.retain(|_, value| {
+        !matches!(value, Value::Null | Value::Bool(false)) && !value.as_array().is_some_and(Vec::is_empty)
+    });
+    Ok(map)
+}
+
+/// The cluster version and name of the newest option that is set.
+pub(crate) fn newest_option(options: &JobOptions) -> anyhow::Result<Option<(u32, String)>> {
+    Ok(set_options(options)?.into_iter().filter_map(|(name, _)| Some((versions::of(&name)?, name))).max())
 }
 
 /// Checks a job's name: it also names directories and files.
@@ -159,5 +195,30 @@ mod tests {
         for name in ["", ".", "-a", "a/b", "a b", "ä", &"x".repeat(65)] {
             assert!(check_name(name).is_err(), "{name}");
         }
+    }
+
+    fn stored(options: &str) -> Value {
+        let spec = Spec::new(&["http://a/".into()], Spec::options(options).unwrap(), String::new()).unwrap();
+        assert_eq!(Spec::read(&spec.bytes().unwrap()).unwrap(), spec);
+        serde_json::to_value(spec).unwrap()
+    }
+
+    #[test]
+    fn only_new_options_change_the_stored_format() {
+        let old = stored(r#"{"delay": "2s"}"#);
+        assert_eq!((old["version"].as_u64(), old["options"]["delay"].as_u64()), (Some(1), Some(2_000)));
+        assert!(old["options"].as_object().unwrap().keys().all(|key| versions::of(key) == Some(1)), "{old}");
+        for options in [r#"{"traps": false}"#, r#"{"politeness-by": "ip"}"#, r#"{"credentials-host": ["a"]}"#]
+        {
+            assert_eq!(stored(options)["version"], 2, "{options}");
+        }
+    }
+
+    #[test]
+    fn a_stored_job_with_an_unknown_option_is_refused() {
+        let mut job = stored("");
+        job["options"]["from-the-future"] = true.into();
+        let error = Spec::read(job.to_string().as_bytes()).unwrap_err().to_string();
+        assert!(error.contains("`from-the-future`") && error.contains("upgrade"), "{error}");
     }
 }

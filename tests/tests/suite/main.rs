@@ -13,6 +13,7 @@ mod conformance;
 mod content;
 mod hosts;
 mod http2;
+mod job_input;
 mod jobs;
 mod kit;
 mod locks;

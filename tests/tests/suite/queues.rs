@@ -610,3 +610,15 @@ fn a_name_can_be_given_to_another_queue() {
         }
     });
 }
+
+#[test]
+fn put_drops_bom_and_cr_unless_raw() {
+    let cluster = Cluster::start(1);
+    said(&cluster, &["queue", "create", "lines"]);
+    for (flags, expected) in [(&[][..], ["a", "b\rc"]), (&["--raw"], ["\u{feff}a\r", "b\rc\r"])] {
+        let put = cluster.prepared(&[&["queue", "put", "lines", "--key", "k"], flags].concat());
+        assert_eq!(fed(put, "\u{feff}a\r\nb\rc\r\n").1, "2 put\n");
+        let taken = lines(&cluster, &["queue", "take", "lines", "--json"]);
+        assert_eq!(taken.iter().map(|it| it["payload"].clone()).collect::<Vec<_>>(), expected);
+    }
+}

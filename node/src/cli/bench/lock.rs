@@ -15,7 +15,10 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::{Seen, Telling, carry_out, for_each, latencies, number};
-use crate::cli::{Ending, to::To};
+use crate::{
+    cli::{Ending, to::To},
+    config::units,
+};
 
 /// A bench that is killed leaves its locks and sessions to the cluster for so long.
 const TERM: Duration = Duration::from_secs(10);
@@ -26,14 +29,14 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(super) struct LockBench {
     #[command(flatten)]
     to: To,
-    /// Clients, each with a session of its own
+    /// Number of clients, each with its own session
     #[arg(long, value_name = "N", default_value_t = 64)]
     clients: u32,
-    /// Locks that the clients share, so that they wait for each other; 0: each has one of its own
+    /// Number of locks that the clients contend for; 0 gives each client its own
     #[arg(long, value_name = "N", default_value_t = 0)]
     locks: u32,
-    /// How long to go on
-    #[arg(long, value_name = "S", default_value_t = 10)]
+    /// Benchmark duration; a bare number is seconds
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds, default_value_t = 10)]
     seconds: u64,
     /// Print one JSON object
     #[arg(long)]

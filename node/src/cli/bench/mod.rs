@@ -35,11 +35,11 @@ pub(super) struct BenchArgs {
 
 #[derive(Subcommand)]
 enum BenchCommand {
-    /// Publishes messages, and with --consumers works them off as well
+    /// Benchmark publishing and, with --consumers, consuming
     Queue(queue::QueueBench),
-    /// Acquires and releases locks
+    /// Benchmark acquiring and releasing locks
     Lock(lock::LockBench),
-    /// Changes keys of the registry, and watches for the changes
+    /// Benchmark registry writes and watch delivery
     Watch(watch::WatchBench),
 }
 

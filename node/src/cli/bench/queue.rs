@@ -18,7 +18,10 @@ use tokio::task::JoinSet;
 use tonic::Code;
 
 use super::{Seen, Telling, carry_out, latencies, number};
-use crate::cli::{Ending, to::To};
+use crate::{
+    cli::{Ending, to::To},
+    config::units,
+};
 
 /// Messages that one consumer claims at once.
 const CLAIM_KEYS: u32 = 64;
@@ -28,28 +31,28 @@ const CLAIM_PER_KEY: u32 = 64;
 pub(super) struct QueueBench {
     #[command(flatten)]
     to: To,
-    /// Tasks that publish
+    /// Number of producers
     #[arg(long, value_name = "N", default_value_t = 64)]
     producers: u32,
-    /// Tasks that claim and complete
+    /// Number of consumers
     #[arg(long, value_name = "N", default_value_t = 0)]
     consumers: u32,
-    /// Bytes of a message
-    #[arg(long, value_name = "BYTES", default_value_t = 200)]
-    size: usize,
-    /// Keys that the messages fall to
+    /// Message size
+    #[arg(long, value_name = "SIZE", default_value_t = 200, value_parser = |text: &str| units::bytes_in(text, 0..=65_536))]
+    size: u32,
+    /// Number of distinct message keys
     #[arg(long, value_name = "N", default_value_t = 64)]
     keys: u64,
-    /// Messages of one producer that may be unanswered
+    /// Maximum unacknowledged messages per producer
     #[arg(long, value_name = "N", default_value_t = 24)]
     window: u32,
-    /// Queues that the producers are spread over, and so groups; with consumers, not more than these
+    /// Number of queues to spread the load over; at most --consumers, if there are any
     #[arg(long, value_name = "N", default_value_t = 4)]
     queues: u32,
-    /// How long to publish
-    #[arg(long, value_name = "S", default_value_t = 10)]
+    /// Benchmark duration; a bare number is seconds
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds, default_value_t = 10)]
     seconds: u64,
-    /// One request per message, instead of many messages packed into one
+    /// Send one request per message instead of batching
     #[arg(long)]
     no_batching: bool,
     /// Print one JSON object
@@ -153,7 +156,7 @@ async fn produce(
     let mut seen = Seen::new()?;
     // Polled by this task: a task for each message would cost more than sending it.
     let mut flights = FuturesUnordered::new();
-    let payload = Bytes::from(vec![b'x'; bench.size]);
+    let payload = Bytes::from(vec![b'x'; bench.size as usize]);
     let mut sent = u64::from(number);
     loop {
         while flights.len() < bench.window.max(1) as usize && Instant::now() < end {

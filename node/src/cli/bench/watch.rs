@@ -16,7 +16,10 @@ use serde_json::{Value, json};
 use tokio::{sync::OnceCell, task::JoinSet, time::timeout};
 
 use super::{Seen, Telling, carry_out, for_each, latencies, number};
-use crate::cli::{Ending, to::To};
+use crate::{
+    cli::{Ending, to::To},
+    config::units,
+};
 
 /// The keys go with a session, so that a bench that is killed leaves none for longer than this.
 const TERM: Duration = Duration::from_secs(10);
@@ -29,20 +32,20 @@ const STAMP_BYTES: usize = 21;
 pub(super) struct WatchBench {
     #[command(flatten)]
     to: To,
-    /// Watches of all keys
+    /// Number of watchers, each watching all keys
     #[arg(long, value_name = "N", default_value_t = 8)]
     watchers: u32,
-    /// Tasks that change keys, one change after the other
+    /// Number of writers, each with one write in flight
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     writers: u32,
-    /// Keys that are changed
+    /// Number of keys
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     keys: u64,
-    /// Bytes of a value
-    #[arg(long, value_name = "BYTES", default_value_t = 200, value_parser = clap::value_parser!(u32).range(21..=65_536))]
+    /// Value size
+    #[arg(long, value_name = "SIZE", default_value_t = 200, value_parser = |text: &str| units::bytes_in(text, 21..=65_536))]
     size: u32,
-    /// How long to change keys
-    #[arg(long, value_name = "S", default_value_t = 10)]
+    /// Benchmark duration; a bare number is seconds
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds, default_value_t = 10)]
     seconds: u64,
     /// Print one JSON object
     #[arg(long)]

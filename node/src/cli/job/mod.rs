@@ -2,6 +2,7 @@
 
 mod export;
 mod file;
+mod seeds;
 mod show;
 
 use std::{io::Write as _, path::PathBuf};
@@ -21,9 +22,9 @@ pub(super) struct JobArgs {
 
 #[derive(Subcommand)]
 enum JobCommand {
-    /// Create a job; the nodes begin with it at once
+    /// Submit a crawl job; the nodes start on it immediately
     Submit(Box<SubmitArgs>),
-    /// All jobs and how they stand
+    /// List jobs with their state and counters
     List {
         #[command(flatten)]
         to: To,
@@ -31,70 +32,70 @@ enum JobCommand {
         #[arg(long)]
         json: bool,
     },
-    /// State and exact numbers of a job, and which node does what
+    /// Show a job's state, counters and activity per node
     Show {
         #[command(flatten)]
         to: To,
-        /// The job
+        /// Job name
         name: String,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
-    /// Wait until a job ends, with a line of progress now and then; or until no node can work on it
+    /// Show progress until a job finishes, fails or is cancelled
     Wait {
         #[command(flatten)]
         to: To,
-        /// The job
+        /// Job name
         name: String,
         /// Print one JSON object at the end
         #[arg(long)]
         json: bool,
     },
-    /// Let nothing new begin; what is in work is finished
+    /// Pause a job; requests in flight complete
     Pause {
         #[command(flatten)]
         to: To,
-        /// The job
+        /// Job name
         name: String,
     },
-    /// Go on with a paused job
+    /// Resume a paused job
     Resume {
         #[command(flatten)]
         to: To,
-        /// The job
+        /// Job name
         name: String,
     },
-    /// End a job for good; its records stay
+    /// Cancel a job permanently; its records are kept
     Cancel {
         #[command(flatten)]
         to: To,
-        /// The job
+        /// Job name
         name: String,
     },
-    /// What the nodes say about a job
+    /// Print a job's log lines from all nodes
     Logs {
         #[command(flatten)]
         to: To,
-        /// The job
+        /// Job name
         name: String,
-        /// Newest lines of each node
+        /// Number of recent lines per node
         #[arg(long, value_name = "N", default_value_t = 100)]
         lines: u32,
         /// Print one JSON object per line
         #[arg(long)]
         json: bool,
     },
-    /// Gather the records of all nodes in OUT: the same files as `crawl` writes
+    /// Download a job's records from all nodes, in the same format as `crawl`
     Export {
         #[command(flatten)]
         to: To,
-        /// The job
+        /// Job name
         name: String,
-        /// Where to
+        /// Output directory
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
-        /// Replace what an earlier export left there
+        /// Overwrite an earlier export in the directory
         #[arg(long)]
         replace: bool,
         /// Print one JSON object at the end
@@ -107,13 +108,16 @@ enum JobCommand {
 struct SubmitArgs {
     #[command(flatten)]
     to: To,
-    /// The job's name: letters, digits, dots, dashes, underscores
-    #[arg(long, value_name = "N")]
+    /// Job name: letters, digits, dots, dashes and underscores
+    #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Where to start: one or more http or https URLs. Without a scheme, https is assumed
+    /// Start URLs (http or https); https is assumed without a scheme
     #[arg(long = "seed", value_name = "URL", num_args = 1..)]
     seeds: Vec<String>,
-    /// Read the job from this YAML file: `name`, `seeds`, and the names of the flags; flags go first
+    /// Read start URLs from a file, or from standard input with `-`; adds them to the job if it already exists
+    #[arg(long = "seeds", value_name = "FILE")]
+    seed_file: Option<PathBuf>,
+    /// Read the job from a YAML file whose keys are `name`, `seeds` and the flag names; flags take precedence
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Wait until the job ends
@@ -147,7 +151,7 @@ async fn carry_out(command: JobCommand) -> anyhow::Result<Ending> {
             let shown = show::look(&client, &name).await?;
             say(&if json { show::json(&shown).to_string() } else { show::text(&shown) })
         }
-        JobCommand::Wait { to, name, json } => wait(&to.client()?, &name, json).await,
+        JobCommand::Wait { to, name, json } => wait(&to.client()?, &name, json, None).await,
         JobCommand::Pause { to, name } => set(&to, &name, v1::JobState::Paused, "paused").await,
         JobCommand::Resume { to, name } => set(&to, &name, v1::JobState::Running, "goes on").await,
         JobCommand::Cancel { to, name } => set(&to, &name, v1::JobState::Cancelled, "cancelled").await,
@@ -163,14 +167,14 @@ async fn carry_out(command: JobCommand) -> anyhow::Result<Ending> {
 }
 
 async fn submit(args: SubmitArgs) -> anyhow::Result<Ending> {
-    let SubmitArgs { to, name, seeds, file, wait: waits, json, options } = args;
+    let SubmitArgs { to, name, seeds, seed_file, file, wait: waits, json, options } = args;
     let from_file = match &file {
         Some(path) => file::read(path).map_err(Usage)?,
         None => file::JobFile::default(),
     };
     let name = name.or(from_file.name);
     let name = name.ok_or_else(|| Usage(anyhow::anyhow!("--name is missing, also in the job file")))?;
-    let seeds = seeds.or_else_from(from_file.seeds);
+    let mut seeds = seeds.or_else_from(from_file.seeds);
     let mut options = options.or_else_from(from_file.options);
     let ca = match options.network.ca_file.take() {
         None => String::new(),
@@ -180,7 +184,12 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Ending> {
     };
     let usage = |result: anyhow::Result<()>| result.map_err(Usage);
     usage(crate::jobs::spec::check_name(&name))?;
-    let spec = crate::jobs::Spec::new(&seeds, options, ca).map_err(Usage)?;
+    let seed_file = seed_file.as_deref().map(seeds::SeedFile::open).transpose().map_err(Usage)?;
+    seeds.extend(seed_file.iter().flat_map(|file| &file.scope).cloned());
+    let spec = crate::jobs::Spec::new(&seeds, options, ca).map_err(|error| match &file {
+        Some(path) => Usage(from_file.document.locate(error, path)),
+        None => Usage(error),
+    })?;
     let request = v1::SubmitJobRequest {
         name: name.clone(),
         seeds: spec.seeds.clone(),
@@ -188,18 +197,41 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Ending> {
         ca: spec.ca.clone(),
     };
     let client = to.client()?;
-    let created = client.submit_job(request).await?;
+    let (created, upload) = match seed_file {
+        Some(file) => file.upload(&client, request).await.map(|upload| (upload.created, Some(upload)))?,
+        None => (client.submit_job(request).await?, None),
+    };
     if waits {
-        return wait(&client, &name, json).await;
+        if let Some(upload) = &upload {
+            eprintln!("job {name}: {upload}");
+        }
+        // Every batch is committed by now, so a job that drained between two batches is running again.
+        return wait(&client, &name, json, upload).await;
     }
-    say(&match (json, created) {
-        (true, _) => serde_json::json!({"name": name, "created": created}).to_string(),
-        (false, true) => format!("job {name} is submitted; `dolomedes job show {name}` tells how it stands"),
-        (false, false) => format!("job {name} is there already; nothing has changed"),
+    say(&match (json, created, upload) {
+        (true, _, upload) => with_upload(serde_json::json!({"name": name, "created": created}), upload),
+        (false, true, Some(upload)) => format!("job {name} is submitted: {upload}"),
+        (false, false, Some(upload)) => format!("job {name}: {upload}"),
+        (false, true, None) => {
+            format!("job {name} is submitted; see its progress with `dolomedes job show {name}`")
+        }
+        (false, false, None) => format!("job {name} already exists; nothing has changed"),
     })
 }
 
-async fn wait(client: &Client, name: &str, json: bool) -> anyhow::Result<Ending> {
+fn with_upload(mut object: serde_json::Value, upload: Option<seeds::Upload>) -> String {
+    if let Some(upload) = upload {
+        object["seed_file"] = serde_json::json!(upload);
+    }
+    object.to_string()
+}
+
+async fn wait(
+    client: &Client,
+    name: &str,
+    json: bool,
+    upload: Option<seeds::Upload>,
+) -> anyhow::Result<Ending> {
     let job = show::until_end(client, name).await?;
     let nodes = match job.state() {
         // It says why.
@@ -207,7 +239,7 @@ async fn wait(client: &Client, name: &str, json: bool) -> anyhow::Result<Ending>
         _ => Vec::new(),
     };
     let shown = show::Shown { job, nodes };
-    say(&if json { show::json(&shown).to_string() } else { show::text(&shown) })?;
+    say(&if json { with_upload(show::json(&shown), upload) } else { show::text(&shown) })?;
     let finished = shown.job.state() == v1::JobState::Finished;
     Ok(if finished { Ending::Done } else { Ending::Failed })
 }

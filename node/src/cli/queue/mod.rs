@@ -30,7 +30,7 @@ pub(super) struct QueueArgs {
 struct Of {
     #[command(flatten)]
     to: To,
-    /// The queue
+    /// Queue name
     queue: String,
 }
 
@@ -46,21 +46,21 @@ struct Shown {
 
 #[derive(Subcommand)]
 enum QueueCommand {
-    /// Create a queue; one of that name is left as it is
+    /// Create a queue; an existing queue is left unchanged
     Create {
         #[command(flatten)]
         of: Of,
         #[command(flatten)]
         rules: Rules,
     },
-    /// Change rules of a queue; what is not named stays
+    /// Change a queue's settings; omitted settings keep their values
     Configure {
         #[command(flatten)]
         of: Of,
         #[command(flatten)]
         rules: Rules,
     },
-    /// All queues with their numbers; those of crawls are named job/…
+    /// List queues with their counters; queues of crawl jobs are named job/NAME
     List {
         #[command(flatten)]
         to: To,
@@ -68,84 +68,84 @@ enum QueueCommand {
         #[arg(long)]
         json: bool,
     },
-    /// State, rules and exact numbers of a queue
+    /// Show a queue's state, settings and counters
     Show(Shown),
-    /// Put messages into a queue: those named, or one per line of standard input
+    /// Publish messages from the arguments or from standard input
     Put(put::PutArgs),
-    /// Take messages: print each and complete it, or run a command for each
+    /// Consume messages: print and acknowledge each one, or run a command for it
     Take(take::TakeArgs),
-    /// What is in somebody's hands, since when nothing was heard of them, and how long they still have it
+    /// List leased messages with idle time and remaining TTL
     Pending {
         #[command(flatten)]
         shown: Shown,
-        /// Only what the consumer with this number has
+        /// Only messages leased to this consumer id
         #[arg(long, value_name = "NUMBER")]
         consumer: Option<u64>,
     },
-    /// Dead letters: what was given up, and why
+    /// List dead letters with their reasons
     Dead(Shown),
-    /// Make dead letters ready again, their attempts counted anew
+    /// Requeue dead letters and reset their attempt counts
     Redrive {
         #[command(flatten)]
         of: Of,
-        /// Only those of this key
+        /// Only messages with this key
         #[arg(long)]
         key: Option<String>,
-        /// Only those with this reason
+        /// Only messages with this reason
         #[arg(long)]
         reason: Option<String>,
     },
-    /// Make messages ready again that were done and are kept (see create --keep)
+    /// Requeue retained completed messages (see create --keep)
     Replay {
         #[command(flatten)]
         of: Of,
-        /// Only those done so long ago at most, as in 90s, 30m, 24h
-        #[arg(long, value_name = "TIME", value_parser = time)]
+        /// Only messages completed within this period, such as 90s, 30m or 24h
+        #[arg(long, value_name = "DURATION", value_parser = time)]
         since: Option<u64>,
-        /// Only this message and those put after it
+        /// Only this message and later ones
         #[arg(long, value_name = "ID", value_parser = message_id)]
         from: Option<v1::MessageId>,
-        /// Only those of this key
+        /// Only messages with this key
         #[arg(long)]
         key: Option<String>,
     },
-    /// Throw messages away
+    /// Delete messages
     Purge {
         #[command(flatten)]
         of: Of,
-        /// Which
+        /// State of the messages to delete
         what: Purged,
-        /// Only those of this key
+        /// Only messages with this key
         #[arg(long)]
         key: Option<String>,
     },
-    /// Grant nothing any more until resumed; messages and results are still taken
+    /// Pause delivery; publishing and acknowledging still work
     Pause(Of),
-    /// Grant messages again
+    /// Resume delivery
     Resume(Of),
-    /// Remove a queue with all that it holds
+    /// Delete a queue and all its messages
     Drop(Of),
 }
 
 #[derive(Args)]
 struct Rules {
-    /// Failed attempts after which a message is a dead letter [default: 5]
+    /// Failed attempts before a message becomes a dead letter [default: 5]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_attempts: Option<u32>,
-    /// Wait before the first retry, as in 500ms, 2s, 5m; tripled for each further one, varied by a fifth [default: 2s]
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    /// Delay before the first retry; triples with each attempt, with 20% jitter [default: 2s]
+    #[arg(long, value_name = "DURATION", value_parser = time)]
     retry: Option<u64>,
-    /// Messages ready, delayed or in hand at most; whoever puts more has to wait [default: 1000000000]
+    /// Maximum ready, delayed and leased messages; producers wait when it is reached [default: 1000000000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     capacity: Option<u64>,
-    /// Messages of one key in hand at once; one consumer has them all [default: 4096]
+    /// Maximum leased messages per key, all held by one consumer [default: 4096]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=4096))]
     key_concurrency: Option<u64>,
-    /// Rest of a key between the end of one grant and the next, 0 for none [default: 0]
-    #[arg(long, value_name = "TIME", value_parser = time_or_none)]
+    /// Minimum delay between two leases of a key [default: 0]
+    #[arg(long, value_name = "DURATION", value_parser = time_or_none)]
     key_delay: Option<u64>,
-    /// How long messages that are done are kept for replay, 0 for not at all [default: 0]
-    #[arg(long, value_name = "TIME", value_parser = time_or_none)]
+    /// How long completed messages are retained for replay [default: 0]
+    #[arg(long, value_name = "DURATION", value_parser = time_or_none)]
     keep: Option<u64>,
 }
 
@@ -165,13 +165,13 @@ impl Rules {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Purged {
-    /// Those that are ready
+    /// Ready messages
     Ready,
-    /// Those that wait for their time, retries among them
+    /// Delayed messages, including retries
     Delayed,
     /// Dead letters
     Dead,
-    /// What is kept of those that are done
+    /// Retained completed messages
     Done,
 }
 

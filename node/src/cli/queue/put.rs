@@ -21,6 +21,7 @@ use crate::cli::{Ending, Usage, time::time_or_none, to::To};
 /// Bytes of a message and of a key, as the cluster has it.
 const MESSAGE_BYTES: usize = 64 << 10;
 const KEY_BYTES: usize = 512;
+const BOM: &[u8] = b"\xef\xbb\xbf";
 /// Bytes of the messages of one request, if there is more than one.
 const BATCH_BYTES: usize = 256 << 10;
 /// Lines that are read ahead, and so messages of one request.
@@ -33,27 +34,30 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 pub(super) struct PutArgs {
     #[command(flatten)]
     to: To,
-    /// Their key: one consumer at a time works on the messages of a key [default: one of its own for each]
+    /// Message key; one consumer at a time processes a key [default: a separate key per message]
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
-    /// 0 to 9; 9 is served first
+    /// Priority from 0 to 9; 9 is delivered first
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(0..=9))]
     priority: u32,
-    /// Not before so long from now, as in 90s, 30m, 24h
-    #[arg(long, value_name = "TIME", default_value = "0", value_parser = time_or_none)]
+    /// Delay delivery by this long, such as 90s, 30m or 24h
+    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = time_or_none)]
     delay: u64,
-    /// Makes the command repeatable: its messages are known by this and their number, and none is put a second time
+    /// Deduplicate by this id and each message's position, so that the command is safe to repeat
     #[arg(long, value_name = "ID")]
     dedup_id: Option<String>,
     /// Fail when the queue is full, instead of waiting for room
     #[arg(long)]
     no_wait: bool,
+    /// Keep a leading UTF-8 byte order mark and carriage returns at line ends in standard input
+    #[arg(long)]
+    raw: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// The queue
+    /// Queue name
     queue: String,
-    /// The messages; without any, each line of standard input is one
+    /// Messages; if omitted, each line of standard input is one message
     #[arg(value_name = "MESSAGE")]
     messages: Vec<OsString>,
 }
@@ -76,7 +80,7 @@ pub(super) async fn run(args: PutArgs) -> anyhow::Result<Ending> {
     );
     let client = args.to.client()?;
     let mut lines = match args.messages.is_empty() {
-        true => standard_input()?,
+        true => standard_input(args.raw)?,
         false => given(&args.messages),
     };
     let mut tally = Tally::default();
@@ -186,11 +190,12 @@ fn given(messages: &[OsString]) -> mpsc::Receiver<anyhow::Result<Vec<u8>>> {
 }
 
 /// Reads lines on a thread of their own, which ends with the process if nobody writes any more.
-fn standard_input() -> anyhow::Result<mpsc::Receiver<anyhow::Result<Vec<u8>>>> {
+fn standard_input(raw: bool) -> anyhow::Result<mpsc::Receiver<anyhow::Result<Vec<u8>>>> {
     let (sender, receiver) = mpsc::channel(AHEAD);
     let read = move || {
         let mut input = std::io::stdin().lock();
-        while let Some(line) = line(&mut input).transpose() {
+        let mut first = true;
+        while let Some(line) = line(&mut input, raw, std::mem::take(&mut first)).transpose() {
             let last = line.is_err();
             if sender.blocking_send(line).is_err() || last {
                 return;
@@ -202,14 +207,25 @@ fn standard_input() -> anyhow::Result<mpsc::Receiver<anyhow::Result<Vec<u8>>>> {
 }
 
 /// The next line without its end; of one that is too long, as much as shows that.
-fn line(input: &mut impl BufRead) -> anyhow::Result<Option<Vec<u8>>> {
+fn line(input: &mut impl BufRead, raw: bool, first: bool) -> anyhow::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
-    let bound = MESSAGE_BYTES as u64 + 2;
-    let read = input.take(bound).read_until(b'\n', &mut line).context("cannot read standard input")?;
-    if line.last() == Some(&b'\n') {
-        line.pop();
+    let bound = (BOM.len() + MESSAGE_BYTES + 2) as u64;
+    input.take(bound).read_until(b'\n', &mut line).context("cannot read standard input")?;
+    if first && !raw {
+        ensure!(
+            !matches!(line[..], [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..]),
+            "standard input is UTF-16; convert it to UTF-8, or pass --raw to keep its bytes"
+        );
+        if line.starts_with(BOM) {
+            line.drain(..BOM.len());
+        }
     }
-    Ok((read > 0).then_some(line))
+    if line.is_empty() {
+        return Ok(None);
+    }
+    line.pop_if(|byte| *byte == b'\n');
+    line.pop_if(|byte| *byte == b'\r' && !raw);
+    Ok(Some(line))
 }
 
 #[cfg(test)]
@@ -217,16 +233,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_messages_as_they_are() {
+    fn raw_lines_are_messages_as_they_are() {
         let mut input = &b"one\n\ntwo \r\n\xff\nlast"[..];
         let mut lines = Vec::new();
-        while let Some(line) = line(&mut input).unwrap() {
+        while let Some(line) = line(&mut input, true, true).unwrap() {
             lines.push(line);
         }
         assert_eq!(lines, [&b"one"[..], b"", b"two \r", b"\xff", b"last"]);
         let long = [vec![b'x'; MESSAGE_BYTES], b"\n".to_vec(), vec![b'y'; 3 * MESSAGE_BYTES]].concat();
         let mut input = &long[..];
-        assert_eq!(line(&mut input).unwrap().unwrap().len(), MESSAGE_BYTES);
-        assert!(line(&mut input).unwrap().unwrap().len() > MESSAGE_BYTES);
+        assert_eq!(line(&mut input, true, true).unwrap().unwrap().len(), MESSAGE_BYTES);
+        assert!(line(&mut input, true, true).unwrap().unwrap().len() > MESSAGE_BYTES);
+    }
+
+    #[test]
+    fn bom_and_cr_do_not_count_towards_the_limit() {
+        let input = [BOM, &vec![b'x'; MESSAGE_BYTES], b"\r\n"].concat();
+        let mut input = &input[..];
+        assert_eq!(line(&mut input, false, true).unwrap().unwrap().len(), MESSAGE_BYTES);
+        assert!(input.is_empty());
+        assert_eq!(line(&mut &*BOM, false, true).unwrap(), None);
+        assert!(line(&mut &b"\xff\xfea\0\n\0"[..], false, true).is_err());
     }
 }

@@ -45,32 +45,32 @@ const SIGNAL_PATIENCE: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 #[command(after_help = "\
-With a command, each message runs it once, with the payload as standard input and DOLOMEDES_MESSAGE (the id), \
+A command runs once per message, with the payload as standard input and DOLOMEDES_MESSAGE (the id), \
 DOLOMEDES_KEY, DOLOMEDES_ATTEMPT and DOLOMEDES_FENCE in its environment.
-Exit code 0: done; 65: a dead letter at once; any other: again later, and a dead letter after the queue's number of attempts.
-While it runs, others do not get the message. Should this machine lose it, the command is stopped before they do, with all that \
-it has started.")]
+Exit code 0 acknowledges the message and 65 makes it a dead letter. Any other code retries it, up to the queue's attempt limit.
+The lease is renewed while the command runs. If the lease is lost, the command and its child processes are stopped before the \
+message is redelivered.")]
 pub(super) struct TakeArgs {
     #[command(flatten)]
     to: To,
-    /// End after so many messages
+    /// Exit after this many messages
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// End once nothing has come for so long, 0 for as soon as nothing is ready
-    #[arg(long, value_name = "TIME", default_value = "0", value_parser = time_or_none)]
+    /// Exit after this long without a message; 0 exits as soon as none is ready
+    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = time_or_none)]
     wait: u64,
-    /// Do not end for want of messages
+    /// Keep waiting for new messages
     #[arg(long, conflicts_with = "wait")]
     follow: bool,
-    /// Others get what was taken so long after this machine was heard of last
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time)]
+    /// Lease TTL, counted from the last renewal
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = time)]
     lease: u64,
     /// Print one JSON object per message, with id, key, attempt and payload
     #[arg(long, conflicts_with = "command")]
     json: bool,
-    /// The queue
+    /// Queue name
     queue: String,
-    /// What to run for each message
+    /// Command to run for each message
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }

@@ -1,0 +1,61 @@
+//! Generates docs/commands.md from the clap definitions and checks that the file is current.
+
+use std::{fmt::Write as _, path::Path};
+
+use clap::{Arg, Command, CommandFactory as _};
+
+const INTRODUCTION: &str = "\
+# Command reference
+
+<!-- Generated from the clap definitions. Update with: UPDATE_DOCS=1 cargo test --release --lib cli::reference -->
+
+[Configuration](configuration.md) describes units and options files.
+";
+
+fn render(command: &mut Command, page: &mut String) {
+    let usage = command.render_usage().to_string();
+    let name = command.get_bin_name().unwrap_or(command.get_name());
+    let level = if name.split(' ').count() > 2 { "###" } else { "##" };
+    let about = command.get_long_about().or(command.get_about()).expect("every command has a description");
+    writeln!(page, "\n{level} {name}\n\n{about}\n\n```text\n{usage}\n```").unwrap();
+    let shown = |arg: &&Arg| !arg.is_hide_set() && arg.get_id() != "help";
+    let rows: String = command.get_arguments().filter(shown).map(row).collect();
+    if !rows.is_empty() {
+        write!(page, "\n| Argument | Description |\n|---|---|\n{rows}").unwrap();
+    }
+    if let Some(notes) = command.get_after_help() {
+        writeln!(page, "\n{notes}").unwrap();
+    }
+    for child in command.get_subcommands_mut().filter(|it| it.get_name() != "help" && !it.is_hide_set()) {
+        render(child, page);
+    }
+}
+
+fn row(arg: &Arg) -> String {
+    let mut help = arg.get_help().unwrap_or_else(|| panic!("{arg} has no help")).to_string();
+    if arg.get_action().takes_values() {
+        let values: Vec<_> = arg.get_possible_values().iter().map(|it| it.get_name().to_owned()).collect();
+        let default = arg.get_default_values().iter().map(|it| it.display().to_string()).collect();
+        let env = arg.get_env().map(|it| it.display().to_string()).unwrap_or_default();
+        for (label, text) in [("values", values.join(", ")), ("default", default), ("env", env)] {
+            if !text.is_empty() {
+                write!(help, " [{label}: {text}]").unwrap();
+            }
+        }
+    }
+    let short = arg.get_short().map(|letter| format!("-{letter}, ")).unwrap_or_default();
+    format!("| `{short}{}` | {} |\n", arg.to_string().replace('|', "\\|"), help.replace('|', "\\|"))
+}
+
+#[test]
+fn the_command_reference_is_current() {
+    let (mut command, mut page) = (super::Cli::command(), INTRODUCTION.to_owned());
+    command.build();
+    render(&mut command, &mut page);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
+    if std::env::var_os("UPDATE_DOCS").is_some_and(|value| value == "1") {
+        std::fs::write(&path, &page).unwrap();
+    }
+    let current = std::fs::read_to_string(&path).unwrap() == page;
+    assert!(current, "docs/commands.md is out of date; run this test with UPDATE_DOCS=1");
+}
