@@ -125,10 +125,17 @@ pub fn main() -> ExitCode {
         Ok(Ending::As(code)) => ExitCode::from(code),
         Ok(Ending::Stopped(signal)) => ExitCode::from(u8::try_from(128 + signal).unwrap_or(1)),
         Err(error) => {
-            eprintln!("dolomedes: {error:#}");
+            eprintln!("dolomedes: {}", describe(&error));
             ExitCode::from(if error.is::<Usage>() { 2 } else { 1 })
         }
     }
+}
+
+/// Joins an error and its causes, leaving out a cause that the message before it already ends with.
+fn describe(error: &anyhow::Error) -> String {
+    let mut messages: Vec<String> = error.chain().map(ToString::to_string).collect();
+    messages.dedup_by(|cause, previous| previous.ends_with(cause.as_str()));
+    messages.join(": ")
 }
 
 /// Masks credentials in a misplaced URL or header, which clap would quote.

@@ -158,8 +158,10 @@ impl Entry {
 fn syntax_position(text: &str, line: u64, separator: char) -> String {
     let source = text.lines().zip(1..).find(|(_, number)| *number == line);
     let key = source.and_then(|(source, _)| source.split_once(separator)).map(|(key, _)| key.trim());
+    let invisible = source.is_some_and(|(source, _)| source.contains('\u{a0}'));
+    let hint = if invisible { " (replace its non-breaking space with a plain one)" } else { "" };
     match key.filter(|key| !key.is_empty() && key.bytes().all(|b| b.is_ascii_lowercase() || b == b'-')) {
-        Some(key) => format!("line {line}, key `{}`", redact::excerpt(key)),
-        None => format!("line {line}"),
+        Some(key) => format!("line {line}, key `{}`{hint}", redact::excerpt(key)),
+        None => format!("line {line}{hint}"),
     }
 }
