@@ -1,3 +1,5 @@
+mod lxml;
+
 use std::collections::BTreeMap;
 
 use scraper::{Html, Selector};
