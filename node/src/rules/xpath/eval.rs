@@ -10,8 +10,9 @@ use html5ever::LocalName;
 use super::axes::NameIndex;
 use super::expr::{Expr, NodeSet, Step, Type};
 use super::functions::{format_number, parse_number};
+use super::memo::Memo;
 use super::tree::{MAX_NODES, Node, Tree};
-use super::{Result, Value, XPathError, sxd};
+use super::{Result, Value, XPathError};
 
 /// In steps: one is a node visited or eight bytes of text read.
 const MAX_EVALUATION_WORK: usize = 100_000_000;
@@ -45,6 +46,7 @@ pub(super) struct Evaluator {
     pub(super) tree: Tree,
     /// Built on first use, by local name and whether the index is grouped by parent.
     pub(super) by_name: RefCell<HashMap<(LocalName, bool), NameIndex>>,
+    pub(super) memo: RefCell<Memo>,
     /// Results of [`NodeSet::Cached`], by key and limit.
     cache: RefCell<HashMap<(u64, usize), Vec<Node>>>,
     cached_nodes: Cell<usize>,
@@ -55,8 +57,8 @@ pub(super) struct Evaluator {
 
 impl Evaluator {
     pub(super) fn new(tree: Tree) -> Rc<Self> {
-        let (by_name, cache, cached_nodes, work, work_limit) = Default::default();
-        Rc::new(Self { tree, by_name, cache, cached_nodes, work, work_limit })
+        let (by_name, memo, cache, cached_nodes, work, work_limit) = Default::default();
+        Rc::new(Self { tree, by_name, memo, cache, cached_nodes, work, work_limit })
     }
 
     pub(super) fn run(self: &Rc<Self>, expr: &Expr, node: Node) -> Result<Value> {
@@ -104,7 +106,7 @@ impl Evaluator {
             ),
             Expr::Compare(comparison, sides) => Scalar::Boolean(self.compare(*comparison, sides, focus)?),
             Expr::Call(function, _, arguments) => self.call(*function, arguments, focus)?,
-            Expr::Sxd(program) => sxd::run(self, program, focus)?,
+            Expr::Sxd(program) => self.run_program(program, focus)?,
         };
         self.charge(if let Scalar::String(text) = &value { 1 + text.len() / 8 } else { 1 })?;
         Ok(value)

@@ -50,6 +50,8 @@ pub(super) struct Step {
 /// An expression for sxd-xpath.
 #[derive(Debug, Clone)]
 pub(super) struct Program {
+    /// Unique in the process.
+    pub(super) key: u64,
     pub(super) source: String,
     pub(super) result: Type,
     /// What each `input(N)` in the source stands for.

@@ -12,6 +12,7 @@ mod expr;
 mod functions;
 mod html;
 mod markup;
+mod memo;
 mod parse;
 mod rewrite;
 mod sxd;

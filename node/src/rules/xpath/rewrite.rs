@@ -123,15 +123,19 @@ impl Rewriter {
         passes += if opening == "translate(" { 8 } else { usize::from(result == Type::String) };
         inputs.sort_by_key(|input| input.number);
         let source = format!("{opening}{})", sources.join(&format!(" {separator} ")));
-        Expr::Sxd(Arc::new(Program { source, result, inputs, passes }))
+        Expr::Sxd(Arc::new(Program { key: unique_key(), source, result, inputs, passes }))
     }
+}
+
+fn unique_key() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 /// Makes a node-set an expression, cached if it does not depend on the context.
 pub(super) fn nodes(nodes: NodeSet) -> Expr {
-    static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
     if nodes.is_absolute() {
-        return Expr::Nodes(NodeSet::Cached(NEXT_KEY.fetch_add(1, Ordering::Relaxed), Box::new(nodes)));
+        return Expr::Nodes(NodeSet::Cached(unique_key(), Box::new(nodes)));
     }
     Expr::Nodes(nodes)
 }

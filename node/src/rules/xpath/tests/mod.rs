@@ -53,6 +53,7 @@ fn html_queries_follow_the_specification() {
             ("//p[@class != 'z']/@id", "a"),
             ("//p[i != 1]/@id", "a|b"),
             ("//p[i > 5]/@id", "a"),
+            ("//*[contains(@id, 'a')][not(contains(@id, 'b'))]/@id", "a|a"),
             ("//i[1.5]", ""),
             ("//i[1]/text()", "1|2"),
             ("(//i)[last()]", "<i>2</i>"),
