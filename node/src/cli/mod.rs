@@ -105,7 +105,10 @@ pub fn main() -> ExitCode {
         }
     };
     logging();
-    crate::descriptors::raise_limit();
+    // Not for `lock run` and `queue take`: the user's program would inherit the limit.
+    if !matches!(cli.command, Command::Lock(_) | Command::Queue(_)) {
+        crate::descriptors::raise_limit();
+    }
     let result = match cli.command {
         Command::Crawl(options) => crawl::run(*options),
         Command::Fetch(args) => fetch::run(*args),
