@@ -33,6 +33,8 @@ struct Frame<'a> {
     /// The tag that was written, if any.
     written: Option<&'a str>,
     flat_table: bool,
+    /// Inside a `pre` that was given a `code` child, which the converter needs to write a fenced block.
+    fenced: bool,
     /// Bytes that Markdown puts before each line.
     indent: usize,
 }
@@ -65,7 +67,7 @@ pub(super) fn simplify(document: &Document<'_>, html: &Html, purpose: Purpose) -
                 }
                 indentation += frame.indent;
                 frame.written = match element.name() {
-                    _ if !shallow => None,
+                    _ if !shallow || frame.fenced => None,
                     "noscript" | "math" => None,
                     "xmp" | "plaintext" => Some("pre"),
                     "table" | "caption" | "thead" | "tbody" | "tfoot" | "tr" | "td" | "th"
@@ -77,12 +79,23 @@ pub(super) fn simplify(document: &Document<'_>, html: &Html, purpose: Purpose) -
                 };
                 match frame.written {
                     Some(name) => start_tag(&mut out, name, element, document),
+                    None if frame.fenced && element.name() == "br" => out.push('\n'),
+                    None if frame.fenced => {}
                     None if Gap::around(element.name()) != Gap::None => out.push(' '),
                     None => {}
+                }
+                if purpose == Purpose::Markdown
+                    && frame.written == Some("pre")
+                    && !node.children().map(|child| tag(child.value())).eq(["code"])
+                {
+                    out.push_str("<code>");
+                    frame.fenced = true;
                 }
                 open.push(frame);
             }
             (Edge::Close(_), Node::Element(element)) => match open.pop().and_then(|frame| frame.written) {
+                Some(_) if frame.fenced => out.push_str("</code></pre>"),
+                None if frame.fenced => {}
                 Some(name) if !VOID.contains(&name) => out.extend(["</", name, ">"]),
                 None if Gap::around(element.name()) != Gap::None => out.push(' '),
                 _ => {}

@@ -125,7 +125,7 @@ struct Query {
     descents: u32,
     /// Searches from `$`. Each one inside a filter is repeated for every candidate.
     scans: u32,
-    steps_per_value: usize,
+    regex_steps: usize,
 }
 
 impl Query {
@@ -139,21 +139,23 @@ impl Query {
             shape.split('$').skip(2).filter(|query| query.contains(['*', '?', ':']) || query.contains(".."));
         // The library compiles a regex for every candidate. A pattern taken from the page can be very large.
         let has_regex = shape.contains("match(") || shape.contains("search(");
-        let steps_per_value = match has_regex {
+        let regex_steps = match has_regex {
             true if [",$", ",@", ",value("].iter().any(|argument| shape.contains(argument)) => 2_000_000,
             true => 1000,
-            false => 2,
+            false => 0,
         };
         Ok(Self {
             path,
             descents: shape.matches("..").count() as u32,
             scans: 1 + inner_scans.count() as u32,
-            steps_per_value,
+            regex_steps,
         })
     }
 
     fn run<'a>(&self, value: &'a Value, work: &Budget) -> Result<Vec<&'a Value>, String> {
-        work.spend(self.visits(value, 1).saturating_pow(self.scans).saturating_mul(self.steps_per_value))?;
+        let visits = self.visits(value, 1);
+        work.spend(visits.saturating_pow(self.scans).saturating_mul(2))?;
+        work.spend(visits.saturating_mul(self.regex_steps))?;
         Ok(self.path.query(value).all())
     }
 

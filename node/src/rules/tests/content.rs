@@ -15,6 +15,7 @@ fn renders_each_format() {
         content(Markdown, false, page),
         "# A \\& B\n\nSee [th**is**](https://shop.example/catalogue/d)\n\n```\na\n  b\n```\n\n| k | v |\n| - | - |\n| 1 | 2 |"
     );
+    assert_eq!(content(Markdown, false, "<pre><b>a</b> *<br>b</pre>c"), "```\na *\nb\n```\n\nc");
     let text = Some(Content { format: Text, main: true });
     assert_eq!(run(None, text, "text/plain", b"a  <b>").content.as_deref(), Some("a  <b>"));
     assert_eq!(run(None, text, "image/png", b"x").content, None);
