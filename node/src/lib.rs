@@ -2,12 +2,14 @@
 //! line. Knows nothing of how a log entry is stored or a vote is taken.
 
 mod api;
+mod archive;
 pub mod cli;
 pub mod clock;
 pub mod config;
 pub mod crawl;
 mod descriptors;
 pub mod extract;
+mod items;
 mod jobs;
 mod keys;
 pub mod politeness;

@@ -9,6 +9,7 @@ use dolomedes_raft::command::{
     Completion, Consumer, LeaseRef, MessageId, MessageResult, Outcome, Pace, QueueId,
 };
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
 use crate::totals::Class;
@@ -134,6 +135,17 @@ impl PageRecord {
         serde_json::to_writer(&mut line, self)?;
         Ok(line)
     }
+
+    /// The line with the further key `content`.
+    pub(crate) fn to_line_with(&self, content: Option<&str>) -> serde_json::Result<Vec<u8>> {
+        #[derive(Serialize)]
+        struct WithContent<'a> {
+            #[serde(flatten)]
+            record: &'a PageRecord,
+            content: Option<&'a str>,
+        }
+        serde_json::to_vec(&WithContent { record: self, content })
+    }
 }
 
 /// The value of [`PageRecord::digest`] for a decoded body.
@@ -241,6 +253,18 @@ impl Truncated {
 }
 
 const FORMAT: u8 = 1;
+/// The format of records with items: this byte, then [`WithItems`].
+const ITEMS_FORMAT: u8 = 2;
+
+#[derive(prost::Message)]
+struct WithItems {
+    /// In format 1.
+    #[prost(bytes = "bytes", tag = "1")]
+    envelope: Bytes,
+    /// Lines of items.jsonl.
+    #[prost(bytes = "bytes", tag = "2")]
+    items: Bytes,
+}
 
 impl Envelope {
     /// What to hand in, for the record with sequence number `sequence`, if its completion was never judged.
@@ -280,16 +304,34 @@ impl Envelope {
 
     /// Reads the bytes of a spool record. Shares them; nothing large is copied.
     pub fn decode(bytes: &Bytes) -> dolomedes_storage::Result<Self> {
-        if let Some(&found) = bytes.first()
-            && found > FORMAT
-        {
-            return Err(dolomedes_storage::Error::UnknownFormat {
-                place: "a record of the spool".into(),
-                found: found.into(),
-                known: FORMAT.into(),
-            });
+        Ok(Self::decode_with_items(bytes)?.0)
+    }
+
+    /// The bytes of a spool record that also holds the page's items, so that both are committed together.
+    pub(crate) fn encode_with_items(&self, items: Bytes) -> Vec<u8> {
+        if items.is_empty() {
+            return self.encode();
         }
-        Ok(Self::decode_current(bytes)?)
+        [&[ITEMS_FORMAT][..], &WithItems { envelope: self.encode().into(), items }.encode_to_vec()].concat()
+    }
+
+    /// Reads a spool record and its items, if it has any.
+    pub(crate) fn decode_with_items(bytes: &Bytes) -> dolomedes_storage::Result<(Self, Bytes)> {
+        use dolomedes_storage::Error;
+        const PLACE: &str = "a record of the spool";
+        match bytes.first() {
+            Some(&ITEMS_FORMAT) => {
+                let record = WithItems::decode(bytes.slice(1..))
+                    .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
+                Ok((Self::decode_current(&record.envelope)?, record.items))
+            }
+            Some(&found) if found > ITEMS_FORMAT => Err(Error::UnknownFormat {
+                place: PLACE.into(),
+                found: found.into(),
+                known: ITEMS_FORMAT.into(),
+            }),
+            _ => Ok((Self::decode_current(bytes)?, Bytes::new())),
+        }
     }
 
     fn decode_current(bytes: &Bytes) -> Result<Self, DecodeError> {
@@ -541,6 +583,6 @@ mod tests {
     #[test]
     fn a_newer_format_is_named() {
         let error = Envelope::decode(&Bytes::from_static(&[9, 1])).unwrap_err();
-        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 1, .. }));
+        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 2, .. }));
     }
 }

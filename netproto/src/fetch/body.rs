@@ -69,6 +69,15 @@ impl Cut {
     }
 }
 
+/// Undoes the content codings of a stored body, within the same limits as a fetch. Also returns why the result is
+/// incomplete, if it is.
+pub fn decode_body(headers: &HeaderMap, wire: Bytes, limits: Limits) -> (Bytes, Option<Cut>) {
+    let mut intake = Intake::new(headers, limits, false, Some(wire.len() as u64));
+    intake.push(wire);
+    let taken = intake.finish(None);
+    (taken.body, taken.cut)
+}
+
 /// A body taken in.
 #[derive(Debug)]
 pub(super) struct Taken {

@@ -48,7 +48,7 @@ mod transport;
 mod trust;
 mod written;
 
-pub use body::{Cut, Limits, MAX_CODINGS};
+pub use body::{Cut, Limits, MAX_CODINGS, decode_body};
 pub use config::{ConfigError, Deadlines, FetcherConfig, HttpVersions, MinRate};
 pub use decode::Coding;
 pub use dns::DnsConfig;

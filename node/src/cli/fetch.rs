@@ -11,7 +11,7 @@ use url::Url;
 use super::{Ending, Usage};
 use crate::{
     clock::Clock,
-    config::{self, NetworkOptions},
+    config::{self, NetworkOptions, resolve::NetworkConfig},
     crawl::{Hsts, MAX_HOPS, Meaning, Requester, meaning},
     record::{blake3_digest, millis},
     robots::VerdictKind,
@@ -37,11 +37,28 @@ pub(super) fn run(args: FetchArgs) -> anyhow::Result<Ending> {
     let url = config::resolve::seed(&args.url).map_err(Usage)?;
     let network = config::resolve::network(&args.network).map_err(Usage)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let requester =
-            Requester::new(&network, false, 2_000, Clock::start())?.with_seeds(&[url.to_string()], &[]);
-        fetch(&requester, url, &args).await
-    })
+    let hops = runtime.block_on(fetch(url, &network, !args.body))?;
+    let good = hops.last().is_some_and(|hop| {
+        hop.note.is_none() && hop.exchange.as_ref().is_ok_and(|response| !response.status.is_server_error())
+    });
+    print(&hops, &args).context("cannot write to standard output")?;
+    Ok(if good { Ending::Done } else { Ending::Failed })
+}
+
+/// The successful response at the end of a URL's redirects, with its own URL.
+pub(super) async fn document(url: Url, network: &NetworkConfig) -> anyhow::Result<(Url, Fetched)> {
+    let Hop { url, exchange, note, .. } =
+        Box::pin(fetch(url, network, false)).await?.pop().context("no request was made")?;
+    let response = exchange.with_context(|| format!("cannot fetch {url}"))?;
+    anyhow::ensure!(
+        response.status.is_success(),
+        "cannot fetch {url}: {}",
+        note.unwrap_or_else(|| response.status.to_string())
+    );
+    if let Some(cut) = response.truncated {
+        eprintln!("warning: the body is incomplete ({})", cut.as_str());
+    }
+    Ok((url, response))
 }
 
 struct Hop {
@@ -51,7 +68,9 @@ struct Hop {
     note: Option<String>,
 }
 
-async fn fetch(requester: &Requester, mut url: Url, args: &FetchArgs) -> anyhow::Result<Ending> {
+async fn fetch(mut url: Url, network: &NetworkConfig, with_robots: bool) -> anyhow::Result<Vec<Hop>> {
+    let requester =
+        Requester::new(network, false, 2_000, Clock::start())?.with_seeds(&[url.to_string()], &[]);
     let mut hops: Vec<Hop> = Vec::new();
     let mut host = String::new();
     let (hsts, clock) = (Hsts::default(), Clock::start());
@@ -59,7 +78,7 @@ async fn fetch(requester: &Requester, mut url: Url, args: &FetchArgs) -> anyhow:
         // The requester has the login, and it must not be printed. Neither call can fail on an http URL.
         let _ = (url.set_username(""), url.set_password(None));
         let key = host_key(&url).into_owned();
-        let robots = if key == host || args.body {
+        let robots = if key == host || !with_robots {
             None
         } else {
             let verdict = requester.robots(&key, None, Duration::ZERO, &|| {}).await.verdict;
@@ -113,11 +132,7 @@ async fn fetch(requester: &Requester, mut url: Url, args: &FetchArgs) -> anyhow:
             break;
         }
     }
-    let good = hops.last().is_some_and(|hop| {
-        hop.note.is_none() && hop.exchange.as_ref().is_ok_and(|response| !response.status.is_server_error())
-    });
-    print(&hops, args).context("cannot write to standard output")?;
-    Ok(if good { Ending::Done } else { Ending::Failed })
+    Ok(hops)
 }
 
 fn print(hops: &[Hop], args: &FetchArgs) -> std::io::Result<()> {

@@ -7,6 +7,7 @@ mod bench;
 mod child;
 mod cluster;
 mod crawl;
+mod extract;
 mod fetch;
 mod job;
 mod lock;
@@ -16,6 +17,7 @@ mod queue;
 #[cfg(test)]
 mod reference;
 mod registry;
+mod rules;
 mod signals;
 mod snapshot;
 pub mod time;
@@ -29,7 +31,7 @@ use clap::{
     error::{ContextKind, ContextValue},
 };
 
-use crate::config::redact;
+use crate::config::{Usage, redact};
 
 const AFTER_HELP: &str = "\
 Exit codes: 0 done, 1 failed, 2 wrong usage, 130/143 stopped by SIGINT/SIGTERM (run the same command to resume).
@@ -48,6 +50,10 @@ enum Command {
     Crawl(Box<crate::config::CrawlOptions>),
     /// Fetch one URL and show its redirects, protocol, TLS, timings, headers and robots.txt verdict
     Fetch(Box<fetch::FetchArgs>),
+    /// Check and try extraction rules, and publish them to a job
+    Rules(rules::RulesArgs),
+    /// Extract items from WARC files and print them as JSON lines
+    Extract(extract::ExtractArgs),
     /// Run a cluster node: bootstrap a cluster, join one, or restart
     Node(node::NodeArgs),
     /// Show cluster status and manage members and tokens
@@ -81,18 +87,6 @@ pub(crate) enum Ending {
     Stopped(i32),
 }
 
-/// An error in what the user wrote, as against one in carrying it out.
-#[derive(Debug)]
-pub(crate) struct Usage(pub(crate) anyhow::Error);
-
-impl std::fmt::Display for Usage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:#}", self.0)
-    }
-}
-
-impl std::error::Error for Usage {}
-
 /// Parses the arguments, runs the command and turns the result into an exit code.
 pub fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
@@ -112,6 +106,8 @@ pub fn main() -> ExitCode {
     let result = match cli.command {
         Command::Crawl(options) => crawl::run(*options),
         Command::Fetch(args) => fetch::run(*args),
+        Command::Rules(args) => rules::run(args),
+        Command::Extract(args) => extract::run(&args),
         Command::Node(args) => node::run(args),
         Command::Cluster(args) => cluster::run(args),
         Command::Job(args) => job::run(args),

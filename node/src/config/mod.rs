@@ -11,3 +11,8 @@ pub(crate) mod units;
 
 pub use options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, PolitenessBy, Switch};
 pub use resolve::{CrawlConfig, JobSpec};
+
+/// An error in what the user wrote, as against one in carrying it out. The exit code is 2.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:#}")]
+pub(crate) struct Usage(pub(crate) anyhow::Error);

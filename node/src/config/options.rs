@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::units;
-use crate::url::scope::ScopeKind;
+use crate::{rules::ContentFormat, url::scope::ScopeKind};
 
 /// Which HTTP versions to speak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -215,6 +215,23 @@ options! {
     #[arg(long, value_name = "SIZE", value_parser = units::mebibytes, help_heading = "Files")]
     #[serde(deserialize_with = "units::de::mebibytes")]
     warc_size: Option<u64>,
+
+    /// Extract items into OUT/items.jsonl with this YAML rule file; `crawl` reloads it when it changes
+    #[arg(long, value_name = "FILE", help_heading = "Extraction")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rules: Option<PathBuf>,
+    /// The text of a rule file, used if --rules is not given
+    #[arg(long, value_name = "YAML", conflicts_with = "rules", help_heading = "Extraction")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rules_text: Option<String>,
+    /// Add each page's content to its record
+    #[arg(long, value_name = "FORMAT", help_heading = "Extraction")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content: Option<ContentFormat>,
+    /// Keep only the main content, without navigation; implies --content text unless a format is given
+    #[arg(long, help_heading = "Extraction")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    main_content: bool,
 
     /// Delay between requests to a host, such as 500ms or 2s; a bare number is milliseconds [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]

@@ -36,10 +36,15 @@ fn mask(text: &str) -> String {
     }
 }
 
+/// Whether the name of a header suggests a credential.
+pub(crate) fn is_credential(name: &str) -> bool {
+    SECRET_WORDS.iter().any(|word| name.to_ascii_lowercase().contains(word))
+}
+
 /// Masks the value of a `Name: value` line if the name suggests a credential.
 pub(crate) fn header(line: &str) -> String {
     match line.split_once(':') {
-        Some((name, _)) if SECRET_WORDS.iter().any(|word| name.to_ascii_lowercase().contains(word)) => {
+        Some((name, _)) if is_credential(name) => {
             format!("{name}: {MASK}")
         }
         _ => line.to_owned(),

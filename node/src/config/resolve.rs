@@ -18,6 +18,10 @@ use super::{
     redact,
 };
 use crate::url::scope::ScopeKind;
+use crate::{
+    items::RuleVersion,
+    rules::{Content, ContentFormat},
+};
 
 /// Sent as User-Agent unless told otherwise. Its first word is looked for in robots.txt.
 pub const USER_AGENT: &str = concat!("dolomedes/", env!("CARGO_PKG_VERSION"));
@@ -45,6 +49,8 @@ pub struct CrawlConfig {
     pub run: RunConfig,
     /// How to reach the network.
     pub network: NetworkConfig,
+    /// What to extract from pages.
+    pub extract: ExtractConfig,
     /// What to print.
     pub output: OutputConfig,
 }
@@ -152,6 +158,18 @@ pub struct NetworkConfig {
     pub max_body: u64,
 }
 
+/// What to extract from pages.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ExtractConfig {
+    /// The text of valid rules.
+    pub rules: Option<String>,
+    /// The file to reload them from.
+    pub rules_file: Option<PathBuf>,
+    /// The content to add to records.
+    pub content: Option<Content>,
+}
+
 /// What to print.
 #[derive(Clone, Copy, Debug)]
 pub struct OutputConfig {
@@ -200,6 +218,7 @@ pub fn job(
     Ok(CrawlConfig {
         data_dir,
         fresh: false,
+        extract: extraction(&options)?,
         retry_failed: false,
         seed_file: None,
         job: JobSpec {
@@ -234,6 +253,19 @@ pub fn job(
         },
         network: network(&options.network)?,
         output: OutputConfig { json: false, quiet: true, hosts: false },
+    })
+}
+
+fn extraction(options: &JobOptions) -> anyhow::Result<ExtractConfig> {
+    let version = match (&options.rules, &options.rules_text) {
+        (Some(path), _) => Some(RuleVersion::load(path)?),
+        (None, text) => text.clone().map(RuleVersion::parse).transpose().context("in --rules-text")?,
+    };
+    let format = options.content.or(options.main_content.then_some(ContentFormat::Text));
+    Ok(ExtractConfig {
+        rules: version.map(|version| version.text),
+        rules_file: options.rules.clone(),
+        content: format.map(|format| Content { format, main: options.main_content }),
     })
 }
 

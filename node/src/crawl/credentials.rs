@@ -83,11 +83,6 @@ impl Credentials {
     }
 }
 
-/// Whether a header, by its lower-case name, carries a credential.
-pub(super) fn is_credential(name: &str) -> bool {
-    ["auth", "cookie", "key", "password", "secret", "session", "token"].iter().any(|word| name.contains(word))
-}
-
 /// The seed's origin and, on the default port, its upgrade to https.
 fn origins(seed: &Url) -> Vec<String> {
     let Ok(seed) = canonicalize(seed.clone(), &CanonicalRules::default()) else { return Vec::new() };

@@ -56,7 +56,9 @@ impl Finished {
     pub(super) fn weigh(&mut self) {
         let outlinks: usize = self.outlinks.iter().map(message_bytes).sum();
         let record = self.record.as_ref().map_or(0, |record| {
-            record.line.len() + record.exchange.as_ref().map_or(0, |exchange| exchange.body.len())
+            record.line.len()
+                + record.items.len()
+                + record.exchange.as_ref().map_or(0, |exchange| exchange.body.len())
         });
         self.bytes = outlinks + record;
     }
@@ -82,6 +84,8 @@ impl Finished {
 pub(super) struct Recorded {
     pub class: Class,
     pub line: bytes::Bytes,
+    /// Lines of items.jsonl.
+    pub items: bytes::Bytes,
     pub exchange: Option<crate::record::Exchange>,
     /// The place in memory of a large body, and so of what was found in it, until it is in the spool.
     pub _room: Option<Arc<tokio::sync::OwnedSemaphorePermit>>,
@@ -192,8 +196,9 @@ impl Finisher {
                 let sequence = match (result.id, result.record.take()) {
                     (Some(id), Some(record)) => {
                         wrote = true;
+                        let items = record.items.clone();
                         let envelope = self.envelope(&result, id, record);
-                        spool.append(&envelope.encode()).context("cannot keep a record")?
+                        spool.append(&envelope.encode_with_items(items)).context("cannot keep a record")?
                     }
                     _ => 0,
                 };

@@ -84,6 +84,14 @@ impl Frontier {
         found.filter(|(info, _)| info.id == queue).context("the job has vanished from the state machine")
     }
 
+    /// A checkpoint of the cluster; an embedded crawl has none.
+    pub(super) async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
+        match self {
+            Self::Embedded(_) => Ok(None),
+            Self::Cluster(shared) => shared.until_known(true, || shared.node.checkpoint(name)).await,
+        }
+    }
+
     /// Up to which of its records a worker's results have been judged; `None`: there never was such a worker.
     pub(crate) async fn judged_upto(&self, worker: u64) -> anyhow::Result<Option<u64>> {
         let found = match self {

@@ -80,6 +80,8 @@ impl Visitor {
             }
         }
         let sitemaps = fetched.verdict.take_sitemaps();
+        let next =
+            next.filter(|_| !self.extractor.current().is_some_and(|version| version.rules.follow_only()));
         let messages =
             next.map(|work| Source::new(&self.rules, &work, self.clock.now_ms()).robots_sitemaps(sitemaps));
         (fetched, messages.unwrap_or_default())

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     extract::{self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax},
     record::{PageRecord, RobotsFlags, blake3_digest},
+    rules::Follow,
     sitemap::{self, SitemapFormat, SitemapLimits},
     trap::{self, Suspicion},
     url::CanonicalError,
@@ -43,11 +44,25 @@ pub(super) struct Parsed {
     pub is_page: bool,
 }
 
+/// The links that extraction rules selected on a page.
+#[derive(Clone, Copy)]
+pub(super) struct RuleLinks<'a> {
+    pub links: &'a [Follow],
+    /// Other links are not followed.
+    pub only: bool,
+}
+
 /// Parses the response to `source`: fills the record's content fields and returns the links to queue.
-pub(super) fn harvest(source: &Source<'_>, response: &Fetched, record: &mut PageRecord) -> Parsed {
+pub(super) fn harvest(
+    source: &Source<'_>,
+    response: &Fetched,
+    follow: RuleLinks<'_>,
+    record: &mut PageRecord,
+) -> Parsed {
     let Source { rules, url, task, .. } = *source;
     let Fetched { headers, body, .. } = response;
     let mut basket = Basket {
+        follow,
         source,
         rules,
         task,
@@ -81,12 +96,13 @@ pub(super) fn harvest(source: &Source<'_>, response: &Fetched, record: &mut Page
             basket.directives(robots);
             if readable {
                 let digest = basket.record.digest.clone().unwrap_or_default();
+                basket.rule_links();
                 basket.header_links(url, headers);
                 basket.skip_traps(&digest, false);
                 basket.refresh(None, headers);
             }
             if is_sitemap
-                && (task.is_seed() || rules.sitemaps && !basket.nofollow_page)
+                && (task.is_seed() || rules.sitemaps && !follow.only && !basket.nofollow_page)
                 && !basket.at_last_depth()
             {
                 basket.sitemap(url, body, 0);
@@ -101,6 +117,7 @@ fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<
 }
 
 struct Basket<'a> {
+    follow: RuleLinks<'a>,
     source: &'a Source<'a>,
     rules: &'a Rules,
     task: &'a Task,
@@ -179,7 +196,8 @@ impl Basket<'_> {
             }
         }
         self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
-        if !self.at_last_depth() {
+        self.rule_links();
+        if !self.at_last_depth() && !self.follow.only {
             for link in extract::resolve(&page, url, text.encoding).iter() {
                 if link.kind.is_asset() && !self.rules.assets {
                     continue;
@@ -192,6 +210,21 @@ impl Basket<'_> {
         }
         self.skip_traps(&text.text, true);
         self.refresh(page.refresh.as_ref().and_then(|refresh| absolute(&refresh.href)), headers);
+    }
+
+    /// Takes the links that rules selected. They go first, so that their priority wins over a plain link's.
+    fn rule_links(&mut self) {
+        if self.at_last_depth() {
+            return;
+        }
+        for link in self.follow.links {
+            let position = self.outlinks.len();
+            self.record.links.found = self.record.links.found.saturating_add(1);
+            self.link(link.url.as_str(), false);
+            if let Some((message, priority)) = self.outlinks.get_mut(position).zip(link.priority) {
+                message.priority = priority;
+            }
+        }
     }
 
     /// Shows the page to the trap detector and removes the links that only prolong a trap.
@@ -282,7 +315,7 @@ impl Basket<'_> {
 
     /// `Link` headers (RFC 8288) of the relations that lead to pages.
     fn header_links(&mut self, url: &Url, headers: &HeaderMap) {
-        if !headers.contains_key(header::LINK) || self.at_last_depth() {
+        if !headers.contains_key(header::LINK) || self.at_last_depth() || self.follow.only {
             return;
         }
         for link in link_header::links(headers) {

@@ -4,6 +4,7 @@
 mod cause;
 mod credentials;
 mod driver;
+mod extractor;
 mod finish;
 mod frontier;
 mod gate;
@@ -89,10 +90,10 @@ pub async fn run(
     let clock = Clock::start();
     // Mistakes in the options are reported before anything is touched, above all before --fresh.
     let requester = Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, clock)
-        .map_err(crate::cli::Usage)?;
+        .map_err(crate::config::Usage)?;
     let seed_file = tokio::select! {
         biased;
-        opened = seeding::open_file(&mut config) => opened.map_err(crate::cli::Usage)?,
+        opened = seeding::open_file(&mut config) => opened.map_err(crate::config::Usage)?,
         () = stop.cancelled() => anyhow::bail!("stopped while waiting for seeds; nothing was changed"),
     };
     let node = open::embedded(&config, clock).await?;
@@ -165,6 +166,9 @@ pub(crate) async fn work(
     let queue = taken.queue;
     let requester = requester.with_seeds(&config.job.seeds, &taken.spec.seeds);
     let embedded = matches!(frontier, Frontier::Embedded(_));
+    let extractor = Arc::new(
+        extractor::Extractor::open(&config.extract, frontier, &place.job, watch.clone(), clock).await?,
+    );
     let open::Job { consumer, spool, delivery, rules, already_finished } =
         open::open(frontier, place, taken, config, &watch, clock).await?;
     let delivery = Arc::new(delivery);
@@ -173,6 +177,7 @@ pub(crate) async fn work(
     } else {
         let visitor = Visitor {
             requester,
+            extractor: extractor.clone(),
             rules: rules.clone(),
             watch: watch.clone(),
             clock,
@@ -199,7 +204,12 @@ pub(crate) async fn work(
         let visitor = Arc::new(visitor);
         let driver =
             Driver { window, visitor, frontier, queue, consumer, finisher, settled, watch, clock, stop };
-        driver.run().await
+        let end = tokio::select! {
+            end = driver.run() => end,
+            never = extractor.reload() => match never {},
+        };
+        extractor.report();
+        end
     };
     // Also after a failure: what was judged before is delivered, and the files are let go.
     let delivered = deliver_rest(&delivery, matches!(end, Ok(End::Finished))).await;

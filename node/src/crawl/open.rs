@@ -22,7 +22,7 @@ use crate::{
     clock::Clock,
     config::{CrawlConfig, JobSpec},
     record::Envelope,
-    sink::{Delivery, DeliveryHandle, DeliveryOptions, JsonLines, Marks, Sink, Warc, WarcOptions},
+    sink::{Delivery, DeliveryHandle, DeliveryOptions, Items, JsonLines, Marks, Sink, Warc, WarcOptions},
     totals::Class,
 };
 
@@ -84,7 +84,7 @@ pub(super) fn check(config: &CrawlConfig, clock: Clock) -> anyhow::Result<()> {
 /// Opens the embedded node of `config`.
 pub(super) async fn embedded(config: &CrawlConfig, clock: Clock) -> anyhow::Result<Embedded> {
     // Mistakes in patterns and seeds are reported before anything is touched.
-    check(config, clock).map_err(crate::cli::Usage)?;
+    check(config, clock).map_err(crate::config::Usage)?;
     if config.fresh {
         DataDir::clear(&config.data_dir, |sinks| {
             Marks::discard(sinks, &config.job.out)
@@ -116,6 +116,18 @@ pub(super) async fn open(
 
     let marks = Marks::open(&place.sinks)?;
     let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&config.job.out, &marks)?)];
+    let had_rules = Items::was_used(&marks)?;
+    if config.extract.rules.is_some() {
+        if !had_rules && marks.start() > 0 {
+            watch.notify(
+                "warning: the rules apply only to pages that are not fetched yet; use --fresh to start over"
+                    .into(),
+            );
+        }
+        sinks.push(Box::new(Items::open(&config.job.out, &marks)?));
+    } else if had_rules {
+        bail!("this crawl extracts items; resume it with --rules, or use --fresh to start over");
+    }
     if config.job.warc {
         let warc = WarcOptions {
             name: place.warc_name.clone(),
@@ -139,7 +151,7 @@ pub(super) async fn open(
 
     let mut seeds = Vec::new();
     for seed in &config.job.seeds {
-        seeds.push(rules.seed(seed).map_err(|error| crate::cli::Usage(error.into()))?);
+        seeds.push(rules.seed(seed).map_err(|error| crate::config::Usage(error.into()))?);
     }
     enqueue(frontier, queue, seeds, |known| rules.known.insert(known)).await?;
 
@@ -324,6 +336,7 @@ pub(super) async fn summarize(
         dead: counters.dead,
         errors: stats.errors(),
         skipped: stats.skipped(),
+        rules: stats.rule_health().counts(),
         already_finished,
         out: config.job.out.clone(),
     })

@@ -13,12 +13,12 @@ use url::Url;
 
 use super::{
     cause::Cause,
-    credentials::{Credentials, is_credential, merge_cookies},
+    credentials::{Credentials, merge_cookies},
     judge,
 };
 use crate::{
     clock::Clock,
-    config::{HttpChoice, resolve::NetworkConfig},
+    config::{HttpChoice, redact::is_credential, resolve::NetworkConfig},
     politeness::FetchResult,
     robots::{self, RobotsAnswer, RobotsPolicy, RobotsVerdict},
 };

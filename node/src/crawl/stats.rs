@@ -4,10 +4,12 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex, PoisonError,
+        Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
+
+use crate::items::Health;
 
 /// Trap patterns counted one by one; further ones are summed up as `other`.
 const MAX_PATTERNS: usize = 1_000;
@@ -39,6 +41,7 @@ pub struct Stats {
     errors: Mutex<BTreeMap<String, u64>>,
     /// Links skipped as parts of traps, by URL pattern.
     skipped: Mutex<BTreeMap<String, u64>>,
+    rule_health: Mutex<Health>,
 }
 
 impl Stats {
@@ -70,6 +73,10 @@ impl Stats {
     /// Links skipped as parts of traps so far, by URL pattern.
     pub fn skipped(&self) -> BTreeMap<String, u64> {
         self.skipped.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn rule_health(&self) -> MutexGuard<'_, Health> {
+        self.rule_health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds to a counter.

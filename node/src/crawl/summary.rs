@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, fmt, path::PathBuf};
 
 use serde::Serialize;
 
+use crate::{items, rules::RuleCounts};
+
 /// Why a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -46,6 +48,8 @@ pub struct Summary {
     pub errors: BTreeMap<String, u64>,
     /// Links that this run skipped as parts of traps, by URL pattern.
     pub skipped: BTreeMap<String, u64>,
+    /// What each extraction rule yielded in this run.
+    pub rules: BTreeMap<String, RuleCounts>,
     /// Whether the job was finished before this run began.
     pub already_finished: bool,
     /// Where the records are.
@@ -107,6 +111,12 @@ impl fmt::Display for Summary {
         }
         if self.dead > 0 && !self.no_seed_reached() {
             writeln!(f, "  --retry-failed retries the URLs that were given up")?;
+        }
+        for (name, counts) in &self.rules {
+            writeln!(f, "  {}", items::describe(name, counts))?;
+        }
+        if !self.rules.is_empty() {
+            writeln!(f, "  items: {}", self.out.join(items::FILE).display())?;
         }
         write!(f, "  records: {}", self.out.join("pages.jsonl").display())
     }

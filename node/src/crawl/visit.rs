@@ -20,21 +20,25 @@ use url::Url;
 
 use super::{
     cause::Cause,
+    extractor::Extractor,
     finish::Recorded,
     gate::Causes,
-    harvest::{Parsed, harvest},
+    harvest::{Parsed, RuleLinks, harvest},
     judge::{self, Meaning},
     large_sitemaps::LargeSitemaps,
     redirect::{self, Hop},
     request::Requester,
     rules::{Rules, Source},
     stats::Stats,
+    task::TaskKind,
     watch::Watch,
     window::Work,
 };
 use crate::{
     clock::Clock,
     config::PolitenessBy,
+    extract::ContentType,
+    items::Output,
     politeness::FetchResult,
     record::{Exchange, PageRecord, Timings, Truncated, millis, rfc3339_ms},
     totals::Class,
@@ -74,9 +78,17 @@ impl Visited {
     }
 }
 
+/// A URL's record, and what was extracted for it, before they are serialised.
+struct Draft {
+    page: PageRecord,
+    content: Option<String>,
+    items: Bytes,
+}
+
 /// What visits share.
 pub(super) struct Visitor {
     pub requester: Requester,
+    pub extractor: Arc<Extractor>,
     pub rules: Arc<Rules>,
     pub watch: Arc<Watch>,
     pub clock: Clock,
@@ -96,7 +108,7 @@ impl Visitor {
         let mut record = self.blank_record(&work);
         let fingerprint = self.rules.fingerprint(&work.task.url);
         let (max_body, _permit) = self.large_sitemaps.allowance(fingerprint, work.task.kind).await.unzip();
-        let trace_id = record.trace_id.clone();
+        let trace_id = record.page.trace_id.clone();
         let span = tracing::debug_span!("http.request", trace_id, url = %work.url, attempt = work.attempt);
         async {
             let download = tracing::debug_span!("http.download");
@@ -104,7 +116,7 @@ impl Visitor {
                 self.requester.get_up_to(&work.url, max_body, sent).instrument(download).await;
             let host = Some(judge::host_result(&exchange, SystemTime::now()));
             let meaning = judge::meaning(&work.url, &exchange);
-            describe(&mut record, &exchange);
+            describe(&mut record.page, &exchange);
             if let Ok(response) = &exchange {
                 Stats::add(&self.watch.stats.bytes_wire, response.wire_bytes);
                 Stats::add(&self.watch.stats.bytes_decoded, response.decoded_bytes);
@@ -146,13 +158,13 @@ impl Visitor {
             return self.refuse(&work, record, reason);
         }
         self.watch.stats.error(reason);
-        record.notes.extend(self.causes.get(&work.url).map(|cause| cause.to_string()));
+        record.page.notes.extend(self.causes.get(&work.url).map(|cause| cause.to_string()));
         self.give_up(&work, record, None, "failed", reason.into())
     }
 
-    fn blank_record(&self, work: &Work) -> PageRecord {
+    fn blank_record(&self, work: &Work) -> Draft {
         let task = &work.task;
-        PageRecord {
+        let page = PageRecord {
             url: task.url.clone(),
             attempt: work.attempt,
             depth: task.depth,
@@ -162,7 +174,8 @@ impl Visitor {
             job: self.job.clone(),
             trace_id: format!("{:032x}", self.rules.fingerprint(&task.url)),
             ..PageRecord::default()
-        }
+        };
+        Draft { page, content: None, items: Bytes::new() }
     }
 
     /// Notes that a server has responded.
@@ -206,33 +219,44 @@ impl Visitor {
         }
     }
 
-    async fn page(
-        &self,
-        work: &Work,
-        mut record: PageRecord,
-        exchange: Result<Fetched, FetchFailure>,
-    ) -> Visited {
+    async fn page(&self, work: &Work, mut record: Draft, exchange: Result<Fetched, FetchFailure>) -> Visited {
         let response = match exchange {
             Ok(response) => response,
             Err(_) => return self.lost(work, record, exchange, "failed", "protocol".into()),
         };
+        let version = self.extractor.current();
+        let follow_only = version.as_ref().is_some_and(|version| version.rules.follow_only());
+        let is_html =
+            || ContentType::of(&response.headers).is_some_and(|parsed| parsed.essence == "text/html");
+        let mut extracted = Output::default();
+        if response.status.is_success()
+            && self.requester.is_success(response.status)
+            && (work.task.kind == TaskKind::Page || is_html())
+        {
+            extracted = self.extractor.extract(version, &work.url, &response, &record.page.fetched_at).await;
+        }
+        let follow = RuleLinks { links: &extracted.rest.follow, only: follow_only };
         let inline = response.body.len() <= INLINE_BODY;
         let read = |response: &Fetched, record: &mut PageRecord| {
             let _span = tracing::debug_span!("html.parse", bytes = response.body.len()).entered();
-            harvest(&Source::new(&self.rules, work, self.clock.now_ms()), response, record)
+            harvest(&Source::new(&self.rules, work, self.clock.now_ms()), response, follow, record)
         };
         let Parsed { outlinks, skipped, is_page } = if inline {
-            read(&response, &mut record)
+            read(&response, &mut record.page)
         } else {
-            tokio::task::block_in_place(|| read(&response, &mut record))
+            tokio::task::block_in_place(|| read(&response, &mut record.page))
         };
+        if is_page {
+            (record.content, record.items) = (extracted.rest.content, extracted.lines);
+            record.page.notes.extend(extracted.rest.notes);
+        }
         for reason in skipped {
             if self.watch.stats.skip(&reason.pattern) {
                 let text = format!("{reason}; skipping its links (--traps off follows them)");
                 self.watch.warn(&self.job, self.clock.now_ms(), text);
             }
         }
-        self.report_dead_end(work, &record);
+        self.report_dead_end(work, &record.page);
         let status = response.status;
         let error =
             (!self.requester.is_success(status)).then(|| Cow::from(format!("status_{}", status.as_u16())));
@@ -245,7 +269,7 @@ impl Visitor {
     fn redirect(
         &self,
         work: &Work,
-        mut record: PageRecord,
+        mut record: Draft,
         exchange: Result<Fetched, FetchFailure>,
         target: Url,
         cookies_changed: bool,
@@ -255,11 +279,11 @@ impl Visitor {
         let (url, hop) = match redirect::next_hop(&source, target, has_cookies) {
             Ok(next) => next,
             Err(error) => {
-                record.notes.push(error.to_string());
+                record.page.notes.push(error.to_string());
                 return self.settle(work, record, exchange, "failed", Some("redirect_invalid".into()));
             }
         };
-        record.redirect_to = Some(url.into());
+        record.page.redirect_to = Some(url.into());
         let mut outlinks = Vec::new();
         let last_attempt = work.failures + 1 >= self.max_attempts;
         match hop {
@@ -274,15 +298,15 @@ impl Visitor {
                 return self.settle(work, record, exchange, "failed", Some("too_many_redirects".into()));
             }
             Hop::Follow(message) => {
-                record.links.followed += 1;
+                record.page.links.followed += 1;
                 outlinks.push(message);
             }
             Hop::OutOfScope => {
-                record.links.out_of_scope += 1;
-                record.notes.push(
+                record.page.links.out_of_scope += 1;
+                record.page.notes.push(
                     "the redirect leaves the crawl's scope; add its target as a seed to crawl it".into(),
                 );
-                self.report_dead_end(work, &record);
+                self.report_dead_end(work, &record.page);
             }
         }
         let mut visited = self.settle(work, record, exchange, "redirected", None);
@@ -294,7 +318,7 @@ impl Visitor {
     fn retry(
         &self,
         work: &Work,
-        record: PageRecord,
+        record: Draft,
         exchange: Result<Fetched, FetchFailure>,
         reason: String,
     ) -> Visited {
@@ -314,7 +338,7 @@ impl Visitor {
     fn settle(
         &self,
         work: &Work,
-        record: PageRecord,
+        record: Draft,
         exchange: Result<Fetched, FetchFailure>,
         outcome: &'static str,
         error: Option<Cow<'static, str>>,
@@ -327,11 +351,11 @@ impl Visitor {
             Stats::add(&self.watch.stats.pages, 1);
             Stats::add(&self.watch.stats.ok, u64::from(error.is_none()));
         }
-        let done = Outcome::Done { units: u32::from(is_page), bytes: record.bytes_decoded };
+        let done = Outcome::Done { units: u32::from(is_page), bytes: record.page.bytes_decoded };
         self.recorded(work, record, exchange.ok(), outcome, error, done)
     }
 
-    fn refuse(&self, work: &Work, record: PageRecord, word: &'static str) -> Visited {
+    fn refuse(&self, work: &Work, record: Draft, word: &'static str) -> Visited {
         self.watch.stats.error(word);
         let done = Outcome::Done { units: 0, bytes: 0 };
         self.recorded(work, record, None, "refused", Some(word.into()), done)
@@ -341,7 +365,7 @@ impl Visitor {
     fn lost(
         &self,
         work: &Work,
-        mut record: PageRecord,
+        mut record: Draft,
         exchange: Result<Fetched, FetchFailure>,
         outcome: &'static str,
         word: Cow<'static, str>,
@@ -349,7 +373,7 @@ impl Visitor {
         let response = match exchange {
             Ok(response) => Some(response),
             Err(failure) => {
-                record.notes.push(failure.message);
+                record.page.notes.push(failure.message);
                 None
             }
         };
@@ -359,7 +383,7 @@ impl Visitor {
     fn give_up(
         &self,
         work: &Work,
-        record: PageRecord,
+        record: Draft,
         response: Option<Fetched>,
         outcome: &'static str,
         word: Cow<'static, str>,
@@ -372,7 +396,7 @@ impl Visitor {
     fn recorded(
         &self,
         work: &Work,
-        mut record: PageRecord,
+        mut record: Draft,
         response: Option<Fetched>,
         outcome: &'static str,
         error: Option<Cow<'static, str>>,
@@ -386,20 +410,28 @@ impl Visitor {
             ("sitemap", _) => Class::Sitemap,
             _ => Class::Failed,
         };
-        record.outcome = outcome.into();
-        record.error = error;
-        let line = match record.to_line() {
+        record.page.outcome = outcome.into();
+        record.page.error = error;
+        let line = if self.extractor.adds_content() {
+            record.page.to_line_with(record.content.as_deref())
+        } else {
+            record.page.to_line()
+        };
+        let line = match line {
             Ok(line) => line,
             Err(reason) => {
-                tracing::error!(url = record.url, %reason, "a record cannot be written as JSON");
-                let reduced =
-                    PageRecord { url: record.url.clone(), outcome: "failed".into(), ..PageRecord::default() };
+                tracing::error!(url = record.page.url, %reason, "a record cannot be written as JSON");
+                let reduced = PageRecord {
+                    url: record.page.url.clone(),
+                    outcome: "failed".into(),
+                    ..PageRecord::default()
+                };
                 reduced.to_line().unwrap_or_default()
             }
         };
         let _room = response.as_ref().and_then(|response| response.room.clone());
-        let exchange = response.and_then(|response| self.exchange(work, &record, response));
-        let recorded = Recorded { class, line: Bytes::from(line), exchange, _room };
+        let exchange = response.and_then(|response| self.exchange(work, &record.page, response));
+        let recorded = Recorded { class, line: Bytes::from(line), items: record.items, exchange, _room };
         Visited { outcome: result, outlinks: Vec::new(), record: Some(recorded), host: None }
     }
 

@@ -16,6 +16,8 @@ use super::{log::JobLog, stats::Stats};
 
 /// Distinct warnings of one run. The records have the details of all others.
 const MAX_WARNINGS: usize = 50;
+/// Notices that wait to be taken. On a cluster node they never are.
+const MAX_NOTICES: usize = 256;
 
 /// Shared between the crawl, which writes, and its watchers.
 #[derive(Debug, Default)]
@@ -28,7 +30,7 @@ pub struct Watch {
     told: Notify,
     log: Arc<JobLog>,
     warned: Mutex<HashSet<String>>,
-    /// Messages for the terminal. Each sender bounds its own.
+    /// Messages for the terminal.
     notices: Mutex<Vec<String>>,
     noticed: Notify,
     seeds_read: AtomicU64,
@@ -63,7 +65,10 @@ impl Watch {
 
     /// Leaves a message for the terminal.
     pub(super) fn notify(&self, text: String) {
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(text);
+        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        if notices.len() < MAX_NOTICES {
+            notices.push(text);
+        }
         self.noticed.notify_one();
     }
 

@@ -47,6 +47,10 @@ impl Spec {
             "the certificates have {} bytes; at most {MOST_CA_BYTES} are taken",
             ca.len()
         );
+        ensure!(
+            options.rules.is_none(),
+            "rules names a file of the submitting machine; pass its text as `rules-text`"
+        );
         let seeds = resolve::seeds(seeds)?;
         resolve::job(seeds.clone(), &options, "/".into(), "/".into())?;
         let version = newest_option(&options)?.map_or(1, |(version, _)| version);

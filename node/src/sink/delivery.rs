@@ -170,10 +170,11 @@ impl Delivery {
             }
             for entry in entries {
                 if self.verdicts.pop_front() == Some(Some(true)) {
-                    let record = Envelope::decode(&entry.body)?;
+                    let (record, items) = Envelope::decode_with_items(&entry.body)?;
                     for sink in &mut self.sinks {
                         if entry.seq > sink.delivered_upto() {
-                            self.unsynced_bytes += sink.write(entry.seq, &record)?;
+                            self.unsynced_bytes +=
+                                sink.write(entry.seq, &record)? + sink.write_items(&items)?;
                         }
                     }
                 }

@@ -129,7 +129,7 @@ impl Marks {
             return Err(locked.foreign());
         }
         let out = locked.path();
-        for name in [jsonl::NAME, warc::NAME] {
+        for name in [super::items::NAME, jsonl::NAME, warc::NAME] {
             let paths = [marks.path(name), marks.off_path(name)];
             for path in &paths {
                 let Some(mark) = read(path)? else { continue };

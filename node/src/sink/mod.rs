@@ -6,6 +6,7 @@
 
 mod delivery;
 mod head;
+mod items;
 mod jsonl;
 mod mark;
 mod output;
@@ -18,6 +19,7 @@ use std::path::PathBuf;
 
 pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
 pub use head::{request_head, response_head};
+pub(crate) use items::Items;
 pub use jsonl::JsonLines;
 pub use mark::Marks;
 pub(crate) use owner::OutDir;
@@ -38,6 +40,11 @@ pub trait Sink: Send {
     /// Takes a record. `seq` rises from call to call and is above [`delivered_upto`](Self::delivered_upto). Returns the
     /// bytes added to its files.
     fn write(&mut self, seq: u64, record: &Envelope) -> Result<u64>;
+
+    /// Takes the items of the record just written, as JSON lines. Returns the bytes added to its files.
+    fn write_items(&mut self, _lines: &[u8]) -> Result<u64> {
+        Ok(0)
+    }
 
     /// Makes everything written durable, then a mark that says that all up to `upto` is delivered.
     fn sync(&mut self, upto: u64) -> Result<()>;

@@ -110,7 +110,7 @@ impl OutDir {
     /// Updates the marks after the directory was moved: a file with no committed bytes is only recognized by its path.
     fn follow_move(&self, marks: &Marks, pages: &Mark) -> Result<()> {
         let out = self.path.display().to_string();
-        for name in [warc::NAME, jsonl::NAME] {
+        for name in [super::items::NAME, warc::NAME, jsonl::NAME] {
             if let Some(mark) =
                 marks.load_active(name)?.filter(|mark| mark.out == pages.out && mark.out != out)
             {

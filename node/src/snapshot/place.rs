@@ -11,7 +11,7 @@ use object_store::{
 };
 
 use super::manifest::{Manifest, UnknownFormat, is_name, name_at};
-use crate::cli::Usage;
+use crate::config::Usage;
 
 pub(super) const MANIFEST: &str = "MANIFEST";
 /// Made first, by one cluster only, and holds its id.

@@ -35,6 +35,8 @@ pub(super) enum Question {
     Hold,
     /// Let them go on again.
     LetGo(Hold),
+    /// The value of a checkpoint. Needs cluster version 2.
+    Checkpoint(String),
 }
 
 /// An answer.
@@ -54,6 +56,8 @@ pub(super) enum Told {
     Held(Hold),
     /// To [`Question::LetGo`]: whether it stood until now.
     LetGo(bool),
+    /// To [`Question::Checkpoint`].
+    Checkpoint(Option<Bytes>),
 }
 
 impl Question {
@@ -85,6 +89,9 @@ impl Question {
                         Some(Told::Queue(found.map(Box::new)))
                     }
                     Self::Consumer(worker) => Some(Told::Consumer(state.consumer(*worker)?)),
+                    Self::Checkpoint(name) => {
+                        Some(Told::Checkpoint(state.checkpoint(name)?.map(|found| found.value)))
+                    }
                     Self::Token(hash) => {
                         let in_time = |token: &TokenInfo| token.expires_at.is_none_or(|end| end > now);
                         Some(Told::Token(state.token(hash)?.filter(in_time)))
@@ -116,6 +123,7 @@ pub(super) fn put_question(to: &mut Encoder, question: &Question) {
         Question::Token(hash) => to.u8(5).raw(hash),
         Question::Hold => to.u8(6),
         Question::LetGo(hold) => put_hold(to.u8(7), hold),
+        Question::Checkpoint(name) => to.u8(8).str(name),
     };
 }
 
@@ -135,6 +143,7 @@ pub(super) fn question(from: &mut Decoder<'_>) -> Result<Question, DecodeError> 
         5 => Question::Token(hash(from)?),
         6 => Question::Hold,
         7 => Question::LetGo(hold(from)?),
+        8 => Question::Checkpoint(from.str()?.to_owned()),
         _ => return Err(from.error("there is no such question about a group")),
     })
 }
@@ -173,6 +182,7 @@ pub(super) fn put_told(to: &mut Encoder, told: &Result<Told, SubmitError>) {
         }
         Ok(Told::Held(hold)) => _ = put_hold(to.u8(6), hold),
         Ok(Told::LetGo(stood)) => _ = to.u8(7).bool(*stood),
+        Ok(Told::Checkpoint(value)) => _ = to.u8(8).option(value.as_ref(), |to, value| _ = to.bytes(value)),
         Err(SubmitError::Closed) => _ = to.u8(10),
         Err(SubmitError::NotLeader { leader }) => {
             to.u8(11).option(*leader, |to, leader| _ = to.uint(leader));
@@ -211,6 +221,7 @@ pub(super) fn told(from: &mut Decoder<'_>) -> Result<Result<Told, SubmitError>, 
         })?),
         6 => Told::Held(hold(from)?),
         7 => Told::LetGo(from.bool()?),
+        8 => Told::Checkpoint(from.option(Decoder::bytes)?.map(Bytes::copy_from_slice)),
         10 => return Ok(Err(SubmitError::Closed)),
         11 => return Ok(Err(SubmitError::NotLeader { leader: from.option(|from| from.uint())? })),
         12 => return Ok(Err(SubmitError::Unknown)),

@@ -67,6 +67,14 @@ impl ClusterNode {
         }
     }
 
+    /// The current value of a checkpoint. Call it only at cluster version 2 or later.
+    pub async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
+        match self.ask_leader(META, Question::Checkpoint(name.to_owned())).await? {
+            Told::Checkpoint(value) => Ok(value),
+            _ => Err(SubmitError::Unknown),
+        }
+    }
+
     /// The token with this hash, unless its time is over.
     pub async fn token(&self, hash: TokenHash) -> Result<Option<TokenInfo>, SubmitError> {
         match self.ask_leader(META, Question::Token(hash)).await? {

@@ -11,6 +11,7 @@ mod budgets;
 mod cluster;
 mod conformance;
 mod content;
+mod extraction;
 mod hosts;
 mod http2;
 mod job_input;

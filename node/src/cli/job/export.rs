@@ -13,7 +13,10 @@ use dolomedes_netproto::wire::{Client, v1};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
-use crate::sink::{OutDir, merge_indexes};
+use crate::{
+    items::FILE as ITEMS,
+    sink::{OutDir, merge_indexes},
+};
 
 const PAGES: &str = "pages.jsonl";
 const INDEX: &str = "index.cdxj";
@@ -62,10 +65,19 @@ pub(super) async fn gather(
     let nodes = client.status().await?.nodes;
     let out = std::path::absolute(out).context("--out")?;
     let locked = OutDir::lock(&out)?;
-    let pages = out.join(PAGES);
-    ensure!(replace || !pages.exists(), "`{}` exists; name another --out, or --replace it", pages.display());
+    for file in [PAGES, ITEMS].map(|name| out.join(name)) {
+        ensure!(
+            replace || !file.exists(),
+            "`{}` exists; name another --out, or --replace it",
+            file.display()
+        );
+    }
     locked.claim_for_export(name)?;
     let mut files = Files::new(out.clone())?;
+    // The items of a replaced export must not stay beside the new records.
+    if out.join(ITEMS).exists() {
+        files.begin(ITEMS)?;
+    }
     for node in nodes {
         receive(client, name, node.id, &mut files).await.with_context(|| {
             format!(
@@ -108,10 +120,10 @@ impl Files {
         Ok(files)
     }
 
-    /// Begins the file `name`, or goes on with it: pages.jsonl is one file of all nodes.
+    /// Begins the file `name`, or goes on with it: pages.jsonl and items.jsonl combine all nodes.
     fn begin(&mut self, name: &str) -> anyhow::Result<()> {
         if self.open.contains_key(name) {
-            ensure!(name == PAGES, "two nodes have a file `{name}`");
+            ensure!(name == PAGES || name == ITEMS, "two nodes have a file `{name}`");
             return Ok(());
         }
         let below = Path::new(name);

@@ -176,6 +176,9 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Ending> {
     let name = name.ok_or_else(|| Usage(anyhow::anyhow!("--name is missing, also in the job file")))?;
     let mut seeds = seeds.or_else_from(from_file.seeds);
     let mut options = options.or_else_from(from_file.options);
+    if let Some(path) = options.rules.take() {
+        options.rules_text = Some(crate::items::RuleVersion::load(&path).map_err(Usage)?.text);
+    }
     let ca = match options.network.ca_file.take() {
         None => String::new(),
         Some(path) => std::fs::read_to_string(&path)

@@ -1,0 +1,184 @@
+//! `dolomedes extract`: applies rules to WARC files without fetching.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    io::{self, BufWriter, StdoutLock, Write as _},
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use clap::Args;
+use dolomedes_netproto::fetch::{Limits, decode_body};
+use url::Url;
+
+use super::{Ending, Usage};
+use crate::{
+    archive::{Capture, MAX_BODY, Reader},
+    extract::ContentType,
+    items::{self, Health, Input, Pending, RuleVersion},
+};
+
+/// Pages queued for the CPU pool, and their bytes.
+const MAX_PENDING: usize = 256;
+const MAX_PENDING_BYTES: usize = 32 << 20;
+/// Revisit records that wait for one further pass over the files.
+const MAX_REVISITS: usize = 50_000;
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+#[derive(Args)]
+pub(super) struct ExtractArgs {
+    /// Rule file
+    #[arg(long, value_name = "FILE")]
+    rules: PathBuf,
+    /// WARC files, gzipped or not
+    #[arg(value_name = "WARC", required = true)]
+    files: Vec<PathBuf>,
+    /// Print the summary on standard error as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the command.
+pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Ending> {
+    let version = Arc::new(RuleVersion::load(&args.rules).map_err(Usage)?);
+    let mut health = Health::default();
+    health.set_rules(version.rules.names());
+    let out = BufWriter::new(io::stdout().lock());
+    let mut run = Run { version, health, out, pending: VecDeque::new(), pages: 0, reported: Instant::now() };
+    let complete = match run.all(&args.files) {
+        // The reader has seen enough, as with `| head`.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Ending::Done),
+        other => other.context("cannot write to standard output")?,
+    };
+    run.health.review().iter().for_each(|warning| eprintln!("warning: {warning}"));
+    if args.json {
+        eprintln!(
+            "{}",
+            serde_json::json!({"pages": run.pages, "rules": run.health.counts(), "complete": complete})
+        );
+    } else {
+        run.health.counts().iter().for_each(|(name, counts)| eprintln!("{}", items::describe(name, counts)));
+    }
+    Ok(if complete { Ending::Done } else { Ending::Failed })
+}
+
+struct Run {
+    version: Arc<RuleVersion>,
+    health: Health,
+    out: BufWriter<StdoutLock<'static>>,
+    /// With the URL and size of each page.
+    pending: VecDeque<(Url, usize, Pending)>,
+    pages: u64,
+    reported: Instant,
+}
+
+impl Run {
+    /// Extracts from all files and returns whether every page could be read.
+    fn all(&mut self, files: &[PathBuf]) -> io::Result<bool> {
+        let (mut revisits, mut complete) = (Vec::new(), true);
+        for capture in captures(files) {
+            match capture {
+                Err(error) => {
+                    eprintln!("dolomedes: {error:#}");
+                    complete = false;
+                }
+                Ok(Capture { status: 0, url, .. }) => {
+                    eprintln!("warning: {url}: the record has no HTTP response")
+                }
+                Ok(capture) if !(200..300).contains(&capture.status) || capture.status == 206 => {}
+                Ok(mut capture) => match capture.body.take() {
+                    Some(body) => self.extract(capture, body)?,
+                    None => revisits.push(capture),
+                },
+            }
+            if revisits.len() == MAX_REVISITS {
+                complete &= self.resolve(std::mem::take(&mut revisits), files)?;
+            }
+        }
+        complete &= self.resolve(revisits, files)?;
+        self.drain(0)?;
+        self.out.flush()?;
+        Ok(complete)
+    }
+
+    /// Extracts revisits from the bodies of their originals, and returns whether all of those were found.
+    fn resolve(&mut self, revisits: Vec<Capture>, files: &[PathBuf]) -> io::Result<bool> {
+        let mut wanted: HashMap<String, Vec<Capture>> = HashMap::new();
+        revisits
+            .into_iter()
+            .for_each(|revisit| wanted.entry(revisit.digest.clone()).or_default().push(revisit));
+        let mut originals = captures(files).flatten().filter(|original| !original.digest.is_empty());
+        while !wanted.is_empty()
+            && let Some(original) = originals.next()
+        {
+            let Some(body) = original.body else { continue };
+            for revisit in wanted.remove(&original.digest).unwrap_or_default() {
+                self.extract(revisit, body.clone())?;
+            }
+        }
+        if !wanted.is_empty() {
+            let missing: usize = wanted.values().map(Vec::len).sum();
+            eprintln!(
+                "dolomedes: {missing} pages are duplicates of pages in other files; pass all WARC files of the crawl"
+            );
+        }
+        Ok(wanted.is_empty())
+    }
+
+    fn extract(&mut self, capture: Capture, body: Bytes) -> io::Result<()> {
+        let Capture { url, headers, date, .. } = capture;
+        let (body, cut) = decode_body(
+            &headers,
+            body,
+            Limits { wire_bytes: MAX_BODY, decoded_bytes: MAX_BODY, ..Limits::default() },
+        );
+        if let Some(cut) = cut {
+            eprintln!("warning: {url}: only part of the body can be read ({})", cut.as_str());
+        }
+        let input =
+            Input { url: url.clone(), content_type: ContentType::of(&headers), body, fetched_at: date };
+        self.pending.push_back((
+            url,
+            input.body.len(),
+            Pending::start(input, Some(self.version.clone()), None),
+        ));
+        self.drain(MAX_PENDING)
+    }
+
+    /// Writes results in order until no more than `keep` are pending.
+    fn drain(&mut self, keep: usize) -> io::Result<()> {
+        while self.pending.len() > keep
+            || self.pending.iter().map(|(_, bytes, _)| bytes).sum::<usize>() > MAX_PENDING_BYTES
+        {
+            let Some((url, _, pending)) = self.pending.pop_front() else { break };
+            let output = pending.wait();
+            self.out.write_all(&output.lines)?;
+            output.rest.notes.iter().for_each(|note| eprintln!("warning: {url}: {note}"));
+            self.health.count(&output.rest.counts).iter().for_each(|warning| eprintln!("warning: {warning}"));
+            self.pages += 1;
+            if self.reported.elapsed() >= PROGRESS_EVERY {
+                self.reported = Instant::now();
+                eprintln!("{} pages", self.pages);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The captures of all files. An error ends its file only.
+fn captures(files: &[PathBuf]) -> impl Iterator<Item = anyhow::Result<Capture>> {
+    files.iter().flat_map(|path| {
+        let mut state = Some(Reader::open(path));
+        std::iter::from_fn(move || {
+            let next = state.take()?.map_err(anyhow::Error::from).and_then(|mut reader| {
+                let capture = reader.next_capture()?;
+                state = Some(Ok(reader));
+                Ok(capture)
+            });
+            next.with_context(|| format!("cannot read `{}`", path.display())).transpose()
+        })
+    })
+}

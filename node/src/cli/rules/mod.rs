@@ -1,0 +1,101 @@
+//! `dolomedes rules …`: check and try a rule file, and manage the rules of a job.
+
+mod published;
+mod trial;
+
+use std::{io::Write as _, path::PathBuf};
+
+use anyhow::Context as _;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use self::published::{History, JobArgs};
+use super::{Ending, Usage};
+use crate::items::RuleVersion;
+
+#[derive(Args)]
+pub(super) struct RulesArgs {
+    #[command(subcommand)]
+    command: RulesCommand,
+    /// Print the result as JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(Subcommand)]
+enum RulesCommand {
+    /// Validate a rule file and print its version
+    Check {
+        /// Rule file
+        file: PathBuf,
+    },
+    /// Apply a rule file to one URL or local file and print the items as JSON lines
+    Try(Box<trial::TryArgs>),
+    /// Replace the rules of a job on all nodes
+    Publish {
+        #[command(flatten)]
+        job: JobArgs,
+        /// Rule file
+        file: PathBuf,
+    },
+    /// List the versions of a job's rules, oldest first
+    History {
+        #[command(flatten)]
+        job: JobArgs,
+    },
+    /// Show the changes between two versions of a job's rules
+    Diff {
+        #[command(flatten)]
+        job: JobArgs,
+        /// Old version [default: the previous one]
+        old: Option<String>,
+        /// New version [default: the current one]
+        new: Option<String>,
+    },
+    /// Publish an earlier version of a job's rules again
+    Rollback {
+        #[command(flatten)]
+        job: JobArgs,
+        /// Version to restore [default: the previous one]
+        #[arg(value_name = "VERSION")]
+        earlier: Option<String>,
+    },
+}
+
+/// Runs the command.
+pub(super) fn run(args: RulesArgs) -> anyhow::Result<Ending> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (text, value) = runtime.block_on(execute(args.command))?;
+    let output = if args.json { format!("{value}\n") } else { text };
+    std::io::stdout().write_all(output.as_bytes()).context("cannot write to standard output")?;
+    Ok(Ending::Done)
+}
+
+/// A command's result, as text and as JSON.
+type Report = (String, Value);
+
+async fn execute(command: RulesCommand) -> anyhow::Result<Report> {
+    match command {
+        RulesCommand::Check { file } => {
+            let RuleVersion { id, rules, .. } = RuleVersion::load(&file).map_err(Usage)?;
+            let names: Vec<&str> = rules.names().collect();
+            Ok((
+                format!("valid: version {id}, rules: {}\n", names.join(", ")),
+                json!({"version": id, "rules": names}),
+            ))
+        }
+        RulesCommand::Try(args) => trial::run(&args).await,
+        RulesCommand::Publish { job, file } => {
+            let version = RuleVersion::load(&file).map_err(Usage)?;
+            History::load(job).await?.publish(version).await
+        }
+        RulesCommand::History { job } => Ok(History::load(job).await?.list()),
+        RulesCommand::Diff { job, old, new } => {
+            History::load(job).await?.diff(old.as_deref(), new.as_deref())
+        }
+        RulesCommand::Rollback { job, earlier } => {
+            let history = History::load(job).await?;
+            history.publish(RuleVersion::parse(history.find(earlier.as_deref(), 1)?.to_owned())?).await
+        }
+    }
+}

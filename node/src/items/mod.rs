@@ -1,0 +1,163 @@
+//! Runs the extraction engine ([`crate::rules`]) for crawls and commands: versions of a rule file, the CPU pool, the lines
+//! of `items.jsonl`, and rule health.
+
+mod health;
+mod pool;
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use serde::Serialize;
+use tokio::sync::oneshot;
+use url::Url;
+
+pub(crate) use self::health::{Health, describe};
+use crate::{
+    config::document::read_text,
+    extract::ContentType,
+    rules::{self, Content, Extraction, FieldError, Page, RuleSet},
+};
+
+/// The name of the output file.
+pub(crate) const FILE: &str = "items.jsonl";
+/// Largest rule file, in bytes.
+const MAX_RULE_BYTES: u64 = 256 << 10;
+/// Bytes of item lines per page. Each line repeats the URL, so the engine's limit on field data does not bound them.
+const MAX_ITEM_BYTES: usize = 32 << 20;
+
+/// One version of a rule file.
+#[derive(Debug)]
+pub(crate) struct RuleVersion {
+    /// The `rules_version` of its items.
+    pub id: String,
+    pub text: String,
+    pub rules: RuleSet,
+}
+
+impl RuleVersion {
+    pub(crate) fn parse(text: String) -> anyhow::Result<Self> {
+        check_size(text.len() as u64)?;
+        Ok(Self { id: version_id(&text), rules: RuleSet::parse(&text)?, text })
+    }
+
+    pub(crate) fn load(path: &Path) -> anyhow::Result<Self> {
+        Self::parse(read_rules(path)?).with_context(|| format!("in the rule file `{}`", path.display()))
+    }
+}
+
+/// Identifies a rule file by its text, so that the id is the same on every node and in every command.
+pub(crate) fn version_id(text: &str) -> String {
+    blake3::hash(text.as_bytes()).to_hex()[..12].to_owned()
+}
+
+/// The text of a rule file, with normalised encoding and line ends.
+pub(crate) fn read_rules(path: &Path) -> anyhow::Result<String> {
+    let read = || {
+        check_size(path.metadata()?.len())?;
+        read_text(path, MAX_RULE_BYTES)
+    };
+    read().with_context(|| format!("cannot read the rule file `{}`", path.display()))
+}
+
+fn check_size(bytes: u64) -> anyhow::Result<()> {
+    ensure!(
+        bytes <= MAX_RULE_BYTES,
+        "the rules have {bytes} bytes; shorten them to {MAX_RULE_BYTES} or fewer"
+    );
+    Ok(())
+}
+
+/// The checkpoint that holds the rules published for a job.
+pub(crate) fn checkpoint_name(job: &str) -> String {
+    format!("job/{job}/rules")
+}
+
+/// A fetched document.
+pub(crate) struct Input {
+    pub url: Url,
+    pub content_type: Option<ContentType>,
+    pub body: Bytes,
+    /// RFC 3339.
+    pub fetched_at: String,
+}
+
+impl Input {
+    pub(crate) fn page(&self) -> Page<'_> {
+        Page { url: &self.url, content_type: self.content_type.as_ref(), body: &self.body }
+    }
+}
+
+/// What was extracted from a document.
+#[derive(Default)]
+pub(crate) struct Output {
+    /// The items, as JSON lines.
+    pub lines: Bytes,
+    /// Everything but the items.
+    pub rest: Extraction,
+}
+
+/// An extraction that is queued or running. Dropping it cancels a queued one.
+pub(crate) struct Pending(oneshot::Receiver<Output>);
+
+impl Pending {
+    /// Queues a document on the CPU pool. The caller bounds how many it has pending.
+    pub(crate) fn start(input: Input, version: Option<Arc<RuleVersion>>, content: Option<Content>) -> Self {
+        Self(pool::submit(move || extract(&input, version.as_deref(), content)))
+    }
+
+    pub(crate) async fn finish(self) -> Output {
+        self.0.await.unwrap_or_else(|_| failed())
+    }
+
+    /// The same outside a runtime.
+    pub(crate) fn wait(self) -> Output {
+        self.0.blocking_recv().unwrap_or_else(|_| failed())
+    }
+}
+
+fn failed() -> Output {
+    let mut output = Output::default();
+    output.rest.notes.push("extraction failed with an internal error; please report this page".to_owned());
+    output
+}
+
+#[derive(Serialize)]
+struct Line<'a, D> {
+    id: &'a str,
+    url: &'a str,
+    rule: &'a str,
+    rules_version: &'a str,
+    fetched_at: &'a str,
+    data: &'a D,
+    errors: &'a [FieldError],
+}
+
+fn extract(input: &Input, version: Option<&RuleVersion>, content: Option<Content>) -> Output {
+    let mut rest = rules::extract(&input.page(), version.map(|version| &version.rules), content);
+    let (mut lines, mut dropped) = (Vec::new(), 0);
+    for item in std::mem::take(&mut rest.items) {
+        let id = blake3::hash(format!("{} {} {}", input.url, item.index, item.rule).as_bytes()).to_hex();
+        let line = Line {
+            id: &id[..32],
+            url: input.url.as_str(),
+            rule: &item.rule,
+            rules_version: version.map_or("", |version| &version.id),
+            fetched_at: &input.fetched_at,
+            data: &item.data,
+            errors: &item.errors,
+        };
+        let start = lines.len();
+        if start < MAX_ITEM_BYTES && serde_json::to_writer(&mut lines, &line).is_ok() {
+            lines.push(b'\n');
+        } else {
+            lines.truncate(start);
+            dropped += 1;
+        }
+    }
+    if dropped > 0 {
+        rest.notes
+            .push(format!("{dropped} items exceed the output limit of one page; narrow the `each` selector"));
+    }
+    Output { lines: lines.into(), rest }
+}

@@ -1,0 +1,69 @@
+//! OUT/items.jsonl: the items that were extracted from each page, committed by the page's sequence number.
+
+use std::path::{Path, PathBuf};
+
+use super::{
+    Result, Sink,
+    mark::{Mark, Marks},
+    output::{Output, open_out, sync_dir},
+};
+use crate::{items::FILE, record::Envelope};
+
+pub(super) const NAME: &str = "items";
+
+/// The sink of items.jsonl. Open it after [`super::JsonLines`], which locks the directory.
+#[derive(Debug)]
+pub(crate) struct Items {
+    out: PathBuf,
+    marks: Marks,
+    file: Output,
+    delivered: u64,
+}
+
+impl Items {
+    /// Whether an earlier run of this crawl wrote items.
+    pub(crate) fn was_used(marks: &Marks) -> Result<bool> {
+        Ok(marks.load(NAME)?.is_some())
+    }
+
+    /// Creates the file, or truncates it to its committed offset.
+    pub(crate) fn open(out: &Path, marks: &Marks) -> Result<Self> {
+        let out = open_out(out)?;
+        let (file, delivered) = match marks.load(NAME)? {
+            Some(mark) if !mark.files.is_empty() => (Output::resume(&out, &mark.files[0], &mark)?, mark.seq),
+            _ => (Output::create(&out.join(FILE), true)?, marks.start()),
+        };
+        sync_dir(&out)?;
+        let mut sink = Self { out, marks: marks.clone(), file, delivered };
+        sink.sync(delivered)?;
+        Ok(sink)
+    }
+}
+
+impl Sink for Items {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn delivered_upto(&self) -> u64 {
+        self.delivered
+    }
+
+    fn write(&mut self, _: u64, _: &Envelope) -> Result<u64> {
+        Ok(0)
+    }
+
+    fn write_items(&mut self, lines: &[u8]) -> Result<u64> {
+        self.file.append(lines)?;
+        Ok(lines.len() as u64)
+    }
+
+    fn sync(&mut self, upto: u64) -> Result<()> {
+        self.file.sync()?;
+        let (seq, files) = (upto.max(self.delivered), vec![self.file.marked(FILE.to_owned())?]);
+        self.marks
+            .store(NAME, &Mark { seq, out: self.out.display().to_string(), files, ..Mark::default() })?;
+        self.delivered = seq;
+        Ok(())
+    }
+}
