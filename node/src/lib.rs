@@ -23,3 +23,5 @@ mod snapshot;
 pub mod totals;
 pub mod trap;
 pub mod url;
+
+pub use items::EXTRACTION_THREAD;

@@ -11,6 +11,10 @@ fn main() -> ExitCode {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
+        // Extraction shares no state, and its pool reports the failure on the page.
+        if std::thread::current().name() == Some(dolomedes::EXTRACTION_THREAD) {
+            return;
+        }
         eprintln!(
             "dolomedes: internal error, stopping; nothing acknowledged is lost, run the same command to go on"
         );

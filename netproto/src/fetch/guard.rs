@@ -44,6 +44,10 @@ fn refusal(address: IpAddr, what: &str) -> String {
     const PRIVATE: [&str; 6] =
         ["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "::1/128", "fc00::/7"];
     let canonical = address.to_canonical();
+    // A page may redirect here to read cloud credentials, so no flag is suggested.
+    if what.contains("metadata") {
+        return format!("{address} is {what}");
+    }
     let private =
         PRIVATE.iter().filter_map(|net| net.parse::<IpNet>().ok()).find(|net| net.contains(&canonical));
     let (what, net) = private.map_or((what, canonical.into()), |net| ("a private address", net));

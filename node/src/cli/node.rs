@@ -43,8 +43,8 @@ pub(super) struct NodeArgs {
     /// Address that other nodes connect to, if different from --listen; remembered across restarts
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// Join a cluster through this member; applies only to a new data directory
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Join a cluster through one of these comma-separated members; applies only to a new data directory
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     join: Vec<String>,
     /// Join token from `dolomedes cluster token create --join`; it also authenticates the cluster
     #[arg(long, value_name = "TOKEN", env = "DOLOMEDES_JOIN_TOKEN", hide_env_values = true)]

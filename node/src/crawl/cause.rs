@@ -54,7 +54,6 @@ impl fmt::Display for Cause {
 fn remedy(kind: FailureKind) -> Option<&'static str> {
     use FailureKind as Kind;
     Some(match kind {
-        Kind::RefusedAddress => "pass its network with --allow-net",
         Kind::Dns => "check the host name, or give its address with --resolve",
         Kind::DnsFailure | Kind::DnsTimeout => {
             "check this machine's DNS servers, or give the address with --resolve"

@@ -87,8 +87,14 @@ pub(super) async fn embedded(config: &CrawlConfig, clock: Clock) -> anyhow::Resu
     check(config, clock).map_err(crate::config::Usage)?;
     if config.fresh {
         DataDir::clear(&config.data_dir, |sinks| {
-            Marks::discard(sinks, &config.job.out)
-                .map_err(|error| dolomedes_storage::Error::Engine(error.to_string()))
+            Marks::discard(sinks, &config.job.out).map_err(|error| match error {
+                crate::sink::SinkError::Storage(error) => error,
+                other => dolomedes_storage::Error::io(
+                    "clear",
+                    &config.job.out,
+                    std::io::Error::other(other.to_string()),
+                ),
+            })
         })?;
     }
     let options = EmbeddedOptions {

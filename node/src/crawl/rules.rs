@@ -10,7 +10,7 @@ use super::{
     window::Work,
 };
 use crate::{
-    config::{CrawlConfig, JobSpec},
+    config::CrawlConfig,
     trap::{Detector, TrapRules},
     url::{
         canonical::{self, CanonicalError, CanonicalRules},
@@ -72,7 +72,7 @@ impl Rules {
     /// The rules of a job whose fingerprints are keyed with `hash_seed`. `year` is the present one.
     pub(super) fn new(config: &CrawlConfig, hash_seed: u64, year: u16) -> Result<Self, ScopeError> {
         let job = &config.job;
-        let canonical = Self::canonical(job);
+        let canonical = CanonicalRules::for_options(job.keep_tracking, job.sort_query);
         // Seeds that have no canonical form are reported where they are put; here they only widen nothing.
         let seeds: Vec<Url> = job
             .seeds
@@ -96,16 +96,6 @@ impl Rules {
             known: KnownCache::with_bytes(KNOWN_BYTES),
             foreign: KnownCache::with_bytes(FOREIGN_BYTES),
         })
-    }
-
-    /// How the URLs of a job are canonicalised.
-    pub(super) fn canonical(job: &JobSpec) -> CanonicalRules {
-        CanonicalRules {
-            strip_session_ids: !job.keep_tracking,
-            strip_tracking: !job.keep_tracking,
-            sort_query: job.sort_query,
-            ..CanonicalRules::default()
-        }
     }
 
     /// Identity of a canonical URL in this job.

@@ -5,10 +5,11 @@ use anyhow::{Context as _, bail};
 use dolomedes_raft::command::{Command, NewMessage, QueueState, Reply};
 use tokio::sync::mpsc;
 
-use super::{Frontier, Taken, Watch, finish::enqueue, rules::Rules};
+use super::{Frontier, Taken, Watch, finish::enqueue};
 use crate::{
     config::CrawlConfig,
     seeds::{SeedLine, SeedReader},
+    url::CanonicalRules,
 };
 
 /// Lines of a seed file per batch.
@@ -36,7 +37,7 @@ pub(super) async fn add_seeds(
     file: Option<SeedReader>,
     watch: &Watch,
 ) -> anyhow::Result<()> {
-    let canonical = Rules::canonical(&config.job);
+    let canonical = CanonicalRules::for_options(config.job.keep_tracking, config.job.sort_query);
     let message = |url| crate::seeds::message(url, &canonical, taken.spec.hash_seed);
     let seeds = config
         .job

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use url::Url;
 
 pub(crate) use self::health::{Health, describe};
+pub use self::pool::EXTRACTION_THREAD;
 use crate::{
     config::document::read_text,
     extract::ContentType,
@@ -21,8 +22,6 @@ use crate::{
 
 /// The name of the output file.
 pub(crate) const FILE: &str = "items.jsonl";
-/// Largest rule file, in bytes.
-const MAX_RULE_BYTES: u64 = 256 << 10;
 /// Bytes of item lines per page. Each line repeats the URL, so the engine's limit on field data does not bound them.
 const MAX_ITEM_BYTES: usize = 32 << 20;
 
@@ -37,7 +36,6 @@ pub(crate) struct RuleVersion {
 
 impl RuleVersion {
     pub(crate) fn parse(text: String) -> anyhow::Result<Self> {
-        check_size(text.len() as u64)?;
         Ok(Self { id: version_id(&text), rules: RuleSet::parse(&text)?, text })
     }
 
@@ -54,18 +52,11 @@ pub(crate) fn version_id(text: &str) -> String {
 /// The text of a rule file, with normalised encoding and line ends.
 pub(crate) fn read_rules(path: &Path) -> anyhow::Result<String> {
     let read = || {
-        check_size(path.metadata()?.len())?;
-        read_text(path, MAX_RULE_BYTES)
+        let limit = rules::MAX_FILE as u64;
+        ensure!(path.metadata()?.len() <= limit, "it is larger than {limit} bytes; remove some rules");
+        read_text(path, limit)
     };
     read().with_context(|| format!("cannot read the rule file `{}`", path.display()))
-}
-
-fn check_size(bytes: u64) -> anyhow::Result<()> {
-    ensure!(
-        bytes <= MAX_RULE_BYTES,
-        "the rules have {bytes} bytes; shorten them to {MAX_RULE_BYTES} or fewer"
-    );
-    Ok(())
 }
 
 /// The checkpoint that holds the rules published for a job.

@@ -9,6 +9,8 @@ use std::{
 
 use tokio::sync::oneshot;
 
+/// The name of the threads that run extraction. A panic on one of them is caught and need not end the process.
+pub const EXTRACTION_THREAD: &str = "extract";
 /// The engine's nesting limits assume at least 8 MiB.
 const STACK_BYTES: usize = 16 << 20;
 
@@ -22,7 +24,8 @@ static POOL: LazyLock<mpsc::Sender<Task>> = LazyLock::new(|| {
         let next = move || tasks.lock().ok()?.recv().ok();
         // A panic in a parser costs one page's items, which the caller reports.
         let work = || std::iter::from_fn(next).for_each(|task| _ = catch_unwind(AssertUnwindSafe(task)));
-        if let Err(error) = thread::Builder::new().name("extract".into()).stack_size(STACK_BYTES).spawn(work)
+        if let Err(error) =
+            thread::Builder::new().name(EXTRACTION_THREAD.into()).stack_size(STACK_BYTES).spawn(work)
         {
             tracing::error!(%error, "cannot start an extraction thread");
         }

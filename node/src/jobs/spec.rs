@@ -81,12 +81,7 @@ impl Spec {
 
     /// How the job's URLs are canonicalized.
     pub(crate) fn canonical_rules(&self) -> CanonicalRules {
-        CanonicalRules {
-            strip_session_ids: !self.options.keep_tracking,
-            strip_tracking: !self.options.keep_tracking,
-            sort_query: self.options.sort_query,
-            ..CanonicalRules::default()
-        }
+        CanonicalRules::for_options(self.options.keep_tracking, self.options.sort_query)
     }
 
     /// Reads what [`bytes`](Self::bytes) wrote. Refuses a job with options that this release does not know.

@@ -25,4 +25,5 @@ pub use document::Page;
 pub use evaluate::extract;
 pub use output::{Data, Extraction, FieldError, Follow, Item, RuleCounts};
 pub use rule::RuleSet;
+pub(crate) use yaml::MAX_FILE;
 pub use yaml::RuleError;

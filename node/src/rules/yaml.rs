@@ -6,7 +6,7 @@ use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 use serde_saphyr::{Location, Spanned};
 
-const MAX_FILE: usize = 1 << 20;
+pub(crate) const MAX_FILE: usize = 256 << 10;
 const MAX_DEPTH: usize = 24;
 
 /// An invalid rule file.
@@ -40,7 +40,7 @@ enum Shape {
 impl Yaml {
     pub(super) fn parse(text: &str) -> Result<Self> {
         if text.len() > MAX_FILE {
-            return Err(RuleError::new(None, "the rule file is larger than 1 MiB; remove some rules"));
+            return Err(RuleError::new(None, "the rule file is larger than 256 KiB; remove some rules"));
         }
         let text = text.trim_start_matches('\u{feff}');
         if text.lines().map(str::trim).all(|line| line.is_empty() || line == "---" || line.starts_with('#')) {

@@ -41,6 +41,18 @@ impl Default for CanonicalRules {
     }
 }
 
+impl CanonicalRules {
+    /// The rules for the options `--keep-tracking` and `--sort-query`.
+    pub(crate) fn for_options(keep_tracking: bool, sort_query: bool) -> Self {
+        Self {
+            strip_session_ids: !keep_tracking,
+            strip_tracking: !keep_tracking,
+            sort_query,
+            ..Self::default()
+        }
+    }
+}
+
 /// Why a URL has no canonical form.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CanonicalError {

@@ -29,7 +29,7 @@ fn child(dir: &std::path::Path) -> ! {
         engine.write(batch, Durability::Buffered).unwrap();
         if number.is_multiple_of(7) {
             engine.sync().unwrap();
-            writeln!(std::io::stdout(), "synced {number}").unwrap();
+            writeln!(std::io::stdout().lock(), "synced {number}").unwrap();
         }
         number += 1;
     }

@@ -244,6 +244,10 @@ async fn wait(
     let shown = show::Shown { job, nodes };
     say(&if json { with_upload(show::json(&shown), upload) } else { show::text(&shown) })?;
     let finished = shown.job.state() == v1::JobState::Finished;
+    if finished && shown.job.counts.is_some_and(|counts| counts.pages == 0 && counts.dead > 0) {
+        eprintln!("dolomedes: no seed could be reached; `dolomedes job logs {name}` names the cause");
+        return Ok(Ending::Failed);
+    }
     Ok(if finished { Ending::Done } else { Ending::Failed })
 }
 

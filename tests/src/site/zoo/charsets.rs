@@ -65,7 +65,7 @@ pub(super) const EXHIBITS: &[Exhibit] = &[
     charset("unknown-label", "a label that does not exist", |_| {
         page("text/html; charset=klingon", &["<meta charset=utf-8><title>unknown é</title>".as_bytes()])
     }),
-    charset("late-meta", "meta behind 2 KB: too late to count", |_| {
+    charset("late-meta", "a late meta loses to valid UTF-8", |_| {
         let filler = vec![b' '; 2048];
         page("text/html", &[&filler, b"<meta charset=shift_jis><title>late \xc3\xa9</title>"])
     }),

@@ -125,3 +125,13 @@ fn a_seed_file_reports_bad_lines_and_joins_an_existing_crawl() {
         .says(&["line 6002", "1 new seed joins"]);
     assert_titles(&job.records().checked(), ["a.test/", "b.test/", "b.test/next"]);
 }
+
+#[test]
+fn a_job_without_a_reachable_seed_fails_and_logs_the_remedy() {
+    let lab = crate::jobs::Lab::new(1);
+    let seed = lab.site.url("127.0.0.1", "/");
+    lab.job(&["submit", "--name", "a", "--wait", "--seed", &seed])
+        .expect_code(1)
+        .says(&["no seed could be reached"]);
+    assert!(lab.job(&["logs", "a"]).stdout.contains("--allow-net 127.0.0.0/8"));
+}
