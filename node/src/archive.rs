@@ -24,6 +24,7 @@ pub(crate) struct Capture {
     pub date: String,
     /// `WARC-Payload-Digest`, by which a revisit names its original.
     pub digest: String,
+    pub truncated: bool,
     pub status: u16,
     pub headers: HeaderMap,
     /// With its content codings, at most one byte over [`MAX_BODY`]; `None` for a revisit.
@@ -54,6 +55,7 @@ impl Reader {
                     let (start, headers) = head(&mut block)?.unwrap_or_default();
                     Some(Capture {
                         url,
+                        truncated: fields.contains_key("warc-truncated"),
                         date: field("warc-date").into_owned(),
                         digest: field("warc-payload-digest").into_owned(),
                         status: start

@@ -129,17 +129,19 @@ impl Run {
     }
 
     fn extract(&mut self, capture: Capture, body: Bytes) -> io::Result<()> {
-        let Capture { url, headers, date, .. } = capture;
+        let Capture { url, headers, date, truncated, .. } = capture;
         let (body, cut) = decode_body(
             &headers,
             body,
             Limits { wire_bytes: MAX_BODY, decoded_bytes: MAX_BODY, ..Limits::default() },
         );
-        if let Some(cut) = cut {
-            eprintln!("warning: {url}: only part of the body can be read ({})", cut.as_str());
-        }
-        let input =
-            Input { url: url.clone(), content_type: ContentType::of(&headers), body, fetched_at: date };
+        let input = Input {
+            url: url.clone(),
+            content_type: ContentType::of(&headers),
+            body,
+            truncated: truncated || cut.is_some(),
+            fetched_at: date,
+        };
         self.pending.push_back((
             url,
             input.body.len(),

@@ -55,9 +55,6 @@ pub(super) async fn document(url: Url, network: &NetworkConfig) -> anyhow::Resul
         "cannot fetch {url}: {}",
         note.unwrap_or_else(|| response.status.to_string())
     );
-    if let Some(cut) = response.truncated {
-        eprintln!("warning: the body is incomplete ({})", cut.as_str());
-    }
     Ok((url, response))
 }
 

@@ -26,7 +26,7 @@ impl Cause {
     /// A response to the request for robots.txt that cannot be used.
     pub(super) fn robots(problem: fmt::Arguments<'_>) -> Self {
         let text = format!(
-            "robots.txt {problem}, which forbids crawling; try again later, or pass --ignore-robots if the site is yours"
+            "robots.txt {problem}, which forbids crawling; try again later, or pass --ignore-robots --fresh if the site is yours"
         );
         Self { kind: None, text }
     }

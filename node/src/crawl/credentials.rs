@@ -68,6 +68,7 @@ impl Credentials {
         } else if let Some(login) = named.then(|| self.only_login()).flatten() {
             headers.entry(header::AUTHORIZATION).or_insert_with(|| login.clone());
         }
+        headers.remove(header::PROXY_AUTHORIZATION);
         if self.http_proxy
             && url.scheme() == "http"
             && let Some(value) = self.headers.get(header::PROXY_AUTHORIZATION)
@@ -152,6 +153,18 @@ mod tests {
             assert_eq!(sent(url), None, "{url}");
         }
         assert_eq!(sent("http://c.test:8080/").unwrap(), "Basic bWU6cEBzcw==");
+    }
+
+    #[test]
+    fn the_proxy_password_never_reaches_a_site() {
+        for (url, http_proxy, sent) in
+            [("http://a.test", true, true), ("https://a.test", true, false), ("http://a.test", false, false)]
+        {
+            let (mut credentials, url) = (Credentials::new(Vec::new(), http_proxy), url.parse().unwrap());
+            credentials.add_header(header::PROXY_AUTHORIZATION, HeaderValue::from_static("secret"));
+            credentials.add_seed(&url);
+            assert_eq!(!credentials.headers(&url).is_empty(), sent, "{url}");
+        }
     }
 
     #[test]

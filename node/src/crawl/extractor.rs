@@ -95,6 +95,7 @@ impl Extractor {
             url: url.clone(),
             content_type: ContentType::of(&response.headers),
             body: response.body.clone(),
+            truncated: response.truncated.is_some(),
             fetched_at: fetched_at.to_owned(),
         };
         let version = version.filter(|version| version.rules.applies(&input.page()));
@@ -106,7 +107,7 @@ impl Extractor {
             self.watch.stats.error("extraction");
         }
         let warnings = self.watch.stats.rule_health().count(&output.rest.counts);
-        warnings.into_iter().for_each(|text| self.watch.warn(&self.job, self.clock.now_ms(), text));
+        warnings.into_iter().for_each(|text| self.watch.warn("rules", &self.job, self.clock.now_ms(), text));
         output
     }
 
@@ -117,7 +118,7 @@ impl Extractor {
             .counts()
             .iter()
             .for_each(|(name, counts)| self.watch.say(&self.job, now, items::describe(name, counts)));
-        health.review().into_iter().for_each(|text| self.watch.warn(&self.job, now, text));
+        health.review().into_iter().for_each(|text| self.watch.warn("rules", &self.job, now, text));
     }
 
     /// Installs new versions until dropped.

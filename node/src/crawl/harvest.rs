@@ -22,6 +22,8 @@ use crate::{
     url::CanonicalError,
 };
 
+/// Seconds up to which a refresh is a redirect. A later one, such as a session timeout, is an ordinary link.
+const MAX_REDIRECT_DELAY: u32 = 10;
 /// Notes in one record at most.
 const MAX_NOTES: usize = 8;
 /// Bytes of links that are taken from one page, as they are put.
@@ -42,21 +44,24 @@ pub(super) struct Parsed {
     pub skipped: Vec<Suspicion>,
     /// False for a sitemap that robots.txt or an index named.
     pub is_page: bool,
+    /// The page asks to be loaded again at once.
+    pub reloads: bool,
 }
 
-/// The links that extraction rules selected on a page.
+/// What extraction rules found on a page.
 #[derive(Clone, Copy)]
-pub(super) struct RuleLinks<'a> {
+pub(super) struct RuleResults<'a> {
     pub links: &'a [Follow],
     /// Other links are not followed.
     pub only: bool,
+    pub data_hash: Option<u64>,
 }
 
 /// Parses the response to `source`: fills the record's content fields and returns the links to queue.
 pub(super) fn harvest(
     source: &Source<'_>,
     response: &Fetched,
-    follow: RuleLinks<'_>,
+    follow: RuleResults<'_>,
     record: &mut PageRecord,
 ) -> Parsed {
     let Source { rules, url, task, .. } = *source;
@@ -71,6 +76,7 @@ pub(super) fn harvest(
         skipped: Vec::new(),
         outlink_room: OUTLINK_BYTES,
         nofollow_page: false,
+        reloads: false,
     };
     let content_type = ContentType::of(headers);
     basket.describe(response, content_type.as_ref());
@@ -109,7 +115,7 @@ pub(super) fn harvest(
             }
         }
     }
-    Parsed { outlinks: basket.outlinks, skipped: basket.skipped, is_page }
+    Parsed { outlinks: basket.outlinks, skipped: basket.skipped, is_page, reloads: basket.reloads }
 }
 
 fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<&'a str> {
@@ -117,7 +123,7 @@ fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<
 }
 
 struct Basket<'a> {
-    follow: RuleLinks<'a>,
+    follow: RuleResults<'a>,
     source: &'a Source<'a>,
     rules: &'a Rules,
     task: &'a Task,
@@ -127,6 +133,7 @@ struct Basket<'a> {
     /// Bytes left for outlinks.
     outlink_room: usize,
     nofollow_page: bool,
+    reloads: bool,
 }
 
 impl Basket<'_> {
@@ -209,7 +216,10 @@ impl Basket<'_> {
             self.header_links(url, headers);
         }
         self.skip_traps(&text.text, true);
-        self.refresh(page.refresh.as_ref().and_then(|refresh| absolute(&refresh.href)), headers);
+        self.refresh(
+            page.refresh.as_ref().and_then(|refresh| Some((refresh.delay, absolute(&refresh.href)?))),
+            headers,
+        );
     }
 
     /// Takes the links that rules selected. They go first, so that their priority wins over a plain link's.
@@ -231,8 +241,15 @@ impl Basket<'_> {
     fn skip_traps(&mut self, content: &str, is_html: bool) {
         let (Some(traps), Some(referrer)) = (&self.rules.traps, self.task.referrer_url()) else { return };
         let title = self.record.title.as_deref().unwrap_or_default();
-        let page =
-            trap::Page { url: self.source.url, referrer, depth: self.task.depth, title, content, is_html };
+        let page = trap::Page {
+            url: self.source.url,
+            referrer,
+            depth: self.task.depth,
+            title,
+            content,
+            is_html,
+            data: self.follow.data_hash,
+        };
         let Some(stale) = traps.observe(&page) else { return };
         let target = |message: &NewMessage| Url::parse(&Task::decode(&message.payload).ok()?.url).ok();
         let Some(links) = self.outlinks.iter().map(target).collect::<Option<Vec<Url>>>() else { return };
@@ -285,10 +302,17 @@ impl Basket<'_> {
     }
 
     /// A `Refresh` header, or else a meta refresh, is a redirect: its target takes this page's depth and one hop more.
-    fn refresh(&mut self, meta: Option<Url>, headers: &HeaderMap) {
+    fn refresh(&mut self, meta: Option<(u32, Url)>, headers: &HeaderMap) {
         let from_header = header_text(headers, &header::REFRESH)
-            .and_then(|value| self.source.url.join(extract::refresh::parse(value)?.1?).ok());
-        let Some(target) = from_header.or(meta).filter(|_| !self.nofollow_page) else { return };
+            .and_then(extract::refresh::parse)
+            .and_then(|(delay, href)| Some((delay, self.source.url.join(href.unwrap_or_default()).ok()?)));
+        let Some((delay, target)) = from_header.or(meta).filter(|_| !self.nofollow_page) else { return };
+        if delay > MAX_REDIRECT_DELAY {
+            if !self.at_last_depth() && !self.follow.only {
+                self.link(target.as_str(), false);
+            }
+            return;
+        }
         let canonical = |url: &Url| crate::url::canonicalize(url.clone(), &self.rules.canonical).ok();
         // A page that reloads itself with a new session id each time is followed once.
         if !self.task.via.is_empty() && canonical(&target) == canonical(self.source.url) {
@@ -300,7 +324,10 @@ impl Basket<'_> {
                 Err(error) => return self.note(|| error.to_string()),
             };
         match hop {
-            Hop::ToItself => return,
+            Hop::ToItself => {
+                self.reloads = true;
+                return;
+            }
             Hop::Follow(message) => {
                 self.record.links.followed += 1;
                 // Ahead of a plain link to the same URL, which would add to its depth.

@@ -1,13 +1,13 @@
 //! The next hop of a redirect chain: the URL to request and, separately, the key that deduplicates it. A core.
 
-use dolomedes_raft::command::NewMessage;
+use dolomedes_raft::{command::NewMessage, machine::limits::TOP_PRIORITY};
 use url::Url;
 
 use super::{
     rules::{Source, message},
     task::{MAX_HOPS, Task, TaskKind},
 };
-use crate::url::{CanonicalError, canonicalize, registrable_domain};
+use crate::url::{CanonicalError, OutReason, Verdict, canonicalize, registrable_domain};
 
 /// How often one chain may request the same URL.
 const MAX_VISITS: usize = 3;
@@ -35,7 +35,7 @@ pub(super) fn next_hop(
     let canonical = canonicalize(literal.clone(), &rules.canonical)?;
     let wanted = from.kind != TaskKind::Page
         || source.scope(&canonical).is_in()
-        || from.is_seed() && same_site(source.url, &canonical);
+        || (from.is_seed() || promises_return(source, &canonical)) && same_site(source.url, &canonical);
 
     let mut via = from.via.clone();
     via.push(rules.fingerprint(&from.url));
@@ -64,6 +64,20 @@ pub(super) fn next_hop(
     let task = Task { url: url.to_string(), via, ..from.clone() };
     let hop = Hop::Follow(message(&url, &task, key));
     Ok((url, hop))
+}
+
+/// The hop to what may be a cookie gate that many pages share. It runs first and cannot return to each of them, so the
+/// source is retried instead, and the chain does not remember it.
+pub(super) fn to_gate(source: &Source<'_>, gate: &Url) -> NewMessage {
+    let task = Task { url: gate.to_string(), via: vec![0], ..source.task.clone() };
+    NewMessage { priority: TOP_PRIORITY, ..message(gate, &task, source.rules.fingerprint(gate.as_str())) }
+}
+
+/// Whether a target on another host has the source in its query, as single sign-on and consent pages do.
+fn promises_return(source: &Source<'_>, target: &Url) -> bool {
+    let path = &source.url[url::Position::BeforePath..];
+    source.scope(target) == Verdict::Out(OutReason::Host)
+        && target.query_pairs().any(|(_, value)| value == path || value == source.url.as_str())
 }
 
 fn same_site(one: &Url, other: &Url) -> bool {

@@ -178,7 +178,15 @@ impl Requester {
         max_body: Option<u64>,
         sent: &(dyn Fn() + Send + Sync),
     ) -> (Result<Fetched, FetchFailure>, bool) {
-        let mut request = self.request(url.clone(), max_body, self.keep_wire);
+        self.with_cookies(url, self.request(url.clone(), max_body, self.keep_wire), sent).await
+    }
+
+    async fn with_cookies(
+        &self,
+        url: &Url,
+        mut request: Request,
+        sent: &(dyn Fn() + Send + Sync),
+    ) -> (Result<Fetched, FetchFailure>, bool) {
         if let Some(cookie) = self.cookies.header(JOB, url) {
             merge_cookies(&mut request.headers, cookie);
         }
@@ -242,7 +250,7 @@ impl Requester {
                 tokio::time::sleep(pause).await;
             }
             let request = self.request(url.clone(), Some(robots::BYTE_LIMIT as u64 + 1), false);
-            let exchange = self.fetcher.fetch_telling(request, sent).await;
+            let (exchange, _) = self.with_cookies(&url, request, sent).await;
             // Only the first hop is an answer of the host itself.
             if hop == 0 {
                 fetched.result = judge::host_result(&exchange, std::time::SystemTime::now());

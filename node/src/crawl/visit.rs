@@ -23,7 +23,7 @@ use super::{
     extractor::Extractor,
     finish::Recorded,
     gate::Causes,
-    harvest::{Parsed, RuleLinks, harvest},
+    harvest::{Parsed, RuleResults, harvest},
     judge::{self, Meaning},
     large_sitemaps::LargeSitemaps,
     redirect::{self, Hop},
@@ -37,7 +37,7 @@ use super::{
 use crate::{
     clock::Clock,
     config::PolitenessBy,
-    extract::ContentType,
+    extract::{ContentType, DocumentKind},
     items::Output,
     politeness::FetchResult,
     record::{Exchange, PageRecord, Timings, Truncated, millis, rfc3339_ms},
@@ -153,7 +153,9 @@ impl Visitor {
         if reason == "robots" {
             self.warn_of_seed(
                 &work,
-                format_args!("is disallowed by robots.txt; pass --ignore-robots if the site is yours"),
+                format_args!(
+                    "is disallowed by robots.txt; pass --ignore-robots --fresh if the site is yours"
+                ),
             );
             return self.refuse(&work, record, reason);
         }
@@ -191,7 +193,12 @@ impl Visitor {
     /// Tells the user of a problem with `work` if it is a seed.
     pub(super) fn warn_of_seed(&self, work: &Work, problem: fmt::Arguments<'_>) {
         if work.task.is_seed() {
-            self.watch.warn(&self.job, self.clock.now_ms(), format!("seed {} {problem}", work.task.url));
+            self.watch.warn(
+                "seeds",
+                &self.job,
+                self.clock.now_ms(),
+                format!("seed {} {problem}", work.task.url),
+            );
         }
     }
 
@@ -199,7 +206,7 @@ impl Visitor {
         match exchange.as_ref().map(|response| response.status.as_u16()) {
             Err(failure) => self.warn_of_seed(work, format_args!("cannot be reached: {}", Cause::of(failure))),
             Ok(401) => self.warn_of_seed(work, format_args!(
-                "has status 401; give a valid login in the URL or with --header, and name hosts other than the seed's with --credentials-host"
+                "has status 401; start over with --fresh and a valid login in the URL or in --header, and name hosts other than the seed's with --credentials-host"
             )),
             Ok(status @ 400..) => self.warn_of_seed(work, format_args!("has status {status}")),
             Ok(_) => {}
@@ -226,34 +233,41 @@ impl Visitor {
         };
         let version = self.extractor.current();
         let follow_only = version.as_ref().is_some_and(|version| version.rules.follow_only());
-        let is_html =
-            || ContentType::of(&response.headers).is_some_and(|parsed| parsed.essence == "text/html");
+        let source = Source::new(&self.rules, work, self.clock.now_ms());
+        // A URL is fetched once, so a page or feed that was announced as a sitemap gets its rules now.
+        let has_content = || {
+            let kind = DocumentKind::of(ContentType::of(&response.headers).as_ref(), &response.body);
+            matches!(kind, DocumentKind::Html | DocumentKind::Xhtml | DocumentKind::Feed)
+                && source.scope(&work.url).is_in()
+        };
         let mut extracted = Output::default();
         if response.status.is_success()
             && self.requester.is_success(response.status)
-            && (work.task.kind == TaskKind::Page || is_html())
+            && (work.task.kind == TaskKind::Page || has_content())
         {
             extracted = self.extractor.extract(version, &work.url, &response, &record.page.fetched_at).await;
         }
-        let follow = RuleLinks { links: &extracted.rest.follow, only: follow_only };
+        let follow =
+            RuleResults { links: &extracted.rest.follow, only: follow_only, data_hash: extracted.data_hash };
         let inline = response.body.len() <= INLINE_BODY;
         let read = |response: &Fetched, record: &mut PageRecord| {
             let _span = tracing::debug_span!("html.parse", bytes = response.body.len()).entered();
-            harvest(&Source::new(&self.rules, work, self.clock.now_ms()), response, follow, record)
+            harvest(&source, response, follow, record)
         };
-        let Parsed { outlinks, skipped, is_page } = if inline {
+        let Parsed { outlinks, skipped, is_page, reloads } = if inline {
             read(&response, &mut record.page)
         } else {
             tokio::task::block_in_place(|| read(&response, &mut record.page))
         };
-        if is_page {
-            (record.content, record.items) = (extracted.rest.content, extracted.lines);
-            record.page.notes.extend(extracted.rest.notes);
+        if reloads && work.attempt == 1 && response.headers.contains_key(http::header::SET_COOKIE) {
+            return Visited::again(0, "cookie".into(), true);
         }
+        (record.content, record.items) = (extracted.rest.content, extracted.lines);
+        record.page.notes.extend(extracted.rest.notes);
         for reason in skipped {
             if self.watch.stats.skip(&reason.pattern) {
                 let text = format!("{reason}; skipping its links (--traps off follows them)");
-                self.watch.warn(&self.job, self.clock.now_ms(), text);
+                self.watch.warn("traps", &self.job, self.clock.now_ms(), text);
             }
         }
         self.report_dead_end(work, &record.page);
@@ -283,7 +297,14 @@ impl Visitor {
                 return self.settle(work, record, exchange, "failed", Some("redirect_invalid".into()));
             }
         };
-        record.page.redirect_to = Some(url.into());
+        record.page.redirect_to = Some(url.to_string());
+        let temporary = matches!(record.page.status, Some(302 | 303 | 307));
+        let first_hop = work.failures == 0 && work.task.via.is_empty() && !work.task.is_seed();
+        let may_be_gate = cookies_changed
+            && temporary
+            && first_hop
+            && url.query().is_none()
+            && url.origin() == work.url.origin();
         let mut outlinks = Vec::new();
         let last_attempt = work.failures + 1 >= self.max_attempts;
         match hop {
@@ -296,6 +317,10 @@ impl Visitor {
             }
             Hop::TooMany => {
                 return self.settle(work, record, exchange, "failed", Some("too_many_redirects".into()));
+            }
+            Hop::Follow(_) if may_be_gate && !last_attempt => {
+                let outlinks = vec![redirect::to_gate(&source, &url)];
+                return Visited { outlinks, ..Visited::again(self.retry_delay_ms, "cookie".into(), false) };
             }
             Hop::Follow(message) => {
                 record.page.links.followed += 1;
@@ -344,8 +369,14 @@ impl Visitor {
         error: Option<Cow<'static, str>>,
     ) -> Visited {
         let is_page = outcome == "fetched";
-        if let Some(error) = error.as_deref().filter(|_| outcome != "sitemap") {
-            self.watch.stats.error(error);
+        if let Some(error) = error.as_deref() {
+            self.watch.stats.error(if outcome == "sitemap" { "sitemap_unavailable" } else { error });
+            if outcome == "failed" {
+                self.warn_of_seed(
+                    work,
+                    format_args!("has a broken redirect ({error}); inspect it with `dolomedes fetch`"),
+                );
+            }
         }
         if is_page {
             Stats::add(&self.watch.stats.pages, 1);

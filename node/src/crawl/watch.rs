@@ -1,7 +1,7 @@
 //! What a running crawl shows to whoever looks: its counts, the job's counters, and a line per busy host.
 
 use std::{
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use super::{log::JobLog, stats::Stats};
 
-/// Distinct warnings of one run. The records have the details of all others.
+/// Distinct warnings per topic and run. The records have the details of all others.
 const MAX_WARNINGS: usize = 50;
 /// Notices that wait to be taken. On a cluster node they never are.
 const MAX_NOTICES: usize = 256;
@@ -29,7 +29,7 @@ pub struct Watch {
     resumed: OnceLock<Counters>,
     told: Notify,
     log: Arc<JobLog>,
-    warned: Mutex<HashSet<String>>,
+    warned: Mutex<HashMap<&'static str, HashSet<String>>>,
     /// Messages for the terminal.
     notices: Mutex<Vec<String>>,
     noticed: Notify,
@@ -49,13 +49,14 @@ impl Watch {
     }
 
     /// Warns once, on the terminal and in the job's log.
-    pub(super) fn warn(&self, job: &str, at_ms: u64, mut text: String) {
+    pub(super) fn warn(&self, topic: &'static str, job: &str, at_ms: u64, mut text: String) {
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let warned = warned.entry(topic).or_default();
         if warned.len() > MAX_WARNINGS || !warned.insert(text.clone()) {
             return;
         }
         if warned.len() > MAX_WARNINGS {
-            text = "further warnings are not shown; see `error` and `notes` in the records".to_owned();
+            text = format!("further warnings about {topic} are not shown; see the records and the summary");
         }
         // Parts of it come from servers.
         text.retain(|c| !c.is_control());

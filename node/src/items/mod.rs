@@ -22,6 +22,7 @@ use crate::{
 
 /// The name of the output file.
 pub(crate) const FILE: &str = "items.jsonl";
+const TRUNCATED: &str = "the page is incomplete, so values may be cut off or missing; see --max-body";
 /// Bytes of item lines per page. Each line repeats the URL, so the engine's limit on field data does not bound them.
 const MAX_ITEM_BYTES: usize = 32 << 20;
 
@@ -69,6 +70,7 @@ pub(crate) struct Input {
     pub url: Url,
     pub content_type: Option<ContentType>,
     pub body: Bytes,
+    pub truncated: bool,
     /// RFC 3339.
     pub fetched_at: String,
 }
@@ -84,6 +86,8 @@ impl Input {
 pub(crate) struct Output {
     /// The items, as JSON lines.
     pub lines: Bytes,
+    /// Hash of the items' fields, if a rule with fields matched. It shows the trap detector what is new.
+    pub data_hash: Option<u64>,
     /// Everything but the items.
     pub rest: Extraction,
 }
@@ -127,7 +131,19 @@ struct Line<'a, D> {
 fn extract(input: &Input, version: Option<&RuleVersion>, content: Option<Content>) -> Output {
     let mut rest = rules::extract(&input.page(), version.map(|version| &version.rules), content);
     let (mut lines, mut dropped) = (Vec::new(), 0);
-    for item in std::mem::take(&mut rest.items) {
+    let mut data = Vec::new();
+    let mut data_hash = rest.counts.iter().any(|(_, counts)| counts.items + counts.empty > 0).then_some(0);
+    if input.truncated {
+        rest.notes.push(TRUNCATED.to_owned());
+    }
+    for mut item in std::mem::take(&mut rest.items) {
+        if input.truncated {
+            item.errors.push(FieldError { field: String::new(), message: TRUNCATED.to_owned() });
+        }
+        data.clear();
+        if serde_json::to_writer(&mut data, &item.data).is_ok() {
+            data_hash = data_hash.map(|hash| xxhash_rust::xxh3::xxh3_64_with_seed(&data, hash));
+        }
         let id = blake3::hash(format!("{} {} {}", input.url, item.index, item.rule).as_bytes()).to_hex();
         let line = Line {
             id: &id[..32],
@@ -150,5 +166,5 @@ fn extract(input: &Input, version: Option<&RuleVersion>, content: Option<Content
         rest.notes
             .push(format!("{dropped} items exceed the output limit of one page; narrow the `each` selector"));
     }
-    Output { lines: lines.into(), rest }
+    Output { lines: lines.into(), data_hash, rest }
 }

@@ -37,6 +37,8 @@ pub(crate) struct Page<'a> {
     /// The HTML, or the digest of any other body.
     pub content: &'a str,
     pub is_html: bool,
+    /// Hash of what extraction rules found in it, if any applied.
+    pub data: Option<u64>,
 }
 
 /// Evidence that a page is part of a trap.
@@ -86,13 +88,24 @@ impl Detector {
         let pattern = pattern::of(page.url);
         let pattern = pattern.contains('*').then(|| xxh3_64(pattern.as_bytes()));
         let suspicion = self.suspicion(page, pattern.map_or(0, |pattern| self.counter(pattern).pages));
-        // Most pages have a new title, which saves the pass over their text.
-        let duplicate = self.seen(host, xxh3_64_with_seed(page.title.as_bytes(), 1))
-            && self.seen(host, signature::content(page.content));
+        let known_data = page.data.map(|data| self.seen(host, data));
+        let duplicate = match known_data {
+            // An API reply differs in its cursor even when it is empty.
+            Some(known) if !page.is_html => known,
+            // Most pages have a new title, which saves the pass over their text.
+            _ => {
+                self.seen(host, xxh3_64_with_seed(page.title.as_bytes(), 1))
+                    && self.seen(host, signature::content(page.content))
+            }
+        };
+        // A tracking pixel must not keep a growing path alive.
+        let images = !matches!(suspicion, Some(TrapKind::PathRepetition | TrapKind::PathDepth));
         let templated = page.is_html
             && suspicion.is_some()
-            && self.seen(host, signature::template(page.content, page.url.as_str()));
-        let stale = duplicate || templated;
+            && self.seen(host, signature::template(page.content, page.url.as_str(), images));
+        // New items count as new content, except where they may just repeat the date or path in the URL.
+        let new_items = known_data == Some(false) && !self.is_suspicious(page.url);
+        let stale = (duplicate || templated) && !new_items;
 
         let counters = &mut self.state().counters;
         if let Some(pattern) = pattern {

@@ -17,16 +17,16 @@ pub(super) fn content(html: &str) -> u64 {
     hasher.digest()
 }
 
-/// Hash of the page's set of words and images, without numbers and without words of its own URL. Pages that a template
+/// Hash of the page's set of words and, if wanted, images, without numbers and without words of its own URL. Pages that a template
 /// generates from the URL alone, such as empty calendar months, share a few values.
-pub(super) fn template(html: &str, url: &str) -> u64 {
+pub(super) fn template(html: &str, url: &str, images: bool) -> u64 {
     let echoed: HashSet<&str> = words(url).collect();
     let mut distinct = HashSet::new();
     visible(html, |part| {
         let room = MAX_WORDS.saturating_sub(distinct.len());
         match part {
             Part::Text(text) => distinct.extend(words(text).filter(|word| !echoed.contains(word)).take(room)),
-            Part::Image(tag) => distinct.extend((room > 0).then_some(tag)),
+            Part::Image(tag) => distinct.extend((images && room > 0).then_some(tag)),
         }
     });
     distinct.iter().fold(0, |sum, word| sum ^ xxh3_64(word.as_bytes()))
@@ -83,7 +83,11 @@ mod tests {
             ("<script>unclosed é", "<é", false, false),
         ] {
             assert_eq!(content(one) == content(other), same_content, "{one}");
-            assert_eq!(template(one, "/alpha") == template(other, "/beta"), same_template, "{one}");
+            assert_eq!(
+                template(one, "/alpha", true) == template(other, "/beta", true),
+                same_template,
+                "{one}"
+            );
         }
     }
 }

@@ -23,8 +23,15 @@ fn crawl(site: Site, hosts: usize, max_pages: usize) -> (usize, usize) {
         let (text, links) = site(&url, number.unwrap_or(0));
         let links: Vec<Url> =
             links.iter().map(|link| url.join(link).unwrap()).filter(|link| !known.contains(link)).collect();
-        let page =
-            Page { url: &url, referrer: &referrer, depth, title: &text, content: &text, is_html: true };
+        let page = Page {
+            url: &url,
+            referrer: &referrer,
+            depth,
+            title: &text,
+            content: &text,
+            is_html: true,
+            data: None,
+        };
         let reasons = detector
             .observe(&page)
             .map_or(vec![None; links.len()], |stale| detector.check(&page, &stale, &links));
@@ -45,7 +52,10 @@ fn word(of: impl ToString) -> String {
 
 #[test]
 fn traps_end() {
-    let traps: [(&str, usize, Site); 9] = [
+    let traps: [(&str, usize, Site); 10] = [
+        ("tracking pixel", 2_000, |url, _| {
+            (format!("Home<img src={}>", word(url)), vec!["a/".into(), "b/".into()])
+        }),
         ("relative link", 10, |_, _| ("Home".into(), vec!["x/y/index.html".into()])),
         ("relative menu", 100, |_, _| ("Home".into(), (0..10).map(|n| format!("{}/", word(n))).collect())),
         ("relative link, echoed", 20, |url, _| (format!("At {url}"), vec!["x/y/".into()])),

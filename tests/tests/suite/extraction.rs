@@ -217,3 +217,39 @@ fn rules_are_checked_and_tried_on_a_url_or_a_file() {
     let broken = write(dir.path(), "broken.yaml", &rules("price").replace("each", "eahc"));
     process::run(["rules", "check", &broken]).expect_code(2).says(&["broken.yaml", "line 3"]);
 }
+
+#[test]
+fn trap_detection_goes_by_the_items() {
+    let site = Site::start();
+    site.hosts_under(".test", |request: &Request| {
+        let Ok(n) = request.path[1..].parse::<u64>() else { return Reply::not_found() };
+        match request.host.as_str() {
+            "app.test" => Reply::html(format!("<script>[{n}]</script><a href={}></a>", (n + 1).min(150))),
+            _ => Reply::with("application/json", format!(r#"{{"data": [], "next": "{}"}}"#, n + 1)),
+        }
+    });
+    let rules = "rules:
+  - {name: app, fields: {id: {css: script, json: '$[0]'}}}
+  - {name: api, each: {json: '$.data[*]'}, fields: {id: {json: $.id}}, follow: [{json: $.next}]}";
+    let done = crawl(&site, ["app.test", "api.test"].map(|host| site.url(host, "/1")), |job| {
+        _ = job.set("--rules-text", rules)
+    });
+    assert_eq!(items(&done.job.out()).len(), 150);
+    assert_eq!(done.finished.summary()["skipped"], json!({site.url("api.test", "/*"): 1}));
+}
+
+#[test]
+fn a_truncated_page_marks_its_items_and_an_announced_feed_is_extracted() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| match request.path.as_str() {
+        "/robots.txt" => Reply::text("Sitemap: /feed"),
+        "/feed" => Reply::with("application/rss+xml", "<rss><b>7</b></rss>"),
+        _ => Reply::html(format!("<b>{}</b>", "1".repeat(100))),
+    });
+    let done = crawl(&site, [site.url("a.test", "/")], |job| {
+        job.set("--rules-text", "rules: [{name: a, fields: {b: {xpath: //b}}}]").set("--max-body", "50");
+    });
+    let items = items(&done.job.out());
+    assert!(items[0]["errors"].to_string().contains("incomplete"), "{items:?}");
+    assert_eq!((&items[1]["data"], &items[1]["errors"]), (&json!({"b": "7"}), &json!([])));
+}

@@ -42,7 +42,13 @@ pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
     let mut input = if args.document.contains("://") {
         let (url, response) =
             fetch::document(resolve::seed(&args.document).map_err(Usage)?, &network).await?;
-        Input { url, content_type: ContentType::of(&response.headers), body: response.body, fetched_at }
+        Input {
+            url,
+            content_type: ContentType::of(&response.headers),
+            truncated: response.truncated.is_some(),
+            body: response.body,
+            fetched_at,
+        }
     } else {
         let shown = redact::excerpt(&args.document);
         read(Path::new(&args.document), network.max_body, fetched_at)
@@ -53,7 +59,7 @@ pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
     if input.url.scheme() == "file" && !version.rules.applies(&input.page()) {
         eprintln!("warning: no rule matches {}; pass the page's address with --url", input.url);
     }
-    let Output { lines, rest } = Pending::start(input, Some(version.clone()), None).finish().await;
+    let Output { lines, rest, .. } = Pending::start(input, Some(version.clone()), None).finish().await;
 
     let mut health = Health::default();
     health.set_rules(version.rules.names());
@@ -79,5 +85,5 @@ fn read(path: &Path, max_body: u64, fetched_at: String) -> anyhow::Result<Input>
         _ => None,
     };
     let url = Url::from_file_path(std::path::absolute(path)?).map_err(|()| anyhow!("its path has no URL"))?;
-    Ok(Input { url, content_type, body: body.into(), fetched_at })
+    Ok(Input { url, content_type, body: body.into(), truncated: false, fetched_at })
 }

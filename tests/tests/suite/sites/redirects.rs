@@ -104,3 +104,58 @@ fn hsts_upgrades_links_and_redirects() {
     });
     assert_titles(&crawl(&site, [site.secure_url("a.test", "/")], as_is).records, ["/a", "/new"]);
 }
+
+#[test]
+fn pages_behind_a_cookie_check_are_fetched_once() {
+    let checks: [fn(&Request) -> Reply; 3] = [
+        |request| Reply::redirect(302, "/gate").header("Set-Cookie", format!("back={}", request.path)),
+        |request| {
+            Reply::redirect(302, format!("{}/gate?back={}", request.origin_of("id.a.test"), request.path))
+        },
+        |_| Reply::html("Wait").header("Refresh", "0").header("Set-Cookie", "ok=1"),
+    ];
+    for check in checks {
+        let site = Site::start();
+        site.hosts_under("a.test", move |request: &Request| {
+            let cookies = request.header("cookie").unwrap_or_default();
+            match request.path_only() {
+                "/" => Reply::page("Home", ["/p1", "/p2", "/p3"]),
+                "/gate" => {
+                    let back =
+                        request.query().strip_prefix("back=").or(cookies.strip_prefix("back=")).unwrap();
+                    Reply::redirect(302, request.origin_of("a.test") + back)
+                        .header("Set-Cookie", "ok=1; Domain=a.test")
+                }
+                path if path.starts_with("/p") && !cookies.contains("ok=1") => check(request),
+                _ => leaf(request),
+            }
+        });
+        let mut job = Job::new(&site);
+        job.seed(site.url("a.test", "/")).complete(DEADLINE);
+        assert_titles(&job.records(), ["/p1", "/p2", "/p3"]);
+    }
+}
+
+#[test]
+fn robots_txt_behind_a_cookie_check_is_obeyed() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| match request.path.as_str() {
+        path if request.header("cookie").is_none() => Reply::redirect(302, path).header("Set-Cookie", "ok=1"),
+        "/robots.txt" => Reply::text("User-agent: *\nDisallow: /private"),
+        _ => Reply::page("Home", ["/private"]),
+    });
+    let done = crawl(&site, [site.url("a.test", "/")], as_is);
+    assert_eq!(done.records.at(&site.url("a.test", "/private")).error(), "robots");
+}
+
+#[test]
+fn a_late_refresh_neither_moves_the_scope_nor_repeats_the_page() {
+    for target in ["/timeout", "?utm_source=refresh"] {
+        let site = Site::start();
+        site.host("a.test", move |request: &Request| {
+            leaf(request).header("Refresh", format!("1800; url={target}"))
+        });
+        let done = crawl(&site, [site.url("a.test", "/docs/")], |job| _ = job.set("--scope", "prefix"));
+        assert_eq!(done.records.len(), 1, "{target}");
+    }
+}
