@@ -19,7 +19,7 @@ use crate::url::host_key;
 const MAX_COUNTERS: NonZeroUsize = NonZeroUsize::MIN.saturating_add((1 << 18) - 1);
 /// Slots of the table of content hashes (4 MiB). An overwritten hash makes one stale page look new.
 const CONTENT_SLOTS: usize = 1 << 19;
-/// Stale pages in a row after which a URL may no longer grow by the same suffix.
+/// Stale pages in a row after which a URL may no longer grow by the same suffix. One is enough if its path repeats.
 const GROWTH_RUN: u32 = 3;
 /// Pages in a row that differ only in numbers, after which a suspicious pattern is stopped.
 const TEMPLATE_RUN: u32 = 500;
@@ -99,10 +99,10 @@ impl Detector {
             }
         };
         // A tracking pixel must not keep a growing path alive.
-        let images = !matches!(suspicion, Some(TrapKind::PathRepetition | TrapKind::PathDepth));
+        let repeats = matches!(suspicion, Some(TrapKind::PathRepetition | TrapKind::PathDepth));
         let templated = page.is_html
             && suspicion.is_some()
-            && self.seen(host, signature::template(page.content, page.url.as_str(), images));
+            && self.seen(host, signature::template(page.content, page.url.as_str(), !repeats));
         // New items count as new content, except where they may just repeat the date or path in the URL.
         let new_items = known_data == Some(false) && !self.is_suspicious(page.url);
         let stale = (duplicate || templated) && !new_items;
@@ -119,7 +119,7 @@ impl Detector {
         }
         let counter = counters.get_or_insert_mut(host, Counter::default);
         counter.stale_run = counter.stale_run.saturating_add(1);
-        (counter.stale_run >= GROWTH_RUN).then(|| Stale {
+        (repeats || counter.stale_run >= GROWTH_RUN).then(|| Stale {
             run: counter.stale_run,
             limit: if duplicate { self.rules.max_same_content } else { TEMPLATE_RUN },
             kind: suspicion.unwrap_or(TrapKind::SameContent),
