@@ -12,6 +12,7 @@ pub mod extract;
 mod items;
 mod jobs;
 mod keys;
+pub mod middleware;
 pub mod politeness;
 pub mod record;
 pub mod robots;

@@ -82,6 +82,17 @@ pub struct PageRecord {
     pub trace_id: String,
 }
 
+/// Keys that only some lines of pages.jsonl have.
+#[derive(Default, Serialize)]
+pub(crate) struct OptionalKeys {
+    /// The mirror URL that served the page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    /// With `--content`; null if the page has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content: Option<Option<String>>,
+}
+
 /// Milliseconds spent on each phase; null where it did not happen (a reused connection has no `connect`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Timings {
@@ -136,15 +147,18 @@ impl PageRecord {
         Ok(line)
     }
 
-    /// The line with the further key `content`.
-    pub(crate) fn to_line_with(&self, content: Option<&str>) -> serde_json::Result<Vec<u8>> {
+    /// The line with further keys.
+    pub(crate) fn to_line_with(&self, optional: &OptionalKeys) -> serde_json::Result<Vec<u8>> {
         #[derive(Serialize)]
-        struct WithContent<'a> {
+        struct Both<'a> {
             #[serde(flatten)]
             record: &'a PageRecord,
-            content: Option<&'a str>,
+            #[serde(flatten)]
+            optional: &'a OptionalKeys,
         }
-        serde_json::to_vec(&WithContent { record: self, content })
+        let mut line = Vec::with_capacity(1024);
+        serde_json::to_writer(&mut line, &Both { record: self, optional })?;
+        Ok(line)
     }
 }
 

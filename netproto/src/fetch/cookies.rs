@@ -2,6 +2,8 @@
 //! (registrable domain), so that no job sees another's and no site can fill the memory. Matching and parsing are
 //! cookie_store's; the public suffix rules, the bounds and the form on disk are here.
 
+mod transfer;
+
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,6 +13,9 @@ use std::time::{Duration, SystemTime};
 use cookie_store::{Cookie, CookieDomain, CookieExpiration, CookieStore, RawCookie};
 use http::header::{self, HeaderMap, HeaderValue};
 use url::{Host, Url};
+
+pub use self::transfer::SavedCookie;
+use self::transfer::{CookieId, id, unix_ms};
 
 /// Cookies of one site at most; beyond that, one is evicted.
 pub const MAX_PER_SITE: usize = 50;
@@ -37,8 +42,10 @@ pub struct CookieJar {
 
 type Key = (u64, Box<str>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Site {
+    /// When each stored cookie last changed, in Unix milliseconds.
+    changed: HashMap<CookieId, u64>,
     store: CookieStore,
     used: u64,
 }
@@ -104,14 +111,25 @@ impl CookieJar {
                 && !text.bytes().any(|b| b.is_ascii_control() && b != b'\t')
                 && let Some(cookie) = acceptable(text, url)
             {
-                changed |= self.insert((partition, site.clone()), &cookie, url);
+                changed |= self.insert((partition, site.clone()), &cookie, url, None);
             }
         }
         changed
     }
 
-    fn insert(&self, key: Key, cookie: &RawCookie<'static>, url: &Url) -> bool {
+    /// `imported` is the time at which another jar got the cookie.
+    fn insert(&self, key: Key, raw: &RawCookie<'static>, url: &Url, imported: Option<u64>) -> bool {
+        let Ok(cookie) = Cookie::try_from_raw_cookie(raw, url) else { return false };
+        let cookie_id = id(&cookie);
         let mut shard = self.shard(&key);
+        let known = shard.get(&key).and_then(|site| site.changed.get(&cookie_id)).copied();
+        let changed = match imported {
+            Some(at) if known >= Some(at) => return false,
+            Some(at) => at,
+            None if known.is_none() && cookie.is_expired() => return false,
+            // Later than the change before it, even if that was timed by a faster clock.
+            None => unix_ms(SystemTime::now()).max(known.map_or(0, |at| at.saturating_add(1))),
+        };
         if !shard.contains_key(&key) {
             if shard.len() >= self.sites_per_shard {
                 let oldest = shard.iter().min_by_key(|(_, site)| site.used).map(|(key, _)| key.clone());
@@ -119,21 +137,22 @@ impl CookieJar {
                     self.sites.fetch_sub(1, Ordering::Relaxed);
                 }
             }
-            // Without a cookie of its own that can be stored, a site takes no place.
-            let mut store = CookieStore::default();
-            if store.insert_raw(cookie, url).is_err() {
-                return false;
-            }
-            shard.insert(key, Site { store, used: self.tick() });
             self.sites.fetch_add(1, Ordering::Relaxed);
-            return true;
         }
-        let Some(site) = shard.get_mut(&key) else { return false };
-        site.used = self.tick();
-        if site.store.insert_raw(cookie, url).is_err() {
+        let Site { store, changed: times, used } = shard.entry(key).or_default();
+        *used = self.tick();
+        if imported.is_some() && cookie.is_expired() {
+            // The store records a deletion only of a cookie that it has.
+            let mut live = cookie.clone();
+            live.expires = CookieExpiration::SessionEnd;
+            let _ = store.insert(live, url);
+        }
+        if store.insert(cookie, url).is_err() {
             return false;
         }
-        bound(&mut site.store, url, cookie.name());
+        times.insert(cookie_id, changed);
+        bound(store, url, raw.name());
+        times.retain(|(domain, path, name), _| store.contains_any(domain, path, name));
         true
     }
 
@@ -177,7 +196,7 @@ impl CookieJar {
         for (number, line) in lines {
             let (partition, cookie, url) = parse_line(line).ok_or(bad(number, "is not a cookie"))?;
             let site = site(&url).ok_or(bad(number, "has no host"))?;
-            self.insert((partition, site), &cookie, &url);
+            self.insert((partition, site), &cookie, &url, None);
         }
         Ok(())
     }
@@ -274,23 +293,22 @@ fn bound(store: &mut CookieStore, url: &Url, newest: &str) {
             }
         }
         let Some(first) = victim(&candidates, newest) else { return };
-        let (domain, path, name) =
-            (String::from(&first.domain), String::from(&first.path), first.name().to_owned());
+        let (domain, path, name) = id(first);
         if store.remove(&domain, &path, &name).is_none() {
             return;
         }
     }
 }
 
-/// `partition, scheme, host, domain or -, path, expiry or -, flags, name, value`.
-fn line(partition: u64, cookie: &Cookie<'_>) -> Option<String> {
+/// `number, host, path, expiry or -, flags, name, value`. The number is the partition, or in an export the time of change.
+fn line(number: u64, cookie: &Cookie<'_>) -> Option<String> {
     let (host, suffix) = match &cookie.domain {
         CookieDomain::HostOnly(host) => (host, false),
         CookieDomain::Suffix(domain) => (domain, true),
         CookieDomain::NotPresent | CookieDomain::Empty => return None,
     };
     let expires = match &cookie.expires {
-        CookieExpiration::AtUtc(at) => at.unix_timestamp().to_string(),
+        CookieExpiration::AtUtc(at) => at.unix_timestamp().max(0).to_string(),
         CookieExpiration::SessionEnd => "-".to_owned(),
     };
     let flag = |on: bool, letter: &'static str| if on { letter } else { "" };
@@ -302,7 +320,7 @@ fn line(partition: u64, cookie: &Cookie<'_>) -> Option<String> {
     .concat();
     let path: &str = &cookie.path;
     let (name, value) = cookie.name_value();
-    let fields = [&partition.to_string(), host.as_str(), path, &expires, &format!("-{flags}"), name, value];
+    let fields = [&number.to_string(), host.as_str(), path, &expires, &format!("-{flags}"), name, value];
     if fields.iter().any(|field| field.contains(['\t', '\n', '\r'])) {
         return None;
     }

@@ -162,7 +162,14 @@ impl JobsApi for JobService {
         let group = self.group_of(&request.get_ref().name);
         let here = |group: Group, request: v1::ShowJobRequest| async move {
             let (info, spec) = find(&group, &request.name).await?;
-            Ok(describe(group.number(), info, spec.as_ref()))
+            let queue = info.id;
+            let blocked = read(&group, move |state| crate::crawl::blocked::stored(state, queue, 0)).await?;
+            let breakers = blocked.into_iter().map(|it| v1::OpenBreaker {
+                host: it.host,
+                reason: it.reason,
+                next_probe_in_ms: it.until_ms,
+            });
+            Ok(v1::Job { open_breakers: breakers.collect(), ..describe(group.number(), info, spec.as_ref()) })
         };
         let mut shown = self.api.serve(group, request, here, there!(show_job)).await?;
         self.check(shown.get_mut()).await;
@@ -339,6 +346,7 @@ fn describe(group: u32, info: QueueInfo, spec: Option<&Bytes>) -> v1::Job {
             hosts_leased: info.leased_keys,
         }),
         group,
+        open_breakers: Vec::new(),
         options: spec.as_ref().and_then(|spec| spec.options_json().ok()).unwrap_or_default(),
         seeds: spec.map(|spec| spec.seeds).unwrap_or_default(),
     }

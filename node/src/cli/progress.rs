@@ -104,6 +104,11 @@ pub(super) fn print_hosts(watch: &Watch) {
     watch.hosts(64).iter().for_each(|line| eprintln!("  {line}"));
 }
 
+/// The part of a progress line that counts open circuit breakers.
+pub(super) fn blocked(hosts: u64) -> String {
+    if hosts == 0 { String::new() } else { format!(", {hosts} blocked") }
+}
+
 struct Meter {
     at: Instant,
     pages: u64,
@@ -132,7 +137,7 @@ impl Meter {
         let errors: Vec<String> =
             stats.errors().iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         format!(
-            "{} pages, {:.0}/s, {}, queue {} (+{} later), {} in flight, {} hosts{}{}",
+            "{} pages, {:.0}/s, {}, queue {} (+{} later), {} in flight, {} hosts{}{}{}",
             HumanCount(pages),
             self.rate,
             HumanBytes(Stats::get(&stats.bytes_wire)),
@@ -140,6 +145,7 @@ impl Meter {
             HumanCount(counters.delayed),
             Stats::get(&stats.in_flight),
             Stats::get(&stats.hosts),
+            blocked(Stats::get(&stats.open_breakers)),
             if errors.is_empty() { "" } else { "; " },
             errors.join(", "),
         )

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::{JobOptions, redact, resolve};
 
 /// Keys whose values are left out of type errors.
-const SECRET_KEYS: [&str; 4] = ["header", "proxy", "urls", "seeds"];
+const SECRET_KEYS: [&str; 5] = ["middleware", "header", "proxy", "urls", "seeds"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Document {
@@ -122,6 +122,7 @@ impl Entry {
         let Err(error) = check(&self.value) else { return Ok(self.value.clone()) };
         let alternatives = match &self.value {
             Value::String(text) => [Some(json!([text])), serde_json::from_str(text).ok()],
+            Value::Object(map) => [Some(json!([map])), None],
             Value::Number(number) => [Some(json!(number.to_string())), None],
             _ => [None, None],
         };

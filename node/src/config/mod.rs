@@ -1,9 +1,9 @@
 //! From what a user wrote to what it means: [`options`] (flags and file, the same names), [`file`] (TOML), and
 //! [`resolve`] (defaults, bounds, checks).
 
-mod credentials_host;
 pub(crate) mod document;
 pub mod file;
+pub(crate) mod host_pattern;
 pub mod options;
 pub(crate) mod redact;
 pub mod resolve;

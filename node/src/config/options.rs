@@ -100,6 +100,11 @@ impl From<StaticName> for String {
     }
 }
 
+/// Leaves parsing for later, because clap would quote a malformed value, secrets included.
+fn yaml_text(text: &str) -> Result<serde_json::Value, std::convert::Infallible> {
+    Ok(text.into())
+}
+
 macro_rules! options {
     ($(#[$about:meta])* $group:ident { $($(#[$attr:meta])* $name:ident: $type:ty,)* }) => {
         $(#[$about])*
@@ -162,13 +167,18 @@ options! {
     /// HTTP version [default: auto]
     #[arg(long, value_name = "VERSION", help_heading = "Network")]
     http: Option<HttpChoice>,
-    /// Add a request header (repeatable); Authorization and Cookie go only to the seeds' origins and --credentials-host
+    /// Add a request header (repeatable); credentials, such as Authorization, Cookie or X-Api-Key, go only to the seeds' origins and --credentials-host
     #[arg(long, value_name = "NAME: VALUE", help_heading = "Network")]
     header: Vec<String>,
-    /// Also send Authorization and Cookie headers to this host, *.domain, host:port or origin (repeatable)
+    /// Also send credential headers to this host, *.domain, host:port or origin (repeatable)
     #[arg(long, value_name = "HOST", help_heading = "Network")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     credentials_host: Vec<String>,
+    /// Add a middleware step, such as '{hosts: example.com, random-delay: 2s}' (repeatable); other keys: headers,
+    /// user-agents, referer, basic-auth, bearer-token, cookies-file, adaptive-delay, proxies, mirrors
+    #[arg(long, value_name = "YAML", value_parser = yaml_text, help_heading = "Network")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    middleware: Vec<serde_json::Value>,
 
     /// DNS lookup timeout [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
@@ -254,6 +264,18 @@ options! {
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]
     #[serde(deserialize_with = "units::de::millis")]
     max_crawl_delay: Option<u64>,
+    /// Open a host's circuit breaker after this many 403 or 429 responses in a row and a rejected probe; 0 disables it [default: 10]
+    #[arg(long, value_name = "N", help_heading = "Politeness")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    breaker_threshold: Option<u32>,
+    /// Time until an open circuit breaker probes its host again [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]
+    #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
+    breaker_cooldown: Option<u64>,
+    /// Fail a host's remaining URLs after this many rejected probes of an open circuit breaker [default: 3]
+    #[arg(long, value_name = "N", help_heading = "Politeness")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    breaker_probes: Option<u32>,
 
     /// Which links to follow, relative to the seeds [default: host]
     #[arg(long, value_name = "KIND", help_heading = "Scope")]

@@ -2,7 +2,7 @@
 
 use url::{Position, Url};
 
-const MASK: &str = "REDACTED";
+pub(crate) const MASK: &str = "REDACTED";
 /// Characters of a value that an error message quotes.
 const EXCERPT_CHARS: usize = 120;
 /// A header counts as a credential if its name contains one of these.

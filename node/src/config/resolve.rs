@@ -13,13 +13,15 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 
 use super::{
-    credentials_host,
+    host_pattern,
     options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, OrElseFrom as _, PolitenessBy, Switch},
     redact,
 };
 use crate::url::scope::ScopeKind;
 use crate::{
     items::RuleVersion,
+    middleware::{self, Chain},
+    politeness::RejectionRules,
     rules::{Content, ContentFormat},
 };
 
@@ -118,6 +120,8 @@ pub struct RunConfig {
     pub traps: bool,
     /// What shares the delay and the per-host limit.
     pub politeness_by: PolitenessBy,
+    /// The circuit breaker for 403 and 429.
+    pub breaker: RejectionRules,
 }
 
 /// How to reach the network.
@@ -140,6 +144,8 @@ pub struct NetworkConfig {
     /// Hosts besides the seeds' origins that get Authorization and Cookie headers: `host`, `*.domain`, `host:port` or
     /// `scheme://host[:port]`, in lower case and punycode.
     pub credentials_hosts: Vec<String>,
+    /// What every request passes through.
+    pub middleware: Chain,
     /// Resolving a name.
     pub dns_timeout: Duration,
     /// Connecting.
@@ -250,6 +256,13 @@ pub fn job(
             warc_size: positive("--warc-size", options.warc_size)?.unwrap_or(1_024).saturating_mul(1 << 20),
             traps: options.traps != Some(Switch::Off),
             politeness_by: options.politeness_by.unwrap_or_default(),
+            breaker: RejectionRules {
+                threshold: options.breaker_threshold.unwrap_or(10),
+                cooldown_ms: deadline("--breaker-cooldown", options.breaker_cooldown, 600_000)?
+                    .as_millis()
+                    .try_into()?,
+                probes: options.breaker_probes.unwrap_or(3),
+            },
         },
         network: network(&options.network)?,
         output: OutputConfig { json: false, quiet: true, hosts: false },
@@ -346,8 +359,9 @@ pub fn network(options: &NetworkOptions) -> anyhow::Result<NetworkConfig> {
         credentials_hosts: options
             .credentials_host
             .iter()
-            .map(|host| credentials_host::normalize(host))
+            .map(|host| host_pattern::normalize(host))
             .collect::<anyhow::Result<_>>()?,
+        middleware: middleware::spec::build(&options.middleware)?,
         dns_timeout: deadline("--dns-timeout", options.dns_timeout, 5_000)?,
         connect_timeout: deadline("--connect-timeout", options.connect_timeout, 10_000)?,
         tls_timeout: deadline("--tls-timeout", options.tls_timeout, 10_000)?,

@@ -6,7 +6,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::url::{CanonicalRules, canonicalize, host_key};
+use crate::{
+    config::host_pattern::matches,
+    url::{CanonicalRules, canonicalize, host_key},
+};
 
 /// The user's credentials and their recipients.
 #[derive(Default)]
@@ -89,19 +92,6 @@ fn origins(seed: &Url) -> Vec<String> {
     let Ok(seed) = canonicalize(seed.clone(), &CanonicalRules::default()) else { return Vec::new() };
     let upgraded = seed.host_str().filter(|_| seed.port().is_none()).map(|host| format!("https://{host}"));
     upgraded.into_iter().chain([host_key(&seed).into_owned()]).collect()
-}
-
-/// Whether `[scheme://][*.]host[:port]` covers `url`.
-fn matches(pattern: &str, url: &Url) -> bool {
-    if pattern.contains("://") {
-        return Url::parse(pattern).is_ok_and(|origin| origin.origin() == url.origin());
-    }
-    let host = url.host_str().unwrap_or_default();
-    let with_port = format!("{host}:{}", url.port_or_known_default().unwrap_or_default());
-    [host, &with_port].into_iter().any(|name| match pattern.strip_prefix('*') {
-        Some(suffix) => suffix.starts_with('.') && name.ends_with(suffix),
-        None => name == pattern,
-    })
 }
 
 /// Adds the cookie jar's cookies to the user's. Of two with the same name, the one that the site has set wins.

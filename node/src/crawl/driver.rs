@@ -58,6 +58,9 @@ enum Event {
 struct WorkRef {
     id: dolomedes_raft::command::MessageId,
     attempt: u32,
+    /// What was requested for it, if anything.
+    url: Option<url::Url>,
+    is_probe: bool,
 }
 
 /// Tells the loop when a request goes out, so that the host's delay counts from there.
@@ -301,7 +304,7 @@ impl Run {
                 });
             }
             Start::Settle { host, lease, work, reason } => {
-                let left = WorkRef { id: work.id, attempt: work.attempt };
+                let left = WorkRef { id: work.id, attempt: work.attempt, url: None, is_probe: false };
                 tokio::spawn(async move {
                     let visited = visitor.settle_unvisited(work, reason);
                     let _ = events
@@ -310,7 +313,7 @@ impl Run {
                 });
             }
             Start::Fetch { host, lease, work, paced } => {
-                let left = WorkRef { id: work.id, attempt: work.attempt };
+                let probe = self.driver.window.probe_url(host, &work.url);
                 tokio::spawn(async move {
                     let sent = paced.then(|| Sent::new(host, &events));
                     let tell = || {
@@ -318,9 +321,21 @@ impl Run {
                             sent.tell();
                         }
                     };
+                    let visit = async {
+                        match &probe {
+                            Some(url) => visitor.probe_page(url, &tell).await,
+                            None => visitor.visit(&work, &tell).await,
+                        }
+                    };
                     let visited = tokio::select! {
-                        visited = visitor.visit(work, &tell) => visited,
+                        visited = visit => visited,
                         () = visits.cancelled() => Visited::given_back(),
+                    };
+                    let left = WorkRef {
+                        id: work.id,
+                        attempt: work.attempt,
+                        is_probe: probe.is_some(),
+                        url: probe.or(Some(work.url)),
                     };
                     if let Some(sent) = sent {
                         sent.end().await;
@@ -357,6 +372,9 @@ impl Run {
                 let got = !claimed.grants.is_empty();
                 for grant in claimed.grants {
                     let lease = grant.lease.clone();
+                    if let Some(note) = &grant.note {
+                        self.driver.visitor.requester.restore_cookies(note);
+                    }
                     let unreadable = self.driver.window.handle_grant(grant, asked_at, now);
                     for id in unreadable {
                         self.finish(Finished::dead(lease.clone(), Some(id), "unreadable"))?;
@@ -400,7 +418,17 @@ impl Run {
             }
             Event::RobotsGivenUp { host } => self.driver.window.handle_robots_given_up(host, now),
             Event::Visited { host, lease, work, visited } => {
-                let after = self.driver.window.handle_result(host, visited.host, now);
+                let Driver { window, watch, visitor, .. } = &mut self.driver;
+                if let Some(feedback) = visited.feedback {
+                    window.handle_feedback(host, feedback);
+                }
+                if let Some((url, result)) = work.url.zip(visited.host)
+                    && let Some((transition, blocked)) =
+                        window.handle_status(host, url.as_str(), result, work.is_probe, now)
+                {
+                    watch.on_breaker(&visitor.job, transition, blocked, now);
+                }
+                let after = window.handle_result(host, visited.host, now);
                 self.finish(Finished {
                     lease,
                     id: Some(work.id),
@@ -508,6 +536,7 @@ impl Run {
                 let _ = events.send(Event::Looked { info }).await;
             });
         }
+        self.driver.watch.expire_blocked(now);
         self.driver.watch.set_hosts(self.driver.window.describe(now, HOSTS_DESCRIBED));
     }
 

@@ -3,20 +3,29 @@
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use dolomedes_raft::command::NewMessage;
 use lru::LruCache;
 use url::Url;
 
-use super::{cause::Cause, request::RobotsFetched, rules::Source, visit::Visitor, window::Work};
+use super::{
+    cause::Cause,
+    judge,
+    request::RobotsFetched,
+    rules::Source,
+    visit::{Visited, Visitor},
+    window::Work,
+};
 use crate::{
     config::PolitenessBy,
     robots::RobotsVerdict,
     url::{host_key, registrable_domain},
 };
 
+/// A probe needs only the status.
+const PROBE_BODY_BYTES: u64 = 64 << 10;
 /// Hosts whose last failure is remembered.
 const MAX_CAUSES: usize = 16_384;
 
@@ -51,6 +60,16 @@ impl Visitor {
             return address.to_string();
         }
         registrable_domain(&url).or(url.host_str()).unwrap_or(host).to_owned()
+    }
+
+    /// Probes a host that rejects requests. The URL whose turn it was is requeued, and nothing is recorded.
+    pub(super) async fn probe_page(&self, url: &Url, sent: &(dyn Fn() + Send + Sync)) -> Visited {
+        let reply = self.requester.send(self.requester.call(url, Some(PROBE_BODY_BYTES)), sent).await;
+        Visited {
+            host: Some(judge::host_result(&reply.result, SystemTime::now())),
+            feedback: Some(self.requester.feedback(url, &reply)),
+            ..Visited::again(0, "probe".into(), true)
+        }
     }
 
     /// Fetches the robots.txt of a host and returns the sitemaps to queue. `next` is the URL that waits for it.

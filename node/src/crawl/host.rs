@@ -7,12 +7,12 @@ use bytes::Bytes;
 use dolomedes_raft::command::{LeaseRef, Pace};
 
 use super::{
-    note::HostNote,
+    note::{HostNote, Session},
     weight::Sign,
     window::{WindowLimits, Work},
 };
 use crate::{
-    politeness::{BreakerState, FetchResult, HostPace},
+    politeness::{BreakerState, FetchResult, HostPace, RejectionRules},
     robots::{RobotsVerdict, VerdictKind},
 };
 
@@ -40,6 +40,8 @@ pub(super) struct Host {
     pub(super) lease_until: u64,
     pub(super) pace: HostPace,
     pub(super) robots: Robots,
+    pub(super) session: Session,
+    pub(super) rejection_rules: RejectionRules,
     pub(super) queue: VecDeque<Work>,
     pub(super) in_flight: u32,
     pub(super) ready_left: u64,
@@ -63,6 +65,11 @@ impl Host {
     /// Whether nothing of it is waiting, in work or on its way here.
     pub(super) fn is_done(&self) -> bool {
         self.queue.is_empty() && self.in_flight == 0 && !self.more_asked
+    }
+
+    /// Whether the breaker for 403 and 429 allows only a probe.
+    pub(super) fn needs_probe(&self) -> bool {
+        self.session.breaker.needs_probe(&self.rejection_rules)
     }
 
     /// Messages to hold here.
@@ -112,6 +119,9 @@ impl Host {
         {
             return Some("host_unreachable");
         }
+        if self.needs_probe() && self.session.breaker.is_given_up(&self.rejection_rules, now) {
+            return Some("host_blocked");
+        }
         let Robots::Known(verdict) = &self.robots else { return None };
         let unreachable = verdict.kind() == VerdictKind::Unreachable && verdict.is_fresh(now);
         (limits.robots && unreachable && verdict.failures() >= limits.give_up_robots)
@@ -136,7 +146,7 @@ impl Host {
                 Robots::Known(verdict) | Robots::Fetching(Some(verdict)) => Some(verdict.as_ref()),
                 Robots::Unknown | Robots::Fetching(None) => None,
             };
-            Bytes::from(HostNote::encode(robots, &self.pace, &self.turned_away, self.run))
+            Bytes::from(HostNote::encode(robots, &self.pace, &self.turned_away, self.run, &self.session))
         });
         let mut pace = self.pace.pace(now, note);
         pace.hold_ms = pace.hold_ms.max(self.robots_retry_at(now).saturating_sub(now));

@@ -76,7 +76,7 @@ pub(super) fn retry_delay_ms(first_ms: u64, failures: u32, salt: u64) -> u64 {
     base - spread + salt % (2 * spread + 1)
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 

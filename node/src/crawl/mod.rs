@@ -1,6 +1,7 @@
 //! A crawl of one job on one node: opens the node and the job, takes up what an earlier run left, drives it to its end.
 //! The walk of a URL through these files is in ARCHITECTURE.md.
 
+pub(crate) mod blocked;
 mod cause;
 mod credentials;
 mod driver;
@@ -22,6 +23,7 @@ mod redirect;
 mod request;
 mod rules;
 mod seeding;
+mod sender;
 mod share;
 mod stats;
 mod summary;
@@ -42,6 +44,15 @@ use anyhow::{Context as _, anyhow};
 use dolomedes_raft::embedded::Embedded;
 use tokio_util::sync::CancellationToken;
 
+pub use self::{
+    blocked::BlockedHost,
+    stats::Stats,
+    summary::{End, Summary},
+    task::{Task, TaskKind},
+    watch::Watch,
+    weight::WeightNews,
+    window::{AfterResult, ClaimPlan, HostId, LEASE_TTL_MS, Returned, Start, Window, WindowLimits, Work},
+};
 use self::{driver::Driver, finish::Finisher, visit::Visitor};
 pub(crate) use self::{
     frontier::{Frontier, Shared},
@@ -51,14 +62,6 @@ pub(crate) use self::{
     open::{Place, Taken, queue_rules, random_seed},
     request::Requester,
     task::MAX_HOPS,
-};
-pub use self::{
-    stats::Stats,
-    summary::{End, Summary},
-    task::{Task, TaskKind},
-    watch::Watch,
-    weight::WeightNews,
-    window::{AfterResult, ClaimPlan, HostId, LEASE_TTL_MS, Returned, Start, Window, WindowLimits, Work},
 };
 use crate::{
     clock::Clock,
@@ -109,6 +112,7 @@ pub async fn run(
     let run = async {
         let taken = open::take_job(&node.group(), &config).await?;
         let queue = taken.queue;
+        blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
         seeding::retry_failed(&frontier, &taken, config.retry_failed, &watch).await?;
         let seeded =
             stop.run_until_cancelled(seeding::add_seeds(&frontier, &taken, &config, seed_file, &watch)).await;
@@ -164,7 +168,9 @@ pub(crate) async fn work(
     stop: CancellationToken,
 ) -> anyhow::Result<Worked> {
     let queue = taken.queue;
-    let requester = requester.with_seeds(&config.job.seeds, &taken.spec.seeds);
+    let mut requester = requester.with_seeds(&config.job.seeds, &taken.spec.seeds);
+    let (listener, job) = (watch.clone(), place.job.clone());
+    requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
     let embedded = matches!(frontier, Frontier::Embedded(_));
     let extractor = Arc::new(
         extractor::Extractor::open(&config.extract, frontier, &place.job, watch.clone(), clock).await?,
@@ -195,6 +201,7 @@ pub(crate) async fn work(
         let depth = RESULTS_PER_REQUEST * config.run.concurrency as usize;
         let (finisher, settled) = finisher.start(spool, depth);
         let mut window = Window::new(limits);
+        window.set_rejection_rules(config.run.breaker);
         if embedded {
             window.set_run(consumer.epoch);
         }

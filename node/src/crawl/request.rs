@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use dolomedes_netproto::fetch::{
-    Cut, Deadlines, FetchFailure, Fetched, Fetcher, FetcherConfig, HttpVersions, Limits, MinRate, Request,
+    Cut, Deadlines, FetchFailure, Fetched, FetcherConfig, HttpVersions, Limits, MinRate, Request,
     StaticNames, cookies::CookieJar, redirect,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -13,12 +13,16 @@ use url::Url;
 
 use super::{
     cause::Cause,
-    credentials::{Credentials, merge_cookies},
+    credentials::Credentials,
     judge,
+    note::HostNote,
+    sender::{Fetchers, Sender},
+    window::Feedback,
 };
 use crate::{
     clock::Clock,
     config::{HttpChoice, redact::is_credential, resolve::NetworkConfig},
+    middleware::{Call, Chain, Reply},
     politeness::FetchResult,
     robots::{self, RobotsAnswer, RobotsPolicy, RobotsVerdict},
 };
@@ -30,12 +34,15 @@ const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 /// Makes requests.
 pub(crate) struct Requester {
-    fetcher: Fetcher,
+    pub(super) fetchers: Fetchers,
+    chain: Chain,
+    /// Receives the events that middleware reports.
+    pub(super) announce: Box<dyn Fn(String) + Send + Sync>,
     deadlines: Deadlines,
     limits: Limits,
     keep_wire: bool,
-    cookies: CookieJar,
-    credentials: Credentials,
+    pub(super) cookies: CookieJar,
+    pub(super) credentials: Credentials,
     /// The user's headers ask for a 304, or for a 206.
     conditional: bool,
     ranged: bool,
@@ -44,7 +51,7 @@ pub(crate) struct Requester {
 }
 
 /// The single partition of the jar: one process crawls one job.
-const JOB: u64 = 0;
+pub(super) const JOB: u64 = 0;
 
 impl Requester {
     /// A requester for the network that `config` describes. `robots_retry_ms`: first wait before a robots.txt that could
@@ -93,7 +100,7 @@ impl Requester {
                 window: RATE_WINDOW,
             }),
         };
-        let fetcher = Fetcher::new(FetcherConfig {
+        let fetchers = Fetchers::new(FetcherConfig {
             user_agent: config.user_agent.clone(),
             headers,
             ca_pem,
@@ -113,7 +120,9 @@ impl Requester {
             None => "cannot set up the network".to_owned(),
         })?;
         Ok(Self {
-            fetcher,
+            fetchers,
+            chain: config.middleware.clone(),
+            announce: Box::new(|text| tracing::warn!("{text}")),
             deadlines,
             limits: Limits {
                 wire_bytes: config.max_body,
@@ -158,7 +167,7 @@ impl Requester {
 
     /// The address that stands for the URL's host in politeness groups.
     pub(super) async fn address_of(&self, url: &Url) -> Option<std::net::IpAddr> {
-        self.fetcher.address_of(url, self.deadlines.dns).await
+        self.fetchers.default.address_of(url, self.deadlines.dns).await
     }
 
     /// One exchange, with the site's cookies; `sent` is called when the request goes out. The flag says whether the response
@@ -168,31 +177,31 @@ impl Requester {
         url: &Url,
         sent: &(dyn Fn() + Send + Sync),
     ) -> (Result<Fetched, FetchFailure>, bool) {
-        self.get_up_to(url, None, sent).await
+        let reply = self.send(self.call(url, None), sent).await;
+        (reply.result, reply.cookies_changed)
     }
 
-    /// The same with another limit than `--max-body`.
-    pub(super) async fn get_up_to(
-        &self,
-        url: &Url,
-        max_body: Option<u64>,
-        sent: &(dyn Fn() + Send + Sync),
-    ) -> (Result<Fetched, FetchFailure>, bool) {
-        self.with_cookies(url, self.request(url.clone(), max_body, self.keep_wire), sent).await
+    /// The call for a page. `max_body` replaces `--max-body`.
+    pub(super) fn call<'a>(&self, url: &Url, max_body: Option<u64>) -> Call<'a> {
+        Call::new(self.request(url.clone(), max_body, self.keep_wire))
     }
 
-    async fn with_cookies(
-        &self,
-        url: &Url,
-        mut request: Request,
-        sent: &(dyn Fn() + Send + Sync),
-    ) -> (Result<Fetched, FetchFailure>, bool) {
-        if let Some(cookie) = self.cookies.header(JOB, url) {
-            merge_cookies(&mut request.headers, cookie);
+    /// Passes a call through the middleware and sends it.
+    pub(super) async fn send(&self, call: Call<'_>, sent: &(dyn Fn() + Send + Sync)) -> Reply {
+        self.chain.run(call, &Sender { requester: self, sent }).await
+    }
+
+    /// What the scheduler must know after a request for `url`.
+    pub(super) fn feedback(&self, url: &Url, reply: &Reply) -> Feedback {
+        Feedback {
+            cookies: self.cookies.export(JOB, url).into(),
+            extra_delay_ms: judge::millis(reply.extra_delay),
         }
-        let exchange = self.fetcher.fetch_telling(request, sent).await;
-        let changed = exchange.as_ref().is_ok_and(|response| self.cookies.store(JOB, url, &response.headers));
-        (exchange, changed)
+    }
+
+    /// Takes over the cookies in the state of a newly leased host.
+    pub(super) fn restore_cookies(&self, note: &[u8]) {
+        self.cookies.import(JOB, &HostNote::session(note).cookies);
     }
 
     fn request(&self, url: Url, max_body: Option<u64>, keep_wire: bool) -> Request {
@@ -201,13 +210,7 @@ impl Requester {
             decoded_bytes: bytes,
             ..self.limits
         });
-        Request {
-            headers: self.credentials.headers(&url),
-            deadlines: self.deadlines,
-            limits,
-            keep_wire,
-            ..Request::get(url)
-        }
+        Request { deadlines: self.deadlines, limits, keep_wire, ..Request::get(url) }
     }
 
     /// Finds out whether a host responds at all, for crawls that do not fetch robots.txt. The verdict allows everything.
@@ -215,7 +218,7 @@ impl Requester {
         let mut fetched = self.without_rules();
         if let Ok(url) = Url::parse(host_key) {
             let request = Request { method: http::Method::HEAD, ..self.request(url, None, false) };
-            let exchange = self.fetcher.fetch_telling(request, sent).await;
+            let exchange = self.send(Call::new(request), sent).await.result;
             fetched.result = judge::host_result(&exchange, std::time::SystemTime::now());
             fetched.cause = exchange.as_ref().err().map(Cause::of);
         }
@@ -250,7 +253,7 @@ impl Requester {
                 tokio::time::sleep(pause).await;
             }
             let request = self.request(url.clone(), Some(robots::BYTE_LIMIT as u64 + 1), false);
-            let (exchange, _) = self.with_cookies(&url, request, sent).await;
+            let exchange = self.send(Call { is_robots: true, ..Call::new(request) }, sent).await.result;
             // Only the first hop is an answer of the host itself.
             if hop == 0 {
                 fetched.result = judge::host_result(&exchange, std::time::SystemTime::now());

@@ -37,6 +37,10 @@ pub struct Stats {
     pub hosts: AtomicU64,
     /// How much of its share the crawl takes, in hundredths.
     pub weight: AtomicU64,
+    /// Circuit breakers for 403 and 429 that this node opened and that are still open.
+    pub open_breakers: AtomicU64,
+    /// How often this node has opened one.
+    pub breaker_trips: AtomicU64,
     /// Failures by their short word; the words are a fixed vocabulary, so the map is bounded.
     errors: Mutex<BTreeMap<String, u64>>,
     /// Links skipped as parts of traps, by URL pattern.

@@ -32,15 +32,16 @@ use super::{
     stats::Stats,
     task::TaskKind,
     watch::Watch,
-    window::Work,
+    window::{Feedback, Work},
 };
 use crate::{
     clock::Clock,
     config::PolitenessBy,
     extract::{ContentType, DocumentKind},
     items::Output,
+    middleware::{Call, Reply},
     politeness::FetchResult,
-    record::{Exchange, PageRecord, Timings, Truncated, millis, rfc3339_ms},
+    record::{Exchange, OptionalKeys, PageRecord, Timings, Truncated, millis, rfc3339_ms},
     totals::Class,
 };
 
@@ -59,6 +60,7 @@ pub(super) struct Visited {
     pub record: Option<Recorded>,
     /// What it shows of the host; `None`: no request was made.
     pub host: Option<FetchResult>,
+    pub feedback: Option<Feedback>,
 }
 
 impl Visited {
@@ -68,12 +70,13 @@ impl Visited {
     }
 
     /// A visit to repeat. `free`: it does not count as a failed attempt.
-    fn again(after_ms: u64, reason: String, free: bool) -> Self {
+    pub(super) fn again(after_ms: u64, reason: String, free: bool) -> Self {
         Self {
             outcome: Outcome::Retry { after_ms, reason, free },
             outlinks: Vec::new(),
             record: None,
             host: None,
+            feedback: None,
         }
     }
 }
@@ -81,7 +84,7 @@ impl Visited {
 /// A URL's record, and what was extracted for it, before they are serialised.
 struct Draft {
     page: PageRecord,
-    content: Option<String>,
+    optional: OptionalKeys,
     items: Bytes,
 }
 
@@ -104,16 +107,20 @@ pub(super) struct Visitor {
 
 impl Visitor {
     /// Visits the URL of `work`; `sent` is called when the request goes out.
-    pub(super) async fn visit(&self, work: Work, sent: &(dyn Fn() + Send + Sync)) -> Visited {
-        let mut record = self.blank_record(&work);
+    pub(super) async fn visit(&self, work: &Work, sent: &(dyn Fn() + Send + Sync)) -> Visited {
+        let mut record = self.blank_record(work);
         let fingerprint = self.rules.fingerprint(&work.task.url);
         let (max_body, _permit) = self.large_sitemaps.allowance(fingerprint, work.task.kind).await.unzip();
         let trace_id = record.page.trace_id.clone();
         let span = tracing::debug_span!("http.request", trace_id, url = %work.url, attempt = work.attempt);
         async {
             let download = tracing::debug_span!("http.download");
-            let (exchange, cookies_changed) =
-                self.requester.get_up_to(&work.url, max_body, sent).instrument(download).await;
+            let call =
+                Call { referrer: work.task.referrer_url(), ..self.requester.call(&work.url, max_body) };
+            let reply = self.requester.send(call, sent).instrument(download).await;
+            let feedback = Some(self.requester.feedback(&work.url, &reply));
+            let Reply { result: exchange, source, cookies_changed, .. } = reply;
+            record.optional.source = source.map(String::from);
             let host = Some(judge::host_result(&exchange, SystemTime::now()));
             let meaning = judge::meaning(&work.url, &exchange);
             describe(&mut record.page, &exchange);
@@ -123,25 +130,25 @@ impl Visitor {
                 self.on_reached();
                 self.rules.hsts.learn(&work.url, &response.headers, self.clock.now_ms());
                 if max_body.is_none() && self.large_sitemaps.needs_allowance(fingerprint, response) {
-                    return Visited { host, ..Visited::again(0, "large_sitemap".into(), true) };
+                    return Visited { host, feedback, ..Visited::again(0, "large_sitemap".into(), true) };
                 }
             }
-            self.report_seed_failure(&work, &exchange);
+            self.report_seed_failure(work, &exchange);
             let visited = match meaning {
-                Meaning::Page => self.page(&work, record, exchange).await,
+                Meaning::Page => self.page(work, record, exchange).await,
                 Meaning::Incomplete if work.failures + 1 < self.max_attempts.min(INCOMPLETE_ATTEMPTS) => {
-                    self.retry(&work, record, exchange, Cut::Incomplete.as_str().into())
+                    self.retry(work, record, exchange, Cut::Incomplete.as_str().into())
                 }
-                Meaning::Incomplete => self.page(&work, record, exchange).await,
-                Meaning::Redirect(target) => self.redirect(&work, record, exchange, target, cookies_changed),
+                Meaning::Incomplete => self.page(work, record, exchange).await,
+                Meaning::Redirect(target) => self.redirect(work, record, exchange, target, cookies_changed),
                 Meaning::BrokenRedirect(word) => {
-                    self.settle(&work, record, exchange, "failed", Some(word.into()))
+                    self.settle(work, record, exchange, "failed", Some(word.into()))
                 }
-                Meaning::Retry(reason) => self.retry(&work, record, exchange, reason),
+                Meaning::Retry(reason) => self.retry(work, record, exchange, reason),
                 // Not sent at all, by a guard of our own, or refused for good.
-                Meaning::Failed(word) => self.lost(&work, record, exchange, "refused", word.into()),
+                Meaning::Failed(word) => self.lost(work, record, exchange, "refused", word.into()),
             };
-            Visited { host, ..visited }
+            Visited { host, feedback, ..visited }
         }
         .instrument(span)
         .await
@@ -177,7 +184,11 @@ impl Visitor {
             trace_id: format!("{:032x}", self.rules.fingerprint(&task.url)),
             ..PageRecord::default()
         };
-        Draft { page, content: None, items: Bytes::new() }
+        let optional = OptionalKeys {
+            content: self.extractor.adds_content().then_some(None),
+            ..OptionalKeys::default()
+        };
+        Draft { page, optional, items: Bytes::new() }
     }
 
     /// Notes that a server has responded.
@@ -262,7 +273,8 @@ impl Visitor {
         if reloads && work.attempt == 1 && response.headers.contains_key(http::header::SET_COOKIE) {
             return Visited::again(0, "cookie".into(), true);
         }
-        (record.content, record.items) = (extracted.rest.content, extracted.lines);
+        record.optional.content = record.optional.content.and(Some(extracted.rest.content));
+        record.items = extracted.lines;
         record.page.notes.extend(extracted.rest.notes);
         for reason in skipped {
             if self.watch.stats.skip(&reason.pattern) {
@@ -443,12 +455,7 @@ impl Visitor {
         };
         record.page.outcome = outcome.into();
         record.page.error = error;
-        let line = if self.extractor.adds_content() {
-            record.page.to_line_with(record.content.as_deref())
-        } else {
-            record.page.to_line()
-        };
-        let line = match line {
+        let line = match record.page.to_line_with(&record.optional) {
             Ok(line) => line,
             Err(reason) => {
                 tracing::error!(url = record.page.url, %reason, "a record cannot be written as JSON");
@@ -463,7 +470,7 @@ impl Visitor {
         let _room = response.as_ref().and_then(|response| response.room.clone());
         let exchange = response.and_then(|response| self.exchange(work, &record.page, response));
         let recorded = Recorded { class, line: Bytes::from(line), items: record.items, exchange, _room };
-        Visited { outcome: result, outlinks: Vec::new(), record: Some(recorded), host: None }
+        Visited { outcome: result, outlinks: Vec::new(), record: Some(recorded), host: None, feedback: None }
     }
 
     /// What an archive keeps, if it is wanted.

@@ -1,7 +1,7 @@
 //! What a running crawl shows to whoever looks: its counts, the job's counters, and a line per busy host.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -12,7 +12,7 @@ use dolomedes_raft::command::Counters;
 
 use tokio::sync::Notify;
 
-use super::{log::JobLog, stats::Stats};
+use super::{blocked::BlockedHost, log::JobLog, stats::Stats};
 
 /// Distinct warnings per topic and run. The records have the details of all others.
 const MAX_WARNINGS: usize = 50;
@@ -26,6 +26,7 @@ pub struct Watch {
     pub stats: Stats,
     counters: Mutex<Counters>,
     hosts: Mutex<Vec<String>>,
+    pub(super) blocked: Mutex<BTreeMap<String, BlockedHost>>,
     resumed: OnceLock<Counters>,
     told: Notify,
     log: Arc<JobLog>,
@@ -61,6 +62,12 @@ impl Watch {
         // Parts of it come from servers.
         text.retain(|c| !c.is_control());
         self.notify(format!("warning: {text}"));
+        self.say(job, at_ms, text);
+    }
+
+    /// Reports an event on the terminal and in the job's log.
+    pub(super) fn announce(&self, job: &str, at_ms: u64, text: String) {
+        self.notify(text.clone());
         self.say(job, at_ms, text);
     }
 

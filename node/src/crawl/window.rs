@@ -5,6 +5,7 @@
 //! Drain after each `handle_*`: [`Window::poll_return`], [`Window::poll_start`], then [`Window::claim_plan`] and
 //! [`Window::next_timeout`].
 
+mod feedback;
 mod groups;
 mod leases;
 mod steps;
@@ -17,6 +18,7 @@ use std::{
 use bytes::Bytes;
 use dolomedes_raft::command::LeaseRef;
 
+pub(super) use self::feedback::Feedback;
 use self::groups::{GroupEvent, Groups};
 pub use self::steps::{AfterResult, ClaimPlan, HostId, Returned, Start, Work};
 use super::{
@@ -27,7 +29,7 @@ use super::{
     weight::{Sign, WeightNews},
 };
 use crate::{
-    politeness::{BreakerState, FetchResult, HostPace, PaceRules},
+    politeness::{BreakerState, FetchResult, HostPace, PaceRules, RejectionRules},
     robots::RobotsVerdict,
 };
 
@@ -99,6 +101,7 @@ pub struct Window {
     /// Present if hosts share politeness limits.
     groups: Option<Groups>,
     run: u64,
+    rejection_rules: RejectionRules,
 }
 
 impl Window {
@@ -126,6 +129,7 @@ impl Window {
             news: None,
             groups: None,
             run: 0,
+            rejection_rules: RejectionRules::default(),
             limits,
         }
     }
@@ -219,6 +223,8 @@ impl Window {
         let given_up = host.given_up(&self.limits, now).is_some();
         let mut at = if given_up {
             now
+        } else if host.needs_probe() && host.in_flight > 0 {
+            return;
         } else {
             match host.pace.next_at(now) {
                 Some(at) => at.max(host.robots_retry_at(now)),

@@ -51,6 +51,7 @@ impl Spec {
             options.rules.is_none(),
             "rules names a file of the submitting machine; pass its text as `rules-text`"
         );
+        crate::middleware::spec::refuse_files(&options.network.middleware)?;
         let seeds = resolve::seeds(seeds)?;
         resolve::job(seeds.clone(), &options, "/".into(), "/".into())?;
         let version = newest_option(&options)?.map_or(1, |(version, _)| version);
@@ -75,6 +76,7 @@ impl Spec {
     pub(crate) fn redacted(mut self) -> Self {
         let network = &mut self.options.network;
         self.seeds.iter_mut().chain(&mut network.proxy).for_each(|url| *url = redact::url(url));
+        network.middleware.iter_mut().for_each(crate::middleware::spec::redact);
         network.header.iter_mut().for_each(|line| *line = redact::header(line));
         self
     }

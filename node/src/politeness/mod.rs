@@ -2,7 +2,10 @@
 //! ([`retry_after`]). What it learns is kept with the replicated key, so that it outlives the node. No timers here.
 
 mod pace;
+mod rejection;
 mod retry_after;
 
 pub use pace::{BreakerState, FetchResult, HostPace, PaceRules};
+pub use rejection::RejectionRules;
+pub(crate) use rejection::{RejectionBreaker, Transition};
 pub use retry_after::retry_after;

@@ -176,6 +176,7 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Ending> {
     let name = name.ok_or_else(|| Usage(anyhow::anyhow!("--name is missing, also in the job file")))?;
     let mut seeds = seeds.or_else_from(from_file.seeds);
     let mut options = options.or_else_from(from_file.options);
+    crate::middleware::spec::inline_files(&mut options.network.middleware).map_err(Usage)?;
     if let Some(path) = options.rules.take() {
         options.rules_text = Some(crate::items::RuleVersion::load(&path).map_err(Usage)?.text);
     }

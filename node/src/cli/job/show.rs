@@ -14,6 +14,8 @@ const LOOK: Duration = Duration::from_millis(500);
 const SILENT_MS: u64 = 3_000;
 /// A job counts as failed once it has been for so long: nodes try again every five seconds, and its cause may just be gone.
 const FAILED_FOR: Duration = Duration::from_secs(12);
+/// Open breakers that the text form lists.
+const MAX_BREAKERS: usize = 20;
 /// How often a line is printed.
 const LINE: Duration = Duration::from_secs(5);
 
@@ -83,7 +85,7 @@ fn state(job: &v1::Job) -> &'static str {
 fn line(job: &v1::Job) -> String {
     let counts = job.counts.unwrap_or_default();
     format!(
-        "{} {}: {} pages, {}, {} URLs known, {} wait, {} in work, {} given up, {} hosts",
+        "{} {}: {} pages, {}, {} URLs known, {} wait, {} in work, {} given up, {} hosts{}",
         job.name,
         state(job),
         HumanCount(counts.pages),
@@ -93,6 +95,7 @@ fn line(job: &v1::Job) -> String {
         HumanCount(counts.leased),
         HumanCount(counts.dead),
         HumanCount(counts.hosts),
+        crate::cli::progress::blocked(job.open_breakers.len() as u64),
     )
 }
 
@@ -103,6 +106,12 @@ pub(super) fn text(shown: &Shown) -> String {
     }
     if shown.job.state() == v1::JobState::Failed {
         text.push_str("; no node can work on it. They go on trying: see to the cause, or cancel the job");
+    }
+    for v1::OpenBreaker { host, reason, next_probe_in_ms } in
+        shown.job.open_breakers.iter().take(MAX_BREAKERS)
+    {
+        let wait = humantime::format_duration(Duration::from_secs(next_probe_in_ms / 1_000));
+        let _ = write!(text, "\n  {host}: circuit breaker open ({reason}), next probe in {wait}");
     }
     for (node, reply) in &shown.nodes {
         // Writing to a string cannot fail.
@@ -141,6 +150,7 @@ pub(super) fn json(shown: &Shown) -> Value {
             Err(error) => json!({"node": node, "error": error}),
         })
         .collect();
+    let breaker = |it: &v1::OpenBreaker| json!({"host": it.host, "reason": it.reason, "next_probe_in_ms": it.next_probe_in_ms});
     json!({
         "name": name,
         "state": state(&shown.job),
@@ -157,6 +167,7 @@ pub(super) fn json(shown: &Shown) -> Value {
         "lost": counts.lost,
         "hosts": counts.hosts,
         "hosts_leased": counts.hosts_leased,
+        "open_breakers": shown.job.open_breakers.iter().map(breaker).collect::<Value>(),
         "group": group,
         "seeds": seeds,
         "options": serde_json::from_str(options).unwrap_or(Value::Null),

@@ -82,6 +82,7 @@ impl Window {
             note.robots.iter_mut().for_each(|verdict| verdict.forget_times(now));
         }
         if note.run != self.run {
+            note.session.breaker.retry();
             if pace.failed_probes() >= self.limits.give_up_probes {
                 pace.reset_breaker();
             }
@@ -110,6 +111,8 @@ impl Window {
             lease_until: until,
             pace,
             robots,
+            session: note.session,
+            rejection_rules: self.rejection_rules,
             queue: VecDeque::new(),
             in_flight: 0,
             ready_left: grant.ready_left,

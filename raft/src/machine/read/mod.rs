@@ -267,6 +267,17 @@ impl<'a> State<'a> {
         })
     }
 
+    /// Keys with ready messages that cannot be leased for at least `min_hold_ms`, with their holds, the shortest first.
+    pub fn held_keys(&self, queue: QueueId, min_hold_ms: u64, limit: usize) -> Result<Vec<(Bytes, u64)>> {
+        let now = self.log_time()?;
+        let range = self.tables.times(Table::Schedule, queue, now.saturating_add(min_hold_ms), LogTime::MAX);
+        self.list(range, limit, |mut parts, _| {
+            parts.u64()?;
+            let due = parts.u64()?;
+            Ok((parts.bytes()?.into(), due.saturating_sub(now)))
+        })
+    }
+
     /// What a key's last owner left for the next.
     pub fn note(&self, queue: QueueId, key: &[u8]) -> Result<Option<Bytes>> {
         let found = self.reader.get(Family::State, &self.tables.of_key(Table::Note, queue, key))?;

@@ -1,8 +1,10 @@
 //! Ordinary sites and awkward servers: each is crawled whole, or the user is told why not.
 
+mod breaker;
 mod credentials;
 mod failures;
 mod groups;
+mod middleware;
 mod redirects;
 mod sitemaps;
 mod traps;

@@ -1,12 +1,12 @@
-//! Validates and normalizes the values of `--credentials-host`.
+//! Host patterns, as in `--credentials-host` and the `hosts` of middleware.
 
 use anyhow::Context as _;
-use url::Host;
+use url::{Host, Url};
 
 use super::redact;
 
 /// Returns `host`, `*.domain`, `host:port` or `scheme://host[:port]`, in lower case and punycode.
-pub(super) fn normalize(text: &str) -> anyhow::Result<String> {
+pub(crate) fn normalize(text: &str) -> anyhow::Result<String> {
     parse(&text.trim().to_ascii_lowercase()).with_context(|| {
         format!(
             "--credentials-host `{}` is not valid; use a form such as example.com, *.example.com, example.com:8443 or \
@@ -32,6 +32,19 @@ fn parse(text: &str) -> Option<String> {
         Host::Ipv4(_) | Host::Ipv6(_) => prefix != "*.",
     };
     valid.then(|| format!("{prefix}{host}{port}"))
+}
+
+/// Whether `[scheme://][*.]host[:port]` covers `url`.
+pub(crate) fn matches(pattern: &str, url: &Url) -> bool {
+    if pattern.contains("://") {
+        return Url::parse(pattern).is_ok_and(|origin| origin.origin() == url.origin());
+    }
+    let host = url.host_str().unwrap_or_default();
+    let with_port = format!("{host}:{}", url.port_or_known_default().unwrap_or_default());
+    [host, &with_port].into_iter().any(|name| match pattern.strip_prefix('*') {
+        Some(suffix) => suffix.starts_with('.') && name.ends_with(suffix),
+        None => name == pattern,
+    })
 }
 
 #[cfg(test)]

@@ -1,0 +1,133 @@
+//! The circuit breaker for a host that rejects the crawler with 403 or 429. A core.
+//!
+//! A run of rejections may only be a forbidden section. So the breaker first probes a page that the host has served, and
+//! opens only if that is rejected too.
+
+use super::FetchResult;
+
+/// Longest URL that is kept for probes.
+const MAX_PROBE_URL: usize = 2_048;
+
+/// When the breaker for 403 and 429 opens, and for how long.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RejectionRules {
+    /// Consecutive rejections that lead to a probe; 0 disables the breaker.
+    pub threshold: u32,
+    /// How long the breaker stays open.
+    pub cooldown_ms: u64,
+    /// Rejected half-open probes after which the host's URLs fail.
+    pub probes: u32,
+}
+
+/// A change of the breaker's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Transition {
+    Opened,
+    Closed,
+    GaveUp,
+}
+
+/// One host's breaker. It is replicated with the host state; the wait itself is the host's hold.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct RejectionBreaker {
+    #[prost(uint32, tag = "1")]
+    rejections: u32,
+    #[prost(uint32, tag = "2")]
+    rejected_probes: u32,
+    /// Of the last rejection.
+    #[prost(uint32, tag = "3")]
+    status: u32,
+    #[prost(uint64, tag = "4")]
+    given_up_until_ms: u64,
+    /// The last URL that the host served.
+    #[prost(string, tag = "5")]
+    served: String,
+}
+
+impl RejectionBreaker {
+    /// Whether the next request must be a probe, with no other in flight.
+    pub(crate) fn needs_probe(&self, rules: &RejectionRules) -> bool {
+        rules.threshold > 0 && self.rejections >= rules.threshold
+    }
+
+    /// Whether it is open or half-open.
+    pub(crate) fn is_tripped(&self) -> bool {
+        self.rejected_probes > 0
+    }
+
+    /// Whether the host's URLs fail without requests. A time that only another clock can have set does not count.
+    pub(crate) fn is_given_up(&self, rules: &RejectionRules, now_ms: u64) -> bool {
+        (1..=rules.cooldown_ms).contains(&self.given_up_until_ms.saturating_sub(now_ms))
+    }
+
+    /// Lets a host that was given up be probed again at once.
+    pub(crate) fn retry(&mut self) {
+        self.given_up_until_ms = 0;
+    }
+
+    pub(crate) fn reason(&self) -> String {
+        format!("status {}", self.status)
+    }
+
+    pub(crate) fn served(&self) -> &str {
+        &self.served
+    }
+
+    pub(crate) fn on_result(
+        &mut self,
+        rules: &RejectionRules,
+        url: &str,
+        result: FetchResult,
+        is_probe: bool,
+        now_ms: u64,
+    ) -> Option<Transition> {
+        match result {
+            FetchResult::Response { status: status @ (403 | 429), .. } => {
+                self.status = status.into();
+                self.rejections = self.rejections.saturating_add(1);
+                if !is_probe {
+                    return None;
+                }
+                self.rejected_probes = self.rejected_probes.saturating_add(1);
+                if self.rejected_probes <= rules.probes {
+                    return Some(Transition::Opened);
+                }
+                self.given_up_until_ms = now_ms.saturating_add(rules.cooldown_ms);
+                return Some(Transition::GaveUp);
+            }
+            FetchResult::Response { status: 200..=299 | 304, .. } if url.len() <= MAX_PROBE_URL => {
+                url.clone_into(&mut self.served)
+            }
+            FetchResult::Failed | FetchResult::Abandoned if !is_probe => return None,
+            // A probe without a response leaves the host to the retries and to the breaker for network errors.
+            _ => {}
+        }
+        self.rejections = 0;
+        (std::mem::take(&mut self.rejected_probes) > 0).then_some(Transition::Closed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Transition::*, *};
+
+    #[test]
+    fn only_a_rejected_probe_opens_it() {
+        let rules = RejectionRules { threshold: 2, cooldown_ms: 100, probes: 2 };
+        for (statuses, expected) in [
+            (&[403, 200, 403, 404, 429, 200][..], &[][..]),
+            (&[403, 403, 200, 403, 403, 200], &[]),
+            (&[403, 429, 403, 200, 403], &[Opened, Closed]),
+            (&[429, 429, 429, 429, 429], &[Opened, Opened, GaveUp]),
+        ] {
+            let mut breaker = RejectionBreaker::default();
+            let transitions = statuses.iter().filter_map(|&status| {
+                let result = FetchResult::Response { status, retry_after_ms: None };
+                breaker.on_result(&rules, "http://a/", result, breaker.needs_probe(&rules), 1_000)
+            });
+            assert_eq!(transitions.collect::<Vec<_>>(), expected, "{statuses:?}");
+            let given_up = [0, 1_000, 1_100].map(|now| breaker.is_given_up(&rules, now));
+            assert_eq!(given_up, [false, expected.contains(&GaveUp), false]);
+        }
+    }
+}
