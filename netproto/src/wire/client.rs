@@ -207,6 +207,8 @@ impl Client {
         let end = begun + options.deadline;
         let mut pause = PAUSE;
         let mut last = "nobody was asked".to_owned();
+        // A member's own reason, such as a lost quorum, says more than a failed connection to another member.
+        let mut explained: Option<(usize, String)> = None;
         let all = members.all();
         let held = favourite.load(Ordering::Relaxed);
         let first = held % all.len();
@@ -239,8 +241,16 @@ impl Client {
                             distrusted.push(reason.clone());
                         }
                         last = format!("{address}: {}", status.message());
+                        if std::error::Error::source(&status).is_none() {
+                            explained = Some((at, last.clone()));
+                        } else {
+                            explained.take_if(|(member, _)| *member == at);
+                        }
                     }
-                    Err(_) => return Err(self.no_answer(format!("{address}: no answer"))),
+                    Err(_) => {
+                        let silent = format!("{address}: no answer");
+                        return Err(self.no_answer(explained.map_or(silent, |(_, reason)| reason)));
+                    }
                 }
                 failed = true;
             }
@@ -250,7 +260,7 @@ impl Client {
                 return Err(ClientError::Distrusted(reason));
             }
             if Instant::now() + pause >= end {
-                return Err(self.no_answer(last));
+                return Err(self.no_answer(explained.map_or(last, |(_, reason)| reason)));
             }
             sleep(pause).await;
             pause = (pause * 2).min(if electing { ELECTION_PAUSE } else { LONGEST_PAUSE });

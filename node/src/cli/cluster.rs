@@ -1,5 +1,9 @@
 //! `dolomedes cluster …`: looking at a cluster and changing who belongs to it, through any member.
 
+mod health;
+mod node_ref;
+mod status;
+
 use std::{
     io::Write as _,
     time::{Duration, Instant},
@@ -8,9 +12,12 @@ use std::{
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use dolomedes_netproto::wire::{Client, v1};
-use dolomedes_raft::version::{self, FIRST_CLUSTER_VERSION};
-use serde_json::{Value, json};
 
+use self::{
+    health::HealthArgs,
+    node_ref::NodeRef,
+    status::{Report, node_as_json, node_as_text},
+};
 use super::{
     Ending,
     to::To,
@@ -45,6 +52,8 @@ enum ClusterCommand {
         #[arg(long)]
         local: bool,
     },
+    /// Exit with 0 if the cluster can serve requests, or else with 1 and the reason
+    Health(HealthArgs),
     /// List the nodes: ID, role, address, release and time since the last heartbeat
     Members {
         #[command(flatten)]
@@ -60,15 +69,15 @@ enum ClusterCommand {
         /// The node's records are already exported, so do not fetch its pages again
         #[arg(long)]
         exported: bool,
-        /// Node ID
-        node: u64,
+        /// Node ID or address
+        node: NodeRef,
     },
     /// Move a node's leaderships and hosts to other nodes, and its votes if there is a spare node
     Drain {
         #[command(flatten)]
         to: To,
-        /// Node ID
-        node: u64,
+        /// Node ID or address
+        node: NodeRef,
         /// End the drain, so that the node can vote, lead and crawl again
         #[arg(long)]
         undo: bool,
@@ -79,8 +88,8 @@ enum ClusterCommand {
         to: To,
         /// Group number
         group: u32,
-        /// ID of the new leader
-        node: u64,
+        /// ID or address of the new leader
+        node: NodeRef,
     },
     /// Create, list and revoke join tokens and access tokens
     #[command(subcommand)]
@@ -99,15 +108,10 @@ pub(super) fn run(args: ClusterArgs) -> anyhow::Result<Ending> {
 async fn carry_out(command: ClusterCommand) -> anyhow::Result<Ending> {
     let said = match command {
         ClusterCommand::Status { to, json, local } => {
-            let client = to.client()?;
-            let status = match local {
-                true => client.status_seen_by_member().await?,
-                false => client.status().await.context(
-                    "cannot get the cluster status; `--local` shows one node's view without a leader",
-                )?,
-            };
-            if json { serde_json::to_string(&as_json(&status))? } else { as_text(&status) }
+            let report = Report::fetch(&to.client()?, local).await?;
+            if json { report.json().to_string() } else { report.text() }
         }
+        ClusterCommand::Health(args) => return health::run(args).await,
         ClusterCommand::Members { to, json } => {
             let status = to.client()?.status().await?;
             let line = |node| if json { node_as_json(node).to_string() } else { node_as_text(node) };
@@ -115,6 +119,7 @@ async fn carry_out(command: ClusterCommand) -> anyhow::Result<Ending> {
         }
         ClusterCommand::Remove { to, exported, node } => {
             let client = to.client()?;
+            let node = node.id(&client).await?;
             let others = give_away(&client, node).await?;
             let recalled = client.remove_node(node, exported).await?;
             let again = match recalled {
@@ -132,7 +137,9 @@ async fn carry_out(command: ClusterCommand) -> anyhow::Result<Ending> {
             }
         }
         ClusterCommand::Drain { to, node, undo } => {
-            to.client()?.drain_node(v1::DrainNodeRequest { node, undo, for_good: false }).await?;
+            let client = to.client()?;
+            let node = node.id(&client).await?;
+            client.drain_node(v1::DrainNodeRequest { node, undo, for_good: false }).await?;
             match undo {
                 false => format!(
                     "node {node} is draining: its leaderships and hosts move to other nodes, and its votes if there is a spare node"
@@ -141,7 +148,9 @@ async fn carry_out(command: ClusterCommand) -> anyhow::Result<Ending> {
             }
         }
         ClusterCommand::Transfer { to, group, node } => {
-            to.client()?.transfer_leader(group, node).await?;
+            let client = to.client()?;
+            let node = node.id(&client).await?;
+            client.transfer_leader(group, node).await?;
             format!("node {node} leads group {group}")
         }
         ClusterCommand::Token(command) => token::carry_out(command).await?,
@@ -213,132 +222,4 @@ async fn until(
         }
         tokio::time::sleep(LOOK).await;
     }
-}
-
-fn role(node: &v1::Node) -> &'static str {
-    match node.role() {
-        v1::Role::Voter => "voter",
-        v1::Role::Learner => "learner",
-        v1::Role::Worker => "worker",
-        v1::Role::Unspecified => "unknown",
-    }
-}
-
-/// The node's release without the cluster version suffix.
-fn release(node: &v1::Node) -> &str {
-    version::parse(&node.version).0
-}
-
-/// The newest cluster version that the node supports. A local status does not include it.
-fn max_cluster_version(node: &v1::Node) -> Option<u32> {
-    (!node.version.is_empty()).then(|| version::supported(&node.version))
-}
-
-/// The cluster version. Nodes of the first release do not report one.
-fn cluster_version(status: &v1::StatusReply) -> u32 {
-    status.cluster_version.max(FIRST_CLUSTER_VERSION)
-}
-
-/// Names the nodes that hold back the cluster version, if any do.
-fn upgrade_notice(nodes: &[v1::Node]) -> Option<String> {
-    let newest = nodes.iter().filter_map(max_cluster_version).max()?;
-    let outdated = nodes.iter().filter(|node| max_cluster_version(node) < Some(newest));
-    let outdated: Vec<String> = outdated.map(|node| format!("node {}", node.id)).collect();
-    (!outdated.is_empty())
-        .then(|| format!("to reach cluster version {newest}, upgrade {}", outdated.join(", ")))
-}
-
-fn node_as_json(node: &v1::Node) -> Value {
-    json!({
-        "id": node.id,
-        "address": node.address,
-        "role": role(node),
-        "version": release(node),
-        "max_cluster_version": max_cluster_version(node),
-        "silent_ms": node.silent_ms,
-        "draining": node.draining,
-    })
-}
-
-fn node_as_text(node: &v1::Node) -> String {
-    let silent = match node.silent_ms / 1_000 {
-        0 => "-".to_owned(),
-        seconds => format!("{seconds}s"),
-    };
-    format!("{:<6} {:<8} {:<24} {:<10} {silent}", node.id, role(node), node.address, release(node))
-}
-
-fn as_json(status: &v1::StatusReply) -> Value {
-    let nodes: Vec<Value> = status.nodes.iter().map(node_as_json).collect();
-    let groups: Vec<Value> = status
-        .groups
-        .iter()
-        .map(|group| {
-            let members: Vec<Value> = group
-                .members
-                .iter()
-                .map(|member| json!({"node": member.node, "votes": member.votes, "behind": member.behind}))
-                .collect();
-            json!({
-                "group": group.group,
-                "leader": (group.leader != 0).then_some(group.leader),
-                "term": group.term,
-                "last_index": group.last_index,
-                "applied_index": group.applied_index,
-                "members": members,
-                "changing": group.changing,
-            })
-        })
-        .collect();
-    json!({
-        "cluster": status.cluster,
-        "cluster_version": cluster_version(status),
-        "answered_by": status.answered_by,
-        "nodes": nodes,
-        "groups": groups,
-    })
-}
-
-fn as_text(status: &v1::StatusReply) -> String {
-    let mut lines = vec![format!("cluster {} (cluster version {})", status.cluster, cluster_version(status))];
-    for node in &status.nodes {
-        let leads: Vec<String> = status
-            .groups
-            .iter()
-            .filter(|group| group.leader == node.id)
-            .map(|group| group.group.to_string())
-            .collect();
-        let versions = max_cluster_version(node)
-            .map(|max| format!("{} (supports version {max})  ", release(node)))
-            .unwrap_or_default();
-        lines.push(format!(
-            "  node {:<6} {:<8} {:<24} {versions}{}{}{}",
-            node.id,
-            role(node),
-            node.address,
-            if leads.is_empty() { String::new() } else { format!("leads {} ", leads.join(", ")) },
-            if node.draining { "draining " } else { "" },
-            if node.silent_ms > 2_000 {
-                format!("silent for {} s", node.silent_ms / 1_000)
-            } else {
-                String::new()
-            },
-        ));
-    }
-    for group in &status.groups {
-        let behind: Vec<String> = group
-            .members
-            .iter()
-            .filter(|member| member.node != group.leader)
-            .map(|member| format!("node {} lag {}", member.node, member.behind))
-            .collect();
-        let leader = match group.leader {
-            0 => "no leader".to_owned(),
-            leader => format!("led by node {leader}, last index {}", group.last_index),
-        };
-        let changing = if group.changing { "; membership change in progress" } else { "" };
-        lines.push(format!("  group {:<3} {leader}; {}{changing}", group.group, behind.join(", ")));
-    }
-    lines.extend(upgrade_notice(&status.nodes));
-    lines.join("\n")
 }

@@ -19,8 +19,8 @@ use crate::keys::Keys;
 
 #[derive(Args)]
 pub(super) struct To {
-    /// Comma-separated addresses of cluster members; the first that answers is used
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required_unless_present = "data_dir")]
+    /// Comma-separated addresses of cluster members; the first that answers is used [env: DOLOMEDES_TO]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     to: Vec<String>,
     /// Access token; also verifies the cluster's identity
     #[arg(long, value_name = "TOKEN", env = "DOLOMEDES_TOKEN", hide_env_values = true)]
@@ -38,9 +38,24 @@ impl To {
         let local = self.data_dir.as_deref().map(local).transpose()?;
         let members = match &local {
             Some((address, _)) if self.to.is_empty() => vec![address.clone()],
-            _ => self.to.clone(),
+            _ => self.addresses()?,
         };
         self.client_to(&members, local)
+    }
+
+    /// `--to`, or else `DOLOMEDES_TO`. Read here and not by clap, so that `--data-dir` overrides the variable too.
+    fn addresses(&self) -> Result<Vec<String>, Usage> {
+        let list = match self.to.as_slice() {
+            [] => std::env::var("DOLOMEDES_TO").unwrap_or_default(),
+            given => given.join(","),
+        };
+        let addresses: Vec<_> = list.split(',').flat_map(str::split_whitespace).map(str::to_owned).collect();
+        if addresses.is_empty() {
+            return Err(Usage(anyhow!(
+                "a cluster address is required: pass --to HOST:PORT, set DOLOMEDES_TO, or pass a local node's --data-dir"
+            )));
+        }
+        Ok(addresses)
     }
 
     fn client_to(
@@ -66,7 +81,7 @@ impl To {
                 let seat = Seat::load(dir)?.context("the directory has no node any more")?;
                 Ok(seat.advertise)
             }
-            _ => Ok(self.to.join(",")),
+            _ => Ok(self.addresses()?.join(",")),
         }
     }
 

@@ -1,0 +1,64 @@
+//! `dolomedes cluster health`: one line and an exit code, for scripts and probes.
+
+use std::io::Write as _;
+
+use anyhow::Context as _;
+use clap::Args;
+use dolomedes_netproto::wire::{
+    Client, ClientError,
+    v1::{self, monitor_client::MonitorClient},
+};
+use tonic::{Code, Status};
+
+use crate::{
+    cli::{Ending, to::To},
+    health::{NO_QUORUM, STARTING},
+};
+
+#[derive(Args)]
+pub(super) struct HealthArgs {
+    #[command(flatten)]
+    to: To,
+    /// Also exit with 1 if any node is down
+    #[arg(long)]
+    strict: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Ending> {
+    let health = match fetch(&args.to.client()?).await {
+        Err(error @ ClientError::NoAnswer { .. }) => not_ready(format!("unreachable: {error}")),
+        Err(ClientError::Refused(status)) if status.code() == Code::Unimplemented => {
+            anyhow::bail!(
+                "the node is too old to report health; upgrade it, or use `dolomedes cluster status`"
+            )
+        }
+        other => other?,
+    };
+    let text = if args.json { serde_json::to_string(&health)? } else { health.summary };
+    writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
+    let passed = health.ready && (!args.strict || health.nodes.iter().all(|node| node.up));
+    Ok(if passed { Ending::Done } else { Ending::Failed })
+}
+
+/// The view of the first member that has one.
+pub(super) async fn fetch(client: &Client) -> Result<v1::HealthReply, ClientError> {
+    let call = |connection| async move {
+        match MonitorClient::new(connection).health(v1::HealthRequest {}).await {
+            Ok(reply) if reply.get_ref().groups.is_empty() => Err(Status::unavailable(STARTING)),
+            Ok(reply) => Ok(reply.into_inner()),
+            // Tokens cannot be verified without a quorum, and the refusal is the answer.
+            Err(status) if status.message().starts_with(NO_QUORUM) => {
+                Ok(not_ready(status.message().to_owned()))
+            }
+            Err(status) => Err(status),
+        }
+    };
+    client.with_members(call).await
+}
+
+fn not_ready(summary: String) -> v1::HealthReply {
+    v1::HealthReply { summary, ..Default::default() }
+}

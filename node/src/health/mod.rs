@@ -1,0 +1,130 @@
+//! The health of a cluster as one node sees it. Each second the node asks every member for its local status and makes a
+//! linearizable read in every group, so the result needs no leader and is as good on a worker as on a voter.
+
+mod assess;
+mod stall;
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use axum::{
+    extract::{Request, State},
+    middleware::Next,
+    response::Response,
+};
+use dolomedes_netproto::{
+    peer::{Member, Security},
+    wire::{
+        CALLING_NODE, node_channel,
+        v1::{self, cluster_client::ClusterClient},
+    },
+};
+use dolomedes_raft::cluster::{ClusterNode, META};
+use futures_util::future::join_all;
+use tokio::{sync::watch, time::timeout};
+use tonic::{Code, Status, transport::Channel};
+
+use self::assess::{Assessor, Probe, Round};
+pub(crate) use self::{
+    assess::{DISK_STALLED, NO_QUORUM, STARTING},
+    stall::StallDetector,
+};
+
+/// Time between two rounds of probes.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A handle to the latest result. Probing ends when the last handle is dropped.
+#[derive(Clone)]
+pub(crate) struct Monitor(watch::Receiver<Arc<v1::HealthReply>>);
+
+impl Monitor {
+    pub(crate) fn start(node: Arc<ClusterNode>, security: Security) -> Self {
+        let starting =
+            v1::HealthReply { summary: STARTING.into(), answered_by: node.number(), ..Default::default() };
+        let (publish, latest) = watch::channel(Arc::new(starting));
+        let mut assessor = Assessor::new(node.number());
+        let mut prober = Prober { node, security, channels: BTreeMap::new(), stalls: BTreeMap::new() };
+        tokio::spawn(async move {
+            while publish.send(Arc::new(assessor.assess(&prober.round().await))).is_ok() {
+                tokio::time::sleep(INTERVAL).await;
+            }
+        });
+        Self(latest)
+    }
+
+    pub(crate) fn current(&self) -> Arc<v1::HealthReply> {
+        self.0.borrow().clone()
+    }
+}
+
+/// Middleware for the gRPC API: while there is no quorum, `UNAVAILABLE` says so and names the nodes that are down.
+pub(crate) async fn explain_outage(State(monitor): State<Monitor>, request: Request, next: Next) -> Response {
+    let public = request.uri().path().starts_with("/dolomedes.v1.");
+    let response = next.run(request).await;
+    if public
+        && let Some(status) = Status::from_header_map(response.headers())
+        && status.code() == Code::Unavailable
+    {
+        let health = monitor.current();
+        if health.groups.iter().any(|group| !group.quorum) {
+            return Status::unavailable(health.summary.clone()).into_http();
+        }
+    }
+    response
+}
+
+struct Prober {
+    node: Arc<ClusterNode>,
+    security: Security,
+    /// By node and address. `None`: the address is invalid.
+    channels: BTreeMap<(u64, String), Option<Channel>>,
+    stalls: BTreeMap<u32, StallDetector>,
+}
+
+impl Prober {
+    async fn round(&mut self) -> Round {
+        self.follow_membership();
+        let node = &self.node;
+        let groups = || std::iter::once(META).chain(node.queue_groups());
+        let probes = join_all(self.channels.iter().map(|((id, address), channel)| async move {
+            let view = match channel {
+                _ if *id == node.number() => Some(crate::api::local_status(node).groups),
+                Some(channel) => remote_view(channel.clone(), node.number()).await,
+                None => None,
+            };
+            Probe { node: *id, address: address.clone(), view }
+        }));
+        // Looking up a queue that cannot exist is the cheapest read that needs a quorum.
+        let reads = join_all(groups().map(|group| async move {
+            (group, matches!(timeout(PROBE_TIMEOUT, node.queue(group, "")).await, Ok(Ok(_))))
+        }));
+        let (probes, reads) = tokio::join!(probes, reads);
+        let mut disk_stalled = *node.disk_hangs().borrow();
+        for group in groups().filter_map(|group| node.group(group)) {
+            disk_stalled |= self.stalls.entry(group.number()).or_default().observe(&group.metrics());
+        }
+        Round { at: Instant::now(), probes, reads, disk_stalled }
+    }
+
+    fn follow_membership(&mut self) {
+        let members = self.node.members();
+        self.channels.retain(|(id, address), _| members.get(id) == Some(address));
+        for member in members {
+            self.channels.entry(member).or_insert_with_key(|(id, address)| {
+                let to = Member { cluster: self.node.cluster(), node: *id };
+                node_channel(address, to, &self.security, PROBE_TIMEOUT)
+            });
+        }
+    }
+}
+
+async fn remote_view(channel: Channel, caller: u64) -> Option<Vec<v1::Group>> {
+    let mut request = tonic::Request::new(v1::StatusRequest { local: true });
+    request.metadata_mut().insert(CALLING_NODE, caller.into());
+    let reply = timeout(PROBE_TIMEOUT, ClusterClient::new(channel).status(request)).await.ok()?.ok()?;
+    Some(reply.into_inner().groups)
+}

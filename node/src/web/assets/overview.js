@@ -1,0 +1,76 @@
+// The cluster's page: jobs, nodes and Raft groups.
+
+import { h } from "./dom.js";
+import {
+  UNKNOWN, backlog, badge, card, clipped, count, duration, empty, percent, plural, progress, stateBadge, table,
+} from "./widgets.js";
+
+const STATE_ORDER = ["failed", "running", "paused", "finished", "cancelled"];
+
+function totals({ nodes, groups }, jobs) {
+  const tile = (title, value) => h("section.card.metric", h("h2", title), h("p", h("strong", value)));
+  const share = (all, test) => (all ? `${all.filter(test).length} of ${all.length}` : UNKNOWN);
+  return h(
+    "div.grid.four",
+    tile("Nodes up", share(nodes, (node) => node.up)),
+    tile("Groups available", share(groups, (group) => group.available)),
+    tile("Jobs running", share(jobs, (job) => job.state === "running")),
+    tile("Pages fetched", jobs ? count(jobs.reduce((sum, job) => sum + job.counts.pages, 0)) : UNKNOWN),
+  );
+}
+
+function jobTable(jobs) {
+  if (!jobs) return empty("Jobs cannot be listed until every group has a leader.");
+  const link = (job) => h("a.clip", { href: `#/jobs/${job.name}` }, job.name);
+  const done = ({ counts }) =>
+    h("div.inline", progress(counts), percent((counts.done + counts.dead) / (counts.urls || 1)));
+  return table(
+    jobs.toSorted((a, b) => STATE_ORDER.indexOf(a.state) - STATE_ORDER.indexOf(b.state)),
+    [
+      ["Job", (job) => [link(job), clipped(job.seed, "sub")], "grow"],
+      ["State", stateBadge],
+      ["Known URLs finished", done, "wide"],
+      ["Pages", (job) => count(job.counts.pages), "num"],
+      ["Backlog", (job) => count(backlog(job.counts)), "num.wide"],
+      ["Dead letters", (job) => count(job.counts.dead), "num.wide"],
+    ],
+    ["No jobs yet. Submit one:", h("code", "dolomedes job submit --name docs --seed https://example.com/")],
+  );
+}
+
+function nodeTable({ nodes, groups, answered_by }) {
+  const name = (node) => [`Node ${node.id}`, node.id === answered_by && h("small", " this node")];
+  const health = (node) => (node.up ? badge("good", "up") : badge("bad", `down for ${duration(node.silent_ms)}`));
+  const led = (node) => groups.filter((group) => group.leader === node.id).map((group) => group.group);
+  return table(nodes, [
+    ["Node", (node) => [name(node), clipped(node.address, "sub")], "grow"],
+    ["Health", health],
+    ["Role", (node) => node.role],
+    ["Leads groups", (node) => led(node).join(", ") || UNKNOWN, "num.wide"],
+  ], "Probing the nodes…");
+}
+
+function groupTable({ nodes, groups }) {
+  const health = (group) =>
+    group.available ? badge("good", "available") : badge("bad", group.quorum ? "no leader" : "no quorum");
+  const isUp = (replica) => nodes.some((node) => node.id === replica.node && node.up);
+  const voters = (group) => group.replicas.filter((replica) => replica.votes);
+  const lag = (group) => (group.leader ? count(Math.max(0, ...group.replicas.map(({ lag }) => lag))) : UNKNOWN);
+  return table(groups, [
+    ["Group", (group) => [group.group, group.group === 0 && h("small", " meta")]],
+    ["Health", health],
+    ["Leader", (group) => (group.leader ? `Node ${group.leader}` : UNKNOWN)],
+    ["Voters up", (group) => `${voters(group).filter(isUp).length} of ${voters(group).length}`, "num"],
+    ["Term", (group) => count(group.term), "num.wide"],
+    ["Max lag", lag, "num.wide"],
+  ], "Probing the groups…");
+}
+
+export function overviewPage({ health, jobs }) {
+  return [
+    h("div.title", h("div", h("h1", "Cluster"), h("p.sub", `As seen from node ${health.answered_by}`))),
+    totals(health, jobs),
+    card("Jobs", jobTable(jobs), jobs?.length > 0 && h("small", plural(jobs.length, "job"))),
+    h("div.grid.two", card("Nodes", nodeTable(health)), card("Raft groups", groupTable(health))),
+  ];
+}

@@ -1,0 +1,56 @@
+// Formats and building blocks that the pages share.
+
+import { h } from "./dom.js";
+
+export const UNKNOWN = "–";
+export const count = new Intl.NumberFormat("en").format;
+export const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 }).format;
+// Rounded down, so that a few failures never show as 100%.
+export const percent = (ratio) => `${Math.floor(ratio * 1000 + 1e-6) / 10}%`;
+export const clock = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" }).format;
+export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+export const backlog = (counts) => counts.ready + counts.delayed + counts.leased;
+
+export function duration(ms) {
+  if (ms < 999.5) return `${compact(Number(ms.toFixed(1)))} ms`;
+  if (ms < 120e3) return `${compact(ms / 1e3)} s`;
+  return ms < 7200e3 ? `${Math.round(ms / 60e3)} min` : `${Math.round(ms / 3600e3)} h`;
+}
+
+export function bytes(size) {
+  const power = Math.min(4, Math.floor(Math.log10(Math.max(size, 1)) / 3));
+  return `${compact(size / 1000 ** power)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
+}
+
+const STATE_TONES = { running: "good", paused: "warn", failed: "bad", finished: "info" };
+
+export const badge = (tone, text) => h(`span.badge.${tone}`, text);
+export const stateBadge = (job) =>
+  badge(STATE_TONES[job.state] ?? "", job.budget_reached ? "budget reached" : job.state);
+export const empty = (...content) => h("div.empty", content);
+/** One line of text that may be too long for its place. */
+export const clipped = (text, style = "") => h(`div.clip.${style}`, { title: text }, text);
+
+export const card = (title, body, aside) =>
+  h("section.card", { "aria-label": title }, h("header", h("h2", title), aside), body);
+
+/** A horizontal bar of [tone, amount] segments. */
+export function bar(total, ...segments) {
+  let end = 0;
+  const rects = segments.map(([tone, amount]) => {
+    const x = end;
+    end += total > 0 ? (100 * amount) / total : 0;
+    return h(`rect.${tone}`, { x: `${x}%`, width: `${end - x}%`, height: "100%" });
+  });
+  return h("svg.bar", { "aria-hidden": true }, rects);
+}
+
+export const progress = (counts) => bar(counts.urls, ["accent", counts.done], ["bad", counts.dead]);
+
+/** A column is [heading, cell of a row, classes]: "num" aligns right, "grow" fills, "wide" hides on phones. */
+export function table(rows, columns, whenEmpty) {
+  if (rows.length === 0) return empty(whenEmpty);
+  const head = h("tr", columns.map(([heading, , style = ""]) => h(`th.${style}`, { scope: "col" }, heading)));
+  const line = (row) => h("tr", columns.map(([, cell, style = ""]) => h(`td.${style}`, cell(row))));
+  return h("div.scroll", h("table", h("thead", head), h("tbody", rows.map(line))));
+}
