@@ -5,7 +5,7 @@ use std::{env, error::Error, fs, path::PathBuf};
 /// What nodes say to each other, below `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The public API.
-const API: [&str; 7] = [
+const API: [&str; 8] = [
     "dolomedes/v1/queue.proto",
     "dolomedes/v1/cluster.proto",
     "dolomedes/v1/jobs.proto",
@@ -13,6 +13,22 @@ const API: [&str; 7] = [
     "dolomedes/v1/registry.proto",
     "dolomedes/v1/checkpoint.proto",
     "dolomedes/v1/snapshot.proto",
+    "dolomedes/v1/monitor.proto",
+];
+/// Messages that the dashboard and `cluster health` show as JSON.
+const AS_JSON: [&str; 12] = [
+    "HealthReply",
+    "NodeHealth",
+    "GroupHealth",
+    "ReplicaHealth",
+    "SlowHost",
+    "BlockedHost",
+    "RecentPage",
+    "RecentItem",
+    "SinkActivity",
+    "JobCounts",
+    "JobOnNodeReply",
+    "LogLine",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -26,6 +42,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     let api = protox::compile(API, ["proto"])?;
     let descriptors = PathBuf::from(env::var("OUT_DIR")?).join("dolomedes_v1.bin");
     fs::write(descriptors, prost::Message::encode_to_vec(&api))?;
-    tonic_prost_build::configure().bytes(".").compile_fds(api)?;
+    let mut builder = tonic_prost_build::configure().bytes(".").btree_map(".");
+    for message in AS_JSON {
+        builder =
+            builder.message_attribute(format!(".dolomedes.v1.{message}"), "#[derive(serde::Serialize)]");
+    }
+    builder.compile_fds(api)?;
     Ok(())
 }

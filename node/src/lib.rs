@@ -9,6 +9,7 @@ pub mod config;
 pub mod crawl;
 mod descriptors;
 pub mod extract;
+mod health;
 mod items;
 mod jobs;
 mod keys;
@@ -24,5 +25,6 @@ mod snapshot;
 pub mod totals;
 pub mod trap;
 pub mod url;
+mod web;
 
 pub use items::EXTRACTION_THREAD;

@@ -185,7 +185,7 @@ impl Cluster for ClusterService {
 }
 
 /// The cluster as this node sees it by itself.
-fn seen_here(node: &ClusterNode) -> v1::StatusReply {
+pub(crate) fn seen_here(node: &ClusterNode) -> v1::StatusReply {
     let (picture, members) = (node.seen_here(), node.members());
     let numbers = members.keys().copied().collect();
     let describe =

@@ -318,7 +318,7 @@ fn no_job(name: &str) -> Status {
     Status::not_found(format!("there is no job `{name}`"))
 }
 
-fn describe(group: u32, info: QueueInfo, spec: Option<&Bytes>) -> v1::Job {
+pub(crate) fn describe(group: u32, info: QueueInfo, spec: Option<&Bytes>) -> v1::Job {
     let state = match info.state {
         QueueState::Running => v1::JobState::Running,
         QueueState::Paused => v1::JobState::Paused,

@@ -7,6 +7,7 @@ mod feed;
 mod gate;
 mod jobs;
 mod locks;
+mod monitor;
 mod queues;
 mod registry;
 mod snapshots;
@@ -39,7 +40,13 @@ use tonic::{
     transport::Channel,
 };
 
-use crate::{jobs::Jobs, keys::Authority, snapshot::Taker};
+pub(crate) use self::{cluster::seen_here as local_status, jobs::describe as describe_job};
+use crate::{
+    health::{Monitor, explain_outage},
+    jobs::Jobs,
+    keys::Authority,
+    snapshot::Taker,
+};
 
 /// Bytes of a message, either way: a put or a grant of 1 MiB, with room for what frames it.
 const MESSAGE_BYTES: usize = 8 << 20;
@@ -70,7 +77,7 @@ pub(crate) struct Api {
 /// If the descriptions of the services cannot be read.
 pub(crate) async fn services(
     node: Arc<ClusterNode>,
-    (jobs, taker): (Arc<Jobs>, Taker),
+    (jobs, taker, monitor): (Arc<Jobs>, Taker, Monitor),
     process: u128,
     security: Security,
     authority: Option<Arc<Authority>>,
@@ -85,6 +92,8 @@ pub(crate) async fn services(
         .max_encoding_message_size(MESSAGE_BYTES);
     let cluster = cluster::ClusterService { api: api.clone(), jobs: jobs.clone() };
     let cluster = v1::cluster_server::ClusterServer::new(cluster);
+    let explaining = axum::middleware::from_fn_with_state(monitor.clone(), explain_outage);
+    let monitor = monitor::MonitorService { api: api.clone(), jobs: jobs.clone(), monitor };
     let feeds = feed::Feeds::new();
     tokio::spawn(feeds.clone().run(api.node.clone()));
     let locks = locks::LockService { api: api.clone(), feeds: feeds.clone() };
@@ -125,6 +134,7 @@ pub(crate) async fn services(
         .add_service(registry)
         .add_service(checkpoints)
         .add_service(snapshots)
+        .add_service(v1::monitor_server::MonitorServer::new(monitor))
         .add_service(served)
         .add_service(reflection)
         .add_service(first_reflection);
@@ -134,7 +144,7 @@ pub(crate) async fn services(
         Some(gate) => routes.layer(gate::Gated(gate)),
         None => routes,
     };
-    Ok(routes.layer(answering).into())
+    Ok(routes.layer(explaining).layer(answering).into())
 }
 
 impl Api {
@@ -344,7 +354,7 @@ fn refused(refusal: &Refusal) -> Status {
 }
 
 /// Reads what was committed before the call.
-async fn read<T: Send + 'static>(
+pub(crate) async fn read<T: Send + 'static>(
     group: &Group,
     read: impl FnOnce(&State<'_>) -> dolomedes_storage::Result<T> + Send + 'static,
 ) -> Result<T, Status> {

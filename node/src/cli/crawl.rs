@@ -10,26 +10,39 @@ use super::{Ending, Usage, progress};
 use crate::{
     config::{self, CrawlConfig, CrawlOptions},
     crawl::{self, End, Summary, Watch},
+    web::{self, CrawlBackend, HttpArgs},
 };
 
+#[derive(clap::Args)]
+pub(super) struct CrawlArgs {
+    #[command(flatten)]
+    options: CrawlOptions,
+    #[command(flatten)]
+    http: HttpArgs,
+}
+
 /// Runs the command.
-pub(super) fn run(options: CrawlOptions) -> anyhow::Result<Ending> {
+pub(super) fn run(CrawlArgs { options, http }: CrawlArgs) -> anyhow::Result<Ending> {
     let config = config::resolve::resolve(options).map_err(Usage)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("crawl")
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let ending = runtime.block_on(crawl_and_report(config));
+    let ending = runtime.block_on(crawl_and_report(config, &http));
     // Tasks may still hold the engine, whose threads must end before the process does.
     runtime.shutdown_timeout(Duration::from_secs(2));
     ending
 }
 
-async fn crawl_and_report(config: CrawlConfig) -> anyhow::Result<Ending> {
+async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Result<Ending> {
     let watch = Arc::new(Watch::default());
     let stop = CancellationToken::new();
     let signalled = tokio::spawn(signals(stop.clone(), watch.clone())?);
+    let server = web::Server::start(http).await?;
+    if let Some(server) = &server {
+        server.attach(CrawlBackend::new(watch.clone(), &config.job.seeds));
+    }
     let output = config.output;
     let screen = indicatif::MultiProgress::new();
     let shown =

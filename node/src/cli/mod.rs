@@ -47,7 +47,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Crawl from one or more URLs; the same command resumes after a stop or a crash
-    Crawl(Box<crate::config::CrawlOptions>),
+    Crawl(Box<crawl::CrawlArgs>),
     /// Fetch one URL and show its redirects, protocol, TLS, timings, headers and robots.txt verdict
     Fetch(Box<fetch::FetchArgs>),
     /// Check and try extraction rules, and publish them to a job

@@ -21,9 +21,11 @@ use super::{Ending, Usage, time::time};
 use crate::{
     api,
     clock::Clock,
+    health::Monitor,
     jobs::Jobs,
     keys::random,
     snapshot::{Place, Taker, schedule},
+    web,
 };
 
 /// Most groups beside group 0: each costs timers and threads' time on every node.
@@ -67,6 +69,8 @@ pub(super) struct NodeArgs {
     /// Number of snapshots to keep
     #[arg(long, value_name = "N", default_value_t = 28, requires = "snapshots", value_parser = super::snapshot::keep)]
     keep_snapshots: usize,
+    #[command(flatten)]
+    http: web::HttpArgs,
 }
 
 /// Runs the command.
@@ -99,6 +103,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Ending> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
     let place = args.snapshots.as_deref().map(|place| Place::open(place, true)).transpose()?;
+    let http = web::Server::start(&args.http).await?;
     let dir = DataDir::open(&args.data_dir)?;
     let Taken { seat, listener, start, security, authority, first_access } = take_seat(&args, &dir).await?;
     let clock = Clock::start();
@@ -116,9 +121,18 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Ending> {
     let node = Arc::new(ClusterNode::open(dir, seat, start, options).await?);
     let jobs = Jobs::new(node.clone(), clock);
     let taker = Taker::new(node.clone());
-    let routes =
-        api::services(node.clone(), (jobs.clone(), taker.clone()), random()?, security.clone(), authority);
+    let monitor = Monitor::start(node.clone(), security.clone());
+    let routes = api::services(
+        node.clone(),
+        (jobs.clone(), taker.clone(), monitor.clone()),
+        random()?,
+        security.clone(),
+        authority,
+    );
     let routes = routes.await?;
+    if let Some(http) = &http {
+        http.attach(web::ClusterBackend::new(routes.clone(), monitor.clone(), &security));
+    }
     let stopping = CancellationToken::new();
     let stopped = stopping.clone().cancelled_owned();
     let serving = tokio::spawn(peer::serve(listener, routes, security, stopped));

@@ -221,7 +221,7 @@ impl Run {
                 let _ = events.send(Event::Grouped { host, group }).await;
             });
         }
-        if self.may_start() {
+        if self.may_start() && !self.driver.watch.control().is_paused() {
             while let Some(start) = self.driver.window.poll_start(now) {
                 self.start(start);
             }
@@ -508,6 +508,9 @@ impl Run {
             tracing::debug!(slots, before, lag_ms, "another number of requests at once");
         }
         self.refresh_watch(now);
+        if self.driver.watch.control().take_requeued() {
+            self.driver.window.want_claim(now);
+        }
         if self.renewing || self.stopping_since.is_some() {
             return;
         }
@@ -543,7 +546,8 @@ impl Run {
     fn wake_at(&self) -> Instant {
         let now = self.driver.clock.now_ms();
         // Without any timer, housekeeping wakes the loop.
-        let mut at = self.driver.window.next_timeout().unwrap_or(now + 60_000);
+        let timer = self.driver.window.next_timeout().filter(|_| !self.driver.watch.control().is_paused());
+        let mut at = timer.unwrap_or(now + 60_000);
         if !self.may_start() {
             at = at.max(now + 1);
         }

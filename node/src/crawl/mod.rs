@@ -1,8 +1,10 @@
 //! A crawl of one job on one node: opens the node and the job, takes up what an earlier run left, drives it to its end.
 //! The walk of a URL through these files is in ARCHITECTURE.md.
 
+pub(crate) mod activity;
 pub(crate) mod blocked;
 mod cause;
+mod control;
 mod credentials;
 mod driver;
 mod extractor;
@@ -113,6 +115,7 @@ pub async fn run(
         let taken = open::take_job(&node.group(), &config).await?;
         let queue = taken.queue;
         blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
+        let _attached = watch.control().attach(node.group(), queue);
         seeding::retry_failed(&frontier, &taken, config.retry_failed, &watch).await?;
         let seeded =
             stop.run_until_cancelled(seeding::add_seeds(&frontier, &taken, &config, seed_file, &watch)).await;

@@ -124,6 +124,7 @@ impl Visitor {
             let host = Some(judge::host_result(&exchange, SystemTime::now()));
             let meaning = judge::meaning(&work.url, &exchange);
             describe(&mut record.page, &exchange);
+            self.watch.activity().request(&work.url, &record.page);
             if let Ok(response) = &exchange {
                 Stats::add(&self.watch.stats.bytes_wire, response.wire_bytes);
                 Stats::add(&self.watch.stats.bytes_decoded, response.decoded_bytes);
@@ -455,6 +456,7 @@ impl Visitor {
         };
         record.page.outcome = outcome.into();
         record.page.error = error;
+        self.watch.activity().record(&record.page, &record.items);
         let line = match record.page.to_line_with(&record.optional) {
             Ok(line) => line,
             Err(reason) => {

@@ -12,7 +12,7 @@ use dolomedes_raft::command::Counters;
 
 use tokio::sync::Notify;
 
-use super::{blocked::BlockedHost, log::JobLog, stats::Stats};
+use super::{activity::Activity, blocked::BlockedHost, control::Control, log::JobLog, stats::Stats};
 
 /// Distinct warnings per topic and run. The records have the details of all others.
 const MAX_WARNINGS: usize = 50;
@@ -29,6 +29,8 @@ pub struct Watch {
     pub(super) blocked: Mutex<BTreeMap<String, BlockedHost>>,
     resumed: OnceLock<Counters>,
     told: Notify,
+    activity: Arc<Activity>,
+    control: Control,
     log: Arc<JobLog>,
     warned: Mutex<HashMap<&'static str, HashSet<String>>>,
     /// Messages for the terminal.
@@ -41,6 +43,20 @@ impl Watch {
     /// A watch of a crawl that speaks into `log`.
     pub(crate) fn new(log: Arc<JobLog>) -> Self {
         Self { log, ..Self::default() }
+    }
+
+    /// Takes over the activity of the job's previous run.
+    pub(crate) fn continuing(self, previous: &Self) -> Self {
+        previous.activity.carry_over(previous.stats.errors());
+        Self { activity: previous.activity.clone(), ..self }
+    }
+
+    pub(crate) fn activity(&self) -> &Activity {
+        &self.activity
+    }
+
+    pub(crate) fn control(&self) -> &Control {
+        &self.control
     }
 
     /// Says something about the crawl of `job`.
@@ -72,7 +88,7 @@ impl Watch {
     }
 
     /// Leaves a message for the terminal.
-    pub(super) fn notify(&self, text: String) {
+    pub(crate) fn notify(&self, text: String) {
         let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
         if notices.len() < MAX_NOTICES {
             notices.push(text);
@@ -127,6 +143,7 @@ impl Watch {
     }
 
     pub(super) fn set_counters(&self, counters: Counters) {
+        self.activity.counters(&counters);
         *self.counters.lock().unwrap_or_else(PoisonError::into_inner) = counters;
     }
 

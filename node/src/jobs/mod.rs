@@ -177,7 +177,7 @@ impl Jobs {
         if !wanted || !may || Instant::now() < entry.not_before {
             return;
         }
-        let watch = Arc::new(Watch::new(entry.log.clone()));
+        let watch = Arc::new(Watch::new(entry.log.clone()).continuing(&entry.watch));
         entry.watch = watch.clone();
         let stop = self.stopping.child_token();
         let run = runner::Run {
@@ -217,6 +217,11 @@ impl Jobs {
                 entry.not_before = Instant::now() + REST;
             }
         }
+    }
+
+    /// The current or last run of a job on this node.
+    pub(crate) fn watch(&self, name: &str) -> Option<Arc<Watch>> {
+        self.table().values().rfind(|entry| entry.name == name).map(|entry| entry.watch.clone())
     }
 
     /// How a job stands here.
