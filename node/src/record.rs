@@ -88,6 +88,9 @@ pub(crate) struct OptionalKeys {
     /// The mirror URL that served the page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
+    /// In a recrawl: `new`, `changed`, `unchanged` or `gone`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<&'static str>,
     /// With `--content`; null if the page has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content: Option<Option<String>>,

@@ -15,7 +15,7 @@ use super::{
 /// Largest options file that is read, in bytes.
 const MAX_FILE: u64 = 1 << 20;
 /// Flags that make no sense in a file.
-const FLAGS_ONLY: [&str; 6] = ["config", "fresh", "retry-failed", "json", "quiet", "hosts"];
+const FLAGS_ONLY: [&str; 7] = ["config", "fresh", "refresh", "retry-failed", "json", "quiet", "hosts"];
 
 /// The options in the TOML file `path`.
 pub fn read(path: &Path) -> anyhow::Result<CrawlOptions> {

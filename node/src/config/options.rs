@@ -303,6 +303,11 @@ options! {
     #[serde(skip_serializing_if = "Option::is_none")]
     traps: Option<Switch>,
 
+    /// Keep running, and revisit each URL this long after its last visit, such as 24h
+    #[arg(long, value_name = "DURATION", value_parser = units::duration, help_heading = "Recrawl")]
+    #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
+    every: Option<u64>,
+
     /// Stop after this many pages; redirects do not count
     #[arg(long, value_name = "N", help_heading = "Budgets")]
     max_pages: Option<u64>,
@@ -360,6 +365,10 @@ options! {
     #[arg(long, help_heading = "Files")]
     #[serde(skip)]
     retry_failed: bool,
+    /// Revisit the URLs of this finished crawl with conditional requests, and mark each record new, changed, unchanged or gone
+    #[arg(long, conflicts_with = "fresh", help_heading = "Recrawl")]
+    #[serde(skip)]
+    refresh: bool,
 
     /// What to do.
     #[command(flatten)]

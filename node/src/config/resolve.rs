@@ -43,6 +43,8 @@ pub struct CrawlConfig {
     pub fresh: bool,
     /// Requeue the URLs that failed in earlier runs.
     pub retry_failed: bool,
+    /// Revisit the URLs of a finished crawl.
+    pub refresh: bool,
     /// A file of further seeds; `-` is standard input.
     pub seed_file: Option<PathBuf>,
     /// What is crawled; stored with the job and compared when it is resumed.
@@ -118,6 +120,8 @@ pub struct RunConfig {
     pub warc_size: u64,
     /// Whether trap detection is enabled.
     pub traps: bool,
+    /// Time from a visit of a URL to its next, in milliseconds.
+    pub every_ms: Option<u64>,
     /// What shares the delay and the per-host limit.
     pub politeness_by: PolitenessBy,
     /// The circuit breaker for 403 and 429.
@@ -195,6 +199,9 @@ pub fn resolve(flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
 }
 
 fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
+    if options.refresh {
+        refuse_budgets("--refresh", &options.job)?;
+    }
     let only_file = options.urls.is_empty() && options.seeds.is_some();
     let seeds = if only_file { Vec::new() } else { seeds(&options.urls)? };
     let out = absolute(options.out.as_deref().unwrap_or(Path::new("dolomedes-out")))?;
@@ -207,6 +214,7 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
     Ok(CrawlConfig {
         fresh: options.fresh,
         retry_failed: options.retry_failed,
+        refresh: options.refresh,
         seed_file: options.seeds,
         output: OutputConfig { json: options.json, quiet: options.quiet, hosts: options.hosts },
         ..job(seeds, &options.job, data_dir, out)?
@@ -220,12 +228,17 @@ pub fn job(
     data_dir: PathBuf,
     out: PathBuf,
 ) -> anyhow::Result<CrawlConfig> {
+    if let Some(every) = options.every {
+        ensure!((1_000..=366 * MAX_DEADLINE).contains(&every), "--every must be 1s to 366d, such as 24h");
+        refuse_budgets("--every", options)?;
+    }
     let options = options.clone();
     Ok(CrawlConfig {
         data_dir,
         fresh: false,
         extract: extraction(&options)?,
         retry_failed: false,
+        refresh: false,
         seed_file: None,
         job: JobSpec {
             seeds,
@@ -254,6 +267,7 @@ pub fn job(
             max_attempts: bounded("--max-attempts", options.max_attempts, 5, 100)?,
             retry_delay_ms: options.retry_delay.unwrap_or(2_000),
             warc_size: positive("--warc-size", options.warc_size)?.unwrap_or(1_024).saturating_mul(1 << 20),
+            every_ms: options.every,
             traps: options.traps != Some(Switch::Off),
             politeness_by: options.politeness_by.unwrap_or_default(),
             breaker: RejectionRules {
@@ -267,6 +281,17 @@ pub fn job(
         network: network(&options.network)?,
         output: OutputConfig { json: false, quiet: true, hosts: false },
     })
+}
+
+/// Budgets count every visit of a job's life, so they would end a recrawl in the middle of a round.
+fn refuse_budgets(flag: &str, options: &JobOptions) -> anyhow::Result<()> {
+    let budgets =
+        [options.max_pages, options.max_bytes, options.max_pages_per_host, options.max_bytes_per_host];
+    ensure!(
+        budgets == [None; 4],
+        "{flag} cannot be combined with a page or byte budget; limit the crawl with --max-depth, --include or --scope"
+    );
+    Ok(())
 }
 
 fn extraction(options: &JobOptions) -> anyhow::Result<ExtractConfig> {

@@ -304,15 +304,17 @@ impl Run {
                 });
             }
             Start::Settle { host, lease, work, reason } => {
+                let revisit = self.driver.window.take_revisit(host, work.id);
                 let left = WorkRef { id: work.id, attempt: work.attempt, url: None, is_probe: false };
                 tokio::spawn(async move {
-                    let visited = visitor.settle_unvisited(work, reason);
+                    let visited = visitor.settle_unvisited(work, revisit, reason);
                     let _ = events
                         .send(Event::Visited { host, lease, work: left, visited: Box::new(visited) })
                         .await;
                 });
             }
             Start::Fetch { host, lease, work, paced } => {
+                let revisit = self.driver.window.take_revisit(host, work.id);
                 let probe = self.driver.window.probe_url(host, &work.url);
                 tokio::spawn(async move {
                     let sent = paced.then(|| Sent::new(host, &events));
@@ -324,7 +326,7 @@ impl Run {
                     let visit = async {
                         match &probe {
                             Some(url) => visitor.probe_page(url, &tell).await,
-                            None => visitor.visit(&work, &tell).await,
+                            None => visitor.visit(&work, revisit, &tell).await,
                         }
                     };
                     let visited = tokio::select! {

@@ -55,6 +55,8 @@ pub(super) struct RuleResults<'a> {
     /// Other links are not followed.
     pub only: bool,
     pub data_hash: Option<u64>,
+    /// A recrawl found the same body again, which is no sign of a trap.
+    pub unchanged: bool,
 }
 
 /// Parses the response to `source`: fills the record's content fields and returns the links to queue.
@@ -239,6 +241,10 @@ impl Basket<'_> {
 
     /// Shows the page to the trap detector and removes the links that only prolong a trap.
     fn skip_traps(&mut self, content: &str, is_html: bool) {
+        if self.follow.unchanged {
+            // The first visit has queued or skipped each of them.
+            return self.outlinks.clear();
+        }
         let (Some(traps), Some(referrer)) = (&self.rules.traps, self.task.referrer_url()) else { return };
         let title = self.record.title.as_deref().unwrap_or_default();
         let page = trap::Page {

@@ -1,13 +1,17 @@
 //! One leased host in the window: its messages here, its pace, its robots verdict, and what follows from them. A core;
 //! which host's turn it is, is [`super::window`]'s business.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use bytes::Bytes;
-use dolomedes_raft::command::{LeaseRef, Pace};
+use dolomedes_raft::command::{LeaseRef, MessageId, Pace};
 
 use super::{
     note::{HostNote, Session},
+    revisit::Revisit,
     weight::Sign,
     window::{WindowLimits, Work},
 };
@@ -43,6 +47,8 @@ pub(super) struct Host {
     pub(super) session: Session,
     pub(super) rejection_rules: RejectionRules,
     pub(super) queue: VecDeque<Work>,
+    /// For the queued URLs that are recrawled.
+    pub(super) revisits: BTreeMap<MessageId, Revisit>,
     pub(super) in_flight: u32,
     pub(super) ready_left: u64,
     pub(super) note_changed: bool,

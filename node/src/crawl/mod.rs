@@ -22,7 +22,9 @@ mod log;
 mod note;
 mod open;
 mod redirect;
+mod refresh;
 mod request;
+mod revisit;
 mod rules;
 mod seeding;
 mod sender;
@@ -43,7 +45,7 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow};
-use dolomedes_raft::embedded::Embedded;
+use dolomedes_raft::{command::QueueState, embedded::Embedded};
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
@@ -116,7 +118,9 @@ pub async fn run(
         let queue = taken.queue;
         blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
         let _attached = watch.control().attach(node.group(), queue);
-        seeding::retry_failed(&frontier, &taken, config.retry_failed, &watch).await?;
+        if !Box::pin(start_refresh(&frontier, &place, &taken, &config, &watch, clock, &stop)).await? {
+            seeding::retry_failed(&frontier, &taken, config.retry_failed, &watch).await?;
+        }
         let seeded =
             stop.run_until_cancelled(seeding::add_seeds(&frontier, &taken, &config, seed_file, &watch)).await;
         let interrupted = seeded.transpose()?.is_none();
@@ -144,6 +148,48 @@ pub async fn run(
             Err(error)
         }
     }
+}
+
+/// Starts a round of `--refresh` if one is due, or completes an interrupted start. Returns whether it did.
+async fn start_refresh(
+    frontier: &Frontier,
+    place: &Place,
+    taken: &Taken,
+    config: &CrawlConfig,
+    watch: &Watch,
+    clock: Clock,
+    stop: &CancellationToken,
+) -> anyhow::Result<bool> {
+    match taken.before {
+        Some(QueueState::Finished) if config.refresh || config.run.every_ms.is_some() => {
+            // After a crash the last records may be only in the spool. Without seeds, this run just delivers them.
+            let mut config = config.clone();
+            config.job.seeds.clear();
+            let requester = Requester::new(&config.network, false, 0, clock)?;
+            work(
+                frontier,
+                place,
+                taken.clone(),
+                &config,
+                limits(&config),
+                requester,
+                Arc::default(),
+                clock,
+                stop.clone(),
+            )
+            .await?;
+        }
+        Some(QueueState::Paused) => {}
+        Some(_) if config.refresh => {
+            watch.notify(
+                "the last run did not finish and is resumed; the next --refresh starts a new round".into(),
+            );
+            return Ok(false);
+        }
+        _ => return Ok(false),
+    }
+    stop.run_until_cancelled(refresh::queue_revisits(frontier, taken, config, watch)).await.transpose()?;
+    Ok(true)
 }
 
 /// Checks what a job's options mean beyond themselves: patterns, start URLs, the network's options.
@@ -194,6 +240,8 @@ pub(crate) async fn work(
             max_attempts: config.run.max_attempts,
             retry_delay_ms: config.run.retry_delay_ms,
             politeness_by: config.run.politeness_by,
+            recrawls: config.refresh || config.run.every_ms.is_some(),
+            every_ms: config.run.every_ms,
             causes: gate::Causes::new(),
             large_sitemaps: large_sitemaps::LargeSitemaps::new(config.network.max_body),
             nothing_reached: (embedded && config.seed_file.is_none() && watch.counters().units == 0).into(),

@@ -342,6 +342,7 @@ pub(super) async fn summarize(
         dead: counters.dead,
         errors: stats.errors(),
         skipped: stats.skipped(),
+        changes: stats.changes(),
         rules: stats.rule_health().counts(),
         already_finished,
         out: config.job.out.clone(),

@@ -103,6 +103,15 @@ impl Rules {
         fingerprint(canonical, self.hash_seed)
     }
 
+    /// The scope root that `url` needs as a seed: `None` if the job's stored seeds cover it.
+    pub(super) fn own_root(&self, url: &Url) -> Option<Url> {
+        let outside = matches!(
+            self.scope.judge(url),
+            Verdict::Out(OutReason::Host | OutReason::Domain | OutReason::Prefix)
+        );
+        outside.then(|| canonical::join(url, "./", &self.canonical).ok()).flatten()
+    }
+
     /// The message of a seed.
     pub(super) fn seed(&self, seed: &str) -> Result<NewMessage, CanonicalError> {
         crate::seeds::message(canonical::parse(seed, &self.canonical)?, &self.canonical, self.hash_seed)
@@ -124,11 +133,7 @@ impl<'a> Source<'a> {
     pub(super) fn new(rules: &'a Rules, work: &'a Work, now_ms: u64) -> Self {
         let Work { url, task, .. } = work;
         let root = if task.is_seed() {
-            let outside = matches!(
-                rules.scope.judge(url),
-                Verdict::Out(OutReason::Host | OutReason::Domain | OutReason::Prefix)
-            );
-            outside.then(|| canonical::join(url, "./", &rules.canonical).ok()).flatten()
+            rules.own_root(url)
         } else {
             task.scope_root().and_then(|root| Url::parse(root).ok())
         };

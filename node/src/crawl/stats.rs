@@ -45,6 +45,7 @@ pub struct Stats {
     errors: Mutex<BTreeMap<String, u64>>,
     /// Links skipped as parts of traps, by URL pattern.
     skipped: Mutex<BTreeMap<String, u64>>,
+    changes: Mutex<BTreeMap<&'static str, u64>>,
     rule_health: Mutex<Health>,
 }
 
@@ -77,6 +78,15 @@ impl Stats {
     /// Links skipped as parts of traps so far, by URL pattern.
     pub fn skipped(&self) -> BTreeMap<String, u64> {
         self.skipped.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn count_change(&self, change: &'static str) {
+        *self.changes.lock().unwrap_or_else(PoisonError::into_inner).entry(change).or_default() += 1;
+    }
+
+    /// The records of a recrawl by their `change`; `unknown` counts those without one.
+    pub fn changes(&self) -> BTreeMap<&'static str, u64> {
+        self.changes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn rule_health(&self) -> MutexGuard<'_, Health> {

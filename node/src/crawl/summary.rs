@@ -48,6 +48,8 @@ pub struct Summary {
     pub errors: BTreeMap<String, u64>,
     /// Links that this run skipped as parts of traps, by URL pattern.
     pub skipped: BTreeMap<String, u64>,
+    /// In a recrawl, this run's records by their `change`.
+    pub changes: BTreeMap<&'static str, u64>,
     /// What each extraction rule yielded in this run.
     pub rules: BTreeMap<String, RuleCounts>,
     /// Whether the job was finished before this run began.
@@ -72,7 +74,9 @@ impl fmt::Display for Summary {
             _ if self.no_seed_reached() => {
                 "failed: no seed could be reached; fix the cause and run the same command again"
             }
-            (_, true) => "this crawl is finished already; use --fresh to start over",
+            (_, true) => {
+                "this crawl is finished already; use --refresh to look for changes, or --fresh to start over"
+            }
             (End::Finished, _) => "finished",
             (End::BudgetReached, _) => "budget reached; run again with a higher one to go on",
             (End::Stopped, _) => "stopped; run the same command to go on",
@@ -88,6 +92,11 @@ impl fmt::Display for Summary {
             "  {} URLs known, {} queued, {} given up; {:.1} s, {:.1} pages/s",
             self.urls, self.queued, self.dead, self.seconds, self.pages_per_second
         )?;
+        if !self.changes.is_empty() {
+            let changes: Vec<String> =
+                self.changes.iter().map(|(change, count)| format!("{count} {change}")).collect();
+            writeln!(f, "  this round: {}", changes.join(", "))?;
+        }
         if !self.errors.is_empty() {
             let errors: Vec<String> =
                 self.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();

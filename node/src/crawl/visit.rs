@@ -28,6 +28,7 @@ use super::{
     large_sitemaps::LargeSitemaps,
     redirect::{self, Hop},
     request::Requester,
+    revisit::{self, Revisit},
     rules::{Rules, Source},
     stats::Stats,
     task::TaskKind,
@@ -85,6 +86,7 @@ impl Visited {
 struct Draft {
     page: PageRecord,
     optional: OptionalKeys,
+    revisit: Option<Revisit>,
     items: Bytes,
 }
 
@@ -99,6 +101,10 @@ pub(super) struct Visitor {
     pub max_attempts: u32,
     pub retry_delay_ms: u64,
     pub politeness_by: PolitenessBy,
+    /// Whether first visits get a `change` too.
+    pub recrawls: bool,
+    /// See `--every`.
+    pub every_ms: Option<u64>,
     pub causes: Causes,
     pub large_sitemaps: LargeSitemaps,
     /// See [`Cause::attempts`].
@@ -107,16 +113,22 @@ pub(super) struct Visitor {
 
 impl Visitor {
     /// Visits the URL of `work`; `sent` is called when the request goes out.
-    pub(super) async fn visit(&self, work: &Work, sent: &(dyn Fn() + Send + Sync)) -> Visited {
-        let mut record = self.blank_record(work);
+    pub(super) async fn visit(
+        &self,
+        work: &Work,
+        revisit: Option<Revisit>,
+        sent: &(dyn Fn() + Send + Sync),
+    ) -> Visited {
+        let mut record = self.blank_record(work, revisit);
         let fingerprint = self.rules.fingerprint(&work.task.url);
         let (max_body, _permit) = self.large_sitemaps.allowance(fingerprint, work.task.kind).await.unzip();
         let trace_id = record.page.trace_id.clone();
         let span = tracing::debug_span!("http.request", trace_id, url = %work.url, attempt = work.attempt);
         async {
             let download = tracing::debug_span!("http.download");
-            let call =
+            let mut call =
                 Call { referrer: work.task.referrer_url(), ..self.requester.call(&work.url, max_body) };
+            call.request.conditional = record.revisit.as_ref().and_then(|revisit| revisit.last.conditional());
             let reply = self.requester.send(call, sent).instrument(download).await;
             let feedback = Some(self.requester.feedback(&work.url, &reply));
             let Reply { result: exchange, source, cookies_changed, .. } = reply;
@@ -156,8 +168,13 @@ impl Visitor {
     }
 
     /// Settles a URL that is not to be requested, because of robots.txt or of its host.
-    pub(super) fn settle_unvisited(&self, work: Work, reason: &'static str) -> Visited {
-        let mut record = self.blank_record(&work);
+    pub(super) fn settle_unvisited(
+        &self,
+        work: Work,
+        revisit: Option<Revisit>,
+        reason: &'static str,
+    ) -> Visited {
+        let mut record = self.blank_record(&work, revisit);
         if reason == "robots" {
             self.warn_of_seed(
                 &work,
@@ -172,7 +189,7 @@ impl Visitor {
         self.give_up(&work, record, None, "failed", reason.into())
     }
 
-    fn blank_record(&self, work: &Work) -> Draft {
+    fn blank_record(&self, work: &Work, revisit: Option<Revisit>) -> Draft {
         let task = &work.task;
         let page = PageRecord {
             url: task.url.clone(),
@@ -189,7 +206,7 @@ impl Visitor {
             content: self.extractor.adds_content().then_some(None),
             ..OptionalKeys::default()
         };
-        Draft { page, optional, items: Bytes::new() }
+        Draft { page, optional, revisit, items: Bytes::new() }
     }
 
     /// Notes that a server has responded.
@@ -259,8 +276,14 @@ impl Visitor {
         {
             extracted = self.extractor.extract(version, &work.url, &response, &record.page.fetched_at).await;
         }
-        let follow =
-            RuleResults { links: &extracted.rest.follow, only: follow_only, data_hash: extracted.data_hash };
+        let last = record.revisit.as_ref().map(|revisit| &revisit.last);
+        let unchanged = last.is_some_and(|last| last.has_body(&response.body));
+        let follow = RuleResults {
+            links: &extracted.rest.follow,
+            only: follow_only,
+            data_hash: extracted.data_hash,
+            unchanged,
+        };
         let inline = response.body.len() <= INLINE_BODY;
         let read = |response: &Fetched, record: &mut PageRecord| {
             let _span = tracing::debug_span!("html.parse", bytes = response.body.len()).entered();
@@ -285,11 +308,15 @@ impl Visitor {
         }
         self.report_dead_end(work, &record.page);
         let status = response.status;
-        let error =
-            (!self.requester.is_success(status)).then(|| Cow::from(format!("status_{}", status.as_u16())));
+        let confirmed = last.filter(|last| status == 304 && last.conditional().is_some());
+        if let Some(last) = confirmed {
+            last.confirm(&mut record.page);
+        }
+        let error = (confirmed.is_none() && !self.requester.is_success(status))
+            .then(|| Cow::from(format!("status_{}", status.as_u16())));
         let outcome = if is_page { "fetched" } else { "sitemap" };
         let mut visited = self.settle(work, record, Ok(response), outcome, error);
-        visited.outlinks = outlinks;
+        visited.outlinks.splice(..0, outlinks);
         visited
     }
 
@@ -348,7 +375,7 @@ impl Visitor {
             }
         }
         let mut visited = self.settle(work, record, exchange, "redirected", None);
-        visited.outlinks = outlinks;
+        visited.outlinks.splice(..0, outlinks);
         visited
     }
 
@@ -457,6 +484,7 @@ impl Visitor {
         record.page.outcome = outcome.into();
         record.page.error = error;
         self.watch.activity().record(&record.page, &record.items);
+        let outlinks = self.track_change(work, &mut record).into_iter().collect();
         let line = match record.page.to_line_with(&record.optional) {
             Ok(line) => line,
             Err(reason) => {
@@ -472,7 +500,24 @@ impl Visitor {
         let _room = response.as_ref().and_then(|response| response.room.clone());
         let exchange = response.and_then(|response| self.exchange(work, &record.page, response));
         let recorded = Recorded { class, line: Bytes::from(line), items: record.items, exchange, _room };
-        Visited { outcome: result, outlinks: Vec::new(), record: Some(recorded), host: None, feedback: None }
+        Visited { outcome: result, outlinks, record: Some(recorded), host: None, feedback: None }
+    }
+
+    /// In a recrawl, marks what changed and returns the URL's next scheduled visit.
+    fn track_change(&self, work: &Work, record: &mut Draft) -> Option<NewMessage> {
+        let Revisit { round, last, .. } = record.revisit.take().or(self.recrawls.then(Revisit::default))?;
+        let version = revisit::Version::of(&record.page);
+        record.optional.change = version.as_ref().map(|version| version.change_since(&last));
+        self.watch.stats.count_change(record.optional.change.unwrap_or("unknown"));
+        let delay_ms = self.every_ms?;
+        let next = Revisit::message(
+            &self.rules,
+            &work.url,
+            &work.task,
+            round.wrapping_add(1),
+            version.unwrap_or(last),
+        );
+        Some(NewMessage { delay_ms, ..next })
     }
 
     /// What an archive keeps, if it is wanted.

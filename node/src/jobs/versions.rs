@@ -13,7 +13,7 @@ const OPTIONS: &[(u32, &[&str])] = &[
     (1, &["user-agent", "allow-net", "ca-file", "proxy", "resolve", "http", "header"]),
     (1, &["dns-timeout", "connect-timeout", "tls-timeout", "first-byte-timeout"]),
     (1, &["idle-timeout", "total-timeout"]),
-    (2, &["traps", "politeness-by", "credentials-host"]),
+    (2, &["traps", "politeness-by", "credentials-host", "every"]),
     (2, &["middleware", "breaker-threshold", "breaker-cooldown", "breaker-probes"]),
     (2, &["rules", "rules-text", "content", "main-content"]),
 ];

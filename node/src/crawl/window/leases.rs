@@ -1,6 +1,9 @@
 //! The window's dealings with the frontier: what it claims, takes in, renews and gives back.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use dolomedes_raft::command::{Grant, LeaseRef, MessageId, MoreOf};
@@ -11,6 +14,7 @@ use crate::{
     crawl::{
         host::{Host, Robots, target_queue},
         note::HostNote,
+        revisit::Revisit,
         share::Share,
         task::Task,
     },
@@ -46,6 +50,8 @@ impl Window {
         host.ready_left = grant.ready_left;
         host.more_asked = false;
         for message in grant.messages {
+            host.revisits
+                .extend(Revisit::from_payload(&message.payload).map(|revisit| (message.id, revisit)));
             let task = Task::decode(&message.payload).ok();
             match task.and_then(|task| Some((Url::parse(&task.url).ok()?, task))) {
                 Some((url, task)) => host.queue.push_back(Work {
@@ -64,6 +70,11 @@ impl Window {
         }
         self.reschedule(id, now);
         unreadable
+    }
+
+    /// What the last visit saw of a URL that has just been started; `None` on its first visit.
+    pub(crate) fn take_revisit(&mut self, id: HostId, message: MessageId) -> Option<Revisit> {
+        self.hosts.get_mut(&id)?.revisits.remove(&message)
     }
 
     fn admit(&mut self, grant: &Grant, until: u64, now: u64) -> HostId {
@@ -114,6 +125,7 @@ impl Window {
             session: note.session,
             rejection_rules: self.rejection_rules,
             queue: VecDeque::new(),
+            revisits: BTreeMap::new(),
             in_flight: 0,
             ready_left: grant.ready_left,
             note_changed: false,
