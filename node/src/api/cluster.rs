@@ -15,12 +15,21 @@ use dolomedes_raft::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{Api, read, submit, tokens, unexpected};
+use super::{Api, Role, read, roles, submit, tokens, unexpected};
 use crate::jobs::{Jobs, recall};
 
 pub(super) struct ClusterService {
     pub(super) api: Api,
     pub(super) jobs: Arc<Jobs>,
+}
+
+impl ClusterService {
+    fn require_secure(&self) -> Result<(), Status> {
+        match self.api.authority {
+            Some(_) => Ok(()),
+            None => Err(Status::failed_precondition("this cluster is insecure: it asks for no tokens")),
+        }
+    }
 }
 
 /// Passes a call on as it is.
@@ -100,10 +109,18 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::CreateTokenReply>, Status> {
-        if self.api.authority.is_none() {
-            return Err(Status::failed_precondition("this cluster is insecure: it asks for no tokens"));
-        }
-        self.api.serve(META, request, tokens::create, there!(create_token)).await
+        self.require_secure()?;
+        let here = |group, request| tokens::create(group, request, Role::Admin);
+        self.api.serve(META, request, here, there!(create_token)).await
+    }
+
+    async fn create_role_token(
+        &self,
+        request: Request<v1::CreateRoleTokenRequest>,
+    ) -> Result<Response<v1::CreateTokenReply>, Status> {
+        self.require_secure()?;
+        self.api.require(roles::SINCE, "--role").await?;
+        self.api.serve(META, request, tokens::create_with_role, there!(create_role_token)).await
     }
 
     async fn list_tokens(

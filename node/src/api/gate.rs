@@ -23,7 +23,7 @@ use dolomedes_raft::{
 use tokio::{sync::Semaphore, time::Instant};
 use tonic::Status;
 
-use super::{LEADER_PATIENCE, failed};
+use super::{LEADER_PATIENCE, Role, failed};
 
 /// What anybody may call: what tells nothing, and what asks for credentials of its own. A name that ends with a slash is a
 /// whole service.
@@ -56,6 +56,7 @@ pub(super) struct Gate {
 
 #[derive(Clone, Copy)]
 struct Known {
+    role: Role,
     confirmed: Instant,
     /// When somebody began to ask for it last …
     asked: Instant,
@@ -66,8 +67,8 @@ struct Known {
 /// See [`Gate::look`].
 #[derive(PartialEq, Eq)]
 enum Heard {
-    JustNow,
-    Before,
+    JustNow(Role),
+    Before(Role),
     Never,
 }
 
@@ -90,19 +91,30 @@ impl Gate {
         }
     }
 
-    async fn admit(self: &Arc<Self>, caller: Caller) -> Result<(), Status> {
+    /// Authenticates and authorizes a call. Returns the caller's role, unless the path is open.
+    async fn admit(self: &Arc<Self>, caller: Caller) -> Result<Option<Role>, Status> {
         if is_open(&caller.path) {
-            return Ok(());
+            return Ok(None);
         }
         if let Some(node) = &caller.node {
-            return self.admit_node(node, caller.connection.as_ref());
+            return self.admit_node(node, caller.connection.as_ref()).map(|()| Some(Role::Admin));
         }
         let authorization = caller.authorization.ok_or_else(|| {
             Status::unauthenticated(
                 "this call needs an access token (`authorization: Bearer …`); `dolomedes cluster token create` makes one",
             )
         })?;
-        self.admit_token(&token(&authorization, &self.ca)?).await
+        let role = self.admit_token(&token(&authorization, &self.ca)?).await?;
+        let required = Role::required_for(&caller.path);
+        if role < required {
+            return Err(Status::permission_denied(format!(
+                "this call needs the {0} role, but the token has the {1} role; an administrator can create one with \
+                 `dolomedes cluster token create --role {0}`",
+                required.name(),
+                role.name()
+            )));
+        }
+        Ok(Some(role))
     }
 
     fn admit_node(&self, node: &str, connection: Option<&PeerConnection>) -> Result<(), Status> {
@@ -115,11 +127,11 @@ impl Gate {
         self.node.admits(number).map_err(Status::unavailable)
     }
 
-    async fn admit_token(self: &Arc<Self>, token: &Token) -> Result<(), Status> {
+    async fn admit_token(self: &Arc<Self>, token: &Token) -> Result<Role, Status> {
         let hash = token.hash();
         match self.look(hash) {
-            Heard::JustNow => return Ok(()),
-            Heard::Before => return self.confirm(hash).await,
+            Heard::JustNow(role) => return Ok(role),
+            Heard::Before(role) => return self.confirm(hash, role).await,
             Heard::Never => {}
         }
         // In turn: strings that are no tokens must not keep the leader busy.
@@ -128,15 +140,15 @@ impl Gate {
             Status::resource_exhausted("too many unknown tokens are being looked for; try again")
         })?;
         // Somebody may have asked for it meanwhile.
-        if self.look(hash) == Heard::JustNow {
-            return Ok(());
+        if let Heard::JustNow(role) = self.look(hash) {
+            return Ok(role);
         }
         self.judge(hash, false).await
     }
 
     /// Asks again for a token that was good a moment ago, and so is until something else is heard.
-    async fn confirm(self: &Arc<Self>, hash: [u8; 32]) -> Result<(), Status> {
-        let Ok(turn) = self.confirmations.clone().try_acquire_owned() else { return Ok(()) };
+    async fn confirm(self: &Arc<Self>, hash: [u8; 32], role: Role) -> Result<Role, Status> {
+        let Ok(turn) = self.confirmations.clone().try_acquire_owned() else { return Ok(role) };
         self.known().entry(hash).and_modify(|known| known.asking = true);
         let gate = self.clone();
         let asking = tokio::spawn(async move {
@@ -147,18 +159,19 @@ impl Gate {
         });
         match tokio::time::timeout(KNOWN_PATIENCE, asking).await {
             Ok(Ok(Err(status))) if status.code() == tonic::Code::Unauthenticated => Err(status),
+            Ok(Ok(Ok(current))) => Ok(current),
             // Nobody could be asked, or nobody has answered yet.
-            _ => Ok(()),
+            _ => Ok(role),
         }
     }
 
     /// Asks for a token, and notes what is heard. One that was `known` may have been refused meanwhile, which is newer.
-    async fn judge(&self, hash: [u8; 32], known: bool) -> Result<(), Status> {
-        if self.ask(hash).await? {
+    async fn judge(&self, hash: [u8; 32], known: bool) -> Result<Role, Status> {
+        if let Some(role) = self.ask(hash).await? {
             if !known || self.known().contains_key(&hash) {
-                self.note(hash);
+                self.note(hash, role);
             }
-            return Ok(());
+            return Ok(role);
         }
         self.known().remove(&hash);
         Err(refused())
@@ -172,33 +185,36 @@ impl Gate {
             return Heard::Never;
         };
         if found.asking || now - found.asked < FRESH {
-            return Heard::JustNow;
+            return Heard::JustNow(found.role);
         }
         found.asked = now;
-        Heard::Before
+        Heard::Before(found.role)
     }
 
-    /// Whether the token is one for access, and still good.
-    async fn ask(&self, hash: [u8; 32]) -> Result<bool, Status> {
+    /// The role of the token, if it is a valid access token.
+    async fn ask(&self, hash: [u8; 32]) -> Result<Option<Role>, Status> {
         tokio::time::timeout(LEADER_PATIENCE, self.node.known_leader(META))
             .await
             .map_err(|_| Status::unavailable("group 0, which knows the tokens, has no leader at present"))?;
-        let found = self.node.token(hash).await.map_err(|error| match failed(error) {
-            // Nothing was changed: it may be asked again.
-            status if status.code() == tonic::Code::Unknown => Status::unavailable(status.message()),
-            status => status,
-        })?;
-        Ok(found.is_some_and(|found| found.kind == command::TokenKind::Access))
+        let lookups = Role::ALL.map(|role| self.node.token(role.key(hash)));
+        let found =
+            futures_util::future::try_join_all(lookups).await.map_err(|error| match failed(error) {
+                // Nothing was changed: it may be asked again.
+                status if status.code() == tonic::Code::Unknown => Status::unavailable(status.message()),
+                status => status,
+            })?;
+        let access = found.into_iter().flatten().find(|found| found.kind == command::TokenKind::Access);
+        Ok(access.map(|found| Role::of_key(found.hash)))
     }
 
-    fn note(&self, hash: [u8; 32]) {
+    fn note(&self, hash: [u8; 32], role: Role) {
         let now = Instant::now();
         let mut known = self.known();
         if known.len() >= MOST_KNOWN {
             known.retain(|_, known| now - known.confirmed < FRESH);
         }
         if known.len() < MOST_KNOWN {
-            known.insert(hash, Known { confirmed: now, asked: now, asking: false });
+            known.insert(hash, Known { role, confirmed: now, asked: now, asking: false });
         }
     }
 
@@ -267,7 +283,7 @@ where
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, request: http::Request<B>) -> Self::Future {
+    fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
         let header = |name: &str| {
             // What is not ASCII is no token and no number.
             request.headers().get(name).map(|value| value.to_str().unwrap_or_default().to_owned())
@@ -284,7 +300,12 @@ where
         let mut inner = mem::replace(&mut self.inner, next);
         Box::pin(async move {
             match gate.admit(caller).await {
-                Ok(()) => inner.call(request).await,
+                Ok(role) => {
+                    if let Some(role) = role {
+                        request.extensions_mut().insert(role);
+                    }
+                    inner.call(request).await
+                }
                 Err(status) => Ok(status.into_http()),
             }
         })

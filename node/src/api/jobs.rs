@@ -1,6 +1,8 @@
 //! The service for crawl jobs. A job's queue lives in the group that its name falls to, and so does what is known of it;
 //! its records are on the nodes.
 
+mod lifecycle;
+mod listing;
 mod seeds;
 
 use std::{io::Read as _, sync::Arc, time::Duration};
@@ -8,7 +10,7 @@ use std::{io::Read as _, sync::Arc, time::Duration};
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{self, jobs_client::JobsClient, jobs_server::Jobs as JobsApi};
 use dolomedes_raft::{
-    cluster::VersionError,
+    cluster::META,
     command::{Command, QueueState, Reply},
     group::Group,
     machine::read::{QueueInfo, State},
@@ -30,8 +32,6 @@ use crate::{
 
 /// What was done for a job is remembered for its whole life, so that it can be done again if records are lost.
 const FOR_EVER_MS: u64 = u64::MAX / 4;
-/// Jobs of one group in one listing at most.
-const MOST_JOBS: usize = 1_000;
 /// Bytes of a file in one chunk of an export.
 const CHUNK: usize = 256 << 10;
 /// Chunks of an export that wait to be sent.
@@ -63,18 +63,10 @@ impl JobService {
         self.api.node.group_of(&queue_name(job))
     }
 
-    /// Refuses `feature` until every node supports it.
-    async fn require(&self, version: u32, feature: &str) -> Result<(), Status> {
-        self.api.node.require_version(version, feature).await.map_err(|error| match error {
-            VersionError::Unavailable { .. } => Status::unavailable(error.to_string()),
-            _ => Status::failed_precondition(error.to_string()),
-        })
-    }
-
     /// Refuses options that some node does not know.
     async fn require_options(&self, json: &str) -> Result<(), Status> {
         match Spec::options(json).and_then(|options| newest_option(&options)).map_err(bad)? {
-            Some((version @ 2.., name)) => self.require(version, &format!("--{name}")).await,
+            Some((version @ 2.., name)) => self.api.require(version, &format!("--{name}")).await,
             _ => Ok(()),
         }
     }
@@ -121,7 +113,7 @@ impl JobsApi for JobService {
         request: Request<v1::AddSeedsRequest>,
     ) -> Result<Response<v1::AddSeedsReply>, Status> {
         let group = self.group_of(&request.get_ref().name);
-        self.require(versions::ADD_SEEDS, "--seeds").await?;
+        self.api.require(versions::ADD_SEEDS, "--seeds").await?;
         if let Some(definition) = &request.get_ref().definition {
             self.require_options(&definition.options).await?;
         }
@@ -137,24 +129,17 @@ impl JobsApi for JobService {
         let mut jobs = Vec::new();
         for group in self.api.node.queue_groups().filter(|group| only == 0 || only == *group) {
             let here = |group: Group, _: v1::ListJobsRequest| async move {
-                let found = read(&group, |state| {
-                    let infos = state.queues_named(PREFIX, MOST_JOBS)?;
-                    infos
-                        .into_iter()
-                        .map(|info| Ok((state.spec(info.id)?, info)))
-                        .collect::<Result<Vec<_>, _>>()
-                })
-                .await?;
                 let number = group.number();
-                let jobs = found.into_iter().map(|(spec, info)| describe(number, info, spec.as_ref()));
-                Ok(v1::ListJobsReply { jobs: jobs.collect() })
+                Ok(v1::ListJobsReply {
+                    jobs: read(&group, move |state| listing::of_group(state, number)).await?,
+                })
             };
             let mut one = Request::new(v1::ListJobsRequest { group });
             *one.metadata_mut() = metadata.clone();
             jobs.extend(self.api.serve(group, one, here, there!(list_jobs)).await?.into_inner().jobs);
         }
         futures_util::future::join_all(jobs.iter_mut().map(|job| self.check(job))).await;
-        jobs.sort_by(|a, b| a.name.cmp(&b.name));
+        listing::abridge(&mut jobs);
         Ok(Response::new(v1::ListJobsReply { jobs }))
     }
 
@@ -194,10 +179,28 @@ impl JobsApi for JobService {
                 }
             };
             let (info, _) = find(&group, &request.name).await?;
+            if info.state == QueueState::Cancelled && state != info.state {
+                return Err(cancelled(&request.name));
+            }
             submit(&group, Command::SetQueueState { queue: info.id, state }, None).await?;
             Ok(v1::SetJobStateReply {})
         };
         self.api.serve(group, request, here, there!(set_job_state)).await
+    }
+
+    async fn update_job(&self, request: Request<v1::UpdateJobRequest>) -> Result<Response<v1::Job>, Status> {
+        let group = self.group_of(&request.get_ref().name);
+        self.api.require(lifecycle::SINCE, "job update").await?;
+        self.api.serve(group, request, lifecycle::update, there!(update_job)).await
+    }
+
+    async fn delete_job(
+        &self,
+        request: Request<v1::DeleteJobRequest>,
+    ) -> Result<Response<v1::DeleteJobReply>, Status> {
+        self.api.require(lifecycle::SINCE, "job delete").await?;
+        let here = |meta, request| lifecycle::delete(&self.api.node, meta, request);
+        self.api.serve(META, request, here, there!(delete_job)).await
     }
 
     async fn job_on_node(
@@ -293,11 +296,14 @@ async fn submit_job(group: Group, request: v1::SubmitJobRequest) -> Result<v1::S
     let name = request.name.clone();
     let (spec, created) = create(&group, request).await?;
     if !created {
-        let (_, stored) = find(&group, &name).await?;
+        let (info, stored) = find(&group, &name).await?;
         let stored = stored.and_then(|stored| Spec::read(&stored).ok());
         if !stored.is_some_and(|stored| stored.is_same(&spec)) {
+            if info.state == QueueState::Cancelled {
+                return Err(Status::already_exists(cancelled(&name).message()));
+            }
             return Err(Status::already_exists(format!(
-                "there is another job `{name}`; choose another name, or add seeds to it with --seeds"
+                "there is another job `{name}`; choose another name, or use `job add-seeds`, `job update` or `job delete`"
             )));
         }
     }
@@ -312,6 +318,12 @@ async fn find(group: &Group, job: &str) -> Result<(QueueInfo, Option<Bytes>), St
         Ok(state.queue(queue)?.map(|info| (info, spec)))
     };
     read(group, look).await?.ok_or_else(|| no_job(job))
+}
+
+fn cancelled(name: &str) -> Status {
+    Status::failed_precondition(format!(
+        "job `{name}` is cancelled, which is final; choose another name, or free this one with `dolomedes job delete {name}`"
+    ))
 }
 
 fn no_job(name: &str) -> Status {

@@ -8,8 +8,10 @@ mod gate;
 mod jobs;
 mod locks;
 mod monitor;
+mod page;
 mod queues;
 mod registry;
+mod roles;
 mod snapshots;
 mod tokens;
 
@@ -26,7 +28,7 @@ use dolomedes_netproto::{
     wire::{self, CALLING_NODE, LEADER, may_have_happened, node_channel, v1},
 };
 use dolomedes_raft::{
-    cluster::ClusterNode,
+    cluster::{ClusterNode, VersionError},
     command::{Command, Refusal, Reply},
     group::{Group, SubmitError},
     machine::read::State,
@@ -40,7 +42,7 @@ use tonic::{
     transport::Channel,
 };
 
-pub(crate) use self::{cluster::seen_here as local_status, jobs::describe as describe_job};
+pub(crate) use self::{cluster::seen_here as local_status, jobs::describe as describe_job, roles::Role};
 use crate::{
     health::{Monitor, explain_outage},
     jobs::Jobs,
@@ -148,6 +150,14 @@ pub(crate) async fn services(
 }
 
 impl Api {
+    /// Refuses `feature` until every node supports it.
+    async fn require(&self, version: u32, feature: &str) -> Result<(), Status> {
+        self.node.require_version(version, feature).await.map_err(|error| match error {
+            VersionError::Unavailable { .. } => Status::unavailable(error.to_string()),
+            _ => Status::failed_precondition(error.to_string()),
+        })
+    }
+
     /// Carries a call out here, if this node leads `group`, or passes it on to who does.
     async fn serve<Q, T, L, P>(
         &self,

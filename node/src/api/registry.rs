@@ -17,14 +17,14 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{Api, feed::Feeds, read, submit, unexpected};
+use super::{Api, feed::Feeds, page, read, submit, unexpected};
 
 /// Keys of one page at most.
 const MOST_KEYS: u32 = 1_000;
 /// Versions of one page at most: each may have 64 KiB and more.
 const MOST_VERSIONS: u32 = 100;
-/// Changes in one message of a watch at most; each has 64 KiB at most.
-const CHANGES: usize = 64;
+/// Changes in one message of a watch at most. With values of 64 KiB, they still fit into 4 MiB.
+const CHANGES: usize = 60;
 /// A watch is told how far it has got after so many changes that are not its own.
 const PROGRESS: u64 = 256;
 /// Messages of a watch that wait to be sent; whoever does not take them is read no further for.
@@ -59,13 +59,16 @@ impl Registry for RegistryService {
     async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListReply>, Status> {
         let here = |group: Group, request: v1::ListRequest| async move {
             let limit = if request.limit == 0 { MOST_KEYS } else { request.limit.min(MOST_KEYS) };
-            let page = read(&group, move |state| {
-                let after = (!request.after.is_empty()).then_some(&request.after[..]);
-                state.registry(&request.prefix, after, limit as usize)
+            read(&group, move |state| {
+                let page = page::fill(limit as usize, |last: Option<&v1::Key>, count| {
+                    let after = last.map_or(&request.after, |last| &last.key);
+                    let found =
+                        state.registry(&request.prefix, (!after.is_empty()).then_some(&after[..]), count)?;
+                    Ok(found.keys.into_iter().map(key).collect())
+                })?;
+                Ok(v1::ListReply { revision: state.revision()?, keys: page.items, more: page.more })
             })
-            .await?;
-            let keys = page.keys.into_iter().map(key).collect();
-            Ok(v1::ListReply { revision: page.revision, keys, more: page.more })
+            .await
         };
         let there = |channel, request| async move { RegistryClient::new(channel).list(request).await };
         self.api.serve(META, request, here, there).await
@@ -269,15 +272,16 @@ impl Checkpoints for CheckpointService {
     ) -> Result<Response<v1::CheckpointHistoryReply>, Status> {
         let here = |group: Group, request: v1::CheckpointHistoryRequest| async move {
             let limit = if request.limit == 0 { MOST_VERSIONS } else { request.limit.min(MOST_VERSIONS) };
-            let found = read(&group, move |state| {
-                state.checkpoint_history(&request.name, request.after, limit as usize)
-            })
-            .await?;
-            let version = |past: dolomedes_raft::machine::read::PastVersion| v1::CheckpointVersion {
-                version: past.version,
-                value: past.value,
-            };
-            Ok(v1::CheckpointHistoryReply { versions: found.into_iter().map(version).collect() })
+            let page = read(&group, move |state| {
+                page::fill(limit as usize, |last: Option<&v1::CheckpointVersion>, count| {
+                    let after = last.map_or(request.after, |last| last.version);
+                    let found = state.checkpoint_history(&request.name, after, count)?.into_iter();
+                    Ok(found
+                        .map(|past| v1::CheckpointVersion { version: past.version, value: past.value })
+                        .collect())
+                })
+            });
+            Ok(v1::CheckpointHistoryReply { versions: page.await?.items })
         };
         let there = |channel, request| async move {
             CheckpointsClient::new(channel).checkpoint_history(request).await

@@ -6,7 +6,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::{Api, MESSAGE_BYTES, pass_stream_on};
-use crate::snapshot::Taker;
+use crate::snapshot::{Source, Taker};
 
 /// Pieces on their way through a node that passes them on.
 const PIECES_AHEAD: usize = 2;
@@ -22,12 +22,20 @@ impl Snapshots for SnapshotService {
 
     async fn take(&self, request: Request<v1::TakeRequest>) -> Result<Response<Self::TakeStream>, Status> {
         let taker = self.taker.clone();
-        let here = |_: Group, _| async move { taker.take().await };
+        let here = |_: Group, _| async move { taker.take(Source::Cluster).await };
         let there = |channel, request| async move {
             let mut client = SnapshotsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
             let stream = client.take(request).await?.into_inner();
             Ok(Response::new(pass_stream_on(stream, PIECES_AHEAD)))
         };
         self.api.serve(META, request, here, there).await
+    }
+
+    type TakeLocalStream = Self::TakeStream;
+
+    async fn take_local(&self, _: Request<v1::TakeRequest>) -> Result<Response<Self::TakeStream>, Status> {
+        // Not UNAVAILABLE: the client would try another member, whose replica the operator did not ask for.
+        let taken = self.taker.take(Source::Replica).await;
+        taken.map(Response::new).map_err(|status| Status::failed_precondition(status.message()))
     }
 }

@@ -10,7 +10,7 @@ use dolomedes_raft::{
 };
 use tonic::Status;
 
-use super::{read, submit};
+use super::{Role, read, submit};
 use crate::keys::Authority;
 
 /// Looks at what a node shows that wants to be enrolled; returns the hash of its join token, which the state machine looks
@@ -55,21 +55,45 @@ pub(super) async fn check_enrolment(
 pub(super) async fn create(
     group: Group,
     request: v1::CreateTokenRequest,
+    role: Role,
 ) -> Result<v1::CreateTokenReply, Status> {
     let kind = match request.kind() {
         v1::TokenKind::Join => TokenKind::Join,
         v1::TokenKind::Access => TokenKind::Access,
         v1::TokenKind::Unspecified => return Err(Status::invalid_argument("kind is missing")),
     };
+    let hash = hash(&request.hash)?;
     let command = Command::MakeToken {
-        hash: hash(&request.hash)?,
+        hash: role.key(hash),
         kind,
         label: request.label,
         ttl_ms: Some(request.ttl_ms).filter(|ttl| *ttl > 0),
         uses: Some(request.uses).filter(|uses| *uses > 0),
     };
     submit(&group, command, None).await?;
+    remove(&group, hash, Some(role.key(hash))).await?;
     Ok(v1::CreateTokenReply {})
+}
+
+pub(super) async fn create_with_role(
+    group: Group,
+    request: v1::CreateRoleTokenRequest,
+) -> Result<v1::CreateTokenReply, Status> {
+    let role = Role::from_wire(request.role())
+        .ok_or_else(|| Status::invalid_argument("role must be READ, WRITE or ADMIN"))?;
+    let token = request.token.filter(|token| token.kind() == v1::TokenKind::Access);
+    create(group, token.ok_or_else(|| Status::invalid_argument("token.kind must be ACCESS"))?, role).await
+}
+
+/// Removes a token under every role, except for the key `keep`.
+async fn remove(group: &Group, hash: TokenHash, keep: Option<TokenHash>) -> Result<(), Status> {
+    for role in Role::ALL.into_iter().rev() {
+        let key = role.key(hash);
+        if Some(key) != keep && read(group, move |state| state.token(&key)).await?.is_some() {
+            submit(group, Command::RevokeToken { hash: key }, None).await?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn list(group: Group) -> Result<v1::ListTokensReply, Status> {
@@ -86,6 +110,10 @@ pub(super) async fn list(group: Group) -> Result<v1::ListTokensReply, Status> {
         age_ms: now.saturating_sub(token.made_at),
         left_ms: token.expires_at.map(|end| end.saturating_sub(now)),
         uses_left: token.uses_left,
+        role: match token.kind {
+            TokenKind::Join => v1::AccessRole::Unspecified,
+            TokenKind::Access => Role::of_key(token.hash).to_wire(),
+        } as i32,
     });
     Ok(v1::ListTokensReply { tokens: tokens.collect() })
 }
@@ -94,7 +122,7 @@ pub(super) async fn revoke(
     group: Group,
     request: v1::RevokeTokenRequest,
 ) -> Result<v1::RevokeTokenReply, Status> {
-    submit(&group, Command::RevokeToken { hash: hash(&request.hash)? }, None).await?;
+    remove(&group, hash(&request.hash)?, None).await?;
     Ok(v1::RevokeTokenReply {})
 }
 

@@ -107,6 +107,8 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Ending> {
     let dir = DataDir::open(&args.data_dir)?;
     let Taken { seat, listener, start, security, authority, first_access } = take_seat(&args, &dir).await?;
     let clock = Clock::start();
+    crate::jobs::prepare_directory(dir.path(), seat.starts == 0, clock.now_ms())
+        .with_context(|| format!("cannot create `jobs` in `{}`", dir.path().display()))?;
     let options = ClusterOptions {
         clock: Arc::new(move || clock.now_ms()),
         group: GroupOptions::default(),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Ending, to::To};
 use crate::{
     record::rfc3339_ms,
-    snapshot::{Manifest, Place, restore, save},
+    snapshot::{Manifest, Place, RestoreOptions, restore, save},
 };
 
 #[derive(Args)]
@@ -31,6 +31,9 @@ enum SnapshotCommand {
         /// After saving, keep only this cluster's newest N snapshots
         #[arg(long, value_name = "N", value_parser = keep)]
         keep: Option<usize>,
+        /// Copy the answering node's own replica, which works without a quorum but may lack recent writes
+        #[arg(long, conflicts_with = "keep")]
+        local: bool,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
@@ -45,9 +48,8 @@ enum SnapshotCommand {
         /// Data directory to create
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// Restore as a cluster without TLS or tokens (loopback addresses only)
-        #[arg(long)]
-        insecure: bool,
+        #[command(flatten)]
+        options: RestoreOptions,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
@@ -82,10 +84,12 @@ pub(super) fn run(args: SnapshotArgs) -> anyhow::Result<Ending> {
 
 async fn carry_out(command: SnapshotCommand) -> anyhow::Result<(String, Ending)> {
     Ok(match command {
-        SnapshotCommand::Save { to, into, keep, json } => {
+        SnapshotCommand::Save { to, into, keep, local, json } => {
             let client = to.client()?;
             let place = Place::open(&into, true)?;
-            let saved = save(&place, client.take_snapshot().await?, keep).await?;
+            let parts =
+                if local { client.take_local_snapshot().await? } else { client.take_snapshot().await? };
+            let saved = save(&place, parts, keep).await?;
             let said = if json {
                 let mut said = as_json(&saved.name, &saved.manifest);
                 said["removed"] = saved.removed.into();
@@ -100,14 +104,14 @@ async fn carry_out(command: SnapshotCommand) -> anyhow::Result<(String, Ending)>
             };
             (said, Ending::Done)
         }
-        SnapshotCommand::Restore { name, from, data_dir, insecure, json } => {
+        SnapshotCommand::Restore { name, from, data_dir, options, json } => {
             let place = Place::open(&from, false)?;
             let (name, manifest) = place.choose(&name).await?;
-            let restored = restore(&place, name.clone(), manifest, &data_dir, insecure).await?;
+            let restored = restore(&place, name.clone(), manifest, &data_dir, options).await?;
             let (cluster, node) = (format!("{:032x}", restored.cluster), restored.node);
             let said = if json {
                 let token = &restored.token;
-                json!({"snapshot": name, "cluster": cluster, "node": node, "recalled": restored.recalled, "token_file": token})
+                json!({"snapshot": name, "cluster": cluster, "node": node, "recalled": restored.recalled, "paused": restored.paused, "token_file": token})
                     .to_string()
             } else {
                 let dir = data_dir.display();
@@ -118,10 +122,16 @@ async fn carry_out(command: SnapshotCommand) -> anyhow::Result<(String, Ending)>
                         restored.recalled
                     );
                 }
+                if restored.paused > 0 {
+                    said += &format!(
+                        "\n{} jobs are paused; continue each with `dolomedes job resume`",
+                        restored.paused
+                    );
+                }
                 if let Some(token) = restored.token {
                     said += &format!("\n`{}` has an access token for it", token.display());
                 }
-                let flag = if insecure { " --insecure" } else { "" };
+                let flag = if options.insecure { " --insecure" } else { "" };
                 said + &format!("\nstart it with: dolomedes node --data-dir {dir} --listen HOST:PORT{flag}")
             };
             (said, Ending::Done)
@@ -137,7 +147,10 @@ async fn list(place: &Place, json: bool) -> anyhow::Result<(String, Ending)> {
             Some(Ok(manifest)) => whole.push((found.name, manifest)),
             Some(Err(error)) => {
                 eprintln!("dolomedes: {error:#}");
-                ending = Ending::Failed;
+                // Archived S3 objects answer 403, and are not damaged.
+                if !matches!(error.downcast_ref(), Some(object_store::Error::PermissionDenied { .. })) {
+                    ending = Ending::Failed;
+                }
             }
             None => {}
         }

@@ -7,10 +7,11 @@ use dolomedes_netproto::wire::{Token, TokenKind, v1};
 use serde_json::{Value, json};
 
 use super::{
-    Usage,
+    Usage, outdated,
     time::{span, time},
     to::To,
 };
+use crate::api::Role;
 
 /// How long a join token lasts if nothing is said.
 const JOIN_TTL_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -28,6 +29,9 @@ pub(super) enum TokenCommand {
         /// Create a join token for new nodes instead of an access token
         #[arg(long)]
         join: bool,
+        /// What the access token allows [default: admin]
+        #[arg(long, value_name = "ROLE", conflicts_with = "join")]
+        role: Option<Role>,
         /// Token lifetime, such as 30m or 7d, up to a year [default: 24h for join tokens, otherwise unlimited]
         #[arg(long, value_name = "DURATION", value_parser = time)]
         ttl: Option<u64>,
@@ -59,7 +63,9 @@ pub(super) enum TokenCommand {
 /// Carries a command out; returns what is to be printed.
 pub(super) async fn carry_out(command: TokenCommand) -> anyhow::Result<String> {
     match command {
-        TokenCommand::Create { to, join, ttl, uses, label } => create(&to, join, ttl, uses, label).await,
+        TokenCommand::Create { to, join, role, ttl, uses, label } => {
+            create(&to, join, role, ttl, uses, label).await
+        }
         TokenCommand::List { to, json } => {
             let mut tokens = to.client()?.list_tokens().await?;
             tokens.sort_by_key(|token| std::cmp::Reverse(token.age_ms));
@@ -80,6 +86,7 @@ pub(super) async fn carry_out(command: TokenCommand) -> anyhow::Result<String> {
 async fn create(
     to: &To,
     join: bool,
+    role: Option<Role>,
     ttl: Option<u64>,
     uses: Option<u32>,
     label: String,
@@ -96,7 +103,13 @@ async fn create(
         ttl_ms: ttl.unwrap_or(0),
         uses: uses.unwrap_or(0),
     };
-    to.client()?.create_token(request).await?;
+    let client = to.client()?;
+    match role {
+        None | Some(Role::Admin) => client.create_token(request).await?,
+        Some(role) => {
+            client.create_role_token(request, role.to_wire()).await.map_err(outdated::explain("--role"))?
+        }
+    }
     let lasts = ttl.map_or("until it is revoked".to_owned(), |ttl| format!("for {}", span(ttl)));
     let id = short(&token.hash());
     if join {
@@ -110,6 +123,12 @@ async fn create(
         );
     } else {
         eprintln!("access token {id}, good {lasts}; give it as DOLOMEDES_TOKEN or with --token");
+        match role {
+            Some(role) => eprintln!("it has the {} role", role.name()),
+            None => eprintln!(
+                "it has the admin role, so it can manage tokens and remove nodes; limit it with --role read or --role write"
+            ),
+        }
     }
     Ok(token.reveal())
 }
@@ -145,6 +164,11 @@ fn kind(token: &v1::TokenInfo) -> &'static str {
     }
 }
 
+fn role(token: &v1::TokenInfo) -> Option<&'static str> {
+    (token.kind() == v1::TokenKind::Access)
+        .then(|| Role::from_wire(token.role()).unwrap_or(Role::Admin).name())
+}
+
 fn as_json(tokens: &[v1::TokenInfo]) -> Value {
     let tokens: Vec<Value> = tokens
         .iter()
@@ -152,6 +176,7 @@ fn as_json(tokens: &[v1::TokenInfo]) -> Value {
             json!({
                 "id": short(&token.hash),
                 "kind": kind(token),
+                "role": role(token),
                 "label": token.label,
                 "age_ms": token.age_ms,
                 "left_ms": token.left_ms,
@@ -164,20 +189,22 @@ fn as_json(tokens: &[v1::TokenInfo]) -> Value {
 
 fn as_text(tokens: &[v1::TokenInfo]) -> String {
     let mut lines = vec![format!(
-        "{:<width$}  {:<6}  {:<12}  {:<9}  label",
+        "{:<width$}  {:<6}  {:<12}  {:<9}  {:<5}  label",
         "id",
         "kind",
         "good for",
         "uses left",
+        "role",
         width = SHORT_ID
     )];
     for token in tokens {
         lines.push(format!(
-            "{}  {:<6}  {:<12}  {:<9}  {}",
+            "{}  {:<6}  {:<12}  {:<9}  {:<5}  {}",
             short(&token.hash),
             kind(token),
             token.left_ms.map_or("ever".to_owned(), span),
             token.uses_left.map_or("any".to_owned(), |uses| uses.to_string()),
+            role(token).unwrap_or("-"),
             token.label,
         ));
     }

@@ -2,10 +2,12 @@
 //! is a crawl here. What a job is and how it stands is kept by the group of its queue; here are only a node's own part of
 //! it, its spool and its records, in `jobs/NAME.GROUP.QUEUE` of the data directory.
 
+mod cleanup;
 pub(crate) mod files;
 mod recall;
 mod runner;
 pub(crate) mod spec;
+mod updates;
 pub(crate) mod versions;
 
 use std::{
@@ -24,6 +26,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::{
+    cleanup::prepare_directory,
     recall::{recall, recall_restored},
     spec::{PREFIX, Spec},
 };
@@ -116,6 +119,7 @@ impl Jobs {
 
     /// Looks jobs up and works on them until [`stop`](Self::stop).
     pub(crate) async fn run(self: Arc<Self>) {
+        tokio::spawn(cleanup::run(self.clone()));
         let mut every = tokio::time::interval(EVERY);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -126,6 +130,7 @@ impl Jobs {
             for group in self.node.queue_groups() {
                 // Whoever cannot be asked now is asked again soon.
                 if let Ok(found) = self.node.queues(group, spec::PREFIX).await {
+                    self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
                     for info in found {
                         self.attend(group, &info);
                     }
@@ -190,7 +195,7 @@ impl Jobs {
             watch,
             stop: stop.clone(),
         };
-        entry.working = Some(Working { stop, task: tokio::spawn(run.work(info.id)) });
+        entry.working = Some(Working { stop, task: tokio::spawn(updates::work_until_updated(run, info.id)) });
     }
 
     /// Takes in how the work on a job ended.

@@ -18,6 +18,16 @@ use crate::{
 pub(crate) const PREFIX: &str = "job/";
 /// Bytes of the certificates that come with a job.
 const MOST_CA_BYTES: usize = 256 << 10;
+/// The options that can change after a job is submitted.
+pub(crate) const UPDATABLE: [&str; 7] = [
+    "delay",
+    "per-host",
+    "concurrency",
+    "max-pages",
+    "max-bytes",
+    "max-pages-per-host",
+    "max-bytes-per-host",
+];
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -70,6 +80,24 @@ impl Spec {
     /// The options as a JSON object, those that were left out left out.
     pub(crate) fn options_json(&self) -> anyhow::Result<String> {
         Ok(serde_json::to_string(&set_options(&self.options)?)?)
+    }
+
+    /// Applies a JSON object of changed options. A null restores the default.
+    pub(crate) fn update(&mut self, json: &str) -> anyhow::Result<()> {
+        let changes: Map<String, Value> =
+            serde_json::from_str(json).context("the options are not a JSON object")?;
+        for key in changes.keys() {
+            ensure!(
+                UPDATABLE.contains(&key.as_str()),
+                "`{}` cannot be updated; these options can: {}",
+                redact::excerpt(key),
+                UPDATABLE.join(", ")
+            );
+        }
+        let mut options = set_options(&self.options)?;
+        options.extend(changes);
+        self.options = Self::options(&serde_json::to_string(&options)?)?;
+        Ok(())
     }
 
     /// Masks all credentials, for display.

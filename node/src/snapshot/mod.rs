@@ -13,4 +13,10 @@ mod save;
 pub(crate) mod schedule;
 mod take;
 
-pub(crate) use self::{manifest::Manifest, place::Place, restore::restore, save::save, take::Taker};
+pub(crate) use self::{
+    manifest::Manifest,
+    place::Place,
+    restore::{RestoreOptions, restore},
+    save::save,
+    take::{Source, Taker},
+};

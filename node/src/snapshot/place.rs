@@ -1,25 +1,23 @@
 //! Where snapshots are kept: a directory, or a bucket that speaks S3. Both look the same from outside.
 
-use std::{sync::Arc, time::Duration};
+use std::{fs::Permissions, os::unix::fs::PermissionsExt as _, sync::Arc};
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use object_store::{
-    ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig, aws::AmazonS3Builder, local::LocalFileSystem,
-    path::Path,
-};
+use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, local::LocalFileSystem, path::Path};
 
-use super::manifest::{Manifest, UnknownFormat, is_name, name_at};
-use crate::config::Usage;
+use super::{
+    manifest::{Manifest, UnknownFormat, is_name, name_at},
+    retention::CLOCKS_DIFFER_MS,
+};
+use crate::{config::Usage, s3};
 
 pub(super) const MANIFEST: &str = "MANIFEST";
 /// Made first, by one cluster only, and holds its id.
 const OWNER: &str = "CLUSTER";
-/// Snapshots of one second, by as many clusters.
-const MOST_AT_ONCE: u64 = 60;
-/// How long a bucket that does not answer is asked again for the same thing.
-const RETRY: Duration = Duration::from_secs(30);
+/// How far a name may run ahead of the clock and still sort after all earlier snapshots.
+const MAX_AHEAD_MS: u64 = CLOCKS_DIFFER_MS - 60_000;
 /// Stands for the newest snapshot.
 const LATEST: &str = "latest";
 
@@ -50,7 +48,8 @@ impl Place {
                 return Err(usage(anyhow::anyhow!("`{named}`: expected a directory or s3://BUCKET/PREFIX")));
             }
             if create {
-                std::fs::create_dir_all(named).with_context(|| format!("cannot create `{named}`"))?;
+                dolomedes_storage::private::create_dir(named.as_ref())
+                    .with_context(|| format!("cannot create `{named}`"))?;
             }
             let store =
                 LocalFileSystem::new_with_prefix(named).with_context(|| format!("cannot open `{named}`"))?;
@@ -61,20 +60,8 @@ impl Place {
         if bucket.is_empty() {
             return Err(usage(anyhow::anyhow!("`{named}` names no bucket: expected s3://BUCKET/PREFIX")));
         }
-        // The one that everything else here uses; that somebody has installed it already is as good.
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let endpoint =
-            ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"].into_iter().find_map(|name| std::env::var(name).ok());
-        let mut builder = AmazonS3Builder::from_env()
-            .with_bucket_name(bucket)
-            .with_retry(RetryConfig { retry_timeout: RETRY, ..RetryConfig::default() });
-        if endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
-            // Whoever names such an endpoint wants it.
-            builder = builder.with_allow_http(true);
-        }
-        let store = builder.build().with_context(|| format!("`{named}` cannot be used"))?;
         Ok(Self {
-            store: Arc::new(store),
+            store: s3::open(bucket)?,
             root: prefix.trim_matches('/').to_owned(),
             named: named.to_owned(),
         })
@@ -89,34 +76,51 @@ impl Place {
         Path::from_iter(self.root.split('/').chain([name, file]).filter(|part| !part.is_empty()))
     }
 
-    /// Takes the name of a snapshot that was taken then, or the next one that is free: other clusters may use the same place.
+    /// Makes a local file or folder private.
+    fn restrict(&self, name: &str, file: &str, mode: u32) {
+        if !self.named.starts_with("s3://")
+            && let Err(error) = std::fs::set_permissions(self.shown(name, file), Permissions::from_mode(mode))
+        {
+            // Some network file systems have no modes.
+            tracing::warn!(%error, path = self.shown(name, file), "cannot restrict access to the snapshot");
+        }
+    }
+
+    /// Reserves a name for a snapshot taken at this time. It sorts after those of earlier snapshots from the same second.
     pub(super) async fn take_name(&self, taken_at_ms: u64, cluster: &str) -> anyhow::Result<String> {
-        for second in 0..MOST_AT_ONCE {
-            let name = name_at(taken_at_ms.saturating_add(1_000 * second));
+        let name_in = |ahead_ms| name_at(taken_at_ms.saturating_add(ahead_ms));
+        let existing = match self.names().await {
+            // Credentials may be write-only. `object_store` reports the status of a listing only as text.
+            Err(error) if format!("{error:#}").contains("403 Forbidden") => Vec::new(),
+            listed => listed?,
+        };
+        let newest = existing.into_iter().rfind(|name| *name <= name_in(MAX_AHEAD_MS)).unwrap_or_default();
+        let candidates: Vec<String> =
+            (0..CLOCKS_DIFFER_MS).step_by(1_000).map(name_in).filter(|name| *name > newest).collect();
+        for name in candidates {
             let (path, owner) = (self.path(&name, OWNER), Bytes::from(format!("{cluster}\n")));
             match self.store.put_opts(&path, owner.clone().into(), PutMode::Create.into()).await {
-                Ok(_) => return Ok(name),
+                Ok(_) => self.restrict(&name, OWNER, 0o600),
                 Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
+                    continue;
                 }
-                // A store without the means to tell who was first.
-                Err(
-                    object_store::Error::NotImplemented { .. } | object_store::Error::NotSupported { .. },
-                ) => {
-                    self.put(&name, OWNER, owner).await?;
-                    return Ok(name);
-                }
+                Err(error) if s3::is_unsupported(&error) => self.put(&name, OWNER, owner).await?,
                 Err(error) => {
                     return Err(error)
                         .with_context(|| format!("cannot write `{}`", self.shown(&name, OWNER)));
                 }
             }
+            self.restrict(&name, "", 0o700);
+            return Ok(name);
         }
         bail!("the names from {} on are taken in `{}`", name_at(taken_at_ms), self.named)
     }
 
     pub(super) async fn put(&self, name: &str, file: &str, bytes: Bytes) -> anyhow::Result<()> {
         let put = self.store.put(&self.path(name, file), bytes.into()).await;
-        put.with_context(|| format!("cannot write `{}`", self.shown(name, file))).map(drop)
+        put.with_context(|| format!("cannot write `{}`", self.shown(name, file)))?;
+        self.restrict(name, file, 0o600);
+        Ok(())
     }
 
     pub(super) async fn get(&self, name: &str, file: &str) -> anyhow::Result<Bytes> {
@@ -124,8 +128,7 @@ impl Place {
         got.await.with_context(|| format!("cannot read `{}`", self.shown(name, file)))
     }
 
-    /// All folders that are named as snapshots, the oldest first.
-    pub(crate) async fn find(&self) -> anyhow::Result<Vec<Found>> {
+    async fn names(&self) -> anyhow::Result<Vec<String>> {
         let root = self.path("", "");
         let listed = self.store.list_with_delimiter(Some(&root)).await;
         let folders = listed.with_context(|| format!("cannot list `{}`", self.named))?.common_prefixes;
@@ -136,9 +139,15 @@ impl Place {
             .map(str::to_owned)
             .collect();
         names.sort_unstable();
+        Ok(names)
+    }
+
+    /// All folders that are named as snapshots, the oldest first. An unreadable manifest affects only its own entry.
+    pub(crate) async fn find(&self) -> anyhow::Result<Vec<Found>> {
+        let names = self.names().await?;
         let mut found = Vec::with_capacity(names.len());
         for name in names {
-            let manifest = self.manifest(&name).await?;
+            let manifest = self.manifest(&name).await.unwrap_or_else(|error| Some(Err(error)));
             found.push(Found { name, manifest });
         }
         Ok(found)
@@ -165,7 +174,16 @@ impl Place {
             for (name, manifest) in
                 self.find().await?.into_iter().rev().filter_map(|found| Some((found.name, found.manifest?)))
             {
-                let manifest = manifest?;
+                let manifest = match manifest {
+                    Ok(manifest) => manifest,
+                    // Falling back silently would restore older data than the operator expects.
+                    Err(error) if newest.is_empty() => {
+                        return Err(error.context(
+                            "the newest snapshot is unusable; name another one from `snapshot list`",
+                        ));
+                    }
+                    Err(_) => continue,
+                };
                 if newest.iter().all(|(_, other)| other.cluster != manifest.cluster) {
                     newest.push((name, manifest));
                 }

@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use dolomedes_raft::cluster::{GroupCut, NewCluster, Restore};
+use dolomedes_raft::{
+    cluster::{GroupCut, NewCluster, Restore},
+    command::{Command, QueueState, Reply},
+};
 use dolomedes_storage::Error;
 use tokio::sync::mpsc;
 
@@ -16,12 +19,25 @@ use super::{
 };
 use crate::{
     clock::Clock,
-    jobs::recall_restored,
+    jobs::{PREFIX, recall_restored},
     keys::{Keys, random},
 };
 
 /// Files that are fetched ahead.
 const AHEAD: usize = 2;
+
+#[derive(clap::Args, Clone, Copy)]
+pub(crate) struct RestoreOptions {
+    /// Restore as a cluster without TLS or tokens (loopback addresses only)
+    #[arg(long)]
+    pub(crate) insecure: bool,
+    /// Pause all jobs, so that the restored cluster fetches nothing until `job resume`
+    #[arg(long)]
+    paused: bool,
+    /// The old cluster's records are already exported, so do not fetch their pages again
+    #[arg(long)]
+    exported: bool,
+}
 
 /// What came of it.
 pub(crate) struct Restored {
@@ -31,6 +47,8 @@ pub(crate) struct Restored {
     pub(crate) node: u64,
     /// URLs that are queued again since their records were on nodes of the old cluster.
     pub(crate) recalled: u64,
+    /// Jobs that were paused.
+    pub(crate) paused: u64,
     /// Where the access token is; `None` in an insecure cluster.
     pub(crate) token: Option<PathBuf>,
 }
@@ -41,7 +59,7 @@ pub(crate) async fn restore(
     name: String,
     manifest: Manifest,
     dir: &Path,
-    insecure: bool,
+    options: RestoreOptions,
 ) -> anyhow::Result<Restored> {
     let (sender, receiver) = mpsc::channel(AHEAD);
     let files: Vec<FileInfo> = manifest.groups.iter().flat_map(|group| group.files.clone()).collect();
@@ -56,7 +74,7 @@ pub(crate) async fn restore(
         }
     });
     let dir = dir.to_owned();
-    let built = tokio::task::spawn_blocking(move || build(&manifest, receiver, &dir, insecure)).await;
+    let built = tokio::task::spawn_blocking(move || build(&manifest, receiver, &dir, options)).await;
     fetching.abort();
     built.context("restoring broke off")?
 }
@@ -73,7 +91,13 @@ async fn fetch(place: &Place, name: &str, file: &FileInfo) -> anyhow::Result<Byt
 
 type Files = mpsc::Receiver<anyhow::Result<Bytes>>;
 
-fn build(manifest: &Manifest, mut files: Files, dir: &Path, insecure: bool) -> anyhow::Result<Restored> {
+fn build(
+    manifest: &Manifest,
+    mut files: Files,
+    dir: &Path,
+    options: RestoreOptions,
+) -> anyhow::Result<Restored> {
+    let RestoreOptions { insecure, paused, exported } = options;
     let keys = Keys::of(dir);
     ensure!(
         !insecure || !keys.are_there(),
@@ -92,7 +116,8 @@ fn build(manifest: &Manifest, mut files: Files, dir: &Path, insecure: bool) -> a
         installed?;
     }
     restore.end_claims()?;
-    let recalled = recall_restored(&mut restore)?;
+    let recalled = if exported { 0 } else { recall_restored(&mut restore)? };
+    let paused = if paused { pause_jobs(&mut restore)? } else { 0 };
     let (cluster, node) = (random()?, restore.next_node()?);
     let (mut uuid, mut access, mut token) = (random()?, None, None);
     if !insecure {
@@ -103,7 +128,22 @@ fn build(manifest: &Manifest, mut files: Files, dir: &Path, insecure: bool) -> a
     }
     let version = env!("CARGO_PKG_VERSION").to_owned();
     restore.finish(node, NewCluster { cluster, uuid, version, access, now_ms: Clock::start().now_ms() })?;
-    Ok(Restored { cluster, node, recalled, token })
+    Ok(Restored { cluster, node, recalled, paused, token })
+}
+
+/// Pauses finished jobs too, because a schedule or new seeds could start them again.
+fn pause_jobs(restore: &mut Restore) -> anyhow::Result<u64> {
+    let mut paused = 0;
+    for group in restore.queue_groups() {
+        let jobs = restore.read(group, |state| state.queues_named(PREFIX, usize::MAX))?;
+        for job in jobs.iter().filter(|job| job.state != QueueState::Cancelled) {
+            let reply =
+                restore.apply(group, Command::SetQueueState { queue: job.id, state: QueueState::Paused })?;
+            ensure!(reply == Reply::Done, "cannot pause `{}`: {reply:?}", job.name);
+            paused += 1;
+        }
+    }
+    Ok(paused)
 }
 
 /// The pieces of one group.

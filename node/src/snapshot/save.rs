@@ -42,7 +42,7 @@ pub(crate) async fn save(
     }
     let Writing { name, manifest, .. } = writing;
     let removed = match keep {
-        Some(keep) => retain(place, &manifest, keep)
+        Some(keep) => retain(place, &name, &manifest, keep)
             .await
             .context("the snapshot is saved, but old ones are not removed")?,
         None => 0,
@@ -132,14 +132,15 @@ impl<'a> Writing<'a> {
     }
 }
 
-async fn retain(place: &Place, newest: &Manifest, keep: usize) -> anyhow::Result<usize> {
+async fn retain(place: &Place, saved: &str, newest: &Manifest, keep: usize) -> anyhow::Result<usize> {
     let mut found = place.find().await?;
     // What is dated behind the newest was taken before it, by a clock that was wrong.
     let now = name_at(newest.taken_at_ms.saturating_add(CLOCKS_DIFFER_MS));
     found.sort_by(|a, b| (a.name <= now, &a.name).cmp(&(b.name <= now, &b.name)));
     let kinds: Vec<(&str, Kind<'_>)> = found.iter().map(|found| (&found.name[..], kind(found))).collect();
     let unfinished = name_at(newest.taken_at_ms.saturating_sub(UNFINISHED_MS));
-    let gone = obsolete(&kinds, &newest.cluster, keep, &unfinished);
+    let mut gone = obsolete(&kinds, &newest.cluster, keep, &unfinished);
+    gone.retain(|name| *name != saved);
     for name in &gone {
         place.remove(name).await?;
     }

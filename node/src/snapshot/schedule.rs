@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dolomedes_raft::cluster::META;
 
-use super::{Place, Taker, retention::CLOCKS_DIFFER_MS, save};
+use super::{Place, Source, Taker, retention::CLOCKS_DIFFER_MS, save};
 
 /// How long it takes at most until a new schedule, or a snapshot that somebody removed, is noticed.
 const LOOK: Duration = Duration::from_secs(600);
@@ -15,11 +15,13 @@ const REST: Duration = Duration::from_secs(60);
 pub(crate) async fn run(taker: Taker, place: Place, every: Duration, keep: usize) {
     let Some(meta) = taker.node().group(META) else { return };
     let mut status = meta.watch();
+    // Keeps the interval even if this node cannot read its own manifests back.
+    let mut saved_at = None;
     loop {
         if status.wait_for(|status| status.leads).await.is_err() {
             return;
         }
-        let pause = match next(&taker, &place, every, keep).await {
+        let pause = match next(&taker, &place, every, keep, &mut saved_at).await {
             Ok(pause) => pause,
             Err(error) => {
                 tracing::error!(
@@ -34,17 +36,26 @@ pub(crate) async fn run(taker: Taker, place: Place, every: Duration, keep: usize
 }
 
 /// Takes a snapshot if it is time; returns how long to wait until the next look.
-async fn next(taker: &Taker, place: &Place, every: Duration, keep: usize) -> anyhow::Result<Duration> {
+async fn next(
+    taker: &Taker,
+    place: &Place,
+    every: Duration,
+    keep: usize,
+    saved_at: &mut Option<u64>,
+) -> anyhow::Result<Duration> {
     let cluster = format!("{:032x}", taker.node().cluster());
     let found = place.find().await?;
     let own = found.iter().filter_map(|found| found.manifest.as_ref()?.as_ref().ok());
     let at = own.filter(|manifest| manifest.cluster == cluster).map(|manifest| manifest.taken_at_ms);
-    let due = due_in(at, taker.node().now_ms(), every);
+    let unreadable = found.last().is_some_and(|newest| matches!(newest.manifest, Some(Err(_))));
+    let due = due_in(at.chain(saved_at.filter(|_| unreadable)), taker.node().now_ms(), every);
     if !due.is_zero() {
         return Ok(due.min(LOOK));
     }
-    let parts = taker.take().await.map_err(|status| anyhow::anyhow!("{}", status.message()))?;
+    let parts =
+        taker.take(Source::Cluster).await.map_err(|status| anyhow::anyhow!("{}", status.message()))?;
     let saved = save(place, parts, Some(keep)).await?;
+    *saved_at = Some(saved.manifest.taken_at_ms);
     tracing::info!(
         name = saved.name,
         bytes = saved.manifest.bytes(),

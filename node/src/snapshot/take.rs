@@ -27,6 +27,15 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// Pieces on their way.
 const AHEAD: usize = 2;
 
+/// What a snapshot copies.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    /// A consistent cut of all groups.
+    Cluster,
+    /// This node's replica, which needs no quorum but may be stale.
+    Replica,
+}
+
 /// Takes snapshots. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Taker {
@@ -44,14 +53,20 @@ impl Taker {
     }
 
     /// A snapshot as of now, for which this node has to be a member of all groups.
-    pub(crate) async fn take(&self) -> Result<ReceiverStream<Result<SnapshotPart, Status>>, Status> {
+    pub(crate) async fn take(
+        &self,
+        source: Source,
+    ) -> Result<ReceiverStream<Result<SnapshotPart, Status>>, Status> {
         let turn = self.turns.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
                 "{AT_ONCE} snapshots are being taken already; try again later"
             ))
         })?;
         // As one type: what is within it is too deep for the compiler where services are put together.
-        let cutting: BoxFuture<'_, Result<Cut, String>> = self.node.cut().boxed();
+        let cutting: BoxFuture<'_, Result<Cut, String>> = match source {
+            Source::Cluster => self.node.cut().boxed(),
+            Source::Replica => self.node.cut_replica().boxed(),
+        };
         let cut = cutting.await.map_err(Status::unavailable)?;
         let groups = cut.groups.iter();
         let head = SnapshotHead {

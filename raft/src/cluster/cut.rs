@@ -89,6 +89,24 @@ impl ClusterNode {
         Err(format!("the groups cannot be stopped at one moment: {reason}"))
     }
 
+    /// Copies this node's replica without a quorum. It may lack recent writes, and the groups are not cut at one moment.
+    ///
+    /// # Errors
+    /// If the node holds no replica of some group.
+    pub async fn cut_replica(&self) -> std::result::Result<Cut, String> {
+        let viewed = self.view(self.shared().groups.keys().copied().collect()).await;
+        let (cut, good) = viewed.map_err(|(Trouble::Moved(why) | Trouble::Behind(why))| why)?;
+        if let Some(empty) = cut.groups.iter().find(|group| group.index == 0) {
+            return Err(format!(
+                "node {} has no replica of group {}; ask a voter or learner",
+                self.number(),
+                empty.group
+            ));
+        }
+        good.send(()).map_err(|()| "the engine cannot be read")?;
+        upgrade::sync_local(self.shared()).await.map(|_| cut)
+    }
+
     async fn try_cut(&self) -> std::result::Result<Cut, Trouble> {
         let groups = &self.shared().groups;
         for (number, group) in groups {
@@ -136,9 +154,12 @@ impl ClusterNode {
                 )));
             }
         }
+        self.view(held.iter().map(|(group, _)| *group).collect()).await
+    }
+
+    async fn view(&self, numbers: Vec<u32>) -> std::result::Result<(Cut, oneshot::Sender<()>), Trouble> {
         let meta = self.group(META).ok_or("the node is stopping")?;
         let engine = meta.engine().clone();
-        let numbers: Vec<u32> = held.iter().map(|(group, _)| *group).collect();
         let (seen, groups) = oneshot::channel();
         let (good, judged) = oneshot::channel();
         let (sender, pieces) = mpsc::channel(AHEAD);

@@ -4,11 +4,13 @@
 mod controller;
 mod cut;
 mod disk;
+mod idle_keys;
 mod node;
 pub mod plan;
 mod presence;
 mod question;
 mod reach;
+mod reclaim;
 mod restore;
 mod seat;
 mod secret;

@@ -17,7 +17,12 @@ use dolomedes_netproto::peer::{
     Handler, Lane, Member, Membership, NodeNumber, PeerClient, PeerService, PeerStream, Pending, Security,
     service,
 };
-use dolomedes_storage::{Error, Result, directory::DataDir, floor::Floor, rocks::RocksOptions};
+use dolomedes_storage::{
+    Error, Result,
+    directory::DataDir,
+    floor::Floor,
+    rocks::{RocksEngine, RocksOptions},
+};
 use tokio::{
     runtime::{Builder, Runtime},
     sync::watch,
@@ -149,6 +154,7 @@ pub(super) struct Shared {
     pub(super) disk_hangs: watch::Receiver<bool>,
     /// Why this node has to stop.
     pub(super) dismissed: watch::Sender<Option<String>>,
+    pub(super) rocks: Arc<RocksEngine>,
     /// Records the cluster version on disk.
     pub(super) floor: Arc<Mutex<Floor>>,
     seat: Mutex<Seat>,
@@ -338,6 +344,7 @@ impl ClusterNode {
         for group in self.shared.groups.values() {
             closed = closed.and(group.shutdown().await);
         }
+        self.shared.rocks.stop_compacting();
         let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(runtime) = runtime {
             stop(runtime).await;

@@ -3,7 +3,7 @@
 //! [`super::controller`]'s business.
 //!
 //! All groups have the same voters. Their number is odd and at most [`MOST_VOTERS`]: a fourth voter would make
-//! majorities larger without letting one more node fail.
+//! majorities larger without letting one more node fail. A sole voter gets a learner, which holds a second copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -191,9 +191,26 @@ fn step_towards(
         }
         return None;
     }
-    // Learners only ever are voters to be.
-    let node = state.learners.iter().copied().find(|node| !wanted.contains(node))?;
+    let standby = standby(state, nodes, rules);
+    if let Some(node) = standby.filter(|node| !state.learners.contains(node)) {
+        return Some(Step::AddLearner { group, node });
+    }
+    let node =
+        state.learners.iter().copied().find(|node| !wanted.contains(node) && Some(*node) != standby)?;
     Some(Step::RemoveLearner { group, node })
+}
+
+/// The learner that keeps a second copy while there are too few nodes for three voters.
+fn standby(state: &GroupState, nodes: &BTreeMap<u64, NodeState>, rules: &PlanRules) -> Option<u64> {
+    if state.voters.len() != 1 || rules.voters == 1 {
+        return None;
+    }
+    let candidates = nodes.iter().filter_map(|(id, node)| {
+        let (learns, healthy) = (state.learners.contains(id), node.silent_ms <= rules.healthy_ms);
+        let eligible = !state.voters.contains(id) && node.wish != NodeWish::Leave && (learns || healthy);
+        eligible.then_some((node.silent_ms >= rules.replace_after_ms, !learns, *id))
+    });
+    candidates.min().map(|(.., id)| id)
 }
 
 /// Leaders are spread: no healthy voter leads two groups more than another, and the others lead none.
@@ -258,7 +275,11 @@ mod tests {
     #[test]
     fn two_nodes_do_not_vote_together_but_three_do() {
         let rules = PlanRules::default();
-        assert_eq!(next_step(&nodes(&[(1, 0), (2, 0)]), &one(group(&[1], &[], 1)), &rules), None);
+        let two = nodes(&[(1, 0), (2, 0)]);
+        let alone = one(group(&[1], &[], 1));
+        assert_eq!(next_step(&two, &alone, &rules), Some(Step::AddLearner { group: 0, node: 2 }));
+        assert_eq!(next_step(&two, &one(group(&[1], &[2], 1)), &rules), None);
+        assert_eq!(next_step(&two, &alone, &PlanRules { voters: 1, ..rules }), None);
         let three = nodes(&[(1, 0), (2, 0), (3, 0)]);
         let mut groups = one(group(&[1], &[], 1));
         assert_eq!(next_step(&three, &groups, &rules), Some(Step::AddLearner { group: 0, node: 2 }));

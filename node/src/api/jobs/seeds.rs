@@ -11,7 +11,7 @@ use dolomedes_raft::{
 };
 use tonic::Status;
 
-use super::{create, find};
+use super::{cancelled, create, find};
 use crate::{
     api::{submit, unexpected},
     config::{redact, resolve},
@@ -44,7 +44,7 @@ pub(super) async fn add(group: Group, request: v1::AddSeedsRequest) -> Result<v1
         )));
     }
     if info.state == QueueState::Cancelled {
-        return Err(Status::failed_precondition(format!("job `{name}` is cancelled; choose another name")));
+        return Err(cancelled(&name));
     }
 
     let total = seeds.len();

@@ -8,15 +8,13 @@ use dolomedes_raft::{
 use tonic::Status;
 
 use super::{
-    super::{MESSAGE_BYTES, read, submit, unexpected},
+    super::{page, read, submit, unexpected},
     Wakes,
     consumers::{outside, worker},
     names::{own_queue, queue_id},
     or,
 };
 
-/// Bytes of such a page: it ends with the row that reaches them.
-const PAGE_BYTES: usize = MESSAGE_BYTES / 2;
 /// Rows of one page of a listing at most.
 pub(super) const MOST_ROWS: u32 = 1_000;
 /// Messages of one step of a replay or purge, if nothing was said.
@@ -57,23 +55,21 @@ pub(super) async fn pending(group: Group, request: v1::PendingRequest) -> Result
 pub(super) async fn dead(group: Group, request: v1::DeadRequest) -> Result<v1::DeadReply, Status> {
     let queue = queue_id(&group, &request.queue).await?;
     let limit = or(request.limit.into(), u64::from(MOST_ROWS)).min(MOST_ROWS.into()) as usize;
-    let after = request.after.map(message_id);
-    let letters = read(&group, move |state| state.dead_letters(queue, after, limit)).await?;
-    // A page has to fit a message; the next one goes on behind it.
-    let mut bytes = 0;
-    let letters = letters.into_iter().take_while(|letter| {
-        let fits = bytes < PAGE_BYTES;
-        bytes += letter.payload.len() + letter.key.len();
-        fits
+    let page = read(&group, move |state| {
+        page::fill(limit, |last: Option<&v1::DeadLetter>, count| {
+            let after = last.map_or(request.after, |last| last.id).map(message_id);
+            let letters = state.dead_letters(queue, after, count)?.into_iter();
+            let letters = letters.map(|letter| v1::DeadLetter {
+                id: Some(v1::MessageId { index: letter.id.index, ordinal: letter.id.ordinal }),
+                key: letter.key,
+                reason: letter.reason,
+                attempts: letter.attempts,
+                payload: letter.payload,
+            });
+            Ok(letters.collect())
+        })
     });
-    let letters = letters.map(|letter| v1::DeadLetter {
-        id: Some(v1::MessageId { index: letter.id.index, ordinal: letter.id.ordinal }),
-        key: letter.key,
-        reason: letter.reason,
-        attempts: letter.attempts,
-        payload: letter.payload,
-    });
-    Ok(v1::DeadReply { letters: letters.collect() })
+    Ok(v1::DeadReply { letters: page.await?.items })
 }
 
 pub(super) async fn replay(

@@ -2,6 +2,7 @@
 
 mod export;
 mod file;
+mod lifecycle;
 mod seeds;
 mod show;
 
@@ -73,6 +74,12 @@ enum JobCommand {
         /// Job name
         name: String,
     },
+    /// Change a job's delay, concurrency or budgets
+    Update(Box<lifecycle::UpdateArgs>),
+    /// Add start URLs to a job; a finished job runs again
+    AddSeeds(lifecycle::AddSeedsArgs),
+    /// Delete a job with its records on all nodes, and free its name
+    Delete(lifecycle::DeleteArgs),
     /// Print a job's log lines from all nodes
     Logs {
         #[command(flatten)]
@@ -153,7 +160,10 @@ async fn carry_out(command: JobCommand) -> anyhow::Result<Ending> {
         }
         JobCommand::Wait { to, name, json } => wait(&to.client()?, &name, json, None).await,
         JobCommand::Pause { to, name } => set(&to, &name, v1::JobState::Paused, "paused").await,
-        JobCommand::Resume { to, name } => set(&to, &name, v1::JobState::Running, "goes on").await,
+        JobCommand::Resume { to, name } => lifecycle::resume(&to, &name).await,
+        JobCommand::Update(args) => lifecycle::update(*args).await,
+        JobCommand::AddSeeds(args) => lifecycle::add_seeds(args).await,
+        JobCommand::Delete(args) => lifecycle::delete(args).await,
         JobCommand::Cancel { to, name } => set(&to, &name, v1::JobState::Cancelled, "cancelled").await,
         JobCommand::Logs { to, name, lines, json } => {
             let lines = show::logs(&to.client()?, &name, lines, json).await?;
@@ -205,6 +215,12 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Ending> {
         Some(file) => file.upload(&client, request).await.map(|upload| (upload.created, Some(upload)))?,
         None => (client.submit_job(request).await?, None),
     };
+    if !created {
+        eprintln!(
+            "job {name} was submitted earlier; {}",
+            lifecycle::condition(&client.show_job(&name).await?)
+        );
+    }
     if waits {
         if let Some(upload) = &upload {
             eprintln!("job {name}: {upload}");

@@ -18,8 +18,9 @@ use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 
 use super::{
     super::{
-        controller, disk,
+        controller, disk, idle_keys,
         presence::{self, Heard},
+        reclaim,
         seat::Seat,
         secret, ticker, upgrade,
     },
@@ -58,7 +59,8 @@ pub(super) async fn open(
     seat.save(dir.path())?;
     let cluster_version = floor.cluster_version();
     let (floor, work) = (Arc::new(Mutex::new(floor)), engine.work());
-    let engine: Arc<dyn Engine> = Arc::new(engine);
+    let rocks = Arc::new(engine);
+    let engine: Arc<dyn Engine> = rocks.clone();
     let sync = LogSync::start(engine.clone())?;
     let local = Member { cluster: identity.cluster, node: identity.node_id };
     let peers = PeerClient::new(local, options.security.clone(), Handle::current(), SNAPSHOT_RATE);
@@ -107,6 +109,7 @@ pub(super) async fn open(
         outside: Mutex::default(),
         disk_hangs,
         dismissed,
+        rocks,
         floor,
         path: dir.path().to_owned(),
         seat: Mutex::new(seat),
@@ -120,6 +123,8 @@ pub(super) async fn open(
         tokio::spawn(ticker::run(shared.clone())),
         tokio::spawn(secret::fetch(shared.clone())),
         tokio::spawn(upgrade::follow(shared.clone())),
+        tokio::spawn(idle_keys::run(shared.clone())),
+        tokio::spawn(reclaim::run(shared.clone())),
     ];
     Ok((shared, Arc::new(dir), background))
 }

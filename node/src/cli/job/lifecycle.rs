@@ -1,0 +1,161 @@
+//! Commands that change an existing job.
+
+use std::{io::IsTerminal as _, path::PathBuf};
+
+use anyhow::{Context as _, anyhow, ensure};
+use clap::Args;
+use dolomedes_netproto::wire::v1::{self, JobState};
+use serde_json::{Map, Value, json};
+
+use super::{say, seeds, show};
+use crate::{
+    cli::{Ending, outdated, to::To},
+    config::{Usage, resolve, units},
+    jobs::spec::UPDATABLE,
+};
+
+#[derive(Args)]
+pub(super) struct UpdateArgs {
+    #[command(flatten)]
+    to: To,
+    /// Job name
+    name: String,
+    #[command(flatten)]
+    changes: Changes,
+    /// Restore an option's default, which removes a budget (repeatable)
+    #[arg(long, value_name = "OPTION", value_parser = UPDATABLE)]
+    unset: Vec<String>,
+    /// Print the updated job as one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct Changes {
+    /// Delay between requests to a host, such as 500ms or 2s
+    #[arg(long, value_name = "DURATION", value_parser = units::millis)]
+    delay: Option<u64>,
+    /// Maximum concurrent requests per host
+    #[arg(long, value_name = "N")]
+    per_host: Option<u32>,
+    /// Maximum concurrent requests per node
+    #[arg(long, value_name = "N")]
+    concurrency: Option<u32>,
+    /// Stop after this many pages, including those already fetched
+    #[arg(long, value_name = "N")]
+    max_pages: Option<u64>,
+    /// Stop after this total size of decoded bodies, such as 10GiB
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes)]
+    max_bytes: Option<u64>,
+    /// Maximum pages per host
+    #[arg(long, value_name = "N")]
+    max_pages_per_host: Option<u64>,
+    /// Maximum total size of decoded bodies per host
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes)]
+    max_bytes_per_host: Option<u64>,
+}
+
+#[derive(Args)]
+pub(super) struct AddSeedsArgs {
+    #[command(flatten)]
+    to: To,
+    /// Job name
+    name: String,
+    /// URLs to add; https is assumed without a scheme
+    #[arg(value_name = "URL", required_unless_present = "seeds")]
+    urls: Vec<String>,
+    /// Read URLs from a file, or from standard input with `-`
+    #[arg(long, value_name = "FILE")]
+    seeds: Option<PathBuf>,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args)]
+pub(super) struct DeleteArgs {
+    #[command(flatten)]
+    to: To,
+    /// Job name
+    name: String,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Ending> {
+    let mut changes: Map<String, Value> = serde_json::from_value(json!(args.changes))?;
+    changes.retain(|_, value| !value.is_null());
+    for option in args.unset {
+        let set = changes.insert(option.clone(), Value::Null).is_some_and(|value| !value.is_null());
+        ensure!(!set, Usage(anyhow!("--{option} conflicts with --unset {option}; pass only one")));
+    }
+    ensure!(
+        !changes.is_empty(),
+        Usage(anyhow!("nothing to update; pass one of --{}", UPDATABLE.join(", --")))
+    );
+    let job = args.to.client()?.update_job(&args.name, json!(changes).to_string()).await;
+    let job = job.map_err(outdated::explain("job update"))?;
+    if args.json {
+        return say(&show::json(&show::Shown { job, nodes: Vec::new() }).to_string());
+    }
+    say(&format!("job {} is updated; {}", job.name, condition(&job)))
+}
+
+pub(super) async fn add_seeds(args: AddSeedsArgs) -> anyhow::Result<Ending> {
+    let AddSeedsArgs { to, name, urls, seeds, json } = args;
+    urls.iter().try_for_each(|url| resolve::seed(url).map(drop)).map_err(Usage)?;
+    let file = seeds.as_deref().map(seeds::SeedFile::open).transpose().map_err(Usage)?;
+    let client = to.client()?;
+    let upload = seeds::add(&client, &name, urls, file).await?;
+    if json {
+        return say(&json!({"name": name, "seeds": upload}).to_string());
+    }
+    say(&format!("job {name}: {upload}; {}", condition(&client.show_job(&name).await?)))
+}
+
+pub(super) async fn delete(args: DeleteArgs) -> anyhow::Result<Ending> {
+    let DeleteArgs { to, name, yes, json } = args;
+    let client = to.client()?;
+    let pages = client.show_job(&name).await?.counts.unwrap_or_default().pages;
+    if !yes {
+        let warning =
+            format!("this permanently deletes job {name} and the records of its {pages} pages on all nodes");
+        ensure!(std::io::stdin().is_terminal(), Usage(anyhow!("{warning}; pass --yes to confirm")));
+        eprint!("{warning}. Continue? [y/N] ");
+        let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next().transpose()).await?;
+        let answer = answer.context("cannot read the answer")?.unwrap_or_default();
+        ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "job {name} is not deleted");
+    }
+    client.delete_job(&name).await.map_err(outdated::explain("job delete"))?;
+    if json {
+        return say(&json!({"name": name, "deleted": true}).to_string());
+    }
+    say(&format!("job {name} is deleted; a node that is down removes its files when it starts"))
+}
+
+pub(super) async fn resume(to: &To, name: &str) -> anyhow::Result<Ending> {
+    ensure!(!name.is_empty(), Usage(anyhow!("a job's name cannot be empty")));
+    let client = to.client()?;
+    let was_paused = client.show_job(name).await?.state() == JobState::Paused;
+    client.set_job_state(name, JobState::Running).await?;
+    let action = if was_paused { "is resumed" } else { "was not paused" };
+    say(&format!("job {name} {action}; {}", condition(&client.show_job(name).await?)))
+}
+
+/// Says whether a job is crawling, and if not, what would make it.
+pub(super) fn condition(job: &v1::Job) -> String {
+    let (state, remedy, command) = match job.state() {
+        JobState::Running | JobState::Unspecified => return "it is running".to_owned(),
+        JobState::Paused => ("is paused", "continue it", "resume"),
+        JobState::Finished if job.budget_reached => ("has used up a budget", "raise it", "update"),
+        JobState::Finished => ("is finished", "give it more URLs", "add-seeds"),
+        JobState::Cancelled => ("is cancelled and will not run", "free its name", "delete"),
+        JobState::Failed => ("has failed", "see the cause", "show"),
+    };
+    format!("it {state}: {remedy} with `dolomedes job {command} {}`", job.name)
+}

@@ -1,0 +1,70 @@
+//! Deleting the rows of idle keys. Every message that is put without a key gets one of its own, so these rows add up.
+
+use bytes::Bytes;
+use dolomedes_storage::Result;
+
+use super::{
+    claim::too_many_leases,
+    limits,
+    overlay::Overlay,
+    place::Place,
+    records::{Key, take},
+    tables::Table,
+    work::Work,
+};
+use crate::command::{QueueConfig, QueueId, Refusal, Reply};
+
+impl QueueConfig {
+    /// Whether idle keys can be forgotten. Budgets per key and a crawl's requeueing need what each key was charged.
+    pub(crate) fn forgets_keys(&self) -> bool {
+        !self.finishes && self.key_unit_budget.is_none() && self.key_byte_budget.is_none()
+    }
+}
+
+impl<'a> Work<'_, 'a> {
+    /// The command names the keys because a scan would miss records that this chunk of entries has not yet written, and
+    /// replicas cut the log into different chunks.
+    pub(super) fn forget_keys(&mut self, id: QueueId, names: &[Bytes]) -> Result<Reply> {
+        if let Some(refused) = too_many_leases(names.len()) {
+            return Ok(refused);
+        }
+        let Some(queue) = self.queue(id)? else { return Ok(Reply::Refused(Refusal::NoQueue(id))) };
+        if !queue.config.forgets_keys() {
+            return Ok(Reply::Done);
+        }
+        let (tables, now, index) = (self.tables, self.now, self.index);
+        let is_idle = |key: &Key| {
+            (key.ready, key.delayed, key.leased) == (0, 0, 0)
+                && key.lease.is_none()
+                && key.hold_until <= now
+                && !key.noted
+                && !key.exhausted
+                // The next fencing token is at least the log index, so it still exceeds all earlier ones.
+                && key.last_fence < index
+        };
+        let Overlay { rows, keys, .. } = &mut *self.store;
+        let mut forgotten = 0;
+        for name in names.iter().filter(|name| name.len() <= limits::KEY_BYTES) {
+            let key = (id, name.clone());
+            if keys.look(rows, key.clone(), |_| tables.of_key(Table::Key, id, name))?.is_some_and(is_idle) {
+                keys.delete(rows, &key);
+                forgotten += 1;
+            }
+        }
+        take(&mut self.existing(id)?.counters.keys, forgotten, "keys")?;
+        Ok(Reply::Done)
+    }
+
+    /// The key of a dead letter or a retained message. Its record is created again if it was forgotten.
+    pub(super) fn recreated_place<'p>(&'p mut self, id: QueueId, name: &'p Bytes) -> Result<Place<'p, 'a>> {
+        if self.place(id, name)?.is_none() {
+            let tables = self.tables;
+            let queue = self.existing(id)?;
+            queue.counters.keys += 1;
+            let key = Key::new(queue.config.key_delay_ms);
+            let Overlay { rows, keys, .. } = &mut *self.store;
+            keys.get_or(rows, (id, name.clone()), |_| tables.of_key(Table::Key, id, name), || key)?;
+        }
+        self.existing_place(id, name)
+    }
+}

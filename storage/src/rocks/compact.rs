@@ -1,0 +1,42 @@
+//! Manual compaction, which frees the space of deleted rows at once.
+
+use rocksdb::{BottommostLevelCompaction, CompactOptions};
+
+use super::RocksEngine;
+use crate::{engine::Family, error::Result};
+
+impl RocksEngine {
+    /// The size of the database's files.
+    pub fn disk_bytes(&self) -> u64 {
+        let files = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+    }
+
+    /// Whether the disk can hold two more copies of the database. A compaction that fills the disk fails the engine.
+    pub fn has_room_to_compact(&self) -> bool {
+        rustix::fs::statvfs(&self.dir)
+            .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) / 2 > self.disk_bytes())
+    }
+
+    /// Rewrites all files without their deleted rows. Blocks the caller, but not readers or writers.
+    ///
+    /// # Errors
+    /// If a memtable cannot be flushed.
+    pub fn compact(&self) -> Result<()> {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        let view = self.view();
+        for family in Family::ALL {
+            let handle = view.handle(family)?;
+            self.db.flush_cf(handle).map_err(|error| self.translate(error))?;
+            self.db.compact_range_cf_opt(handle, None::<&[u8]>, None::<&[u8]>, &options);
+        }
+        Ok(())
+    }
+
+    /// Interrupts all compactions and flushes permanently. Call it after the last write, before closing.
+    pub fn stop_compacting(&self) {
+        self.db.cancel_all_background_work(false);
+    }
+}

@@ -1,0 +1,6 @@
+//! Operational scenarios of any size. The suite runs them small, and `dolomedes-operations` at full size.
+
+pub mod disk;
+
+/// Job flags for crawling the test sites.
+const LOOPBACK: &str = "--resolve *.test=127.0.0.1 --allow-net 127.0.0.0/8";

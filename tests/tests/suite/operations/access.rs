@@ -1,0 +1,69 @@
+//! Roles of access tokens.
+
+use dolomedes_netproto::wire::{Access, Client, ClientOptions, DESCRIPTORS, Token};
+use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::wait::eventually;
+use prost::Message as _;
+use tonic::Code;
+
+use super::ok;
+use crate::cluster::runtime;
+
+const ADMIN_ONLY: &str =
+    "RemoveNode DrainNode TransferLeader CreateToken CreateRoleToken ListTokens RevokeToken Take TakeLocal";
+const READ_ONLY: &str = "Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
+    ListQueues Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints";
+
+/// Calls `path` with an empty request.
+async fn call(address: &str, token: &Token, path: &str) -> Code {
+    let options = ClientOptions { access: Access::Token(token.clone()), ..ClientOptions::default() };
+    let client = Client::new(&[address.to_owned()], options).unwrap();
+    let called = client.with_members(|channel| async move {
+        let mut grpc = tonic::client::Grpc::new(channel);
+        grpc.ready().await.unwrap();
+        let codec = tonic_prost::ProstCodec::<(), ()>::default();
+        let reply = grpc.server_streaming(tonic::Request::new(()), path.parse().unwrap(), codec).await;
+        Ok(reply.map_or_else(|status| status.code(), |_| Code::Ok))
+    });
+    called.await.unwrap()
+}
+
+#[test]
+fn every_rpc_checks_the_role() {
+    let (cluster, runtime) = (Cluster::start(2), runtime());
+    let follower = &cluster.nodes[1].address;
+    let files = prost_types::FileDescriptorSet::decode(DESCRIPTORS).unwrap().file;
+    ok(&cluster, "cluster token create").says(&["admin role", "--role read"]);
+    for role in ["read", "write", "admin"] {
+        let text = ok(&cluster, &format!("cluster token create --role {role} --label {role}")).stdout;
+        let token: Token = text.parse().unwrap();
+        for service in files.iter().flat_map(|file| &file.service) {
+            for method in service.method.iter().map(|method| method.name()).filter(|name| *name != "Enrol") {
+                let among = |names: &str| names.split(' ').any(|name| name == method);
+                let allowed = role == "admin" || among(READ_ONLY) || (role == "write" && !among(ADMIN_ONLY));
+                let path = format!("/dolomedes.v1.{}/{method}", service.name());
+                let code = runtime.block_on(call(follower, &token, &path));
+                assert_ne!(code, Code::Unauthenticated, "{role} {path}");
+                assert_eq!(code != Code::PermissionDenied, allowed, "{role} {path}: {code:?}");
+            }
+        }
+        let unlisted = runtime.block_on(call(follower, &token, "/dolomedes.v1.Jobs/Future"));
+        assert_eq!(unlisted == Code::PermissionDenied, role != "admin");
+
+        // A release without roles accepts exactly the tokens that are stored under their plain hash.
+        let stored = runtime.block_on(async { cluster.client(PATIENCE).list_tokens().await }).unwrap();
+        assert_eq!(stored.iter().any(|info| info.hash[..] == token.hash()), role == "admin");
+
+        let listed = ok(&cluster, "cluster token list --json").summary();
+        let listed = listed["tokens"].as_array().unwrap().iter().find(|it| it["label"] == role).unwrap();
+        assert_eq!(listed["role"], role);
+        let which = if role == "read" { listed["id"].as_str().unwrap() } else { &text };
+        ok(&cluster, &format!("cluster token revoke {which}"));
+        eventually("the token is revoked", PATIENCE, || {
+            match runtime.block_on(call(follower, &token, "/dolomedes.v1.Cluster/Status")) {
+                Code::Unauthenticated => Ok(()),
+                other => Err(other),
+            }
+        });
+    }
+}
