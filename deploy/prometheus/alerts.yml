@@ -1,0 +1,97 @@
+# Alert rules for Dolomedes. Each scrape job is one cluster.
+groups:
+  - name: dolomedes
+    rules:
+      - alert: DolomedesSuccessRateLow
+        expr: |
+          sum by (job, crawl_job) (rate(crawler_request_total{kind="page", status!~"[23]..|cancelled"}[5m]))
+            / sum by (job, crawl_job) (rate(crawler_request_total{kind="page", status!="cancelled"}[5m])) > 0.005
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Fewer than 99.5% of the requests of job {{ $labels.crawl_job }} succeed
+          description: See crawler_errors_total for the causes.
+
+      - alert: DolomedesLatencyHigh
+        expr: |
+          histogram_quantile(0.95,
+            sum by (job, crawl_job, le) (rate(crawler_request_duration_seconds_bucket{kind="page"}[5m]))) > 2
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The P95 request time of job {{ $labels.crawl_job }} is above 2 seconds
+          description: Look for slow hosts on the dashboard, and check the network of the nodes.
+
+      - alert: DolomedesBacklogHigh
+        expr: sum by (job, queue) (crawler_task_queue_length) / sum by (job, queue) (crawler_task_queue_capacity) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Queue {{ $labels.queue }} is more than 80% full
+          description: Add consumers or raise the capacity. A full queue rejects messages.
+
+      - alert: DolomedesSinkFailing
+        expr: crawler_sink_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Sink {{ $labels.sink }} of job {{ $labels.crawl_job }} fails on {{ $labels.instance }}
+          description: Records wait in the spool, and fetching pauses when it is full. The log has the error.
+
+      - alert: DolomedesNoLeader
+        expr: max by (job, group) (crawler_raft_leader) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: Raft group {{ $labels.group }} has no leader with a quorum
+          description: The group accepts no writes. `dolomedes cluster health` names the nodes to bring back.
+
+      - alert: DolomedesNodeDown
+        expr: up{job=~".*dolomedes.*"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} does not answer scrapes
+          description: Restart it, or remove it with `dolomedes cluster remove`.
+
+      - alert: DolomedesPeerDown
+        expr: min by (job, peer) (crawler_peer_up) == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Another member cannot reach node {{ $labels.peer }}
+          description: If the node is running, check the network between the nodes.
+
+      - alert: DolomedesNodeWeightLow
+        expr: crawler_node_weight < 0.5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} takes less than half its share of job {{ $labels.crawl_job }}
+          description: Several hosts reject or ignore it. Check its network and whether its address is blocked.
+
+      - alert: DolomedesDiskLow
+        expr: crawler_disk_available_bytes / crawler_disk_size_bytes < 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Less than 10% of the disk of {{ $labels.instance }} is free
+          description: Free space or enlarge the disk. A node exits when it cannot write.
+
+      - alert: DolomedesDiskStalled
+        expr: crawler_disk_stalled == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: The disk of {{ $labels.instance }} does not respond
+          description: The node refuses calls until it does. Check the device.
