@@ -1,4 +1,4 @@
-about: let the leases of 50,000 messages end in one moment, just after a leader has died
+about: expire the leases of 50,000 messages at once, just after killing their leader
 scenarios: [S51]
 steps:
   - storm:

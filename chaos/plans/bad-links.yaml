@@ -1,4 +1,4 @@
-about: slow all connections down, break them off, and change bytes on their way
+about: add latency, reset connections and corrupt traffic
 scenarios: [S18, S20, S22]
 steps:
   - slow-links: 50ms

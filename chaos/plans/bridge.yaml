@@ -1,4 +1,4 @@
-about: cut the leader off from one follower, while the third node reaches both
+about: partition the leader from one follower while the third node reaches both
 scenarios: [S14]
 rounds: 2
 steps:

@@ -1,4 +1,4 @@
-about: let the leader be reached by the other nodes only, and by no client
+about: partition the leader from all clients, but not from other nodes
 scenarios: [S19]
 steps:
   - cut: [leader, clients]

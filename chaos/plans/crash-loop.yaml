@@ -1,4 +1,4 @@
-about: kill a node each time that it has come up
+about: kill a node as soon as it has started, ten times
 scenarios: [S5]
 steps:
   - call: {victim: follower}

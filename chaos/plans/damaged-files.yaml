@@ -1,9 +1,10 @@
-about: damage files of a node that is down, each in another way
+about: delete or truncate database files of a stopped node
 scenarios: [S29]
 steps:
   - kill: follower
   - damage: {node: it, file: db/CURRENT, how: delete}
   - refused: {node: it, saying: damaged}
+  # `cluster remove` must wait until every group has its new members, or the next kill would cost a quorum.
   - replace: it
   - expect: whole
   - kill: follower

@@ -1,4 +1,4 @@
-about: let every access to a disk fail, the leader's and then a follower's (as root, on disks of their own)
+about: fail all disk I/O on the leader, then on a follower (needs root)
 scenarios: [S25, S31]
 steps:
   - break-disk: leader

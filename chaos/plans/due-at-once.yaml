@@ -1,4 +1,4 @@
-about: let 100,000 messages become due in one moment
+about: make 100,000 delayed messages due at once
 scenarios: [S53]
 steps:
   - storm: {of: due-at-once, messages: 100000}

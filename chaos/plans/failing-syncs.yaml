@@ -1,4 +1,4 @@
-about: let the kernel say that data cannot be synced, to the leader and then to a follower
+about: fail fsync on the leader, then on a follower
 scenarios: [S25]
 steps:
   - fail-syncs: leader

@@ -1,4 +1,4 @@
-about: cut the leader off and connect it again, for moments between a tenth of a second and two seconds
+about: partition the leader repeatedly, for 0.1 to 2 seconds at a time
 scenarios: [S16]
 steps:
   - repeat:

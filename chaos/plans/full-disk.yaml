@@ -1,4 +1,4 @@
-about: fill a follower's disk, then the leader's, then all disks, and make room again (as root, on disks of their own)
+about: fill a follower's disk, then the leader's, then all disks (needs root)
 scenarios: [S26]
 steps:
   - fill-disk: follower
@@ -8,7 +8,7 @@ steps:
   - start: it
   - expect: whole
   - fill-disk: leader
-  # Its log has room for a while.
+  # Use up the space left in its log.
   - flood: 100
   - ended: it
   - expect: another-leader

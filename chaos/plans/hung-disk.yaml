@@ -1,4 +1,4 @@
-about: let writes to the leader's disk wait, for moments and for a long time (as root, on disks of their own)
+about: stall the leader's disk, first briefly and then for ten seconds (needs root)
 scenarios: [S27, S28]
 steps:
   - repeat:

@@ -1,4 +1,4 @@
-about: let work take longer than its leases last, and then no longer
+about: make consumers overrun their leases for 15 seconds
 scenarios: [S49]
 steps:
   - late-consumers: 15s

@@ -1,4 +1,4 @@
-about: cut the leader off from the others; clients still reach it
+about: partition the leader from the other nodes, but not from clients
 scenarios: [S11]
 rounds: 2
 steps:

@@ -1,4 +1,4 @@
-about: stop the leader's process for a moment, some seconds and longer than a session lasts, and let it go on
+about: suspend the leader for 150 ms, for 2 seconds and for longer than a session's TTL
 scenarios: [S6, S7]
 steps:
   - freeze: leader

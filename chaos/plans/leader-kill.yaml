@@ -1,4 +1,4 @@
-about: kill the leaders of the cluster and of a queue with SIGKILL, again and again
+about: repeatedly kill the leaders of group 0 and of a queue with SIGKILL
 scenarios: [S1]
 rounds: 5
 steps:

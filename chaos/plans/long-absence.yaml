@@ -1,4 +1,4 @@
-about: kill a follower, write so much that the others forget what it has not heard, and start it again
+about: keep a follower down until the log is compacted and it needs a snapshot
 scenarios: [S43, S46]
 steps:
   - kill: follower

@@ -1,9 +1,9 @@
-about: move the cluster to other machines, one node after the other, while it works
+about: replace every node, one at a time
 scenarios: [S35, S38]
 steps:
   - replace: n1
   - expect: whole
-  # Clients ask now and then who is there.
+  # Let clients refresh their member list, or they would know only removed nodes in the end.
   - wait: 11s
   - replace: n2
   - expect: whole

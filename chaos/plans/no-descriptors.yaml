@@ -1,4 +1,4 @@
-about: let a node open no file and take no connection any more
+about: exhaust the leader's file descriptors
 scenarios: [S10]
 steps:
   - no-descriptors: leader

@@ -1,4 +1,4 @@
-about: give the leader no more memory than it has
+about: exhaust the leader's memory
 scenarios: [S9]
 steps:
   - no-memory: leader

@@ -1,4 +1,4 @@
-about: lose the leader with its disk, and put a new node in its place
+about: kill the leader, delete its data and replace it with a new node
 scenarios: [S36, S38]
 steps:
   - kill: leader

@@ -1,4 +1,4 @@
-about: give a node the disk that it had a while ago
+about: roll a node's disk back to an earlier state
 scenarios: [S29, S37]
 steps:
   - call: {victim: follower}
@@ -9,11 +9,11 @@ steps:
   - wait: 3s
   - kill: victim
   - put-back-disk: victim
-  # Whoever leads then has never heard of this node, and cannot know what it had acknowledged.
+  # A new leader does not know which entries the victim had acknowledged.
   - kill: leader
   - start: it
   - expect: writes
-  # It may have voted since then and does not know: it must not take part as the one that it was.
+  # The victim may have forgotten a vote, so it must not rejoin under its old identity.
   - refused: {node: victim, saying: older}
   - replace: victim
   - expect: whole

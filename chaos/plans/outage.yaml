@@ -1,4 +1,4 @@
-about: kill a majority, then all nodes at once
+about: kill a quorum, then all nodes at once
 scenarios: [S3]
 steps:
   - kill: [leader, follower]

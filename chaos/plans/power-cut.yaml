@@ -1,4 +1,4 @@
-about: cut the power of one node, of two, of all at once (as root, on disks of their own)
+about: cut the power to one node, then two, then all (needs root)
 scenarios: [S24]
 steps:
   - cut-power: leader

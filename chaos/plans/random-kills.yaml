@@ -1,4 +1,4 @@
-about: kill any node every five seconds for three minutes
+about: kill a random node every five seconds for three minutes
 scenarios: [S63]
 steps:
   - repeat:

@@ -1,4 +1,4 @@
-about: let the leader's disk, and then a follower's, become one that can only be read (as root, on disks of their own)
+about: make the leader's disk read-only, then a follower's (needs root)
 scenarios: [S31]
 steps:
   - read-only-disk: leader

@@ -1,4 +1,4 @@
-about: try 20,000 dead letters again while one leader after the other dies
+about: redrive 20,000 dead letters while repeatedly killing their leader
 scenarios: [S54]
 steps:
   - storm:

@@ -1,4 +1,4 @@
-about: start a node again that was removed while it was down
+about: restart a node that was removed while it was down
 scenarios: [S41]
 steps:
   - call: {victim: follower}

@@ -1,4 +1,4 @@
-about: restart each node in good order
+about: gracefully restart each node in turn
 scenarios: [S59, S61]
 steps:
   - stop: n1

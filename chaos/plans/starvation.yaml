@@ -1,4 +1,4 @@
-about: leave the leader a twentieth of a processor
+about: throttle the leader to 5% CPU
 scenarios: [S9]
 steps:
   - starve: leader

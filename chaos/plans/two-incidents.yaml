@@ -1,4 +1,4 @@
-about: cut a follower off, kill the leader meanwhile, and connect the follower again
+about: partition a follower, kill the leader, then heal the partition
 scenarios: [S1, S63]
 steps:
   - call: {far: follower}
@@ -7,7 +7,7 @@ steps:
   - call: {dead: leader}
   - kill: dead
   - wait: 3s
-  # Nobody has a majority now.
+  # There is no quorum until the partition heals.
   - heal:
   - expect: writes
   - start: dead

@@ -1,4 +1,4 @@
-about: let one node start with a clock that is two hours ahead, and another with one that is two hours behind; both come to lead groups
+about: set one clock two hours ahead and another two hours behind, then force leader changes
 scenarios: [S32, S33]
 steps:
   - call: {ahead: leader, behind: follower}

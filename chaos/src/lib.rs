@@ -1,6 +1,8 @@
-//! Proof that the promises hold. Simulators run whole crawls from one seed, by one node ([`sim`]) or by a [`cluster`], on simulated
-//! time, disks and web, and the invariants ([`invariant`]) watch them. Drills ([`drill`]) break clusters of real processes, and judge
-//! what their clients saw ([`history`]).
+//! Fault-injection tests for the promises in `docs/guarantees.md`.
+//!
+//! The deterministic simulators run one node ([`sim`]) or a [`cluster`] from a seed, with simulated time, disks and websites,
+//! and check each [`invariant`]. A [`drill`] injects faults into real processes. The [`history`] checkers verify what clients
+//! observed.
 
 pub mod cluster;
 mod crawler;

@@ -1,4 +1,4 @@
-//! `dolomedes-chaos`: runs simulations from seeds until one breaks a promise, and drills on real processes.
+//! `dolomedes-chaos`: runs deterministic simulations, and drills on real processes.
 
 mod seeds;
 
@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::{Args, Parser, Subcommand};
-use dolomedes_chaos::drill::{self, Elsewhere, Plan, Report, Totals, Verdict};
+use dolomedes_chaos::drill::{self, ExternalCluster, Plan, Report, Totals, Verdict};
 use dolomedes_tests::{say, wait::is_interrupted};
 use seeds::{SimArgs, simulate};
 use tokio::signal::unix::{SignalKind, signal};
@@ -18,57 +18,57 @@ use tokio::signal::unix::{SignalKind, signal};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// The exit code of a drill that was ended by a signal, as a shell has it.
+/// The exit code after a signal, by shell convention.
 const INTERRUPTED: u8 = 130;
 
 #[derive(Debug, Parser)]
-#[command(name = "dolomedes-chaos", version, about = "Finds out whether Dolomedes keeps its promises")]
+#[command(name = "dolomedes-chaos", version, about = "Test Dolomedes with simulation and fault injection")]
 struct Cli {
     #[command(subcommand)]
-    command: What,
+    command: Mode,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
-    /// Simulate crawls and clusters, one of each per seed, and stop at the first that breaks a promise.
+enum Mode {
+    /// Simulate one crawl and one cluster per seed, and stop at the first violation.
     ///
-    /// Exit code: 0 if every promise was kept, 1 if one was broken, 2 for wrong usage.
+    /// Exit code: 0 if every promise was kept, 1 if one was broken, 2 for a usage error.
     Sim(SimArgs),
-    /// Break a cluster of real processes under load, and see whether it keeps its promises.
+    /// Inject faults into a real cluster under load and check its guarantees.
     ///
-    /// What is done stands in plans: YAML files with steps. `drill NAME --show` prints the plan of a drill, to change it and run
-    /// it as a file. Clusters are started on this machine, and end with the drill; `--on` names one that is there.
+    /// A drill is a YAML plan. `drill NAME --show` prints one that you can edit and run as a file. Each drill starts a
+    /// temporary local cluster unless you pass `--on`.
     ///
-    /// Exit code: 0 if every promise was kept, 1 if one was broken or a fault could not be made, 2 for wrong usage, 130 if it was
-    /// interrupted.
+    /// Exit code: 0 if every promise was kept, 1 if one was broken or a fault could not be injected, 2 for a usage error, 130
+    /// if interrupted.
     Drill(DrillArgs),
 }
 
 #[derive(Debug, Args)]
 struct DrillArgs {
-    /// Names of drills, files with plans of your own (`*.yaml`), `all`, or `list` to see them.
+    /// Built-in drills or plan files (`*.yaml`). `list` shows the built-in drills and `all` runs them.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Print the plans, and run nothing.
+    /// Print the plans instead of running them.
     #[arg(long)]
     show: bool,
-    /// Break the cluster that this YAML file describes: `to` (addresses of members), `token-file`, and `hooks`, the shell
-    /// commands that kill, stop, start, freeze and thaw a node of it, cut a way and heal it.
+    /// Use the existing cluster described in this YAML file: `to` (member addresses), `token-file` and `hooks` (shell
+    /// commands for kill, stop, start, freeze, thaw, cut and heal).
     #[arg(long, value_name = "FILE")]
     on: Option<PathBuf>,
     /// The `dolomedes` binary of an older release, for drills that upgrade. Without it, `all` skips them.
     #[arg(long, value_name = "PATH", value_parser = old_binary)]
     old_binary: Option<PathBuf>,
-    /// How often to break it; each drill has its own default.
+    /// Number of times to run the steps. Defaults to the plan's `rounds`.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
-    /// Decides on the web that is crawled meanwhile.
+    /// Random seed for the sites crawled during the drill.
     #[arg(long, value_name = "S", default_value_t = 1)]
     seed: u64,
-    /// Print one JSON object for each drill, and behind several of them one with their sums.
+    /// Print one JSON object per drill, then the totals if there are several.
     #[arg(long)]
     json: bool,
-    /// Write the report with its timelines as a page.
+    /// Write an HTML report with charts and timelines.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }
@@ -88,8 +88,8 @@ fn old_binary(path: &str) -> Result<PathBuf, String> {
 fn main() -> ExitCode {
     let out = &mut std::io::stdout().lock();
     let ended = match Cli::parse().command {
-        What::Sim(args) => simulate(&args, out),
-        What::Drill(args) => return drills(&args, out),
+        Mode::Sim(args) => simulate(&args, out),
+        Mode::Drill(args) => return drills(&args, out),
     };
     code(ended)
 }
@@ -99,7 +99,7 @@ fn code(ended: std::io::Result<bool>) -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            // Nothing is left to say it to if this fails as well.
+            // A failure to write to stderr cannot be reported.
             let _ = writeln!(std::io::stderr(), "dolomedes-chaos: cannot write the report: {error}");
             ExitCode::FAILURE
         }
@@ -107,23 +107,23 @@ fn code(ended: std::io::Result<bool>) -> ExitCode {
 }
 
 fn drills(args: &DrillArgs, out: &mut impl std::io::Write) -> ExitCode {
-    let usage = |wrong: String| {
-        say(format_args!("dolomedes-chaos: {wrong}"));
+    let usage = |error: String| {
+        say(format_args!("dolomedes-chaos: {error}"));
         ExitCode::from(2)
     };
     let mut chosen = match choose(&args.names) {
         Ok(chosen) => chosen,
-        Err(wrong) => return usage(wrong),
+        Err(error) => return usage(error),
     };
     let on = match args.on.as_deref().map(drill::read_cluster).transpose() {
         Ok(on) => on,
-        Err(wrong) => return usage(wrong),
+        Err(error) => return usage(error),
     };
     if args.names == ["list"] {
-        let told = chosen.iter().try_for_each(|plan| {
+        let printed = chosen.iter().try_for_each(|plan| {
             writeln!(out, "{:22} {:16} {}", plan.name, plan.scenarios.join(" "), plan.about)
         });
-        return code(told.map(|()| true));
+        return code(printed.map(|()| true));
     }
     if args.show {
         return code(chosen.iter().try_for_each(|plan| write!(out, "{}", plan.text)).map(|()| true));
@@ -136,24 +136,24 @@ fn drills(args: &DrillArgs, out: &mut impl std::io::Write) -> ExitCode {
         }
     }
     drill::own_mounts(&chosen, on.as_ref());
-    if let Err(error) = mind_signals() {
+    if let Err(error) = handle_signals() {
         say(format_args!("dolomedes-chaos: cannot listen for signals: {error}"));
         return ExitCode::FAILURE;
     }
-    // What panics is caught and stands in the report.
+    // Panics are caught and appear in the report.
     std::panic::set_hook(Box::new(|_| {}));
     let ended = code(run(args, &chosen, on.as_ref(), out));
     if is_interrupted() { ExitCode::from(INTERRUPTED) } else { ended }
 }
 
-/// Lets the first signal end the drill in good order: what was broken is made good again. The next one ends the process at once.
-fn mind_signals() -> std::io::Result<()> {
-    // Whoever begins a program with `nohup` wants it to go on.
+/// The first signal ends the drill and undoes its faults. The second exits at once.
+fn handle_signals() -> std::io::Result<()> {
+    // Respect `nohup`.
     let heeds_hang_up = !ignores_hang_up();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (mut interrupt, mut terminate, mut hang_up) = {
         let _inside = runtime.enter();
-        // The last one comes when a terminal is closed or its line breaks.
+        // SIGHUP arrives when the terminal closes or disconnects.
         let [interrupt, terminate, hang_up] =
             [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal);
         (interrupt?, terminate?, hang_up?)
@@ -167,11 +167,11 @@ fn mind_signals() -> std::io::Result<()> {
                     _ = hang_up.recv(), if heeds_hang_up => {}
                 }
                 if first {
-                    say("stopping: what was broken is made good first; once more to stop at once");
+                    say("stopping and undoing faults; press Ctrl-C again to exit at once");
                     dolomedes_tests::wait::interrupt();
                 }
             }
-            // Nodes that were started here, also those that stand still.
+            // Kill the local nodes, including frozen ones.
             let _ =
                 Command::new("pkill").args(["-KILL", "--parent", &std::process::id().to_string()]).status();
             std::process::exit(INTERRUPTED.into());
@@ -189,27 +189,27 @@ fn ignores_hang_up() -> bool {
         .is_some_and(|ignored| ignored & 1 == 1)
 }
 
-/// The plans of these names.
+/// Resolves drill names and paths to plans.
 fn choose(names: &[String]) -> Result<Vec<Plan>, String> {
-    let own = drill::plans()?;
+    let built_in = drill::plans()?;
     if names == ["all"] || names == ["list"] {
-        return Ok(own);
+        return Ok(built_in);
     }
     let choice = |name: &String| {
         if Path::new(name).extension().is_some() {
             return drill::read_plan(Path::new(name));
         }
-        let found = own.iter().find(|plan| plan.name == *name).cloned();
-        found.ok_or_else(|| format!("there is no drill `{name}`; `dolomedes-chaos drill list` shows them"))
+        let found = built_in.iter().find(|plan| plan.name == *name).cloned();
+        found.ok_or_else(|| format!("unknown drill `{name}`; see `dolomedes-chaos drill list`"))
     };
     names.iter().map(choice).collect()
 }
 
-/// Whether all promises were kept, as far as that can be known.
+/// Runs the drills. Returns whether every verdict is `kept`.
 fn run(
     args: &DrillArgs,
     chosen: &[Plan],
-    on: Option<&Elsewhere>,
+    on: Option<&ExternalCluster>,
     out: &mut impl std::io::Write,
 ) -> std::io::Result<bool> {
     let mut reports = Vec::new();
@@ -222,7 +222,7 @@ fn run(
         }
         out.flush()?;
         reports.push(report);
-        // After each, so that a run that is broken off leaves what it had.
+        // Write after each drill, so that an interrupted run leaves a report.
         if let Some(file) = &args.html {
             fs::write(file, Report::page(&reports))?;
         }

@@ -1,4 +1,4 @@
-//! Simulations of one seed after the other, on all processors.
+//! The `sim` command: simulates a range of seeds on all cores.
 
 use std::{
     collections::BTreeSet,
@@ -16,39 +16,38 @@ use dolomedes_chaos::{
 use dolomedes_tests::say;
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// Lines of a story that a failure shows, from its end.
+/// How many lines from the end of the trace a failure shows.
 const TAIL: usize = 40;
-/// How often it is said how far it is, where there is no terminal.
-const SAY_EVERY: Duration = Duration::from_secs(30);
+/// How often progress is printed without a terminal.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct SimArgs {
-    /// How many seeds.
+    /// Number of seeds to simulate.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
     /// The first seed.
     #[arg(long, value_name = "S", default_value_t = 1)]
     seed: u64,
-    /// Simulate nothing else.
+    /// Run only this simulator.
     #[arg(long, value_name = "WHAT")]
     only: Option<Kind>,
-    /// Tell the whole story of each seed.
+    /// Print the full trace of each seed.
     #[arg(long)]
     verbose: bool,
-    /// Let only these of its faults happen, by their numbers.
+    /// Inject only the faults with these numbers.
     #[arg(long, value_name = "N,…", value_delimiter = ',', requires = "only")]
     faults: Option<Vec<u32>>,
-    /// Show a broken promise as it came, without looking for fewer faults that break it, too.
+    /// Report a violation without reducing it to the faults needed to reproduce it.
     #[arg(long)]
     no_shrink: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Kind {
-    /// One node that crawls, and whose power is cut between any two steps.
+    /// One crawling node that can lose power between any two steps.
     Crawl,
-    /// Nodes that crawl together and replicate queue, locks and registry, with all that goes wrong with machines, disks, clocks
-    /// and networks.
+    /// A cluster with a crawl, queue, locks and registry, under process, disk, clock and network faults.
     Cluster,
 }
 
@@ -63,56 +62,61 @@ pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io
         let seeds = args.seed..args.seed.saturating_add(args.seeds);
         let mut crawls = sim::Coverage::default();
         let mut clusters = cluster::Coverage::default();
-        // A seed's story is its own: as many are told at once as there are processors.
+        // Seeds are independent, so they run in parallel.
         let chosen = faults.clone();
-        let told = each(seeds, move |seed| Told::of(kind, seed, &chosen));
-        let (mut progress, mut judged) = (Progress::new(kind, args.seeds), 0_u64);
-        for (seed, told) in told {
-            let told = told?;
-            if args.verbose || told.violation.is_some() {
-                progress.bar.suspend(|| told.write(args.verbose, out))?;
+        let run = each(seeds, move |seed| Run::of(kind, seed, &chosen));
+        let (mut progress, mut passed) = (Progress::new(kind, args.seeds), 0_u64);
+        for (seed, run) in run {
+            let run = run?;
+            if args.verbose || run.violation.is_some() {
+                progress.bar.suspend(|| run.write(args.verbose, out))?;
             }
-            if let Some(violation) = &told.violation {
+            if let Some(violation) = &run.violation {
                 drop(progress);
-                writeln!(out, "seed {seed} broke promise {}: {}", violation.promise, violation.text)?;
+                writeln!(out, "seed {seed} broke promise {violation}")?;
                 let kind_name =
                     kind.to_possible_value().map(|kind| kind.get_name().to_owned()).unwrap_or_default();
                 let mut again =
                     format!("dolomedes-chaos sim --only {kind_name} --seed {seed} --seeds 1 --verbose");
-                if args.faults.is_none() && !args.no_shrink && told.faults > 0 {
-                    let enough = fewer(kind, seed, &told)?;
-                    let shorter = Told::of(kind, seed, &Faults::only(enough.iter().copied()))?;
-                    writeln!(out, "\n{} of its {} faults are enough:", enough.len(), told.faults)?;
+                if args.faults.is_none() && !args.no_shrink && run.faults > 0 {
+                    let enough = minimal_faults(kind, seed, &run)?;
+                    let shorter = Run::of(kind, seed, &Faults::only(enough.iter().copied()))?;
+                    writeln!(
+                        out,
+                        "\n{} of its {} faults reproduce the violation:",
+                        enough.len(),
+                        run.faults
+                    )?;
                     shorter.write(args.verbose, out)?;
                     let numbers: Vec<String> = enough.iter().map(u32::to_string).collect();
                     again = format!("{again} --faults={}", numbers.join(","));
                 }
-                writeln!(out, "again: {again}")?;
+                writeln!(out, "to reproduce: {again}")?;
                 return Ok(false);
             }
-            match told.covered {
+            match run.covered {
                 Covered::Crawl(coverage) => crawls.add(&coverage),
                 Covered::Cluster(coverage) => clusters.add(&coverage),
             }
-            judged += 1;
+            passed += 1;
             progress.step();
         }
         drop(progress);
         match kind {
-            Kind::Crawl => writeln!(out, "{judged} crawls kept every promise:\n{crawls}")?,
-            Kind::Cluster => writeln!(out, "{judged} clusters kept every promise:\n{clusters}")?,
+            Kind::Crawl => writeln!(out, "{passed} crawls kept every promise:\n{crawls}")?,
+            Kind::Cluster => writeln!(out, "{passed} clusters kept every promise:\n{clusters}")?,
         }
     }
     Ok(true)
 }
 
-/// The faults that are enough to break the same promise.
-fn fewer(kind: Kind, seed: u64, told: &Told) -> std::io::Result<BTreeSet<u32>> {
-    say(format_args!("looking for those of its {} faults that are enough", told.faults));
-    let promise = |told: &Told| told.violation.as_ref().map(|violation| violation.promise);
+/// Finds a small set of faults that breaks the same promise.
+fn minimal_faults(kind: Kind, seed: u64, run: &Run) -> std::io::Result<BTreeSet<u32>> {
+    say(format_args!("shrinking {} faults to those that reproduce the violation", run.faults));
+    let promise = |run: &Run| run.violation.as_ref().map(|violation| violation.promise);
     let mut failed = None;
-    let enough = shrink(told.faults, |faults| match Told::of(kind, seed, faults) {
-        Ok(other) => promise(&other) == promise(told),
+    let enough = shrink(run.faults, |faults| match Run::of(kind, seed, faults) {
+        Ok(other) => promise(&other) == promise(run),
         Err(error) => {
             failed = Some(error);
             false
@@ -121,44 +125,44 @@ fn fewer(kind: Kind, seed: u64, told: &Told) -> std::io::Result<BTreeSet<u32>> {
     failed.map_or(Ok(enough), Err)
 }
 
-/// What a simulation came to.
-struct Told {
-    story: Vec<String>,
+/// The result of one simulation.
+struct Run {
+    trace: Vec<String>,
     violation: Option<Violation>,
     faults: u32,
     covered: Covered,
 }
 
-impl Told {
-    /// A panic is a promise that was broken, too; where, it has said itself.
+impl Run {
+    /// Simulates a seed. A panic counts as a violation; the panic hook has printed its location.
     fn of(kind: Kind, seed: u64, faults: &Faults) -> std::io::Result<Self> {
-        let told = catch_unwind(AssertUnwindSafe(|| Self::simulated(kind, seed, faults)));
-        told.unwrap_or_else(|panic| {
+        let run = catch_unwind(AssertUnwindSafe(|| Self::simulated(kind, seed, faults)));
+        run.unwrap_or_else(|panic| {
             let violation = Violation { promise: "nothing panics", text: text_of_panic(&*panic) };
             let covered = Covered::Crawl(sim::Coverage::default());
-            Ok(Self { story: Vec::new(), violation: Some(violation), faults: 0, covered })
+            Ok(Self { trace: Vec::new(), violation: Some(violation), faults: 0, covered })
         })
     }
 
     fn simulated(kind: Kind, seed: u64, faults: &Faults) -> std::io::Result<Self> {
         Ok(match kind {
             Kind::Crawl => {
-                let sim::Ended { story, coverage, faults, violation } =
+                let sim::SimResult { story: trace, coverage, faults, violation } =
                     sim::run_with(seed, sim::Sabotage::None, faults);
-                Self { story, violation, faults, covered: Covered::Crawl(coverage) }
+                Self { trace, violation, faults, covered: Covered::Crawl(coverage) }
             }
             Kind::Cluster => {
-                let cluster::Ended { story, coverage, faults, violation } =
+                let cluster::SimResult { story: trace, coverage, faults, violation } =
                     cluster::run_with(seed, cluster::Sabotage::None, faults)?;
-                Self { story, violation, faults, covered: Covered::Cluster(coverage) }
+                Self { trace, violation, faults, covered: Covered::Cluster(coverage) }
             }
         })
     }
 
-    /// The story, or how it ends.
+    /// Prints the whole trace or its tail.
     fn write(&self, whole: bool, out: &mut impl std::io::Write) -> std::io::Result<()> {
-        let tail = if whole { 0 } else { self.story.len().saturating_sub(TAIL) };
-        self.story[tail..].iter().try_for_each(|line| writeln!(out, "{line}"))
+        let tail = if whole { 0 } else { self.trace.len().saturating_sub(TAIL) };
+        self.trace[tail..].iter().try_for_each(|line| writeln!(out, "{line}"))
     }
 }
 
@@ -167,7 +171,7 @@ enum Covered {
     Cluster(cluster::Coverage),
 }
 
-/// Runs `work` for all seeds on all processors, and gives the results in the order of the seeds. Who stops listening ends it.
+/// Runs `work` for each seed on all cores and yields the results in seed order. Dropping the iterator stops the threads.
 fn each<T: Send + 'static>(
     seeds: std::ops::Range<u64>,
     work: impl Fn(u64) -> T + Clone + Send + 'static,
@@ -175,7 +179,7 @@ fn each<T: Send + 'static>(
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let results: Vec<_> = (0..threads)
         .map(|thread| {
-            // Each waits until its last result but one was taken.
+            // The bounded channel keeps a thread from running far ahead.
             let (sender, receiver) = std::sync::mpsc::sync_channel(1);
             let (mine, work) = (seeds.clone().skip(thread).step_by(threads), work.clone());
             std::thread::spawn(move || {
@@ -191,11 +195,11 @@ fn each<T: Send + 'static>(
     seeds.enumerate().map_while(move |(place, seed)| Some((seed, results[place % threads].recv().ok()?)))
 }
 
-/// How far a long run is: a bar on a terminal, else a line now and then.
+/// Shows a progress bar on a terminal, and periodic lines otherwise.
 struct Progress {
     bar: ProgressBar,
     what: &'static str,
-    said: Instant,
+    printed: Instant,
 }
 
 impl Progress {
@@ -206,20 +210,20 @@ impl Progress {
         };
         let style = ProgressStyle::with_template("{pos} of {len} {msg} {wide_bar} {eta}");
         let bar = ProgressBar::new(seeds).with_message(what);
-        Self { bar: style.map_or(bar.clone(), |style| bar.with_style(style)), what, said: Instant::now() }
+        Self { bar: style.map_or(bar.clone(), |style| bar.with_style(style)), what, printed: Instant::now() }
     }
 
     fn step(&mut self) {
         self.bar.inc(1);
-        if self.bar.is_hidden() && self.said.elapsed() >= SAY_EVERY {
-            self.said = Instant::now();
+        if self.bar.is_hidden() && self.printed.elapsed() >= PROGRESS_INTERVAL {
+            self.printed = Instant::now();
             let (done, all) = (self.bar.position(), self.bar.length().unwrap_or_default());
             say(format_args!("{done} of {all} {} have kept every promise", self.what));
         }
     }
 }
 
-/// What is printed next stands in its place.
+/// Clears the bar for the output that follows.
 impl Drop for Progress {
     fn drop(&mut self) {
         self.bar.finish_and_clear();

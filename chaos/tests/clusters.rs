@@ -1,4 +1,4 @@
-//! Simulated clusters keep every promise, tell the same story twice, and break one where something is planted.
+//! Simulated clusters keep every promise, are deterministic, and detect planted bugs.
 
 use std::process::Command;
 
@@ -10,8 +10,8 @@ use dolomedes_chaos::{
 /// Enough for everything to happen many times.
 const SEEDS: u64 = 200;
 
-/// What has to happen for the rest to prove anything.
-const HAPPENS: [&str; 23] = [
+/// The faults and rare paths that the seeds must cover.
+const REQUIRED_COVERAGE: [&str; 23] = [
     "power cuts",
     "kills",
     "lost writes",
@@ -46,14 +46,14 @@ fn the_promises_are_kept() {
         assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");
         coverage.add(&ended.coverage);
     }
-    for what in HAPPENS {
+    for what in REQUIRED_COVERAGE {
         assert!(coverage.0.contains_key(what), "there were no {what}: {coverage}");
     }
 }
 
-/// Those of [`seeds.txt`](../seeds.txt).
+/// The seeds in [`seeds.txt`](../seeds.txt).
 #[test]
-fn seeds_that_were_broken_once_are_kept() {
+fn regression_seeds_pass() {
     let lines = include_str!("../seeds.txt").lines().filter_map(|line| line.strip_prefix("cluster "));
     for line in lines {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
@@ -61,9 +61,9 @@ fn seeds_that_were_broken_once_are_kept() {
     }
 }
 
-/// The last six told two stories as long as tokio chose by itself in which order it woke those that wait for the same.
+/// The last six seeds diverge if tokio's wake order is not seeded.
 #[test]
-fn a_seed_tells_one_story() {
+fn a_seed_determines_the_trace() {
     for seed in [4, 30, 18, 21, 22, 40, 95, 100] {
         let [one, other] = [(); 2].map(|()| cluster::run(seed, Sabotage::None).unwrap());
         assert_eq!(one.story, other.story);
@@ -98,14 +98,14 @@ fn fewer_faults_break_the_same_promise() {
     let all = Faults::default();
     let (seed, broken) =
         (1..).map(|seed| (seed, run(seed, &all))).find(|(_, ended)| ended.violation.is_some()).unwrap();
-    let promise = |ended: &cluster::Ended| ended.violation.as_ref().map(|violation| violation.promise);
+    let promise = |ended: &cluster::SimResult| ended.violation.as_ref().map(|violation| violation.promise);
     let enough = shrink(broken.faults, |faults| promise(&run(seed, faults)) == promise(&broken));
     assert!((enough.len() as u32) < broken.faults, "{enough:?} of {}", broken.faults);
     let shorter = run(seed, &Faults::only(enough));
     assert_eq!(promise(&shorter), promise(&broken), "{}", shorter.story.join("\n"));
 }
 
-/// `chaos/sabotage/run` builds and catches them; here only that the product has not moved away from under them.
+/// Only checks that the patch applies. `chaos/sabotage/run` builds it and checks that its bugs are caught.
 #[test]
 fn the_patch_that_plants_bugs_in_the_product_applies() {
     let mut check = Command::new("git");

@@ -1,4 +1,4 @@
-//! The simulator finds nothing in the product, tells the same story twice, and finds what is planted.
+//! Simulated crawls keep every promise, are deterministic, and detect planted bugs.
 
 use dolomedes_chaos::sim::{self, Coverage, Sabotage};
 
@@ -14,14 +14,14 @@ fn the_promises_are_kept() {
         assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");
         coverage.add(&ended.coverage);
     }
-    // What did not happen proves nothing.
+    // The seeds must cover every kind of fault.
     let happened = [
         ("cuts", coverage.cuts),
         ("cuts while opening", coverage.cuts_in_opening),
         ("lost writes", coverage.lost.writes),
         ("lost spooled records", coverage.lost.spooled),
         ("lost delivered records", coverage.lost.delivered),
-        ("completions taken up", coverage.taken_up),
+        ("resubmitted completions", coverage.taken_up),
         ("refused results", coverage.refused),
         ("repeated requests", coverage.repeated),
         ("wrong clocks", coverage.clock_jumps),
@@ -32,9 +32,9 @@ fn the_promises_are_kept() {
     }
 }
 
-/// Those of [`seeds.txt`](../seeds.txt).
+/// The seeds in [`seeds.txt`](../seeds.txt).
 #[test]
-fn seeds_that_were_broken_once_are_kept() {
+fn regression_seeds_pass() {
     let lines = include_str!("../seeds.txt").lines().filter_map(|line| line.strip_prefix("crawl "));
     for line in lines {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
@@ -43,7 +43,7 @@ fn seeds_that_were_broken_once_are_kept() {
 }
 
 #[test]
-fn a_seed_tells_one_story() {
+fn a_seed_determines_the_trace() {
     for seed in [3, 17, 29] {
         let (one, other) = (sim::run(seed, Sabotage::None), sim::run(seed, Sabotage::None));
         assert_eq!(one.story, other.story);

@@ -1,4 +1,4 @@
-//! Short drills on real processes, run as anybody runs them.
+//! Short drills, run through the `dolomedes-chaos` command line.
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
@@ -8,14 +8,14 @@ use dolomedes_tests::{
 };
 use serde_json::Value;
 
-const PATIENCE: Duration = Duration::from_secs(230);
+const TIMEOUT: Duration = Duration::from_secs(230);
 
-/// Goes through a drill once; returns its report.
+/// Runs one round of a drill and returns its report.
 #[track_caller]
 fn drill(args: &[&str]) -> Value {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dolomedes-chaos"));
     command.args(["drill", "--rounds", "1", "--json"]).args(args);
-    let finished = Process::start(command).wait(PATIENCE);
+    let finished = Process::start(command).wait(TIMEOUT);
     let report = finished.stdout.lines().last().and_then(|line| serde_json::from_str(line).ok());
     report.unwrap_or_else(|| panic!("{}", finished.story()))
 }
@@ -32,7 +32,7 @@ fn a_cluster_survives_its_leader() {
 }
 
 #[test]
-fn a_leader_that_stood_still_does_no_harm() {
+fn a_frozen_leader_resumes_safely() {
     is_kept(&["leader-freeze"]);
 }
 
@@ -42,7 +42,7 @@ fn a_leader_that_is_cut_off_is_replaced() {
 }
 
 #[test]
-fn ways_that_are_cut_in_one_direction_are_survived() {
+fn a_cluster_survives_one_way_partitions() {
     is_kept(&["one-way"]);
 }
 
@@ -116,17 +116,16 @@ fn full_disks_are_survived_needs_root() {
 }
 
 #[test]
-fn work_that_takes_too_long_for_a_while_is_done_in_the_end() {
+fn messages_complete_after_consumers_overrun_their_leases() {
     is_kept(&["late-consumers"]);
 }
 
-/// What the owner of a cluster has to kill and start its nodes. For each there is a file with the number of its process, and a
-/// link to its data.
+/// Hooks for an external cluster. Each node has a pid file and a symlink to its data directory.
 const KILL: &str = "kill -9 $(cat pid.$DOLOMEDES_NODE) && while [ -e /proc/$(cat pid.$DOLOMEDES_NODE)/fd/0 ]; do sleep 0.02; done";
 const START: &str =
     "{ BINARY node --data-dir data.$DOLOMEDES_NODE >/dev/null 2>&1 & echo $! >pid.$DOLOMEDES_NODE; }";
 
-/// Ends what those commands have started.
+/// Kills the nodes that the hooks started.
 struct Started<'a>(&'a Path);
 
 impl Drop for Started<'_> {

@@ -1,4 +1,4 @@
-//! What goes wrong, one thing upon another, and how it is mended.
+//! Injects random, overlapping faults into the simulated cluster, and heals them at the end.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,41 +8,41 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Sabotage,
-    world::{Held, PATIENCE, SYNC, WAY, World, stuck},
+    world::{DiskContents, LINK_LATENCY, SYNC_LATENCY, TIMEOUT, World, stuck},
 };
 use crate::invariant::Violation;
 
-/// How long a change of members may take at once.
+/// The timeout of one membership change.
 const CHANGE: Duration = Duration::from_secs(5);
 
-/// Lets things go wrong until then.
-pub(super) async fn make(world: &Arc<World>, until: Instant) -> Result<(), Violation> {
-    let mut all = world.dice();
+/// Injects faults until the deadline.
+pub(super) async fn inject(world: &Arc<World>, until: Instant) -> Result<(), Violation> {
+    let mut all = world.fork_rng();
     let mut replacing = None;
     while Instant::now() < until && !world.is_broken() {
         sleep(Duration::from_millis(all.u64(20..=1_500))).await;
-        // Each has dice of its own, so that it is the same whether those before it happen or not.
+        // Each fault has its own random stream, so omitting one while shrinking does not change the others.
         let mut rng = all.fork();
         if !world.has_next_fault() {
             continue;
         }
-        // Several may be lost one after the other, never two at once: that is a loss that nobody survives.
+        // Lose one disk at a time: losing two could destroy a quorum.
         let whole = world.lost().is_empty();
         if whole
             && rng.u8(..25) == 0
             && let Some(lost) = rng.choice(world.up())
         {
-            // At once: who mends everything next must not find it.
-            world.tell(format!("node {lost} is lost with its disk"));
+            // Mark it lost before yielding, so that healing cannot restart it.
+            world.trace(format!("node {lost} is lost with its disk"));
             world.lose(lost);
             replacing = Some(tokio::spawn(replace(world.clone(), lost)));
             continue;
         }
-        one(world, &mut rng).await?;
+        inject_one(world, &mut rng).await?;
     }
     if let Some(replacing) = replacing {
-        mend_all(world).await?;
-        let replaced = timeout(PATIENCE, replacing).await;
+        heal_all(world).await?;
+        let replaced = timeout(TIMEOUT, replacing).await;
         replaced.map_err(|_| stuck("a lost node could not be replaced".to_owned()))?.map_err(panicked)??;
     }
     Ok(())
@@ -52,66 +52,66 @@ fn panicked(error: tokio::task::JoinError) -> Violation {
     stuck(format!("a task of the simulation panicked: {error}"))
 }
 
-async fn one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> {
+async fn inject_one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> {
     let up = world.up();
     let Some(node) = rng.choice(up.iter().copied()) else { return start_one(world, rng).await };
     match rng.u8(..100) {
         0..15 => {
             let count = rng.usize(1..=up.len());
             rng.choose_multiple(up, count).into_iter().for_each(|node| {
-                world.tell(format!("the power of node {node} is cut"));
+                world.trace(format!("node {node} loses power"));
                 world.crash(node, |unsynced| rng.usize(..=unsynced));
                 world.count("power cuts", 1);
             });
         }
         15..25 => {
-            world.tell(format!("node {node} is killed"));
+            world.trace(format!("node {node} is killed"));
             world.crash(node, |unsynced| unsynced);
             world.count("kills", 1);
         }
         25..50 => start_one(world, rng).await?,
         50..60 => {
-            world.tell(format!("node {node} is cut off"));
+            world.trace(format!("node {node} is isolated"));
             world.net.isolate(node, up);
             world.count("partitions", 1);
         }
         60..66 => {
-            for (from, to) in ways(&up).filter(|_| rng.u8(..3) == 0) {
-                world.tell(format!("nothing comes from node {from} to {to}"));
+            for (from, to) in links(&up).filter(|_| rng.u8(..3) == 0) {
+                world.trace(format!("traffic from node {from} to {to} is blocked"));
                 world.net.cut(from, to);
                 world.count("ways cut", 1);
             }
         }
         66..68 if up.len() > 4 => {
-            world.tell("each node reaches the two beside it, and no other");
+            world.trace("ring partition: each node reaches only its two neighbours");
             let place = |node| up.iter().position(|other| *other == node).unwrap_or_default();
             let apart = |(from, to): &(u64, u64)| {
                 let between = place(*from).abs_diff(place(*to));
                 between.min(up.len() - between) > 1
             };
-            ways(&up).filter(apart).for_each(|(from, to)| world.net.cut(from, to));
+            links(&up).filter(apart).for_each(|(from, to)| world.net.cut(from, to));
             world.count("rings", 1);
         }
         66..71 => {
-            for (from, to) in ways(&up).filter(|_| rng.bool()) {
-                world.tell(format!("node {to} hears {from}"));
+            for (from, to) in links(&up).filter(|_| rng.bool()) {
+                world.trace(format!("traffic from node {from} to {to} is unblocked"));
                 world.net.mend(from, to);
             }
         }
         71..77 => {
-            world.tell("all nodes reach each other");
+            world.trace("all partitions are healed");
             world.net.heal();
         }
         77..82 => {
             let (delay, lost) = (rng.u64(0..=120), rng.u32(0..=150));
-            world.tell(format!("each way takes {delay} ms, and {lost} of 1000 requests are lost"));
+            world.trace(format!("links have {delay} ms of latency and drop {lost} in 1000 requests"));
             world.net.delay(Duration::from_millis(delay));
             world.net.lose(lost);
             world.count("bad networks", 1);
         }
         82..87 => {
             let sync = rng.choice([2, 30, 300, 6_000]).unwrap_or_default();
-            world.tell(format!("each sync of node {node} takes {sync} ms"));
+            world.trace(format!("each sync of node {node} takes {sync} ms"));
             world.slow_down(node, Duration::from_millis(sync));
             world.count("slow disks", u64::from(sync > 2));
         }
@@ -123,19 +123,19 @@ async fn one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> {
                 1 => Fault::Sync { after, error: error() },
                 _ => Fault::Capacity { bytes: after * 100 },
             };
-            world.tell(format!("the disk of node {node} is going to fail: {fault:?}"));
-            world.injure(node, fault);
+            world.trace(format!("the disk of node {node} is going to fail: {fault:?}"));
+            world.inject_disk_fault(node, fault);
         }
         90..95 => {
             let by_ms = rng.choice([-3_600_000, -5_000, -500, 500, 5_000, 3_600_000]).unwrap_or_default();
-            world.tell(format!("the clock of node {node} is set by {by_ms} ms"));
+            world.trace(format!("the clock of node {node} jumps by {by_ms} ms"));
             world.set_clock(node, by_ms);
         }
         _ => {
             if let Some((leader, group)) = world.leader()
                 && leader != node
             {
-                world.tell(format!("node {leader} is to hand over to {node}"));
+                world.trace(format!("node {leader} transfers leadership to {node}"));
                 let world = world.clone();
                 tokio::spawn(async move {
                     let handed = timeout(CHANGE, group.transfer_leadership(node)).await;
@@ -147,8 +147,8 @@ async fn one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> {
     Ok(())
 }
 
-/// All ways between these nodes.
-fn ways(nodes: &[u64]) -> impl Iterator<Item = (u64, u64)> {
+/// All ordered pairs of distinct nodes.
+fn links(nodes: &[u64]) -> impl Iterator<Item = (u64, u64)> {
     let from_each = |from: &u64| {
         let from = *from;
         nodes.iter().map(move |to| (from, *to))
@@ -163,24 +163,24 @@ async fn start_one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Puts another node in the place of one that is lost with its disk.
+/// Replaces a node that has lost its disk.
 async fn replace(world: Arc<World>, lost: u64) -> Result<(), Violation> {
     if world.sabotage == Sabotage::NumberReused {
         world.replace(lost);
-        return world.start(lost, Held::default(), false).await;
+        return world.start(lost, DiskContents::default(), false).await;
     }
     let fresh = world.new_number();
-    world.start(fresh, Held::default(), false).await?;
+    world.start(fresh, DiskContents::default(), false).await?;
     while !has_taken_over(&world, lost, fresh).await {
         sleep(Duration::from_millis(200)).await;
     }
     world.replace(lost);
-    world.tell(format!("node {fresh} has taken the place of {lost}"));
+    world.trace(format!("node {fresh} has replaced {lost}"));
     world.count("replaced nodes", 1);
     Ok(())
 }
 
-/// Takes the next step towards that, and tells whether it was the last.
+/// Makes the next membership change of a replacement. Returns whether it is complete.
 async fn has_taken_over(world: &World, lost: u64, fresh: u64) -> bool {
     let Some((number, leader)) = world.leader() else { return false };
     let metrics = leader.metrics();
@@ -191,7 +191,7 @@ async fn has_taken_over(world: &World, lost: u64, fresh: u64) -> bool {
         }
         if metrics.voters.contains(&lost) || !metrics.voters.contains(&fresh) {
             let matched = metrics.followers.get(&fresh).and_then(|follower| follower.matched);
-            // A voter that is far behind would hold up everybody. It may lead already, while a change is half done.
+            // Promote only a learner that has caught up. It may already be the leader during joint consensus.
             if number == fresh || matched.map(|matched| matched + 100) >= metrics.last {
                 let voters = metrics.voters.iter().copied().filter(|node| *node != lost).chain([fresh]);
                 let _ = leader.change_voters(voters.collect(), metrics.membership).await;
@@ -207,23 +207,23 @@ async fn has_taken_over(world: &World, lost: u64, fresh: u64) -> bool {
     timeout(CHANGE, step).await.unwrap_or(false)
 }
 
-/// Mends everything that can be mended.
-pub(super) async fn mend(world: &Arc<World>) -> Result<(), Violation> {
-    mend_all(world).await?;
-    world.wait_for("somebody leads again", |world| world.leader().map(drop)).await
+/// Heals all faults and waits for a leader.
+pub(super) async fn heal(world: &Arc<World>) -> Result<(), Violation> {
+    heal_all(world).await?;
+    world.wait_for("a leader is elected", |world| world.leader().map(drop)).await
 }
 
-async fn mend_all(world: &Arc<World>) -> Result<(), Violation> {
-    world.tell("everything is mended");
+async fn heal_all(world: &Arc<World>) -> Result<(), Violation> {
+    world.trace("all faults are healed");
     world.net.heal();
-    world.net.delay(WAY);
+    world.net.delay(LINK_LATENCY);
     world.net.lose(0);
-    // A disk that is failing does not get well: it is changed, with what is on it.
-    for node in world.injured() {
+    // A restart clears a pending disk fault and keeps the data.
+    for node in world.with_disk_faults() {
         world.crash(node, |unsynced| unsynced);
     }
     for node in world.up() {
-        world.slow_down(node, SYNC);
+        world.slow_down(node, SYNC_LATENCY);
     }
     for node in world.down() {
         world.start_again(node).await?;

@@ -1,9 +1,9 @@
-//! A whole cluster in one thread, from one seed: real consensus (openraft with its log, transport codecs, snapshots, elections),
-//! the real machine, a crawl by all nodes, and clients that write down what they saw. Clock, network, disks, the web and randomness
-//! are simulated, so that a seed tells one story, and half an hour of it takes seconds.
+//! The cluster simulator: real consensus (openraft, log, codecs, snapshots), the real state machine, a shared crawl and
+//! clients that record histories, all in one thread. Clocks, network, disks, websites and randomness are simulated, so the
+//! seed determines the trace and half an hour takes seconds.
 //!
-//! Not here: sockets, RocksDB, the API, the controller that decides on members, HTML, the real files of spool and sinks. Real
-//! processes have those, in the [drills](crate::drill). Votes are durable at once, however slow the disk is.
+//! Sockets, RocksDB, the API, the membership controller, HTML and the real spool and sink files are left to the
+//! [drills](crate::drill). Votes are durable immediately, however slow the disk is.
 
 mod client;
 mod faults;
@@ -18,34 +18,34 @@ use tokio::time::Instant;
 use self::{load::Load, world::World};
 use crate::{invariant::Violation, shrink::Faults};
 
-/// How long things go wrong, in simulated time.
-const TROUBLE: Duration = Duration::from_secs(30);
+/// How long faults are injected, in simulated time.
+const FAULT_PERIOD: Duration = Duration::from_secs(30);
 
-/// A planted bug, to see that it is caught. It lies in the simulated disks and clients, never in the product's code.
+/// A bug planted in the simulated disks or clients, to test the checkers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sabotage {
     /// None.
     #[default]
     None,
-    /// Disks say that a write is durable, and it is not.
+    /// Disks acknowledge fsync without persisting the data.
     LyingDisks,
     /// A node whose disk is lost comes back with an empty one under its old number.
     NumberReused,
-    /// A reader believes whoever says that it leads.
+    /// Reads trust any node that believes it is the leader.
     StaleReads,
-    /// Writes that a lock guards do not name its fence.
+    /// Guarded writes omit the fencing token.
     NoFence,
-    /// A watcher that changes to another node goes on from there, and not from where it was.
+    /// A watcher resumes near the newest revision instead of its own.
     WatchSkips,
-    /// What a crawler knows of a host's pace is left out of what it hands in.
+    /// Completions omit the host's hold and politeness delay.
     HoldNotReplicated,
-    /// Crawlers go on with hosts whose leases they have not renewed.
+    /// Crawlers keep using expired leases.
     LeasesBelieved,
-    /// What a lost node had fetched is not fetched again.
+    /// The pages of a lost node are not requeued.
     NothingRecalled,
 }
 
-/// What happened, and how often: what did not happen proves nothing.
+/// How often each fault and rare path occurred. The keys are stable identifiers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage(pub BTreeMap<&'static str, u64>);
 
@@ -58,40 +58,63 @@ impl Coverage {
     }
 }
 
-impl fmt::Display for Coverage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let told: Vec<String> = self.0.iter().map(|(what, times)| format!("{times} {what}")).collect();
-        write!(f, "  {}", told.join(", "))
+/// The printed name of a coverage counter.
+fn label(key: &str) -> &str {
+    match key {
+        "ways cut" => "one-way partitions",
+        "rings" => "ring partitions",
+        "bad networks" => "slow or lossy networks",
+        "clocks set" => "clock jumps",
+        "transfers" => "leadership transfers",
+        "commands that were repeated" => "retried commands",
+        "sessions that ended" => "expired sessions",
+        "times that a queue was full" => "puts into a full queue",
+        "pages that were recalled" => "requeued pages",
+        "completions handed in again" => "resubmitted completions",
+        "watches that came too late" => "watches of compacted revisions",
+        _ => key,
     }
 }
 
-/// A simulation that is over.
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counts: Vec<String> =
+            self.0.iter().map(|(key, times)| format!("{times} {}", label(key))).collect();
+        write!(f, "  {}", counts.join(", "))
+    }
+}
+
+/// The result of a simulation.
 #[derive(Debug)]
-pub struct Ended {
-    /// What happened, line by line.
+pub struct SimResult {
+    /// The trace, one line per event.
     pub story: Vec<String>,
     /// What it covered.
     pub coverage: Coverage,
-    /// How many faults came up, for [`run_with`].
+    /// The number of faults that [`run_with`] can select from.
     pub faults: u32,
     /// The promise that was broken, if one was.
     pub violation: Option<Violation>,
 }
 
+/// The former name of [`SimResult`].
+#[deprecated(note = "renamed to `SimResult`")]
+pub type Ended = SimResult;
+
 /// Runs the simulation of `seed`.
 ///
 /// # Errors
-/// If there is no room for the files of snapshots.
-pub fn run(seed: u64, sabotage: Sabotage) -> io::Result<Ended> {
+/// If the temporary directory for snapshots cannot be created.
+pub fn run(seed: u64, sabotage: Sabotage) -> io::Result<SimResult> {
     run_with(seed, sabotage, &Faults::default())
 }
 
-/// The same with some of the seed's faults.
+/// Like [`run`], but injects only the selected faults.
 ///
 /// # Errors
 /// Those of [`run`].
-pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<Ended> {
-    // Received snapshots are files. Where there is one, a directory in memory saves the syncs.
+pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<SimResult> {
+    // Received snapshots are real files. A tmpfs makes syncing them cheap.
     let dir = tempfile::Builder::new().prefix("dolomedes-sim-").tempdir_in(
         match std::fs::metadata("/dev/shm") {
             Ok(found) if found.is_dir() => "/dev/shm".into(),
@@ -99,7 +122,7 @@ pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<En
         },
     )?;
     let mut runtime = tokio::runtime::Builder::new_current_thread();
-    // In which order it wakes those that wait for the same.
+    // Without a seed, tokio wakes tasks that wait for the same value in random order.
     #[cfg(tokio_unstable)]
     runtime.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_be_bytes()));
     let runtime = runtime.enable_time().start_paused(true).build()?;
@@ -108,22 +131,22 @@ pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<En
     let world = runtime.block_on(async {
         let world =
             Arc::new(World::new(Rng::with_seed(seed), dir.path().to_owned(), sabotage, faults.clone()));
-        if let Err(violation) = live(&world).await {
+        if let Err(violation) = simulate(&world).await {
             world.broke(violation);
         }
         world
     });
-    // Whatever still runs ends here.
+    // Abort the remaining tasks.
     drop(runtime);
     Ok(world.end())
 }
 
-async fn live(world: &Arc<World>) -> Result<(), Violation> {
-    world.found().await?;
+async fn simulate(world: &Arc<World>) -> Result<(), Violation> {
+    world.bootstrap().await?;
     let load = Load::start(world).await?;
-    let until = Instant::now() + TROUBLE;
-    faults::make(world, until).await?;
-    faults::mend(world).await?;
+    let until = Instant::now() + FAULT_PERIOD;
+    faults::inject(world, until).await?;
+    faults::heal(world).await?;
     load.finish(world).await?;
-    world.agree().await
+    world.check_convergence().await
 }

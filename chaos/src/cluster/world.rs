@@ -1,4 +1,4 @@
-//! The nodes of a simulated cluster, each with a disk and a clock of its own, and what can happen to them.
+//! The nodes of a simulated cluster with their disks and clocks, and the operations that start, crash and compare them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Coverage, Ended, Sabotage};
+use super::{Coverage, Sabotage, SimResult};
 use crate::{
     crawler::Files,
     history::Micros,
@@ -33,28 +33,28 @@ use crate::{
 };
 
 const GROUP: u32 = 1;
-/// How long a sync takes on a disk that is well.
-pub(super) const SYNC: Duration = Duration::from_millis(2);
-/// How long a way between two nodes takes.
-pub(super) const WAY: Duration = Duration::from_millis(1);
-/// How long the cluster has to do what it must once nothing is wrong any more.
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
-/// How often the nodes are looked at.
-const LOOK: Duration = Duration::from_millis(20);
-/// How much faster or slower than right a clock may go, in millionths: so much is what NTP corrects at most.
+/// The sync latency of a healthy disk.
+pub(super) const SYNC_LATENCY: Duration = Duration::from_millis(2);
+/// The one-way latency of a healthy link.
+pub(super) const LINK_LATENCY: Duration = Duration::from_millis(1);
+/// Time allowed for recovery once all faults are healed.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
+/// How often node metrics are polled.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The maximum clock drift in parts per million, which is NTP's maximum correction.
 const DRIFT: i64 = 500;
-/// What right clocks show at the beginning, in milliseconds.
+/// The true time at the start, in Unix milliseconds.
 const DATE: i64 = 1_700_000_000_000;
 
 /// What a disk holds.
 #[derive(Default)]
-pub(super) struct Held {
+pub(super) struct DiskContents {
     engine: MemoryEngine,
-    /// The crawler's.
+    /// The crawler's spool and sink.
     files: Files,
 }
 
-/// When what was written becomes durable.
+/// Completes pending syncs at the disk's latency.
 struct Disk {
     sync: Arc<LogSync>,
     takes_ms: AtomicU64,
@@ -69,7 +69,7 @@ impl Disk {
     }
 }
 
-/// A clock that counts from what the system's showed when the node was started.
+/// A monotonic clock that starts from the node's system time.
 pub(super) type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 struct Node {
@@ -79,9 +79,9 @@ struct Node {
     files: Arc<Mutex<Files>>,
     disk: Arc<Disk>,
     tasks: [AbortHandle; 2],
-    /// Which start of any node it is.
-    life: u64,
-    /// Whether its disk is going to fail: then it may end.
+    /// The incarnation number, unique across nodes.
+    incarnation: u64,
+    /// Whether a disk fault is pending, which allows the node to exit.
     failing: bool,
 }
 
@@ -89,30 +89,30 @@ struct Node {
 struct State {
     up: BTreeMap<u64, Node>,
     /// Disks of nodes that are down.
-    down: BTreeMap<u64, Held>,
-    /// Nodes whose disks are gone for ever, until somebody has taken their place.
+    down: BTreeMap<u64, DiskContents>,
+    /// Nodes that have lost their disks and are not yet replaced.
     lost: BTreeSet<u64>,
-    /// Nodes in whose place there is somebody else.
+    /// Lost nodes that have been replaced.
     replaced: BTreeSet<u64>,
     /// How far each clock is off, in milliseconds.
     clocks: BTreeMap<u64, i64>,
-    /// Nodes whose clocks were set since they were started: they read them at a start.
+    /// Nodes whose system clock has jumped, which they see at their next start.
     set: BTreeSet<u64>,
-    /// How much faster each clock goes, in millionths.
+    /// The drift of each clock, in parts per million.
     drifts: BTreeMap<u64, i64>,
     last_number: u64,
-    lives: u64,
-    /// Faults that have come up.
+    incarnations: u64,
+    /// Faults generated so far, including omitted ones.
     faults: u32,
-    /// Who led in which term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     /// What happened, and when.
-    story: Vec<(Micros, String)>,
+    trace: Vec<(Micros, String)>,
     coverage: Coverage,
     violation: Option<Violation>,
 }
 
-/// See the module.
+/// The simulated cluster.
 pub(super) struct World {
     pub(super) net: Net,
     pub(super) sabotage: Sabotage,
@@ -120,12 +120,12 @@ pub(super) struct World {
     begun: Instant,
     dir: PathBuf,
     options: GroupOptions,
-    /// Nodes at the beginning, all of which vote.
+    /// The initial number of nodes, all voters.
     nodes: u64,
-    /// Whether no two clocks are to be relied on to show the same.
+    /// Whether clocks have offsets and drift.
     clocks_differ: bool,
     rng: Mutex<Rng>,
-    /// Decides on clocks: each has its own whatever else happens.
+    /// A separate random stream, so that clocks do not depend on other events.
     clocks: Mutex<Rng>,
     state: Mutex<State>,
 }
@@ -140,7 +140,7 @@ impl World {
             }
         };
         let net = Net::new(rng.u64(..));
-        net.delay(WAY);
+        net.delay(LINK_LATENCY);
         let nodes = if rng.u8(..4) == 0 { 5 } else { 3 };
         let clocks_differ = rng.bool();
         let (clocks, rng, state) = (Mutex::new(rng.fork()), Mutex::new(rng), Mutex::default());
@@ -152,8 +152,8 @@ impl World {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Random numbers of somebody's own.
-    pub(super) fn dice(&self) -> Rng {
+    /// Returns an independent random stream.
+    pub(super) fn fork_rng(&self) -> Rng {
         self.rng.lock().unwrap_or_else(PoisonError::into_inner).fork()
     }
 
@@ -161,26 +161,26 @@ impl World {
         u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Notes a line of the story.
-    pub(super) fn tell(&self, text: impl AsRef<str>) {
-        self.tell_of(self.now(), text.as_ref().to_owned());
+    /// Adds a line to the trace.
+    pub(super) fn trace(&self, text: impl AsRef<str>) {
+        self.trace_at(self.now(), text.as_ref().to_owned());
     }
 
-    /// Notes a line about something that has been.
-    pub(super) fn tell_of(&self, at: Micros, text: String) {
-        self.state().story.push((at, text));
+    /// Adds a line to the trace at an earlier time.
+    pub(super) fn trace_at(&self, at: Micros, text: String) {
+        self.state().trace.push((at, text));
     }
 
-    /// Counts something that has to happen for the simulation to prove anything.
+    /// Increments a coverage counter.
     pub(super) fn count(&self, what: &'static str, times: u64) {
         if times > 0 {
             *self.state().coverage.0.entry(what).or_default() += times;
         }
     }
 
-    /// Notes that a promise was broken; the first one counts.
+    /// Records a violation. Only the first is reported.
     pub(super) fn broke(&self, violation: Violation) {
-        self.tell(format!("broken: {}: {}", violation.promise, violation.text));
+        self.trace(format!("violation: {violation}"));
         self.state().violation.get_or_insert(violation);
     }
 
@@ -188,45 +188,46 @@ impl World {
         self.state().violation.is_some()
     }
 
-    /// Whether the fault that comes up next is to happen.
+    /// Numbers the next fault and returns whether to inject it.
     pub(super) fn has_next_fault(&self) -> bool {
         let mut state = self.state();
         state.faults += 1;
         self.faults.happens(state.faults - 1)
     }
 
-    pub(super) fn end(&self) -> Ended {
+    pub(super) fn end(&self) -> SimResult {
         self.count("bytes of snapshots", self.net.snapshot_bytes() as u64);
         let mut state = self.state();
-        let mut story = std::mem::take(&mut state.story);
-        story.sort_by_key(|(at, _)| *at);
+        let mut trace = std::mem::take(&mut state.trace);
+        trace.sort_by_key(|(at, _)| *at);
         let line = |(at, text): (Micros, String)| format!("{:>8.3} s  {text}", at as f64 / 1e6);
-        Ended {
-            story: story.into_iter().map(line).collect(),
+        SimResult {
+            story: trace.into_iter().map(line).collect(),
             coverage: std::mem::take(&mut state.coverage),
             faults: state.faults,
             violation: state.violation.take(),
         }
     }
 
-    /// Founds the cluster: one node, and the others join it.
-    pub(super) async fn found(self: &Arc<Self>) -> Result<(), Violation> {
-        tokio::spawn(look(self.clone()));
+    /// Bootstraps the cluster on one node and adds the others.
+    pub(super) async fn bootstrap(self: &Arc<Self>) -> Result<(), Violation> {
+        tokio::spawn(check_leaders(self.clone()));
         for _ in 0..self.nodes {
             let number = self.new_number();
-            self.start(number, Held::default(), number == 1).await?;
+            self.start(number, DiskContents::default(), number == 1).await?;
         }
-        let first = self.wait_for("somebody leads", |world| world.leader().map(|(_, group)| group)).await?;
+        let first =
+            self.wait_for("a leader is elected", |world| world.leader().map(|(_, group)| group)).await?;
         for number in 2..=self.nodes {
             first
                 .add_learner(number)
                 .await
                 .map_err(|error| stuck(format!("node {number} cannot join: {error}")))?;
         }
-        self.wait_for("the new nodes have caught up", World::is_even).await?;
+        self.wait_for("the new nodes have caught up", World::caught_up).await?;
         let voters = (1..=self.nodes).collect();
         let changed = first.change_voters(voters, first.metrics().membership).await;
-        changed.map_err(|error| stuck(format!("the nodes cannot vote: {error}")))
+        changed.map_err(|error| stuck(format!("cannot promote the learners: {error}")))
     }
 
     /// The number of a new node, whose clock may be wrong.
@@ -248,28 +249,29 @@ impl World {
     pub(super) async fn start(
         self: &Arc<Self>,
         number: u64,
-        held: Held,
+        held: DiskContents,
         first: bool,
     ) -> Result<(), Violation> {
-        let Held { engine, files } = held;
+        let DiskContents { engine, files } = held;
         if self.sabotage == Sabotage::LyingDisks {
             engine.inject(Fault::Lie);
         }
         let shared: Arc<dyn Engine> = Arc::new(engine.clone());
         let sync = LogSync::stepped(shared.clone());
-        let disk = Arc::new(Disk { sync: sync.clone(), takes_ms: AtomicU64::new(SYNC.as_millis() as u64) });
+        let disk =
+            Arc::new(Disk { sync: sync.clone(), takes_ms: AtomicU64::new(SYNC_LATENCY.as_millis() as u64) });
         let turning = tokio::spawn(disk.clone().turn()).abort_handle();
-        let life = {
+        let incarnation = {
             let mut state = self.state();
-            state.lives += 1;
-            state.lives
+            state.incarnations += 1;
+            state.incarnations
         };
         let snapshots = self.dir.join(number.to_string());
         // What a crash may leave behind.
-        let left = snapshots.join(format!("g{GROUP}-{life}"));
+        let left = snapshots.join(format!("g{GROUP}-{incarnation}"));
         std::fs::create_dir_all(left)
             .map_err(|error| stuck(format!("no directory for snapshots: {error}")))?;
-        // As the program does: the system's clock is read at the start, and counted on from.
+        // Like a real node, read the system clock only at startup.
         let set = self.state().set.remove(&number);
         self.count("clocks set", u64::from(set));
         let skew = self.state().clocks.get(&number).copied().unwrap_or_default();
@@ -292,10 +294,7 @@ impl World {
             options: self.options.clone(),
         };
         let group = Group::open(start).await.map_err(|error| {
-            violation(
-                "11: damage is found, and only damage",
-                format!("node {number} does not start: {error}"),
-            )
+            violation("11: damage is found, and only damage", format!("node {number} cannot start: {error}"))
         })?;
         let handler = Arc::new(GroupHandler::new());
         handler.add(&group);
@@ -304,33 +303,33 @@ impl World {
         let world = self.clone();
         let failing = tokio::spawn(async move {
             let reason = failed.await;
-            world.died(number, life, &reason);
+            world.died(number, incarnation, &reason);
         });
         let tasks = [turning, failing.abort_handle()];
         let files = Arc::new(Mutex::new(files));
-        let node = Node { group, clock, engine, files, disk, tasks, life, failing: false };
+        let node = Node { group, clock, engine, files, disk, tasks, incarnation, failing: false };
         self.state().up.insert(number, node);
-        self.tell(format!("node {number} is up"));
+        self.trace(format!("node {number} is up"));
         Ok(())
     }
 
-    /// A node has ended by itself.
-    fn died(&self, number: u64, life: u64, reason: &str) {
+    /// Handles a fatal error in a node.
+    fn died(&self, number: u64, incarnation: u64, reason: &str) {
         let expected = match self.state().up.get(&number) {
-            Some(node) if node.life == life => node.failing,
+            Some(node) if node.incarnation == incarnation => node.failing,
             _ => return,
         };
-        self.tell(format!("node {number} ends: {reason}"));
+        self.trace(format!("node {number} exits: {reason}"));
         if expected {
             self.count("failed disks", 1);
             self.crash(number, |unsynced| unsynced);
         } else {
-            let text = format!("node {number} ended without a fault: {reason}");
+            let text = format!("node {number} exited without an injected fault: {reason}");
             self.broke(violation("11: damage is found, and only damage", text));
         }
     }
 
-    /// Ends a node at once. `keep` is told how many writes to a file of it are not synced, and says how many of them reach the disk.
+    /// Crashes a node. For each file, `keep` receives the number of unsynced writes and returns how many survive.
     pub(super) fn crash(&self, number: u64, mut keep: impl FnMut(usize) -> usize) {
         let Some(node) = self.state().up.remove(&number) else { return };
         self.net.leave(number);
@@ -342,22 +341,22 @@ impl World {
             kept
         });
         self.count("lost writes", lost as u64);
-        // Who still has them in hand writes to nowhere from now on.
+        // Detach the files, so that later writes by the old incarnation have no effect.
         let mut files = std::mem::take(&mut *node.files.lock().unwrap_or_else(PoisonError::into_inner));
         let (spooled, _) = files.crash(keep);
         self.count("lost records", spooled);
-        self.state().down.insert(number, Held { engine, files });
-        // The group may be in use by others; without its disk and its network it does no more.
+        self.state().down.insert(number, DiskContents { engine, files });
+        // Other tasks may still hold the group, but it can no longer reach its disk or the network.
         drop(node.group);
     }
 
-    /// Starts a node again that is down. Returns whether it was.
+    /// Restarts a node. Returns whether it was down.
     pub(super) async fn start_again(self: &Arc<Self>, number: u64) -> Result<bool, Violation> {
         let Some(held) = self.state().down.remove(&number) else { return Ok(false) };
         self.start(number, held, false).await.map(|()| true)
     }
 
-    /// Takes a node's disk away for ever.
+    /// Crashes a node and destroys its disk.
     pub(super) fn lose(&self, number: u64) {
         self.crash(number, |_| 0);
         let mut state = self.state();
@@ -365,7 +364,7 @@ impl World {
         state.lost.insert(number);
     }
 
-    /// Somebody else is there for a node that was lost.
+    /// Marks a lost node as replaced.
     pub(super) fn replace(&self, number: u64) {
         let mut state = self.state();
         state.lost.remove(&number);
@@ -388,14 +387,14 @@ impl World {
         self.state().replaced.iter().copied().collect()
     }
 
-    /// A node's group, and which start of it this is.
+    /// A node's group and incarnation.
     pub(super) fn group(&self, number: u64) -> Option<(Group, u64)> {
-        self.state().up.get(&number).map(|node| (node.group.clone(), node.life))
+        self.state().up.get(&number).map(|node| (node.group.clone(), node.incarnation))
     }
 
-    /// A node's files for its crawler, and which start of it this is.
+    /// A node's crawler files and incarnation.
     pub(super) fn files(&self, number: u64) -> Option<(Arc<Mutex<Files>>, u64)> {
-        self.state().up.get(&number).map(|node| (node.files.clone(), node.life))
+        self.state().up.get(&number).map(|node| (node.files.clone(), node.incarnation))
     }
 
     /// The clock of a node.
@@ -403,12 +402,12 @@ impl World {
         self.state().up.get(&number).map(|node| node.clock.clone())
     }
 
-    /// Whether a node has not ended since that start.
-    pub(super) fn is_up(&self, life: u64) -> bool {
-        self.state().up.values().any(|node| node.life == life)
+    /// Whether this incarnation is still running.
+    pub(super) fn is_up(&self, incarnation: u64) -> bool {
+        self.state().up.values().any(|node| node.incarnation == incarnation)
     }
 
-    /// How long each sync of a node's disk takes from now on.
+    /// Sets a node's sync latency.
     pub(super) fn slow_down(&self, number: u64, sync: Duration) {
         if let Some(node) = self.state().up.get(&number) {
             node.disk.takes_ms.store(sync.as_millis() as u64, Relaxed);
@@ -418,19 +417,19 @@ impl World {
     /// How long each sync of a node's disk takes, in milliseconds.
     pub(super) fn sync_ms(&self, number: u64) -> u64 {
         let takes = |node: &Node| node.disk.takes_ms.load(Relaxed);
-        self.state().up.get(&number).map_or(SYNC.as_millis() as u64, takes)
+        self.state().up.get(&number).map_or(SYNC_LATENCY.as_millis() as u64, takes)
     }
 
     /// Makes a node's disk fail soon.
-    pub(super) fn injure(&self, number: u64, fault: Fault) {
+    pub(super) fn inject_disk_fault(&self, number: u64, fault: Fault) {
         if let Some(node) = self.state().up.get_mut(&number) {
             node.failing = true;
             node.engine.inject(fault);
         }
     }
 
-    /// Nodes whose disks were made to fail, and have not yet.
-    pub(super) fn injured(&self) -> Vec<u64> {
+    /// Nodes with a pending disk fault.
+    pub(super) fn with_disk_faults(&self) -> Vec<u64> {
         self.state().up.iter().filter(|(_, node)| node.failing).map(|(number, _)| *number).collect()
     }
 
@@ -445,15 +444,15 @@ impl World {
         self.state().up.iter().map(|(number, node)| (*number, node.group.metrics())).collect()
     }
 
-    /// Who leads in the newest term.
+    /// The leader of the newest term.
     pub(super) fn leader(&self) -> Option<(u64, Group)> {
         let leads = self.metrics().into_iter().filter(|(_, metrics)| metrics.leads);
         let (number, _) = leads.max_by_key(|(_, metrics)| metrics.term)?;
         Some((number, self.group(number)?.0))
     }
 
-    /// Whether all nodes have applied all that any of them has.
-    fn is_even(&self) -> Option<()> {
+    /// Whether every node has applied the longest log.
+    fn caught_up(&self) -> Option<()> {
         let metrics = self.metrics();
         let last = metrics.iter().map(|(_, metrics)| metrics.last).max()?;
         metrics.iter().all(|(_, metrics)| metrics.applied == last).then_some(())
@@ -465,24 +464,24 @@ impl World {
         what: &str,
         mut found: impl FnMut(&Self) -> Option<T>,
     ) -> Result<T, Violation> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(found) = found(self) {
                 return Ok(found);
             }
             if Instant::now() > deadline {
                 for (number, metrics) in self.metrics() {
-                    self.tell(format!("node {number}: {metrics:?}"));
+                    self.trace(format!("node {number}: {metrics:?}"));
                 }
-                return Err(stuck(format!("it took more than {} s until {what}", PATIENCE.as_secs())));
+                return Err(stuck(format!("timed out after {} s waiting until {what}", TIMEOUT.as_secs())));
             }
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
-    /// Waits until nothing is on its way, and compares what all nodes hold.
-    pub(super) async fn agree(&self) -> Result<(), Violation> {
-        self.wait_for("all nodes have applied everything", World::is_even).await?;
+    /// Waits until all nodes have caught up, then compares their state.
+    pub(super) async fn check_convergence(&self) -> Result<(), Violation> {
+        self.wait_for("all nodes have applied everything", World::caught_up).await?;
         let mut first: Option<(u64, Vec<Row>)> = None;
         for number in self.up() {
             let Some((group, _)) = self.group(number) else { continue };
@@ -509,7 +508,7 @@ const SAME: &str = "10: all nodes come to the same";
 
 type Row = (Family, Vec<u8>, Vec<u8>);
 
-/// What a node holds, without the part of the keys that is its own: after a snapshot, rows begin with another generation.
+/// A node's rows without their generation prefix, which changes when a snapshot is installed.
 fn rows(group: &Group) -> dolomedes_storage::Result<Vec<Row>> {
     group.view(|reader, generation| {
         let prefix = |generation: u64| [&GROUP.to_be_bytes()[..], &generation.to_be_bytes()].concat();
@@ -529,8 +528,8 @@ pub(super) fn stuck(text: String) -> Violation {
     violation("14: all comes to its end", text)
 }
 
-/// Looks at the nodes all the time: no term has two leaders.
-async fn look(world: Arc<World>) {
+/// Checks continuously that no term has two leaders.
+async fn check_leaders(world: Arc<World>) {
     let mut led = None;
     loop {
         for (number, metrics) in world.metrics().into_iter().filter(|(_, metrics)| metrics.leads) {
@@ -541,10 +540,10 @@ async fn look(world: Arc<World>) {
             }
             if led.is_none_or(|led| metrics.term > led) {
                 led = Some(metrics.term);
-                world.tell(format!("node {number} leads in term {}", metrics.term));
+                world.trace(format!("node {number} leads in term {}", metrics.term));
                 world.count("leaders", 1);
             }
         }
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
     }
 }

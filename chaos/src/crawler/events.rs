@@ -1,8 +1,8 @@
-//! What is going to happen, in the order of its time.
+//! The event queue of the discrete-event simulation.
 
 use std::collections::BTreeMap;
 
-/// Events by their time; those of one moment in the order in which they were added.
+/// Events ordered by time, then by insertion.
 #[derive(Debug)]
 pub(crate) struct Events<E> {
     queue: BTreeMap<(u64, u64), E>,
@@ -30,7 +30,7 @@ impl<E> Events<E> {
         self.queue.pop_first().map(|((at, _), event)| (at, event))
     }
 
-    /// How many there ever were.
+    /// The number of events ever added.
     pub(crate) fn added(&self) -> u64 {
         self.added
     }

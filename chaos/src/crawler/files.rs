@@ -1,5 +1,5 @@
-//! A crawler's own files, its spool and the file of its sink, on a simulated disk: what no sync covered may be lost. Models of
-//! `dolomedes_storage::spool` and `dolomedes::sink`: files of theirs cannot be cut in memory.
+//! In-memory models of `dolomedes_storage::spool` and `dolomedes::sink`. Unlike the real files, they can lose unsynced writes
+//! in a simulated power cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,15 +18,15 @@ struct Delivered {
     body: Bytes,
 }
 
-/// See the module.
+/// The spool and sink of one crawler.
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     spool: Vec<Bytes>,
     spool_synced: usize,
     sink: Vec<Delivered>,
     sink_synced: usize,
-    /// Records up to this one were delivered or refused; moved together with the sync of the sink.
-    mark: u64,
+    /// The committed offset: all records up to it were delivered or rejected. Advances when the sink is synced.
+    committed_offset: u64,
     /// Durable steps until the power is cut.
     pub(crate) power: Option<u64>,
 }
@@ -68,7 +68,7 @@ impl Files {
         self.spool.get(usize::try_from(sequence.checked_sub(1)?).ok()?).cloned()
     }
 
-    /// The command that hands in again what belongs to a record of the spool.
+    /// The command that resubmits the completion of a spooled record.
     pub(crate) fn complete_again(&self, sequence: u64) -> Result<Option<Command>, Stop> {
         let Some(body) = self.spooled(sequence) else { return Ok(None) };
         let envelope = Envelope::decode(&body)?;
@@ -77,11 +77,13 @@ impl Files {
         Ok(Some(Command::Complete { queue, consumer, completions, released_upto: 0 }))
     }
 
-    /// What an attachment says of the records that are not delivered for good.
+    /// Whether each record after the committed offset was accepted, according to the receipt.
     pub(super) fn verdicts(&self, attached: &Attached) -> BTreeMap<u64, bool> {
         let refused: BTreeSet<u64> = attached.refused.iter().copied().collect();
-        let judge = |sequence: u64| sequence <= attached.judged_upto && !refused.contains(&sequence);
-        (self.mark + 1..=self.last_sequence()).map(|sequence| (sequence, judge(sequence))).collect()
+        let accepted = |sequence: u64| sequence <= attached.judged_upto && !refused.contains(&sequence);
+        (self.committed_offset + 1..=self.last_sequence())
+            .map(|sequence| (sequence, accepted(sequence)))
+            .collect()
     }
 
     /// Writes a record into the sink, unsynced.
@@ -91,28 +93,28 @@ impl Files {
         Ok(())
     }
 
-    /// Moves the sink's mark without a sync of the sink, which is wrong.
-    pub(super) fn move_mark(&mut self, upto: u64) -> Result<(), Stop> {
+    /// Advances the committed offset without syncing the sink. Only a planted bug does this.
+    pub(super) fn commit_without_sync(&mut self, upto: u64) -> Result<(), Stop> {
         self.step()?;
-        self.mark = upto;
+        self.committed_offset = upto;
         Ok(())
     }
 
-    /// Syncs the sink, then moves its mark.
+    /// Syncs the sink, then advances its committed offset.
     pub(super) fn sync_sink(&mut self, upto: u64) -> Result<(), Stop> {
         self.step()?;
-        // A sync without its mark is worth nothing: the file is cut back to the mark.
+        // A crash between the two steps truncates the file to the old offset.
         self.step()?;
-        (self.sink_synced, self.mark) = (self.sink.len(), upto);
+        (self.sink_synced, self.committed_offset) = (self.sink.len(), upto);
         Ok(())
     }
 
-    /// Every record up to this one needs no delivery any more.
-    pub(super) fn mark(&self) -> u64 {
-        self.mark
+    /// The last record that needs no further delivery.
+    pub(super) fn committed_offset(&self) -> u64 {
+        self.committed_offset
     }
 
-    /// The records that are in the sink for good, each as its URL and what became of it.
+    /// The URL and outcome of each durable record in the sink.
     pub(crate) fn records(&self) -> Result<Vec<(String, Expected)>, Stop> {
         let read = |record: &Delivered| {
             let envelope = Envelope::decode(&record.body)?;
@@ -127,8 +129,8 @@ impl Files {
         self.sink[..self.sink_synced].iter().map(read).collect()
     }
 
-    /// Ends whoever writes here. `keep` is told how many records of the spool are not synced, and says how many of them reach the
-    /// disk. Returns how many spooled and delivered records are lost.
+    /// Simulates a crash. `keep` receives the number of unsynced spool records and returns how many survive. Returns the
+    /// numbers of spooled and delivered records lost.
     pub(crate) fn crash(&mut self, keep: impl FnOnce(usize) -> usize) -> (u64, u64) {
         let unsynced = self.spool.len() - self.spool_synced;
         let lost = unsynced - keep(unsynced).min(unsynced);

@@ -1,6 +1,5 @@
-//! Finishing pages in the simulated crawler, in the order of `dolomedes::crawl::finish`: outlinks are put, the record is durable
-//! in the spool, the completion goes in under its fence, the record is delivered. Three stages and the delivery, each of
-//! which takes what has gathered while it was busy; here they are states that wait for events.
+//! A model of `dolomedes::crawl::finish`: enqueue the outlinks, sync the record to the spool, submit the completion with its
+//! fencing token, then deliver the record. Each stage batches what arrived while it was busy.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
@@ -11,17 +10,17 @@ use dolomedes_raft::command::{
     Outcome, Pace, QueueId,
 };
 
-use super::{Event, Here, Sabotage, Stop, Waiter, broken};
+use super::{Context, Event, Sabotage, Stop, Waiter, broken};
 use crate::invariant::records;
 
-/// The longest time between the first delivered record that is not synced, and the sync.
+/// The longest delay before delivered records are synced.
 const SYNC_SINK_MS: u64 = 1_000;
 
 /// The result of one message.
 #[derive(Clone, Debug)]
 pub(crate) struct Finished {
     pub(super) lease: LeaseRef,
-    /// `None`: only gives the lease back.
+    /// `None` only releases the lease.
     pub(super) id: Option<MessageId>,
     pub(super) attempt: u32,
     pub(super) outcome: Outcome,
@@ -38,7 +37,7 @@ pub(crate) struct Batch {
     pub(super) grew: bool,
 }
 
-/// See the module.
+/// The commit pipeline as an event-driven state machine.
 pub(super) struct Finisher {
     queue: QueueId,
     consumer: Consumer,
@@ -49,14 +48,19 @@ pub(super) struct Finisher {
     spooled: VecDeque<Batch>,
     completing: bool,
     verdicts: BTreeMap<u64, bool>,
-    /// The first record without a verdict that was acted on.
+    /// The next record to deliver or skip.
     next: u64,
     delivering: bool,
 }
 
 impl Finisher {
-    /// A finisher for an incarnation. `mark`: what is delivered for good; `verdicts`: what is known of the records behind.
-    pub(super) fn new(queue: QueueId, consumer: Consumer, mark: u64, verdicts: BTreeMap<u64, bool>) -> Self {
+    /// Creates the finisher of an incarnation. `verdicts` covers the records after the committed offset.
+    pub(super) fn new(
+        queue: QueueId,
+        consumer: Consumer,
+        committed_offset: u64,
+        verdicts: BTreeMap<u64, bool>,
+    ) -> Self {
         Self {
             queue,
             consumer,
@@ -67,20 +71,20 @@ impl Finisher {
             spooled: VecDeque::new(),
             completing: false,
             verdicts,
-            next: mark + 1,
+            next: committed_offset + 1,
             delivering: false,
         }
     }
 
-    /// Takes a result in.
+    /// Queues a result.
     pub(super) fn finish(&mut self, result: Finished) {
         self.results.push(result);
     }
 
-    /// Lets every idle stage take what waits for it. Commands to submit are added, and what happens later.
+    /// Starts each idle stage that has input. Appends the commands to submit and the events to schedule.
     pub(super) fn advance(
         &mut self,
-        here: &mut Here<'_>,
+        context: &mut Context<'_>,
         commands: &mut Vec<(Command, Waiter)>,
         later: &mut Vec<(u64, Event)>,
     ) -> Result<(), Stop> {
@@ -88,7 +92,7 @@ impl Finisher {
             commands.extend(self.put_outlinks());
         }
         while let Some(batch) = self.put.pop_front_if(|_| !self.spooling) {
-            self.spool(here, later, batch)?;
+            self.spool(context, later, batch)?;
         }
         if let Some(batch) = self.spooled.pop_front_if(|_| !self.completing) {
             self.completing = true;
@@ -98,14 +102,14 @@ impl Finisher {
                 queue: self.queue,
                 consumer: self.consumer,
                 completions: completions.collect(),
-                released_upto: here.files.mark(),
+                released_upto: context.files.committed_offset(),
             };
             commands.push((complete, Waiter::Completed(batch)));
         }
-        let judged = self.verdicts.contains_key(&self.next);
-        if judged && !self.delivering {
+        let decided = self.verdicts.contains_key(&self.next);
+        if decided && !self.delivering {
             self.delivering = true;
-            later.push((here.at.true_ms + here.outside.rng.u64(1..=SYNC_SINK_MS), Event::Deliver));
+            later.push((context.at.true_ms + context.environment.rng.u64(1..=SYNC_SINK_MS), Event::Deliver));
         }
         Ok(())
     }
@@ -134,7 +138,7 @@ impl Finisher {
 
     fn spool(
         &mut self,
-        here: &mut Here<'_>,
+        context: &mut Context<'_>,
         later: &mut Vec<(u64, Event)>,
         mut batch: Batch,
     ) -> Result<(), Stop> {
@@ -153,7 +157,7 @@ impl Finisher {
                     line: Bytes::from(line),
                     exchange: None,
                 };
-                *sequence = here.files.append(envelope.encode())?;
+                *sequence = context.files.append(envelope.encode())?;
                 wrote = true;
             }
         }
@@ -162,9 +166,9 @@ impl Finisher {
             return Ok(());
         }
         self.spooling = true;
-        let mut at = here.at.true_ms + here.outside.rng.u64(1..=here.sync_ms);
+        let mut at = context.at.true_ms + context.environment.rng.u64(1..=context.sync_ms);
         let mut waiting = Some(batch);
-        if here.outside.sabotage == Sabotage::CompleteBeforeSync {
+        if context.environment.sabotage == Sabotage::CompleteBeforeSync {
             self.spooled.extend(waiting.take());
             at += 100;
         }
@@ -173,10 +177,14 @@ impl Finisher {
     }
 
     /// The sync of the spool is done.
-    pub(super) fn spool_synced(&mut self, here: &mut Here<'_>, batch: Option<Batch>) -> Result<(), Stop> {
-        here.files.sync_spool()?;
+    pub(super) fn spool_synced(
+        &mut self,
+        context: &mut Context<'_>,
+        batch: Option<Batch>,
+    ) -> Result<(), Stop> {
+        context.files.sync_spool()?;
         self.spooling = false;
-        if here.outside.sabotage == Sabotage::DeliverBeforeCompletion {
+        if context.environment.sabotage == Sabotage::DeliverBeforeCompletion {
             let sequences = batch.iter().flat_map(|batch| &batch.results).map(|(_, sequence)| *sequence);
             self.verdicts.extend(sequences.filter(|&sequence| sequence > 0).map(|sequence| (sequence, true)));
         }
@@ -184,14 +192,19 @@ impl Finisher {
         Ok(())
     }
 
-    /// The completions of a batch were judged.
-    pub(super) fn completed(&mut self, here: &mut Here<'_>, batch: &Batch, verdicts: &[CompletionVerdict]) {
+    /// Records the state machine's verdicts on a batch.
+    pub(super) fn completed(
+        &mut self,
+        context: &mut Context<'_>,
+        batch: &Batch,
+        verdicts: &[CompletionVerdict],
+    ) {
         self.completing = false;
         for ((finished, sequence), verdict) in batch.results.iter().zip(verdicts) {
             let accepted = verdict.accepted.first().copied().unwrap_or(true);
             if !accepted {
-                here.outside.refused += 1;
-                here.tell(format!("refused: {finished:?}"));
+                context.environment.refused += 1;
+                context.trace(format!("rejected: {finished:?}"));
             }
             if *sequence >= self.next {
                 self.verdicts.entry(*sequence).or_insert(accepted);
@@ -199,24 +212,24 @@ impl Finisher {
         }
     }
 
-    /// Brings records that have their verdict to the sink, and syncs it.
-    pub(super) fn deliver(&mut self, here: &mut Here<'_>) -> Result<(), Stop> {
+    /// Writes accepted records to the sink and syncs it.
+    pub(super) fn deliver(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
         self.delivering = false;
         while let Some(accepted) = self.verdicts.remove(&self.next) {
             if accepted {
-                let Some(body) = here.files.spooled(self.next) else {
-                    let text = format!("record {} was judged, but the spool does not have it", self.next);
+                let Some(body) = context.files.spooled(self.next) else {
+                    let text = format!("record {} was accepted but is missing from the spool", self.next);
                     return Err(broken("11: damage", text));
                 };
-                here.files.deliver(self.next, body)?;
+                context.files.deliver(self.next, body)?;
             }
             self.next += 1;
         }
-        if here.outside.sabotage == Sabotage::MarkBeforeSync {
-            here.files.move_mark(self.next - 1)?;
+        if context.environment.sabotage == Sabotage::MarkBeforeSync {
+            context.files.commit_without_sync(self.next - 1)?;
         }
-        here.files.sync_sink(self.next - 1)?;
-        records::so_far(&here.files.records()?, &here.outside.truth)?;
+        context.files.sync_sink(self.next - 1)?;
+        records::so_far(&context.files.records()?, &context.environment.truth)?;
         Ok(())
     }
 }

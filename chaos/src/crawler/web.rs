@@ -1,11 +1,11 @@
-//! The simulated web: a graph of links over a few hosts, with latencies and troubles, and what a crawl of it must come to.
-//! Servers only; it knows nothing of the crawler.
+//! The simulated web: a link graph over a few hosts, with latencies, transient errors and the expected result of a crawl. It
+//! is independent of the crawler.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use fastrand::Rng;
 
-/// What a page says in the end, once its troubles are over.
+/// How a page responds after its transient errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     /// 200, with links.
@@ -24,7 +24,7 @@ struct Page {
     links: Vec<String>,
     bytes: u64,
     /// What the first requests get instead.
-    troubles: VecDeque<Answer>,
+    transient_errors: VecDeque<Answer>,
 }
 
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ struct Site {
     /// robots.txt, or none.
     robots: Option<String>,
     /// How often robots.txt fails first.
-    robots_troubles: u32,
+    robots_errors: u32,
     crawl_delay_ms: u64,
     latency_ms: u64,
 }
@@ -42,7 +42,7 @@ struct Site {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     /// Nothing: the connection fails.
-    Silence,
+    NoResponse,
     /// A response.
     Response {
         /// Its status.
@@ -64,21 +64,21 @@ impl Answer {
     }
 }
 
-/// How a URL has to end.
+/// The expected outcome of a URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Expected {
-    /// With a page of so many bytes.
+    /// Fetched, with a body of this many bytes.
     Fetched(u64),
-    /// Not requested, for robots.txt.
+    /// Disallowed by robots.txt.
     Refused,
-    /// Given up.
+    /// Failed permanently.
     Failed,
 }
 
-/// See the module.
+/// The generated hosts and pages.
 #[derive(Debug)]
 pub(crate) struct Web {
-    /// How many milliseconds one of its seconds has.
+    /// The length of a second on this web, in milliseconds.
     second_ms: u64,
     sites: BTreeMap<String, Site>,
     pages: BTreeMap<String, Page>,
@@ -88,8 +88,7 @@ pub(crate) struct Web {
 }
 
 impl Web {
-    /// A web of its own for each seed. Every transient trouble of a page is over before `max_attempts` attempts are. `second_ms`:
-    /// how many milliseconds one of its seconds has; fewer, and all waits are shorter.
+    /// Generates a web whose transient errors end before the last attempt. A smaller `second_ms` shortens all waits.
     pub(crate) fn new(mut rng: Rng, second_ms: u64) -> Self {
         let (mut sites, mut pages) = (BTreeMap::new(), BTreeMap::<String, Page>::new());
         let hosts = rng.u64(2..=5);
@@ -105,7 +104,7 @@ impl Web {
             let site = Site {
                 dead,
                 robots: (crawl_delay_ms > 0 || rng.u8(..) < 200).then_some(robots),
-                robots_troubles: u32::from(rng.u8(..) < 50),
+                robots_errors: u32::from(rng.u8(..) < 50),
                 crawl_delay_ms,
                 latency_ms: rng.u64(2..=400) * second_ms / 1_000,
             };
@@ -120,10 +119,10 @@ impl Web {
                 };
                 let folder = if kind == Kind::Private { "private" } else { "p" };
                 let url = format!("{name}/{folder}/{number}");
-                let troubles = troubles(&mut rng, &mut silences, second_ms);
+                let transient_errors = transient_errors(&mut rng, &mut silences, second_ms);
                 let bytes = if kind == Kind::Page { 1_000 + number } else { 100 };
                 urls.push(url.clone());
-                pages.insert(url, Page { kind, links: Vec::new(), bytes, troubles });
+                pages.insert(url, Page { kind, links: Vec::new(), bytes, transient_errors });
             }
             sites.insert(name, site);
         }
@@ -139,12 +138,12 @@ impl Web {
         Self { second_ms, sites, pages, requests: BTreeMap::new(), rng }
     }
 
-    /// How many milliseconds one of its seconds has.
+    /// The length of a second on this web, in milliseconds.
     pub(super) fn second_ms(&self) -> u64 {
         self.second_ms
     }
 
-    /// How long it takes until a request can go out: mostly no time, on a connection that is kept.
+    /// The time to get a connection, usually zero because it is reused.
     pub(super) fn connecting_ms(&self, rng: &mut Rng) -> u64 {
         if rng.u8(..) < 64 { rng.u64(1..=3 * self.second_ms) } else { 0 }
     }
@@ -161,13 +160,13 @@ impl Web {
 
     /// Answers the request for the robots.txt of a host, and says how long that takes.
     pub(super) fn robots(&mut self, host: &str) -> (Answer, u64) {
-        let Some(site) = self.sites.get_mut(host) else { return (Answer::Silence, 1) };
+        let Some(site) = self.sites.get_mut(host) else { return (Answer::NoResponse, 1) };
         let took_ms = 1 + self.rng.u64(..=site.latency_ms);
         if site.dead {
-            return (Answer::Silence, took_ms);
+            return (Answer::NoResponse, took_ms);
         }
-        if site.robots_troubles > 0 {
-            site.robots_troubles -= 1;
+        if site.robots_errors > 0 {
+            site.robots_errors -= 1;
             return (Answer::status(503, None), took_ms);
         }
         let answer = match &site.robots {
@@ -187,14 +186,14 @@ impl Web {
     pub(super) fn get(&mut self, url: &str) -> (Answer, u64) {
         *self.requests.entry(url.to_owned()).or_default() += 1;
         let site = self.sites.iter().find(|(name, _)| host_of(url) == name.as_str());
-        let Some((_, site)) = site else { return (Answer::Silence, 1) };
+        let Some((_, site)) = site else { return (Answer::NoResponse, 1) };
         let slow = if self.rng.u8(..) < 4 { 20 * self.second_ms } else { 0 };
         let took_ms = 1 + slow + self.rng.u64(..=site.latency_ms);
         let Some(page) = self.pages.get_mut(url).filter(|_| !site.dead) else {
-            return (Answer::Silence, took_ms);
+            return (Answer::NoResponse, took_ms);
         };
-        if let Some(trouble) = page.troubles.pop_front() {
-            return (trouble, took_ms);
+        if let Some(error) = page.transient_errors.pop_front() {
+            return (error, took_ms);
         }
         let status = match page.kind {
             Kind::Page | Kind::Private => 200,
@@ -206,7 +205,7 @@ impl Web {
         (Answer::Response { status, retry_after_ms: None, body: String::new(), bytes, links }, took_ms)
     }
 
-    /// Every URL that can be reached from the seed, with how it has to end.
+    /// The expected outcome of every URL reachable from the seed.
     pub(crate) fn truth(&self) -> BTreeMap<String, Expected> {
         let mut truth = BTreeMap::new();
         let (mut open, mut known) = (vec![self.seed()], BTreeSet::from([self.seed()]));
@@ -242,18 +241,18 @@ pub(super) fn host_of(url: &str) -> &str {
 }
 
 /// At most two, so that the third attempt succeeds; connections fail seldom enough that no breaker opens.
-fn troubles(rng: &mut Rng, silences: &mut u32, second_ms: u64) -> VecDeque<Answer> {
-    let mut troubles = VecDeque::new();
-    while troubles.len() < 2 && rng.u8(..) < 40 {
-        troubles.push_back(match rng.u8(..4) {
+fn transient_errors(rng: &mut Rng, silences: &mut u32, second_ms: u64) -> VecDeque<Answer> {
+    let mut transient_errors = VecDeque::new();
+    while transient_errors.len() < 2 && rng.u8(..) < 40 {
+        transient_errors.push_back(match rng.u8(..4) {
             0 if *silences > 0 => {
                 *silences -= 1;
-                Answer::Silence
+                Answer::NoResponse
             }
             0 | 1 => Answer::status(503, Some(second_ms * rng.u64(1..=90))),
             2 => Answer::status(429, Some(second_ms * rng.u64(1..=30))),
             _ => Answer::status(503, None),
         });
     }
-    troubles
+    transient_errors
 }

@@ -1,5 +1,5 @@
-//! Crawls of generated webs, one after the other for as long as the cluster is being broken: every page once, and no host asked too
-//! soon.
+//! Background crawls of generated sites. They run back to back so that every fault hits one, and are checked for
+//! completeness, duplicate records and politeness.
 
 use std::{
     collections::BTreeSet,
@@ -29,17 +29,17 @@ use tokio::{
 use super::{Stop, machines::Machines, rig::wait_for};
 use crate::invariant::{Violation, violation};
 
-/// Between two requests to a host.
+/// The politeness delay.
 const DELAY: Duration = Duration::from_millis(200);
-/// How much closer requests may arrive than they were sent: a busy processor may turn to others while the first one is written.
+/// Tolerance on the delay: the sender may be preempted while it writes the first request.
 const JITTER: Duration = Duration::from_millis(50);
 const HOSTS: usize = 8;
-/// How much longer than its delays alone a crawl may take.
-const PATIENCE: Duration = Duration::from_secs(180);
-/// How often it is looked whether a crawl has ended.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Time allowed for a crawl on top of its politeness delays.
+const TIMEOUT: Duration = Duration::from_secs(180);
+/// How often a job's state is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// One of them, with a site of its own.
+/// One job and the site it crawls.
 struct Crawl {
     name: String,
     site: Site,
@@ -47,19 +47,19 @@ struct Crawl {
     begun: Instant,
 }
 
-/// See the module.
+/// The running sequence of crawls.
 pub(super) struct Crawls {
-    /// Whether no other one is to follow.
+    /// Set to stop submitting jobs.
     over: Arc<AtomicBool>,
     all: JoinHandle<Result<Vec<Crawl>, String>>,
-    /// How long one may take.
-    patience: Duration,
+    /// Time allowed for one crawl.
+    time_limit: Duration,
 }
 
-/// What all of them came to.
+/// The combined result of the crawls.
 #[derive(Default)]
 pub(super) struct Crawled {
-    /// Pages that were to be found.
+    /// Reachable pages.
     pub(super) pages: u64,
     /// Requests that were made more than once.
     pub(super) repeated: u64,
@@ -80,23 +80,23 @@ impl Crawls {
         args.extend(["--allow-net", "127.0.0.0/8", "--delay", &delay, "--retry-delay", "50", "--seed"]);
         let seeds = first.seeds();
         args.extend(seeds.iter().map(String::as_str));
-        Process::start(machines.original_client(&args)).wait(PATIENCE).expect_code(0);
+        Process::start(machines.original_client(&args)).wait(TIMEOUT).expect_code(0);
         let over = Arc::new(AtomicBool::new(false));
-        let all = runtime.spawn(follow(client, first, (seed, pages_per_host), over.clone()));
+        let all = runtime.spawn(submit_jobs(client, first, (seed, pages_per_host), over.clone()));
         let delays = DELAY * u32::try_from(pages_per_host).unwrap_or(u32::MAX);
-        Self { over, all, patience: delays + PATIENCE }
+        Self { over, all, time_limit: delays + TIMEOUT }
     }
 
-    /// Waits for the end of the last one, and gathers the records of each beside `out`.
+    /// Waits for the last crawl, then exports each one beside `out` and checks it.
     pub(super) fn finish(self, cluster: &Cluster, runtime: &Runtime, out: &Path) -> Result<Crawled, Stop> {
         self.over.store(true, Relaxed);
-        let all = wait_for(runtime, async { timeout(self.patience, self.all).await });
-        let all = all.map_err(|_| Stop::Broken("a crawl does not come to its end".to_owned()))?;
+        let all = wait_for(runtime, async { timeout(self.time_limit, self.all).await });
+        let all = all.map_err(|_| Stop::Broken("a crawl did not finish in time".to_owned()))?;
         let all = all.map_err(|error| Stop::Broken(error.to_string()))?.map_err(Stop::Broken)?;
         let mut crawled = Crawled::default();
         for crawl in all {
             let out = out.with_file_name(&crawl.name);
-            let Crawled { pages, repeated, violations } = crawl.judge(cluster, &out, self.patience);
+            let Crawled { pages, repeated, violations } = crawl.check(cluster, &out, self.time_limit);
             crawled.pages += pages;
             crawled.repeated += repeated;
             crawled.violations.extend(violations);
@@ -105,16 +105,16 @@ impl Crawls {
     }
 }
 
-/// Submits another crawl as often as one has ended, until it is over.
-async fn follow(
+/// Submits a new crawl whenever the previous one finishes, until `over` is set.
+async fn submit_jobs(
     client: Client,
     first: Crawl,
     (seed, pages_per_host): (u64, usize),
     over: Arc<AtomicBool>,
 ) -> Result<Vec<Crawl>, String> {
     let refused = |error| match error {
-        ClientError::Refused(status) => Err(format!("a crawl is refused: {}", status.message())),
-        // Whoever is being broken may not answer.
+        ClientError::Refused(status) => Err(format!("a job request was rejected: {}", status.message())),
+        // Timeouts are expected during faults.
         _ => Ok(()),
     };
     let mut all = vec![first];
@@ -122,12 +122,12 @@ async fn follow(
         let options = match client.show_job(&last.name).await {
             Ok(job) if job.state() == v1::JobState::Finished => job.options,
             Ok(_) => {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
                 continue;
             }
             Err(error) => {
                 refused(error)?;
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
                 continue;
             }
         };
@@ -138,10 +138,10 @@ async fn follow(
         let next = Crawl::new(number, seed.wrapping_add(number as u64), pages_per_host);
         let (name, seeds) = (next.name.clone(), next.seeds());
         let request = v1::SubmitJobRequest { name, seeds, options, ca: String::new() };
-        // Submitted again, it is the same one.
+        // Submitting is idempotent.
         while let Err(error) = client.submit_job(request.clone()).await {
             refused(error)?;
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         all.push(next);
     }
@@ -161,16 +161,16 @@ impl Crawl {
         self.web.hosts().iter().map(|host| self.site.url(host, "/")).collect()
     }
 
-    fn judge(self, cluster: &Cluster, out: &Path, patience: Duration) -> Crawled {
-        // One that had ended goes on where a node with records of it was lost.
-        eventually("the crawl ends", patience, || {
+    fn check(self, cluster: &Cluster, out: &Path, time_limit: Duration) -> Crawled {
+        // A finished job resumes if a node that held some of its records is removed.
+        eventually("the crawl ends", time_limit, || {
             let finished = cluster.command(&["job", "show", &self.name, "--json"]);
             let shown: Value = serde_json::from_str(&finished.stdout).map_err(|_| finished.story())?;
             if shown["state"] == "finished" { Ok(()) } else { Err(format!("{shown:#}")) }
         });
         let out_text = out.display().to_string();
-        let wanted = self.truth();
-        let records = eventually("the records are gathered", PATIENCE, || {
+        let wanted = self.expected_pages();
+        let records = eventually("the records are exported", TIMEOUT, || {
             let exported = cluster.command(&["job", "export", &self.name, "--replace", "--out", &out_text]);
             if exported.code != Some(0) {
                 return Err(exported.story());
@@ -181,7 +181,7 @@ impl Crawl {
             records.violations().into_iter().map(|text| violation("6: each record once", text)).collect();
         let wrong = differences(&wanted, &records.pages());
         if let Some(first) = wrong.first() {
-            let text = format!("{} pages differ from what is there: {first}", wrong.len());
+            let text = format!("{} pages are missing or unexpected: {first}", wrong.len());
             violations.push(violation("2: nothing is lost", text));
         }
         for [one, next] in self.web.hosts().iter().filter_map(|host| self.site.log().closest(host)) {
@@ -191,7 +191,7 @@ impl Crawl {
             }
             let who = if one.connection == next.connection { "one connection" } else { "two connections" };
             let text = format!(
-                "two requests came {} ms after each other, over {who}, {:.2} s after the crawl had begun: {}, {}",
+                "two requests arrived {} ms apart over {who}, {:.2} s into the crawl: {}, {}",
                 gap.as_millis(),
                 (one.at - self.begun).as_secs_f64(),
                 one.url,
@@ -204,7 +204,7 @@ impl Crawl {
     }
 
     /// All pages that can be reached from the hosts' front pages.
-    fn truth(&self) -> BTreeSet<String> {
+    fn expected_pages(&self) -> BTreeSet<String> {
         let of = |page| self.web.truth(page, Scope::Host, None, |host| self.site.url(host, "")).into_keys();
         let fronts = self.web.pages().iter().enumerate().filter(|(_, page)| page.path == "/");
         fronts.flat_map(|(page, _)| of(page)).collect()

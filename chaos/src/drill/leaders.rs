@@ -1,4 +1,4 @@
-//! Who leads, as the members themselves see it: each is asked all the time, also while nobody leads.
+//! Detects elections and leader changes by polling each member's local view, which works even without a leader.
 
 use std::{
     collections::BTreeMap,
@@ -14,26 +14,26 @@ use tokio::{
 
 use super::rig::{Event, Events, What};
 
-/// How often each member is asked.
-const ASK_EVERY: Duration = Duration::from_millis(10);
+/// How often each member is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a member may take to answer.
 const DEADLINE: Duration = Duration::from_millis(100);
-/// How often it is looked who belongs to the cluster.
-const COUNT_EVERY: Duration = Duration::from_secs(1);
+/// How often the member list is refreshed.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is known of a group, from whoever knows most.
+/// The newest state of a group that any member has reported.
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct GroupView {
     term: u64,
-    /// Who led last.
+    /// The last known leader.
     leader: u64,
-    /// Whether that is in this term.
+    /// Whether that leader was elected in `term`.
     led: bool,
 }
 
-type Groups = Arc<Mutex<BTreeMap<u32, Known>>>;
+type Groups = Arc<Mutex<BTreeMap<u32, GroupView>>>;
 
-/// Notes from now on when members begin to elect, and whom they have elected.
+/// Records elections and leader changes as events.
 pub(super) async fn watch(client: Client, begun: Instant, events: Events) {
     let groups = Groups::default();
     let mut asking: BTreeMap<u64, (String, JoinHandle<()>)> = BTreeMap::new();
@@ -54,22 +54,22 @@ pub(super) async fn watch(client: Client, begun: Instant, events: Events) {
                 });
             }
         }
-        sleep(COUNT_EVERY).await;
+        sleep(REFRESH_INTERVAL).await;
     }
 }
 
-/// Asks one member, for ever.
+/// Polls one member until aborted.
 async fn ask(client: Client, (id, address): (u64, String), begun: Instant, groups: Groups, events: Events) {
-    // A client that learns of the others turns to them once its own member is gone.
+    // A client fails over to other members, so replace it whenever this member does not answer.
     while let Ok(member) = client.with_other_members(std::slice::from_ref(&address)) {
         loop {
             match timeout(DEADLINE, member.status_seen_by_member()).await {
                 Ok(Ok(status)) if status.answered_by == id => note(&status, begun, &groups, &events),
                 _ => break,
             }
-            sleep(ASK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
-        sleep(ASK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -78,14 +78,14 @@ fn note(status: &v1::StatusReply, begun: Instant, groups: &Groups, events: &Even
     let mut groups = groups.lock().unwrap_or_else(PoisonError::into_inner);
     let mut events = events.lock().unwrap_or_else(PoisonError::into_inner);
     for group in &status.groups {
-        let news = groups.entry(group.group).or_default().hear(group);
+        let news = groups.entry(group.group).or_default().merge(group);
         events.extend(news.into_iter().flatten().map(|(what, text)| Event { at, what, text }));
     }
 }
 
-impl Known {
-    /// Takes in what a member sees, and returns what is new.
-    fn hear(&mut self, seen: &v1::Group) -> [Option<(What, String)>; 2] {
+impl GroupView {
+    /// Merges one member's view and returns the resulting events.
+    fn merge(&mut self, seen: &v1::Group) -> [Option<(What, String)>; 2] {
         let v1::Group { group, term, leader, .. } = *seen;
         if self.term == 0 {
             *self = Self { term, leader, led: leader != 0 };
@@ -101,7 +101,7 @@ impl Known {
             (self.leader, self.led) = (leader, true);
         }
         [
-            newer.then(|| (What::Election, format!("group {group} elects a leader"))),
+            newer.then(|| (What::Election, format!("group {group} starts an election"))),
             another.then(|| (What::Leader, format!("node {leader} leads group {group}"))),
         ]
     }
@@ -112,12 +112,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_news_are_none() {
-        let mut known = Known::default();
+    fn stale_views_produce_no_events() {
+        let mut known = GroupView::default();
         for (term, leader, news) in [
             (3, 1, [false, false]),
             (4, 0, [true, false]),
-            // A member that has heard nothing yet.
+            // A member with a stale view.
             (3, 1, [false, false]),
             (4, 2, [false, true]),
             (4, 2, [false, false]),
@@ -125,7 +125,7 @@ mod tests {
             (5, 2, [true, false]),
             (6, 1, [true, true]),
         ] {
-            let said = known.hear(&v1::Group { group: 0, term, leader, ..v1::Group::default() });
+            let said = known.merge(&v1::Group { group: 0, term, leader, ..v1::Group::default() });
             assert_eq!(said.map(|said| said.is_some()), news, "term {term}, leader {leader}");
         }
     }

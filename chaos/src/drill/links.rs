@@ -1,8 +1,7 @@
-//! The ways between the nodes of a cluster, which can be cut, each in one direction or both, slowed down, broken off, and made to
-//! change what they carry. Every node is reached through a relay of this process, which asks the kernel whose connection it
-//! carries. That needs no rights.
+//! Network faults: one-way and two-way partitions, latency, resets and corruption. Each node is reached through a relay in
+//! this process, which finds a connection's source in the kernel's socket tables. This needs no privileges.
 //!
-//! What is held back arrives once the way is whole again, as TCP would have it.
+//! Blocked data is delivered when the partition heals, as it would be by TCP retransmission.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -30,31 +29,31 @@ use tokio::{
 
 /// Bytes that a relay holds for one direction of a connection.
 const BUFFER: usize = 64 << 10;
-/// Pause after a connection that could not be taken.
+/// The pause after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Whoever is at an end of a way: a node's relay, or everybody who is no node.
+/// One end of a link: a node's relay, or any client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum End {
     Relay(usize),
     Clients,
 }
 
-/// What is wrong with the ways.
+/// The active network faults.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Trouble {
-    /// From whom to whom nothing passes.
+pub(super) struct LinkFaults {
+    /// The blocked (source, destination) pairs.
     pub(super) cut: BTreeSet<(End, End)>,
     /// The processes of the nodes behind the relays.
     pub(super) processes: BTreeMap<u32, usize>,
-    /// How long each piece takes, of [`BUFFER`] bytes at most.
+    /// Latency per chunk of up to [`BUFFER`] bytes.
     pub(super) delay: Duration,
-    /// How often all connections were broken off.
+    /// Incremented to reset all connections.
     pub(super) resets: u64,
 }
 
-/// Whose connections are whose, as the kernel said last. It takes milliseconds to say so, which would hold everything up if each
-/// connection were asked for.
+/// A cache of which process owns each connection. Reading the socket tables takes milliseconds, so a lookup per connection
+/// would also stall links that the drill has not partitioned.
 #[derive(Default)]
 struct Owners {
     asked: Option<Instant>,
@@ -63,7 +62,7 @@ struct Owners {
 }
 
 impl Owners {
-    /// Which of these processes has a connection that there has been since then.
+    /// Which of the processes `among` owns the connection accepted at `since`.
     async fn of(&mut self, ports: [u16; 2], since: Instant, among: Vec<u32>) -> Option<u32> {
         if self.asked.is_none_or(|asked| asked < since) || self.among != among {
             let (now, asking) = (Instant::now(), among.clone());
@@ -78,17 +77,17 @@ impl Owners {
 #[derive(Clone)]
 struct Shared {
     owners: Arc<Mutex<Owners>>,
-    trouble: watch::Receiver<Trouble>,
-    /// Pieces that are still to be changed.
+    link_faults: watch::Receiver<LinkFaults>,
+    /// Chunks still to be corrupted.
     flips: Arc<AtomicU64>,
-    /// How often something went wrong on a way.
-    felt: Arc<AtomicU64>,
+    /// How many times a fault has affected traffic.
+    affected: Arc<AtomicU64>,
 }
 
-/// See the module.
+/// The relays of a cluster.
 pub(super) struct Links {
     runtime: Handle,
-    trouble: watch::Sender<Trouble>,
+    link_faults: watch::Sender<LinkFaults>,
     shared: Shared,
     /// Where each relay is reached.
     relays: Vec<SocketAddr>,
@@ -96,15 +95,15 @@ pub(super) struct Links {
 
 impl Links {
     pub(super) fn new(runtime: Handle) -> Self {
-        let (trouble, heard) = watch::channel(Trouble::default());
-        let (owners, flips, felt) = (Arc::default(), Arc::default(), Arc::default());
-        let shared = Shared { owners, trouble: heard, flips, felt };
-        Self { runtime, trouble, shared, relays: Vec::new() }
+        let (link_faults, heard) = watch::channel(LinkFaults::default());
+        let (owners, flips, affected) = (Arc::default(), Arc::default(), Arc::default());
+        let shared = Shared { owners, link_faults: heard, flips, affected };
+        Self { runtime, link_faults, shared, relays: Vec::new() }
     }
 
-    /// Makes a way to one more node; returns where it has to listen, and where it is reached.
+    /// Adds a relay. Returns the node's listen address and advertised address.
     pub(super) fn add(&mut self) -> io::Result<(SocketAddr, SocketAddr)> {
-        // An address that nobody else uses: its port is still free when the node asks for it.
+        // A random loopback address, so that the port is still free when the node binds it.
         let own = Ipv4Addr::new(127, fastrand::u8(64..), fastrand::u8(..), fastrand::u8(1..));
         let listen = TcpListener::bind((own, 0))?.local_addr()?;
         let relay = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -118,8 +117,8 @@ impl Links {
             loop {
                 match relay.accept().await {
                     Ok((near, client)) => {
-                        let (resets, since) = (shared.trouble.borrow().resets, Instant::now());
-                        let way = |inward| Way {
+                        let (resets, since) = (shared.link_faults.borrow().resets, Instant::now());
+                        let direction = |inward| Direction {
                             place,
                             ports: [client.port(), reached.port()],
                             since,
@@ -127,7 +126,7 @@ impl Links {
                             resets,
                             shared: shared.clone(),
                         };
-                        tokio::spawn(carry(near, listen, way(true), way(false)));
+                        tokio::spawn(carry(near, listen, direction(true), direction(false)));
                     }
                     Err(_) => sleep(PAUSE).await,
                 }
@@ -136,71 +135,71 @@ impl Links {
         Ok((listen, reached))
     }
 
-    /// The relay in front of the node that is reached there.
+    /// The index of the relay at `address`.
     pub(super) fn relay(&self, address: &str) -> Option<usize> {
         self.relays.iter().position(|relay| relay.to_string() == address)
     }
 
-    /// Changes what is wrong with the ways.
-    pub(super) fn change(&self, change: impl FnOnce(&mut Trouble)) {
-        self.trouble.send_modify(change);
+    /// Changes the active faults.
+    pub(super) fn change(&self, change: impl FnOnce(&mut LinkFaults)) {
+        self.link_faults.send_modify(change);
     }
 
-    /// Changes a byte in each of the next so many pieces.
-    pub(super) fn flip(&self, pieces: u64) {
-        self.shared.flips.store(pieces, Relaxed);
+    /// Corrupts one byte in each of the next `chunks` chunks.
+    pub(super) fn flip(&self, chunks: u64) {
+        self.shared.flips.store(chunks, Relaxed);
     }
 
-    /// How often something went wrong on a way.
-    pub(super) fn felt(&self) -> u64 {
-        self.shared.felt.load(Relaxed)
+    /// How many times a fault has affected traffic.
+    pub(super) fn affected(&self) -> u64 {
+        self.shared.affected.load(Relaxed)
     }
 }
 
 /// One direction of a connection to a node.
-struct Way {
+struct Direction {
     /// The node's relay.
     place: usize,
-    /// The port of whoever connected, and the relay's.
+    /// The source port and the relay's port.
     ports: [u16; 2],
     /// When it was accepted.
     since: Instant,
     /// Towards the node.
     inward: bool,
-    /// As often had connections been broken off when this one began.
+    /// The reset counter when the connection was accepted.
     resets: u64,
     shared: Shared,
 }
 
-impl Way {
-    async fn is_cut(&self, trouble: Trouble) -> bool {
-        if trouble.cut.is_empty() {
+impl Direction {
+    async fn is_cut(&self, link_faults: LinkFaults) -> bool {
+        if link_faults.cut.is_empty() {
             return false;
         }
-        let among = trouble.processes.keys().copied().collect();
+        let among = link_faults.processes.keys().copied().collect();
         let owner = self.shared.owners.lock().await.of(self.ports, self.since, among).await;
         let far = owner
-            .and_then(|owner| trouble.processes.get(&owner))
+            .and_then(|owner| link_faults.processes.get(&owner))
             .map_or(End::Clients, |relay| End::Relay(*relay));
         let near = End::Relay(self.place);
-        trouble.cut.contains(&if self.inward { (far, near) } else { (near, far) })
+        link_faults.cut.contains(&if self.inward { (far, near) } else { (near, far) })
     }
 
-    /// Passes on what comes until an end is closed.
-    async fn pass(mut self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
+    /// Forwards data until either end closes.
+    async fn forward(mut self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
         let mut buffer = vec![0; BUFFER];
         loop {
-            let trouble = self.shared.trouble.borrow_and_update().clone();
-            if trouble.resets != self.resets {
-                self.shared.felt.fetch_add(1, Relaxed);
-                // Both ends are told that the connection is lost, not that it was closed.
+            let link_faults = self.shared.link_faults.borrow_and_update().clone();
+            if link_faults.resets != self.resets {
+                self.shared.affected.fetch_add(1, Relaxed);
+                // Send RST instead of FIN to both ends.
                 let _ = (from.as_ref().set_zero_linger(), to.as_ref().set_zero_linger());
                 return;
             }
-            let delay = trouble.delay;
-            if self.is_cut(trouble).await {
-                self.shared.felt.fetch_add(1, Relaxed);
-                if self.shared.trouble.changed().await.is_err() {
+            let delay = link_faults.delay;
+            if self.is_cut(link_faults).await {
+                self.shared.affected.fetch_add(1, Relaxed);
+                if self.shared.link_faults.changed().await.is_err() {
                     return;
                 }
                 continue;
@@ -208,7 +207,7 @@ impl Way {
             loop {
                 let length = tokio::select! {
                     biased;
-                    changed = self.shared.trouble.changed() => match changed {
+                    changed = self.shared.link_faults.changed() => match changed {
                         Ok(()) => break,
                         Err(_) => return,
                     },
@@ -220,11 +219,11 @@ impl Way {
                 };
                 if self.shared.flips.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
                     buffer[length / 2] ^= 1;
-                    self.shared.felt.fetch_add(1, Relaxed);
+                    self.shared.affected.fetch_add(1, Relaxed);
                 }
                 if !delay.is_zero() {
                     sleep(delay).await;
-                    self.shared.felt.fetch_add(1, Relaxed);
+                    self.shared.affected.fetch_add(1, Relaxed);
                 }
                 if to.write_all(&buffer[..length]).await.is_err() {
                     return;
@@ -234,9 +233,9 @@ impl Way {
     }
 }
 
-async fn carry(near: TcpStream, node: SocketAddr, inward: Way, outward: Way) {
+async fn carry(near: TcpStream, node: SocketAddr, inward: Direction, outward: Direction) {
     let Ok(far) = TcpStream::connect(node).await else { return };
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-    tokio::join!(inward.pass(near_in, far_out), outward.pass(far_in, near_out));
+    tokio::join!(inward.forward(near_in, far_out), outward.forward(far_in, near_out));
 }

@@ -1,5 +1,5 @@
-//! What is done with a cluster while it is being broken: messages are put and worked off, a lock guards a checkpoint, registers
-//! are read, written and swapped while somebody watches them. Everybody keeps what they saw, for the checks at the end.
+//! The client workload of a drill: queue producers and consumers, checkpoint writes under a lock, and registry operations
+//! with a watcher. Each client records a history for the checkers.
 
 mod locks;
 mod queue;
@@ -33,38 +33,38 @@ use crate::{
     invariant::Violation,
 };
 
-/// Who does what.
+/// The number of clients of each kind.
 const PRODUCERS: u32 = 2;
 const CONSUMERS: u32 = 3;
 const LOCKERS: u32 = 3;
 const WRITERS: u32 = 4;
-/// How long somebody rests between two operations, so that the machine is not the bottleneck.
-const REST: Duration = Duration::from_millis(4);
-/// What queues are for that do not belong to the steady load.
+/// The pause between operations, which keeps the CPU from becoming the bottleneck.
+const THINK_TIME: Duration = Duration::from_millis(4);
+/// Name suffixes of the queues outside the steady workload.
 const FLOOD: &str = "flood";
 const STORM: &str = "storm";
-/// What is put at once where much is to be written.
+/// The batch size and message size of a flood.
 const FLOOD_MESSAGES: usize = 16;
 const FLOOD_BYTES: usize = 60_000;
-/// How long the cluster may take to work everything off once it is whole again.
+/// Time allowed to drain the queue once the cluster has recovered.
 const DRAIN: Duration = Duration::from_secs(60);
 
-/// What everybody shares.
+/// State shared by all clients.
 #[derive(Debug)]
 pub(super) struct Shared {
     client: Client,
-    /// Of the queue, the lock and the checkpoint, and what keys begin with.
+    /// The name of the queue, lock and checkpoint, and the prefix of the keys.
     name: String,
     begun: Instant,
     events: Events,
     stop: AtomicBool,
-    /// Whether consumers take longer than their leases last.
+    /// Whether consumers overrun their leases.
     late: AtomicBool,
     /// Whether there is a storm.
     storms: AtomicBool,
     /// When writes were acknowledged.
     acknowledged: Mutex<Vec<(Micros, Kind)>>,
-    /// Why somebody ended who was to go on.
+    /// The errors of clients that stopped early.
     gave_up: Mutex<Vec<String>>,
 }
 
@@ -75,7 +75,7 @@ pub(super) enum Kind {
     Message,
     /// A key of the registry, which group 0 keeps.
     Key,
-    /// A checkpoint, by whoever holds the lock.
+    /// A checkpoint, written by the lock holder.
     Guarded,
 }
 
@@ -92,11 +92,11 @@ impl Shared {
         self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).push((at, kind));
     }
 
-    /// Does one client's work, and notes at once if it ends in an error.
+    /// Runs a client and records its error, if any.
     async fn noted(
         self: Arc<Self>,
-        work: impl Future<Output = Result<Saw, ClientError>>,
-    ) -> Result<Saw, ClientError> {
+        work: impl Future<Output = Result<ClientHistory, ClientError>>,
+    ) -> Result<ClientHistory, ClientError> {
         let ended = work.await;
         if let Err(error) = &ended {
             self.gave_up.lock().unwrap_or_else(PoisonError::into_inner).push(error.to_string());
@@ -104,10 +104,11 @@ impl Shared {
         ended
     }
 
-    /// Whether an error leaves open what happened; any other ends the load. Who has waited in vain for all his time says so.
-    fn is_open(&self, error: &ClientError) -> bool {
+    /// Whether the operation may or may not have taken effect. Any other error ends the workload. Timeouts are added to the
+    /// timeline.
+    fn is_indeterminate(&self, error: &ClientError) -> bool {
         if let ClientError::NoAnswer { last, .. } = error {
-            let text = format!("a client gets no answer in time; last: {last}");
+            let text = format!("a client timed out; last error: {last}");
             let event = Event { at: self.now(), what: What::Seen, text };
             self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);
         }
@@ -118,13 +119,13 @@ impl Shared {
         self.stop.load(Relaxed)
     }
 
-    /// The queue of what is put beside the steady load.
+    /// The name of a flood or storm queue.
     fn queue_of(&self, what: &str) -> String {
         format!("{}-{what}", self.name)
     }
 
-    /// Leaves nothing behind in a cluster that is somebody's own; says what could not be deleted, and why.
-    async fn tidy_up(&self) -> Result<(), String> {
+    /// Deletes the workload's queues, checkpoint and keys. The error lists what remains.
+    async fn clean_up(&self) -> Result<(), String> {
         let mut left = Vec::new();
         for queue in [self.name.clone(), self.queue_of(FLOOD), self.queue_of(STORM)] {
             match self.client.drop_queue(&queue).await {
@@ -137,24 +138,24 @@ impl Shared {
             left.push(format!("checkpoint `{}`: {error}", self.name));
         }
         if let Err(error) = registers::delete(self).await {
-            left.push(format!("keys that begin with `{}`: {error}", self.name));
+            left.push(format!("keys with the prefix `{}`: {error}", self.name));
         }
         if left.is_empty() { Ok(()) } else { Err(left.join("; ")) }
     }
 }
 
-/// What one of them saw.
+/// The history of one client.
 #[derive(Debug)]
-enum Saw {
+enum ClientHistory {
     Queue(History),
     Locks(Vec<Guarded>),
-    Registers(registers::Saw),
+    Registers(registers::ClientHistory),
     Watch(Vec<Change>),
 }
 
-/// What all of them saw.
+/// The merged histories of all clients.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct Histories {
     pub(super) queue: History,
     pub(super) guarded: Vec<Guarded>,
     /// For each register.
@@ -164,12 +165,12 @@ pub(super) struct Seen {
     pub(super) counts: Option<Counts>,
 }
 
-/// A load that runs.
+/// A running workload.
 pub(super) struct Load {
     shared: Arc<Shared>,
     consuming: Arc<AtomicBool>,
-    workers: JoinSet<Result<Saw, ClientError>>,
-    watching: JoinSet<Result<Saw, ClientError>>,
+    workers: JoinSet<Result<ClientHistory, ClientError>>,
+    watching: JoinSet<Result<ClientHistory, ClientError>>,
 }
 
 impl Load {
@@ -190,7 +191,7 @@ impl Load {
         }
         for number in 0..CONSUMERS {
             let (queue, outcome) = (shared.name.clone(), Outcome::Done(v1::Done {}));
-            let consumer = queue::Consumer { queue, number, most: (4, 4), outcome };
+            let consumer = queue::Consumer { queue, number, claim_size: (4, 4), outcome };
             let work = queue::consume(shared.clone(), consumer, consuming.clone());
             watching.spawn(shared.clone().noted(work));
         }
@@ -205,7 +206,7 @@ impl Load {
         Ok(Self { shared, consuming, workers, watching })
     }
 
-    /// The queue of a storm that is passing, or of the steady load.
+    /// The storm's queue during a storm, otherwise that of the steady workload.
     pub(super) fn busiest_queue(&self) -> String {
         match self.shared.storms.load(Relaxed) {
             true => self.shared.queue_of(STORM),
@@ -213,27 +214,27 @@ impl Load {
         }
     }
 
-    /// Microseconds since the beginning.
+    /// Microseconds since the drill started.
     pub(super) fn now(&self) -> Micros {
         self.shared.now()
     }
 
-    /// When writes were acknowledged until now.
+    /// The times of all acknowledged writes so far.
     pub(super) fn acknowledged(&self) -> Vec<(Micros, Kind)> {
         self.shared.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Why clients ended that were to go on.
+    /// The errors of clients that stopped early.
     pub(super) fn gave_up(&self) -> Vec<String> {
         self.shared.gave_up.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Lets consumers take longer than their leases last, or no longer.
+    /// Sets whether consumers overrun their leases.
     pub(super) fn set_late(&self, late: bool) {
         self.shared.late.store(late, Relaxed);
     }
 
-    /// Puts so many megabytes of messages, until the first error, and takes them away again. Returns how many there were.
+    /// Enqueues `megabytes` MiB of messages, or until the first error, then drops their queue. Returns the MiB written.
     pub(super) async fn flood(&self, megabytes: u64) -> u64 {
         let (client, queue) = (&self.shared.client, self.shared.queue_of(FLOOD));
         let message = NewMessage { payload: vec![7; FLOOD_BYTES].into(), ..NewMessage::default() };
@@ -245,22 +246,22 @@ impl Load {
                 bytes += (FLOOD_BYTES * FLOOD_MESSAGES) as u64;
             }
         }
-        // If nobody leads now, it stays: the drill goes on all the same.
+        // This fails if there is no leader, which must not end the drill.
         let _ = client.drop_queue(&queue).await;
         bytes >> 20
     }
 
-    /// Breaks it off, and takes away what it has left in the cluster.
+    /// Aborts the clients and deletes their data.
     pub(super) async fn give_up(&mut self) -> Result<(), String> {
         self.workers.shutdown().await;
         self.watching.shutdown().await;
-        let tidied = tokio::time::timeout(DRAIN, self.shared.tidy_up()).await;
-        tidied.unwrap_or_else(|_| Err(format!("what begins with `{}`: no answer in time", self.shared.name)))
+        let tidied = tokio::time::timeout(DRAIN, self.shared.clean_up()).await;
+        tidied.unwrap_or_else(|_| Err(format!("names with the prefix `{}`: timed out", self.shared.name)))
     }
 
-    /// Ends it once everything is worked off.
-    pub(super) async fn finish(&mut self) -> Result<Seen, String> {
-        let mut seen = Seen { ops: vec![Vec::new(); registers::KEYS], ..Seen::default() };
+    /// Stops the clients once the queue has drained.
+    pub(super) async fn finish(&mut self) -> Result<Histories, String> {
+        let mut seen = Histories { ops: vec![Vec::new(); registers::KEYS], ..Histories::default() };
         self.shared.stop.store(true, Relaxed);
         while let Some(ended) = self.workers.join_next().await {
             seen.add(ended)?;
@@ -277,29 +278,35 @@ impl Load {
         };
         let ended = tokio::time::timeout(DRAIN, ending).await;
         ended.map_err(|_| format!("a consumer or watcher did not end within {} s", DRAIN.as_secs()))??;
-        self.shared.tidy_up().await.map_err(|error| format!("the load cannot be tidied up: {error}"))?;
+        self.shared
+            .clean_up()
+            .await
+            .map_err(|error| format!("cannot delete the workload's data: {error}"))?;
         Ok(seen)
     }
 }
 
-impl Seen {
-    fn add(&mut self, ended: Result<Result<Saw, ClientError>, tokio::task::JoinError>) -> Result<(), String> {
+impl Histories {
+    fn add(
+        &mut self,
+        ended: Result<Result<ClientHistory, ClientError>, tokio::task::JoinError>,
+    ) -> Result<(), String> {
         match ended.map_err(|error| error.to_string())?.map_err(|error| error.to_string())? {
-            Saw::Queue(history) => self.queue.add(history),
-            Saw::Locks(guarded) => self.guarded.extend(guarded),
-            Saw::Registers(saw) => {
-                self.written.extend(saw.written);
-                for (key, op) in saw.ops {
+            ClientHistory::Queue(history) => self.queue.add(history),
+            ClientHistory::Locks(guarded) => self.guarded.extend(guarded),
+            ClientHistory::Registers(history) => {
+                self.written.extend(history.written);
+                for (key, op) in history.ops {
                     self.ops[key].push(op);
                 }
             }
-            Saw::Watch(told) => self.told.extend(told),
+            ClientHistory::Watch(told) => self.told.extend(told),
         }
         Ok(())
     }
 
-    /// Promises that were broken, and what could not be found out.
-    pub(super) fn judge(&self) -> (Vec<Violation>, Vec<String>) {
+    /// Returns the violations, and the checks that were inconclusive.
+    pub(super) fn check(&self) -> (Vec<Violation>, Vec<String>) {
         let mut undecided = Vec::new();
         let mut found = self.counts.map(|counts| self.queue.check(counts)).unwrap_or_default();
         found.extend(crate::history::locks::check(&self.guarded));
@@ -308,9 +315,8 @@ impl Seen {
             match crate::history::register::check(&format!("register {key}"), ops) {
                 Ok(()) => {}
                 Err(Some(violation)) => found.push(violation),
-                Err(None) => {
-                    undecided.push(format!("no order of operations was found in time for register {key}"))
-                }
+                Err(None) => undecided
+                    .push(format!("the linearizability check of register {key} reached its search limit")),
             }
         }
         (found, undecided)

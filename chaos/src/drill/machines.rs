@@ -1,5 +1,5 @@
-//! The nodes of a drill and what can be done to them: processes on this machine, each perhaps on a disk of its own and behind a
-//! relay, or somebody's own cluster. Nodes are known by their numbers.
+//! Controls the nodes of a drill, by node number. They are either local processes, with disk images and relays if the plan
+//! needs them, or members of an external cluster.
 
 mod clocks;
 mod disks;
@@ -19,79 +19,86 @@ use dolomedes_tests::{
     wait::within,
 };
 use launch::Launch;
+use limits::Injector;
 pub(super) use limits::Limit;
-use limits::Torment;
 use tokio::runtime::Handle;
 
 use super::{
     Stop,
     disk::Disk,
-    elsewhere::{Elsewhere, Hook, Hooks, Target},
-    links::{End, Links, Trouble},
+    external::{ExternalCluster, Hook, Hooks, Target},
+    links::{End, LinkFaults, Links},
     plan::Plan,
 };
 
-/// What a process says that ends because it gets no memory, in Rust or in C++, and the signal by which it ends.
+/// The Rust and C++ messages for a failed allocation, and the signal that follows.
 const OUT_OF_MEMORY: [&str; 2] = ["memory allocation of", "bad_alloc"];
 const ABORTED: i32 = 6;
-/// What a node says that ends because it was removed.
+/// Part of the error with which a removed node exits.
 const REMOVED: &str = "removed from the cluster";
 
-/// See the module.
+/// The nodes of a drill and their active faults.
 pub(super) struct Machines {
     pub(super) cluster: Cluster,
-    /// If the cluster was not started here.
+    /// Set for an external cluster.
     hooks: Option<Hooks>,
     launch: Launch,
     disks: Option<BTreeMap<u64, Disk>>,
     links: Option<Links>,
-    /// Programs that do something to a node for as long as they run.
-    tormentors: BTreeMap<(u64, Torment), Process>,
-    /// Nodes that may end by themselves, for what was done to them.
-    excused: BTreeSet<u64>,
-    /// Where nodes had their data that were removed.
+    /// Helper processes that inject a fault for as long as they run.
+    injectors: BTreeMap<(u64, Injector), Process>,
+    /// Nodes that are allowed to exit because of an injected fault.
+    may_exit: BTreeSet<u64>,
+    /// The data directories of removed nodes.
     gone: BTreeMap<u64, PathBuf>,
 }
 
-fn not_here(error: impl ToString) -> Stop {
+fn unsupported(error: impl ToString) -> Stop {
     Stop::NotHere(error.to_string())
 }
 
 impl Machines {
-    /// Starts as many nodes as the plan wants, or finds those that are there.
-    pub(super) fn new(plan: &Plan, elsewhere: Option<&Elsewhere>, runtime: &Handle) -> Result<Self, Stop> {
-        let own = elsewhere.is_none();
+    /// Starts the plan's nodes, or connects to the external cluster.
+    pub(super) fn new(
+        plan: &Plan,
+        external: Option<&ExternalCluster>,
+        runtime: &Handle,
+    ) -> Result<Self, Stop> {
+        let own = external.is_none();
         if own && plan.needs_old_binary() && plan.old_binary.is_none() {
-            return Err(not_here("pass `--old-binary PATH`, the `dolomedes` binary to upgrade from"));
+            return Err(unsupported("pass `--old-binary PATH`, the `dolomedes` binary to upgrade from"));
         }
         let mut machines = Self {
-            cluster: match elsewhere {
-                Some(elsewhere) => elsewhere.cluster(plan)?,
+            cluster: match external {
+                Some(external) => external.cluster(plan)?,
                 None => Cluster::empty(false),
             },
-            hooks: elsewhere.map(Hooks::new),
+            hooks: external.map(Hooks::new),
             launch: Launch::new(plan),
             disks: (own && plan.breaks_disks()).then(BTreeMap::new),
             links: (own && plan.breaks_links()).then(|| Links::new(runtime.clone())),
-            tormentors: BTreeMap::new(),
-            excused: BTreeSet::new(),
+            injectors: BTreeMap::new(),
+            may_exit: BTreeSet::new(),
             gone: BTreeMap::new(),
         };
-        machines.cluster.prepare =
-            if plan.moves_clocks() { clocks::own(&machines.cluster.next_dir())? } else { limits::told };
+        machines.cluster.prepare = if plan.moves_clocks() {
+            clocks::own(&machines.cluster.next_dir())?
+        } else {
+            limits::prepare_command
+        };
         for _ in 0..if own { plan.nodes } else { 0 } {
             machines.join()?;
         }
         Ok(machines)
     }
 
-    /// Whether somebody may fail to write for what was done to the disks.
-    pub(super) fn are_hurt(&self) -> bool {
-        !self.excused.is_empty()
+    /// Whether a disk or resource fault is active, so that writes may fail.
+    pub(super) fn may_fail_writes(&self) -> bool {
+        !self.may_exit.is_empty()
     }
 
     /// Whether the cluster was started here.
-    pub(super) fn are_own(&self) -> bool {
+    pub(super) fn are_local(&self) -> bool {
         self.hooks.is_none()
     }
 
@@ -99,8 +106,8 @@ impl Machines {
     pub(super) fn join(&mut self) -> Result<u64, Stop> {
         self.launch.store(&self.cluster.next_dir())?;
         let disk = self.disks.as_ref().map(|_| Disk::new(self.cluster.next_dir())).transpose();
-        let disk = disk.map_err(not_here)?;
-        let node = match self.links.as_mut().map(Links::add).transpose().map_err(not_here)? {
+        let disk = disk.map_err(unsupported)?;
+        let node = match self.links.as_mut().map(Links::add).transpose().map_err(unsupported)? {
             None => self.cluster.join().id,
             Some((listen, reached)) => {
                 self.cluster
@@ -111,14 +118,14 @@ impl Machines {
         if let (Some(disks), Some(disk)) = (&mut self.disks, disk) {
             disks.insert(node, disk);
         }
-        self.tell_links();
+        self.update_relays();
         Ok(node)
     }
 
-    /// Removes a node from the cluster for good.
+    /// Removes a node from the cluster permanently.
     pub(super) fn remove(&mut self, node: u64) -> Result<(), Stop> {
         let place = self.place(node)?;
-        // It is not to be asked any more.
+        // Stop sending commands to it.
         let process = self.cluster.nodes[place].runs().then(|| self.cluster.take(place));
         let removed = self.cluster.nodes.remove(place);
         self.gone.insert(node, removed.dir().clone());
@@ -127,19 +134,22 @@ impl Machines {
             return Err(Stop::Broken(finished.story()));
         }
         let Some(process) = process else { return Ok(()) };
-        self.leave_alone(node);
-        // If it stood still, it hears of it now.
+        self.stop_injectors(node);
+        // A frozen node must resume to learn of its removal.
         process.signal("CONT");
         let ended = process.wait(PATIENCE);
         match ended.code == Some(1) && ended.stderr.contains(REMOVED) {
             true => Ok(()),
-            false => Err(Stop::Broken(format!("node {node} was removed, and ended so: {}", ended.story()))),
+            false => Err(Stop::Broken(format!(
+                "node {node} did not exit as a removed node should: {}",
+                ended.story()
+            ))),
         }
     }
 
     fn place(&self, node: u64) -> Result<usize, Stop> {
         let place = self.cluster.nodes.iter().position(|found| found.id == node);
-        place.ok_or_else(|| not_here(format!("node {node} is not there any more")))
+        place.ok_or_else(|| unsupported(format!("node {node} is no longer a member")))
     }
 
     fn dir(&self, node: u64) -> Result<PathBuf, Stop> {
@@ -152,12 +162,12 @@ impl Machines {
     fn process(&mut self, node: u64) -> Result<&mut Process, Stop> {
         let place = self.place(node)?;
         if !self.cluster.nodes[place].runs() {
-            return Err(not_here(format!("node {node} does not run")));
+            return Err(unsupported(format!("node {node} is not running")));
         }
         Ok(self.cluster.process(place))
     }
 
-    /// Has the command run that the owner of the cluster gave; `None` if the cluster was started here.
+    /// Runs a hook and returns the node's index, or `None` for a local cluster.
     fn hook(&mut self, hook: Hook, node: u64) -> Option<Result<usize, Stop>> {
         let place = match self.place(node) {
             Ok(place) => place,
@@ -174,21 +184,21 @@ impl Machines {
             self.cluster.set_running(place?, false);
             return Ok(());
         }
-        self.leave_alone(node);
+        self.stop_injectors(node);
         self.process(node)?;
         if let Ok(disk) = self.disk(node) {
-            // Whoever waits for its disk does not die.
+            // A process blocked on a frozen disk cannot be killed.
             disk.wake();
         }
         let place = self.place(node)?;
         let finished = self.cluster.kill(place);
-        match finished.signal == Some(9) || self.excused.remove(&node) {
+        match finished.signal == Some(9) || self.may_exit.remove(&node) {
             true => Ok(()),
-            false => Err(Stop::Broken(format!("node {node} had ended by itself: {}", finished.story()))),
+            false => Err(Stop::Broken(format!("node {node} exited unexpectedly: {}", finished.story()))),
         }
     }
 
-    /// Stops a node in good order.
+    /// Stops a node gracefully.
     pub(super) fn stop(&mut self, node: u64) -> Result<(), Stop> {
         if let Some(place) = self.hook(Hook::Stop, node) {
             self.cluster.set_running(place?, false);
@@ -200,7 +210,7 @@ impl Machines {
         if finished.code == Some(143) { Ok(()) } else { Err(Stop::Broken(finished.story())) }
     }
 
-    /// Starts a node again that is down.
+    /// Restarts a stopped node.
     pub(super) fn start(&mut self, node: u64) -> Result<(), Stop> {
         if let Some(place) = self.hook(Hook::Start, node) {
             self.cluster.set_running(place?, true);
@@ -208,20 +218,20 @@ impl Machines {
         }
         let place = self.place(node)?;
         if self.cluster.nodes[place].runs() {
-            return Err(not_here(format!("node {node} runs already")));
+            return Err(unsupported(format!("node {node} is already running")));
         }
-        self.excused.remove(&node);
+        self.may_exit.remove(&node);
         if self.disks.is_some() {
-            self.disk(node)?.mend().map_err(not_here)?;
+            self.disk(node)?.repair().map_err(unsupported)?;
         }
         self.cluster.launch(place);
-        // Ways that are cut are so from its first word on.
-        self.tell_links();
+        // Apply existing partitions before it sends anything.
+        self.update_relays();
         self.cluster.wait_until_up(place);
         self.has_own_clock(place)
     }
 
-    /// Lets a process stand still.
+    /// Suspends a process.
     pub(super) fn freeze(&mut self, node: u64) -> Result<(), Stop> {
         match self.hook(Hook::Freeze, node) {
             Some(done) => done.map(drop),
@@ -229,12 +239,13 @@ impl Machines {
         }
     }
 
-    /// Lets a process stand still, and waits until it does: of a disk that is shut down under a sync, ext4 may say that it is done.
+    /// Suspends a process and waits until it has stopped. Do this before failing its disk: ext4 can report success for an
+    /// fsync that a shutdown interrupts, and the node would acknowledge a lost write, which a real power cut does not allow.
     pub(super) fn halt(&mut self, node: u64) -> Result<(), Stop> {
         self.process(node).map(|process| process.halt())
     }
 
-    /// Lets it go on.
+    /// Resumes a process.
     pub(super) fn thaw(&mut self, node: u64) -> Result<(), Stop> {
         match self.hook(Hook::Thaw, node) {
             Some(done) => done.map(drop),
@@ -242,17 +253,17 @@ impl Machines {
         }
     }
 
-    /// Ends what goes on being done to a node.
-    fn leave_alone(&mut self, node: u64) {
-        self.tormentors.retain(|(tormented, _), _| *tormented != node);
+    /// Stops the fault injectors of a node.
+    fn stop_injectors(&mut self, node: u64) {
+        self.injectors.retain(|(target, _), _| *target != node);
     }
 
-    /// Waits until a node has ended by itself, as one does whose disk fails, or that gets no memory.
+    /// Waits for a node to exit after a disk error or a failed allocation.
     pub(super) fn ended(&mut self, node: u64) -> Result<(), Stop> {
         self.process(node)?;
         let place = self.place(node)?;
         let finished = self.cluster.take(place).wait(PATIENCE);
-        self.leave_alone(node);
+        self.stop_injectors(node);
         let has_no_memory = OUT_OF_MEMORY.iter().any(|said| finished.stderr.contains(said));
         match finished.code == Some(1) || finished.signal == Some(ABORTED) && has_no_memory {
             true => Ok(()),
@@ -260,7 +271,7 @@ impl Machines {
         }
     }
 
-    /// Starts a node that has to refuse, or to stop soon, and returns what it says.
+    /// Starts a node that must exit with an error, and returns its output.
     pub(super) fn refused(&mut self, node: u64) -> Result<Finished, Stop> {
         let finished = Process::start(node_command(&self.dir(node)?)).wait(PATIENCE);
         if finished.code == Some(1) { Ok(finished) } else { Err(Stop::Broken(finished.story())) }
@@ -268,10 +279,10 @@ impl Machines {
 }
 
 impl Machines {
-    /// Makes good what is still broken, as far as a plan could do it.
-    pub(super) fn make_good(&mut self) -> Result<(), Stop> {
+    /// Undoes the faults that the plan left active.
+    pub(super) fn undo_faults(&mut self) -> Result<(), Stop> {
         if let Some(hooks) = &mut self.hooks {
-            for node in hooks.make_good()? {
+            for node in hooks.undo_faults()? {
                 let place = self.place(node)?;
                 self.cluster.set_running(place, true);
             }
@@ -280,7 +291,7 @@ impl Machines {
         if self.links.is_some() {
             self.heal()?;
         }
-        self.tormentors.clear();
+        self.injectors.clear();
         for (node, runs) in self.cluster.nodes.iter().map(|node| (node.id, node.runs())).collect::<Vec<_>>() {
             if self.disks.is_some() {
                 self.disk(node)?.wake();
@@ -291,28 +302,28 @@ impl Machines {
     }
 }
 
-/// Processes go first, then what they stand on, then their directories.
+/// Drops processes first, then their disks, then their directories.
 impl Drop for Machines {
     fn drop(&mut self) {
         if std::thread::panicking() {
             say(self.cluster.stories());
         }
-        self.tormentors.clear();
-        // Whoever waits for its disk does not die.
+        self.injectors.clear();
+        // A process blocked on a frozen disk cannot be killed.
         self.disks.iter_mut().flat_map(BTreeMap::values_mut).for_each(Disk::wake);
         self.cluster.nodes.clear();
         self.disks = None;
     }
 }
 
-/// What lies between them.
+/// Network faults.
 impl Machines {
     fn links(&self) -> Result<&Links, Stop> {
-        self.links.as_ref().ok_or_else(|| not_here("the ways between these nodes cannot be broken"))
+        self.links.as_ref().ok_or_else(|| unsupported("this cluster has no relays to inject network faults"))
     }
 
-    /// A node that is started again is another process.
-    fn tell_links(&mut self) {
+    /// Gives the relays the current process ids.
+    fn update_relays(&mut self) {
         let Some(links) = &self.links else { return };
         let mut processes = BTreeMap::new();
         for place in 0..self.cluster.nodes.len() {
@@ -321,62 +332,64 @@ impl Machines {
                 processes.insert(self.cluster.process(place).id(), relay);
             }
         }
-        links.change(|trouble| trouble.processes = processes);
+        links.change(|link_faults| link_faults.processes = processes);
     }
 
     fn end(&self, node: Option<u64>) -> Result<End, Stop> {
         let Some(node) = node else { return Ok(End::Clients) };
         let address = &self.cluster.nodes[self.place(node)?].address;
         let relay = self.links()?.relay(address);
-        relay.map(End::Relay).ok_or_else(|| not_here(format!("node {node} has no relay")))
+        relay.map(End::Relay).ok_or_else(|| unsupported(format!("node {node} has no relay")))
     }
 
-    /// Lets nothing pass from the first to the second of each pair any more, in which `None` stands for clients.
-    pub(super) fn cut(&mut self, ways: &[(Option<u64>, Option<u64>)]) -> Result<(), Stop> {
-        if self.are_own() {
+    /// Blocks traffic for each (source, destination) pair. `None` stands for clients.
+    pub(super) fn cut(&mut self, pairs: &[(Option<u64>, Option<u64>)]) -> Result<(), Stop> {
+        if self.are_local() {
             let ends = |(from, to): &(Option<u64>, Option<u64>)| Ok((self.end(*from)?, self.end(*to)?));
-            let cut: Vec<(End, End)> = ways.iter().map(ends).collect::<Result<_, Stop>>()?;
-            return self.trouble(|trouble| trouble.cut.extend(cut));
+            let cut: Vec<(End, End)> = pairs.iter().map(ends).collect::<Result<_, Stop>>()?;
+            return self.link_faults(|link_faults| link_faults.cut.extend(cut));
         }
-        for way in ways {
-            let (Some(from), Some(to)) = *way else { continue };
+        for pair in pairs {
+            let (Some(from), Some(to)) = *pair else { continue };
             let [from, to] = [(from, self.place(from)?), (to, self.place(to)?)]
                 .map(|(node, place)| (node, self.cluster.nodes[place].address.clone()));
             if let Some(hooks) = &mut self.hooks {
-                hooks.run(Hook::Cut, Target::Way(from, to))?;
+                hooks.run(Hook::Cut, Target::Link(from, to))?;
             }
         }
         Ok(())
     }
 
-    /// Changes what is wrong with the ways, and waits until it is felt: nodes say something all the time.
-    pub(super) fn trouble(&self, change: impl FnOnce(&mut Trouble)) -> Result<(), Stop> {
+    /// Changes the network faults and waits until they affect traffic, which heartbeats ensure.
+    pub(super) fn link_faults(&self, change: impl FnOnce(&mut LinkFaults)) -> Result<(), Stop> {
         let links = self.links()?;
-        let before = links.felt();
+        let before = links.affected();
         links.change(change);
-        let felt = within(PATIENCE, || if links.felt() > before { Ok(()) } else { Err(()) });
-        felt.map_err(|()| not_here("nothing wanted to pass where something was to go wrong"))
+        let affected = within(PATIENCE, || if links.affected() > before { Ok(()) } else { Err(()) });
+        affected.map_err(|()| unsupported("the network fault affected no traffic"))
     }
 
-    /// Changes a byte in each of the next pieces, and waits until that is done.
-    pub(super) fn flip(&self, pieces: u64) -> Result<(), Stop> {
+    /// Corrupts one byte in each of the next `chunks` chunks and waits until they have passed.
+    pub(super) fn flip(&self, chunks: u64) -> Result<(), Stop> {
         let links = self.links()?;
-        let wanted = links.felt() + pieces;
-        links.flip(pieces);
+        let wanted = links.affected() + chunks;
+        links.flip(chunks);
         let flipped = within(PATIENCE, || {
-            wanted.checked_sub(links.felt()).filter(|left| *left > 0).map_or(Ok(()), Err)
+            wanted.checked_sub(links.affected()).filter(|left| *left > 0).map_or(Ok(()), Err)
         });
-        flipped.map_err(|left| not_here(format!("{left} of {pieces} pieces did not come to be changed")))
+        flipped.map_err(|left| {
+            unsupported(format!("too little traffic: {left} of {chunks} chunks were not corrupted"))
+        })
     }
 
-    /// Makes all ways whole again.
+    /// Ends all partitions and added latency.
     pub(super) fn heal(&mut self) -> Result<(), Stop> {
         match &mut self.hooks {
             Some(hooks) => hooks.heal(),
             None => {
-                self.links()?.change(|trouble| {
-                    trouble.cut.clear();
-                    trouble.delay = Duration::ZERO;
+                self.links()?.change(|link_faults| {
+                    link_faults.cut.clear();
+                    link_faults.delay = Duration::ZERO;
                 });
                 Ok(())
             }

@@ -1,12 +1,14 @@
-//! Drills: a cluster of real processes is put under load, broken, mended, and asked whether it kept its promises. What is done to
-//! it stands in a [`Plan`].
+//! Drills inject the faults of a [`Plan`] into a cluster of real processes under load, then check the promises in
+//! `docs/guarantees.md`.
 //!
-//! A verdict is `kept`, `broken`, or `unknown` where a fault could not be made here: what did not happen proves nothing.
+//! The verdict is `kept`, `broken` or `unknown`. A fault that could not be injected gives `unknown`, since the run proves
+//! nothing.
 
 mod broad;
+mod chart;
 mod crawl;
 mod disk;
-mod elsewhere;
+mod external;
 mod leaders;
 mod links;
 mod load;
@@ -30,7 +32,7 @@ use dolomedes_tests::{
     wait::{is_interrupted, pause},
 };
 
-pub use elsewhere::{Elsewhere, read as read_cluster};
+pub use external::{ExternalCluster, read as read_cluster};
 pub use plan::{Plan, plans, read as read_plan};
 pub use report::{Report, Verdict};
 use rig::{Rig, Timeline};
@@ -38,21 +40,25 @@ use rig::{Rig, Timeline};
 use crate::invariant::text_of_panic;
 pub use totals::Totals;
 
-/// Set in the process that has mounts of its own.
+/// The former name of [`ExternalCluster`].
+#[deprecated(note = "renamed to `ExternalCluster`")]
+pub type Elsewhere = ExternalCluster;
+
+/// Set once the process runs in a private mount namespace.
 const MOUNTS: &str = "DOLOMEDES_CHAOS_MOUNTS";
 
-/// Why a drill ended before its end.
+/// Why a drill ended early.
 #[derive(Debug)]
 enum Stop {
-    /// Something cannot be done here, or to this cluster.
+    /// A step is not possible on this machine or cluster. The verdict is `unknown`.
     NotHere(String),
-    /// The cluster did not do what it has to.
+    /// The cluster misbehaved. The verdict is `broken`.
     Broken(String),
 }
 
 impl Plan {
-    /// Goes through the plan `rounds` times, on a cluster that is started for it or on that one.
-    pub fn run(&self, rounds: u32, seed: u64, on: Option<&Elsewhere>) -> Report {
+    /// Runs the plan `rounds` times, against `on` or a new local cluster.
+    pub fn run(&self, rounds: u32, seed: u64, on: Option<&ExternalCluster>) -> Report {
         let on = on.or(self.on.as_ref());
         match caught(|| Rig::start(self, seed, on)) {
             Ok(mut rig) => {
@@ -67,7 +73,7 @@ impl Plan {
                 }
                 Report::new(self, rounds, ended, timeline)
             }
-            // Nothing was done to it yet.
+            // No fault was injected yet, so the failure says nothing about recovery.
             Err(Stop::Broken(text)) if on.is_some() => {
                 Report::new(self, rounds, Err(Stop::NotHere(text)), Timeline::default())
             }
@@ -76,7 +82,7 @@ impl Plan {
     }
 }
 
-/// The test kit says by a panic what did not come about; here that is a finding.
+/// Turns a panic, which is how the test kit reports an unmet expectation, into a violation.
 fn caught<T>(work: impl FnOnce() -> Result<T, Stop>) -> Result<T, Stop> {
     let ended = catch_unwind(AssertUnwindSafe(work))
         .unwrap_or_else(|panic| Err(Stop::Broken(text_of_panic(&*panic))));
@@ -86,9 +92,9 @@ fn caught<T>(work: impl FnOnce() -> Result<T, Stop>) -> Result<T, Stop> {
     }
 }
 
-/// Begins this process anew with mounts of its own, which end with it however it ends, if one of the plans needs disks for a cluster
-/// that is started here. Returns if none does, or if that is not possible here.
-pub fn own_mounts(plans: &[Plan], on: Option<&Elsewhere>) {
+/// Re-executes this process in a private mount namespace if a plan needs disk images, so that mounts never outlive it.
+/// Returns if no plan needs them or the namespace cannot be created.
+pub fn own_mounts(plans: &[Plan], on: Option<&ExternalCluster>) {
     let needed = on.is_none() && plans.iter().any(|plan| plan.on.is_none() && plan.breaks_disks());
     if !needed || std::env::var_os(MOUNTS).is_some() {
         return;

@@ -1,4 +1,4 @@
-//! What came of a drill: for people, for scripts, and as a page.
+//! The result of a drill, as text and JSON.
 
 use std::fmt;
 
@@ -8,13 +8,17 @@ use super::{
     Plan, Stop,
     load::Kind,
     rig::{Event, Outcome, Timeline, What},
+    totals::Count,
 };
-use crate::{history::Micros, invariant::Violation};
+use crate::{
+    history::Micros,
+    invariant::{Violation, promise},
+};
 
-/// How a promise is called that every drill asks for.
+/// The promise that a drill breaks if one of its expectations fails.
 const RECOVERS: &str = "the cluster recovers by itself";
-/// What drills look at, by the numbers of the promises.
-const JUDGED: [(&str, &str); 10] = [
+/// The promises that drills check: the number, and the stable identifier used in JSON. Text and HTML show [`promise::title`].
+const CHECKED: [(&str, &str); 10] = [
     (RECOVERS, RECOVERS),
     ("1", "what was acknowledged is there, and all see the same"),
     ("2", "nothing is lost, and counters add up"),
@@ -27,23 +31,23 @@ const JUDGED: [(&str, &str); 10] = [
     ("11", "damage is found, and only damage"),
 ];
 
-/// See the module.
+/// The verdict, timeline and statistics of one drill.
 #[derive(Debug)]
 pub struct Report {
     /// The drill's name.
     pub drill: String,
     about: String,
     rounds: u32,
-    /// What was found.
+    /// The overall result.
     pub verdict: Verdict,
-    /// What was looked at, and whether it was kept, broken or is unknown.
-    pub(super) promises: Vec<(&'static str, &'static str)>,
+    /// The verdict on each entry of [`CHECKED`].
+    verdicts: Vec<&'static str>,
     pub(super) events: Vec<Event>,
     pub(super) acknowledged: Vec<(Micros, Kind)>,
     pub(super) ended: Micros,
-    /// After each fault, how long no message and no key was written.
+    /// The recovery times of each fault.
     gaps: Vec<Gap>,
-    counts: Vec<(&'static str, u64)>,
+    counts: Vec<Count>,
 }
 
 /// Whether the promises were kept.
@@ -53,19 +57,28 @@ pub enum Verdict {
     Kept,
     /// These were not.
     Broken(Vec<Violation>),
-    /// The fault could not be made, or what was seen not be judged, for this reason.
+    /// A fault could not be injected or the history could not be checked, for this reason.
     Unknown(String),
 }
 
-/// What a fault did to writers, in microseconds.
+/// Recovery times after a fault, in microseconds.
 #[derive(Clone, Copy, Debug)]
 struct Gap {
-    /// Until members of a group noticed that they needed a leader, if they did.
+    /// Time to the first election, if any.
     noticed: Option<Micros>,
-    /// Until another node led, if one did.
+    /// Time to the first leader change, if any.
     elected: Option<Micros>,
     message: Micros,
     key: Micros,
+}
+
+/// The distribution of one recovery time.
+pub(super) struct Figure {
+    /// The stable JSON key.
+    key: &'static str,
+    pub(super) label: &'static str,
+    /// The median, 99th percentile and maximum, in milliseconds.
+    pub(super) ms: [u64; 3],
 }
 
 impl Report {
@@ -80,7 +93,7 @@ impl Report {
             about: plan.about.clone(),
             rounds,
             verdict: Verdict::Kept,
-            promises: Vec::new(),
+            verdicts: Vec::new(),
             gaps: gaps(&events, &acknowledged, until),
             events,
             acknowledged,
@@ -88,34 +101,33 @@ impl Report {
             counts: Vec::new(),
         };
         let undecided = match ended {
-            Ok(outcome) => report.judge(outcome),
+            Ok(outcome) => report.check(outcome),
             Err(Stop::NotHere(reason)) => {
                 report.verdict = Verdict::Unknown(reason);
-                JUDGED.iter().map(|(number, _)| *number).collect()
+                CHECKED.iter().map(|(number, _)| *number).collect()
             }
             Err(Stop::Broken(text)) => {
                 report.verdict = Verdict::Broken(vec![Violation { promise: RECOVERS, text }]);
-                JUDGED.iter().map(|(number, _)| *number).filter(|number| *number != RECOVERS).collect()
+                CHECKED.iter().map(|(number, _)| *number).filter(|number| *number != RECOVERS).collect()
             }
         };
-        report.promises = JUDGED
+        report.verdicts = CHECKED
             .iter()
-            .map(|(number, text)| {
+            .map(|(number, _)| {
                 let is_this = |found: &Violation| found.promise.split(':').next() == Some(number);
-                let state = match &report.verdict {
+                match &report.verdict {
                     Verdict::Broken(found) if found.iter().any(is_this) => "broken",
                     _ if undecided.contains(number) => "unknown",
                     _ => "kept",
-                };
-                (*text, state)
+                }
             })
             .collect();
         report
     }
 
-    /// Judges what was seen; returns the promises of which nothing can be said.
-    fn judge(&mut self, Outcome { seen, crawled, violations: found }: Outcome) -> Vec<&'static str> {
-        let (mut violations, undecided) = seen.judge();
+    /// Checks the histories. Returns the numbers of the promises that could not be checked.
+    fn check(&mut self, Outcome { seen, crawled, violations: found }: Outcome) -> Vec<&'static str> {
+        let (mut violations, undecided) = seen.check();
         violations.extend(found);
         violations.extend(crawled.iter().flat_map(|crawled| crawled.violations.iter().cloned()));
         let mut unknown = Vec::new();
@@ -132,26 +144,31 @@ impl Report {
         let refused =
             seen.guarded.iter().filter(|write| write.late && write.version.is_none()).count() as u64;
         self.counts = vec![
-            ("messages put", seen.queue.acknowledged()),
-            ("of them lost", seen.queue.lost().len() as u64),
-            ("messages delivered", seen.queue.deliveries.len() as u64),
-            ("late results refused", late),
-            ("writes under a lock", guarded),
-            ("late writers refused", refused),
-            ("reads and writes of registers", seen.ops.iter().map(Vec::len).sum::<usize>() as u64),
-            ("changes watched", seen.told.len() as u64),
+            Count::new("messages_put", "messages enqueued", seen.queue.acknowledged()),
+            Count::new("of_them_lost", "messages lost", seen.queue.lost().len() as u64),
+            Count::new("messages_delivered", "deliveries", seen.queue.deliveries.len() as u64),
+            Count::new("late_results_refused", "stale completions rejected", late),
+            Count::new("writes_under_a_lock", "writes under a lock", guarded),
+            Count::new("late_writers_refused", "stale writes rejected", refused),
+            Count::new(
+                "reads_and_writes_of_registers",
+                "registry operations",
+                seen.ops.iter().map(Vec::len).sum::<usize>() as u64,
+            ),
+            Count::new("changes_watched", "watch events", seen.told.len() as u64),
         ];
         match crawled {
-            Some(crawled) => self
-                .counts
-                .extend([("pages crawled", crawled.pages), ("pages fetched again", crawled.repeated)]),
-            // Nodes elsewhere crawl nothing here, and nobody here sees how they end.
+            Some(crawled) => self.counts.extend([
+                Count::new("pages_crawled", "pages crawled", crawled.pages),
+                Count::new("pages_fetched_again", "repeated fetches", crawled.repeated),
+            ]),
+            // An external cluster runs no crawl, and the exit status of its nodes is not visible.
             None => unknown.extend(["4", "6", "11"]),
         }
         unknown
     }
 
-    /// For scripts.
+    /// The report as printed by `--json`.
     pub fn json(&self) -> Value {
         let (verdict, found) = match &self.verdict {
             Verdict::Kept => ("kept", Vec::new()),
@@ -161,55 +178,63 @@ impl Report {
             }
             Verdict::Unknown(reason) => ("unknown", vec![json!({ "text": reason })]),
         };
-        let figures = self.figures().into_iter().map(|(name, [p50, p99, worst])| {
-            (name.replace(' ', "_"), json!({ "p50_ms": p50, "p99_ms": p99, "worst_ms": worst }))
+        let figures = self.figures().into_iter().map(|Figure { key, ms: [p50, p99, worst], .. }| {
+            (key.to_owned(), json!({ "p50_ms": p50, "p99_ms": p99, "worst_ms": worst }))
         });
-        let counts = self.counts.iter().map(|(name, count)| (name.replace(' ', "_"), json!(count)));
+        let promises = CHECKED
+            .iter()
+            .zip(&self.verdicts)
+            .map(|((_, id), verdict)| json!({ "promise": id, "verdict": verdict }));
         json!({
             "drill": self.drill,
             "rounds": self.rounds,
             "verdict": verdict,
             "found": found,
-            "promises": self.promises.iter().map(|(promise, state)| json!({ "promise": promise, "verdict": state })).collect::<Vec<_>>(),
+            "promises": promises.collect::<Vec<_>>(),
             "seconds": self.ended / 1_000_000,
             "faults": self.faults(),
             "gaps": Value::Object(figures.collect()),
-            "counts": Value::Object(counts.collect()),
+            "counts": Count::json(&self.counts),
         })
     }
 
-    /// As one file that needs no other.
+    /// Renders reports as a self-contained HTML page.
     pub fn page(reports: &[Self]) -> String {
         super::page::page(reports)
     }
 
-    /// Median, 99th percentile and worst of what faults did to writers, in milliseconds.
-    pub(super) fn figures(&self) -> Vec<(&'static str, [u64; 3])> {
-        let of = |name, pick: fn(&Gap) -> Option<Micros>| {
+    /// Recovery times over all faults.
+    pub(super) fn figures(&self) -> Vec<Figure> {
+        let of = |key, label, pick: fn(&Gap) -> Option<Micros>| {
             let mut values: Vec<Micros> = self.gaps.iter().filter_map(pick).collect();
             values.sort_unstable();
             let at = |hundredths: usize| {
                 let place = (values.len() * hundredths).div_ceil(100).max(1) - 1;
                 values.get(place).map_or(0, |value| value / 1_000)
             };
-            (!values.is_empty()).then(|| (name, [at(50), at(99), at(100)]))
+            (!values.is_empty()).then(|| Figure { key, label, ms: [at(50), at(99), at(100)] })
         };
         [
-            of("until an election began", |gap| gap.noticed),
-            of("until another node led", |gap| gap.elected),
-            of("without a new message", |gap| Some(gap.message)),
-            of("without a new key", |gap| Some(gap.key)),
+            of("until_an_election_began", "time to election", |gap| gap.noticed),
+            of("until_another_node_led", "time to new leader", |gap| gap.elected),
+            of("without_a_new_message", "longest gap in queue writes", |gap| Some(gap.message)),
+            of("without_a_new_key", "longest gap in registry writes", |gap| Some(gap.key)),
         ]
         .into_iter()
         .flatten()
         .collect()
     }
 
+    /// The title and verdict of each promise.
+    pub(super) fn promises(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        CHECKED.iter().zip(&self.verdicts).map(|((number, _), verdict)| (promise::title(number), *verdict))
+    }
+
     pub(super) fn faults(&self) -> usize {
         self.gaps.len()
     }
 
-    pub(super) fn counts(&self) -> &[(&'static str, u64)] {
+    pub(super) fn counts(&self) -> &[Count] {
         &self.counts
     }
 
@@ -218,7 +243,7 @@ impl Report {
     }
 }
 
-/// For each fault, up to the next, the longest time without a write.
+/// Measures recovery in the interval from each fault to the next.
 fn gaps(events: &[Event], acknowledged: &[(Micros, Kind)], ended: Micros) -> Vec<Gap> {
     let faults: Vec<Micros> =
         events.iter().filter(|event| event.what == What::Fault).map(|event| event.at).collect();
@@ -248,25 +273,49 @@ impl fmt::Display for Report {
             }
             Verdict::Broken(found) => {
                 writeln!(f, "{}: BROKEN", self.drill)?;
-                for Violation { promise, text } in found {
-                    writeln!(f, "  {promise}: {text}")?;
+                for violation in found {
+                    writeln!(f, "  {violation}")?;
                 }
             }
         }
-        for (name, [p50, p99, worst]) in self.figures() {
-            writeln!(f, "  after a fault, {name}: p50 {p50} ms, p99 {p99} ms, worst {worst} ms")?;
+        for Figure { label, ms: [p50, p99, worst], .. } in self.figures() {
+            writeln!(f, "  {label} after a fault: p50 {p50} ms, p99 {p99} ms, max {worst} ms")?;
         }
         if self.counts.is_empty() {
             return Ok(());
         }
-        let counts: Vec<String> = self.counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
-        write!(f, "  {}", counts.join(", "))
+        write!(f, "  {}", Count::text(&self.counts))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn json_keeps_its_identifiers_while_text_and_html_show_titles() {
+        let mut plan = crate::drill::plans().unwrap().remove(0);
+        plan.name = "a<b".to_owned();
+        let violations = vec![Violation { promise: "5: late workers change nothing", text: "x".to_owned() }];
+        let outcome = Outcome { seen: Default::default(), crawled: None, violations };
+        let events = vec![Event { at: 1_000, what: What::Fault, text: String::new() }];
+        let report =
+            Report::new(&plan, 1, Ok(outcome), Timeline { events, acknowledged: Vec::new(), ended: 9_000 });
+
+        let json = report.json();
+        assert_eq!(json["found"][0]["promise"], "5: late workers change nothing");
+        assert_eq!(
+            json["promises"][4],
+            json!({ "promise": "who is late changes nothing", "verdict": "broken" })
+        );
+        assert_eq!(json["gaps"]["without_a_new_key"]["worst_ms"], 8);
+        assert_eq!(json["counts"]["of_them_lost"], 0);
+        let (text, html) = (report.to_string(), Report::page(&[report]));
+        assert!(html.contains("a&lt;b") && !html.contains("a<b"), "{html}");
+        for shown in [text, html] {
+            assert!(shown.contains("5: stale fencing tokens are rejected: x"), "{shown}");
+        }
+    }
 
     #[test]
     fn a_gap_is_the_longest_silence_after_its_fault() {

@@ -1,4 +1,4 @@
-//! A cluster under load, started here or somebody's own, and what is known of it. Everything is noted with its time.
+//! The test rig of a drill: a cluster, its workload and the timeline of events.
 
 use std::{
     collections::BTreeMap,
@@ -17,40 +17,40 @@ use tokio::runtime::Runtime;
 use super::{
     Stop,
     crawl::{Crawled, Crawls},
-    elsewhere::Elsewhere,
+    external::ExternalCluster,
     leaders,
-    load::{Kind, Load, Seen, Storm},
+    load::{Histories, Kind, Load, Storm},
     machines::Machines,
-    plan::{Much, Plan},
+    plan::{Plan, StormKind},
 };
 use crate::{
     history::Micros,
     invariant::{Violation, violation},
 };
 
-/// How often it is looked whether somebody wants all to end.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
-/// How long a client waits for an answer before it counts as lost.
+/// How often a wait checks for an interrupt.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// The timeout of client requests.
 const DEADLINE: Duration = Duration::from_secs(15);
 /// How long load runs before the first fault and after the last.
 pub(super) const QUIET: Duration = Duration::from_secs(2);
 
-/// What an event is.
+/// The kind of a timeline event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum What {
-    /// Something was broken.
+    /// A fault was injected.
     Fault,
-    /// It was mended.
+    /// A fault ended.
     Mended,
-    /// Members of a group have noticed that they need a leader.
+    /// A group started an election.
     Election,
-    /// Another node leads a group.
+    /// A group has a new leader.
     Leader,
-    /// Something happened that had to.
+    /// Any other observation.
     Seen,
 }
 
-/// Something that happened.
+/// An entry in the timeline.
 #[derive(Clone, Debug)]
 pub(super) struct Event {
     pub(super) at: Micros,
@@ -60,35 +60,35 @@ pub(super) struct Event {
 
 pub(super) type Events = Arc<Mutex<Vec<Event>>>;
 
-/// See the module.
+/// The state of a running drill.
 pub(super) struct Rig {
-    /// Voters of each group when all is well; `None`: as the cluster's size has it.
+    /// The expected voters per group, or `None` to derive it from the cluster's size.
     voters: Option<usize>,
     /// Nodes by the names that the plan gives them.
     pub(super) names: BTreeMap<String, Vec<u64>>,
-    /// The nodes that the last step spoke of.
+    /// The nodes that the last step selected.
     pub(super) it: Vec<u64>,
     load: Load,
     crawls: Option<Crawls>,
     events: Events,
-    /// Promises that were broken, as far as that is known before the end.
+    /// Violations found before the final check.
     pub(super) found: Vec<Violation>,
     /// When the load was told to end.
     ended: Option<Micros>,
-    /// Goes before the machines: relays run on it.
+    /// Runs the relays, and must be dropped before `machines`.
     pub(super) runtime: Runtime,
     pub(super) machines: Machines,
 }
 
-/// All that is left of it.
+/// The data that a completed drill leaves for the checkers.
 pub(super) struct Outcome {
-    pub(super) seen: Seen,
+    pub(super) seen: Histories,
     pub(super) crawled: Option<Crawled>,
-    /// What nodes did that they must not.
+    /// Violations found while the drill ran.
     pub(super) violations: Vec<Violation>,
 }
 
-/// What happened when; also of a drill that did not get to its end.
+/// The events and writes of a drill, even one that ended early.
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
     pub(super) events: Vec<Event>,
@@ -98,27 +98,27 @@ pub(super) struct Timeline {
 }
 
 impl Rig {
-    pub(super) fn start(plan: &Plan, seed: u64, elsewhere: Option<&Elsewhere>) -> Result<Self, Stop> {
+    pub(super) fn start(plan: &Plan, seed: u64, external: Option<&ExternalCluster>) -> Result<Self, Stop> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|error| Stop::NotHere(error.to_string()))?;
-        let machines = Machines::new(plan, elsewhere, runtime.handle())?;
+        let machines = Machines::new(plan, external, runtime.handle())?;
         let cluster = &machines.cluster;
-        let voters = elsewhere.map(|_| members(cluster));
+        let voters = external.map(|_| members(cluster));
         cluster.wait_for_voters(voters.unwrap_or_else(|| voters_of(cluster)));
         let begun = Instant::now();
         let client = {
             let _inside = runtime.enter();
             cluster.client(DEADLINE)
         };
-        // Nobody else's, on a cluster that is in use.
+        // A random name avoids collisions on a cluster that is in use.
         let name = format!("drill-{:08x}", fastrand::u32(..));
         let events = Events::default();
         let load = runtime.block_on(Load::start(client.clone(), (begun, events.clone()), name));
-        let load = load.map_err(|error| Stop::Broken(format!("the load cannot begin: {error}")))?;
+        let load = load.map_err(|error| Stop::Broken(format!("cannot start the workload: {error}")))?;
         runtime.spawn(leaders::watch(client.clone(), begun, events.clone()));
-        // Nodes elsewhere could not reach a web on this machine.
+        // External nodes cannot reach a site on this machine's loopback interface.
         let crawls =
-            machines.are_own().then(|| Crawls::start(&machines, client, &runtime, (seed, plan.pages)));
+            machines.are_local().then(|| Crawls::start(&machines, client, &runtime, (seed, plan.pages)));
         let named = |(place, node): (usize, &Node)| (format!("n{}", place + 1), vec![node.id]);
         let names = cluster.nodes.iter().enumerate().map(named).collect();
         Ok(Self {
@@ -141,40 +141,40 @@ impl Rig {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);
     }
 
-    /// When something was broken last.
+    /// The time of the last fault.
     pub(super) fn last_fault(&self) -> Micros {
         let events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
         events.iter().filter(|event| event.what == What::Fault).map(|event| event.at).max().unwrap_or(0)
     }
 
-    /// Waits for something, unless all is to end.
+    /// Blocks on a future until it completes or the drill is interrupted.
     pub(super) fn wait_for<T>(&self, work: impl Future<Output = T>) -> T {
         wait_for(&self.runtime, work)
     }
 
-    /// Lets the cluster write a lot: so much, unless disks are full.
+    /// Writes `megabytes` MiB, which must succeed unless a disk or resource fault is active.
     pub(super) fn flood(&self, megabytes: u64) -> Result<(), Stop> {
         let written = self.wait_for(self.load.flood(megabytes));
-        self.note(What::Seen, format!("{written} megabytes more were written"));
-        match written >= megabytes || self.machines.are_hurt() {
+        self.note(What::Seen, format!("wrote {written} MiB of messages"));
+        match written >= megabytes || self.machines.may_fail_writes() {
             true => Ok(()),
-            false => Err(Stop::Broken(format!("of {megabytes} megabytes only {written} could be written"))),
+            false => Err(Stop::Broken(format!("only {written} of {megabytes} MiB could be written"))),
         }
     }
 
-    /// Puts many messages that are to come up at once.
-    pub(super) fn gather(&self, what: Much, messages: u32) -> Result<Storm, Stop> {
-        self.wait_for(self.load.gather(what, messages))
+    /// Enqueues the messages of a storm.
+    pub(super) fn prepare_storm(&self, what: StormKind, messages: u32) -> Result<Storm, Stop> {
+        self.wait_for(self.load.prepare_storm(what, messages))
     }
 
-    /// Lets consumers take longer than their leases last, for so long.
+    /// Makes consumers overrun their leases for `time`.
     pub(super) fn late(&self, time: Duration) {
         self.load.set_late(true);
         pause(time);
         self.load.set_late(false);
     }
 
-    /// Waits until messages and keys are written that were not before: the cluster serves again.
+    /// Waits until a new write of each kind is acknowledged.
     pub(super) fn serves(&self) {
         let since = self.load.now();
         eventually("writes are acknowledged again", PATIENCE, || {
@@ -188,44 +188,44 @@ impl Rig {
                     let (gave_up, groups) = (self.load.gave_up(), self.machines.cluster.status());
                     let groups = groups.map(|status| status["groups"].to_string());
                     Err(format!(
-                        "messages, keys, checkpoints under a lock: {wrote:?}; clients that gave up: {gave_up:?}; groups: {groups:?}"
+                        "queue, registry and checkpoint writes succeeded: {wrote:?}; client errors: {gave_up:?}; groups: {groups:?}"
                     ))
                 }
             }
         });
     }
 
-    /// Waits until everybody is there and close to the leaders.
+    /// Waits until all voters are up and have caught up.
     pub(super) fn whole(&self) {
         let cluster = &self.machines.cluster;
         cluster.wait_for_voters(self.voters.unwrap_or_else(|| voters_of(cluster)));
         self.serves();
     }
 
-    /// Who leads group 0, which keeps locks and registry, by its place.
+    /// The index of the node that leads group 0.
     pub(super) fn leader(&self) -> usize {
         self.machines.cluster.leader(0)
     }
 
-    /// Who leads the group that keeps the queue which most is done with at present.
+    /// The index of the node that leads the busiest queue's group.
     pub(super) fn queue_leader(&self) -> usize {
         let cluster = &self.machines.cluster;
         let groups = eventually("the cluster answers", PATIENCE, || {
             let groups = cluster.status()?["groups"].as_array().map(Vec::len);
-            groups.ok_or_else(|| "it tells of no groups".to_owned())
+            groups.ok_or_else(|| "the status lists no groups".to_owned())
         });
         cluster.leader(group_of(&self.load.busiest_queue(), groups).into())
     }
 
-    /// Lets the load come to its end, and says what was seen.
+    /// Undoes all faults, drains the workload and collects the histories.
     pub(super) fn finish(&mut self) -> Result<Outcome, Stop> {
-        self.machines.make_good()?;
+        self.machines.undo_faults()?;
         self.whole();
         pause(QUIET);
         let mut violations = std::mem::take(&mut self.found);
         for node in &mut self.machines.cluster.nodes {
             if let Some(said) = node.ended_by_itself() {
-                let text = format!("node {} ended by itself:\n{said}", node.id);
+                let text = format!("node {} exited unexpectedly:\n{said}", node.id);
                 violations.push(violation("11: damage is found, and only damage", text));
             }
         }
@@ -247,17 +247,17 @@ impl Rig {
         Timeline { events, acknowledged, ended }
     }
 
-    /// Leaves a drill before its end: a cluster that is somebody's own is left as it was.
+    /// Aborts the drill. On an external cluster, undoes the faults and deletes the workload's data.
     pub(super) fn give_up(&mut self) {
-        if self.machines.are_own() {
+        if self.machines.are_local() {
             say(self.machines.cluster.stories());
             return;
         }
-        if let Err(Stop::NotHere(error) | Stop::Broken(error)) = self.machines.make_good() {
-            say(format_args!("dolomedes-chaos: not all is good again: {error}"));
+        if let Err(Stop::NotHere(error) | Stop::Broken(error)) = self.machines.undo_faults() {
+            say(format_args!("dolomedes-chaos: cannot undo all faults: {error}"));
         }
         if let Err(left) = self.runtime.block_on(self.load.give_up()) {
-            say(format_args!("dolomedes-chaos: these are left in the cluster: {left}"));
+            say(format_args!("dolomedes-chaos: cannot delete this drill data from the cluster: {left}"));
         }
     }
 }
@@ -266,7 +266,7 @@ pub(super) fn wait_for<T>(runtime: &Runtime, work: impl Future<Output = T>) -> T
     runtime.block_on(async {
         let mut work = std::pin::pin!(work);
         loop {
-            match tokio::time::timeout(LOOK_EVERY, work.as_mut()).await {
+            match tokio::time::timeout(POLL_INTERVAL, work.as_mut()).await {
                 Ok(done) => return done,
                 Err(_) => assert!(!is_interrupted(), "interrupted"),
             }

@@ -1,4 +1,4 @@
-//! Does what a plan says, step by step.
+//! Executes the steps of a plan.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,21 +8,21 @@ use super::{
     Stop,
     disk::Disk,
     machines::{Limit, Machines},
-    plan::{CLIENTS, Expected, Much, Step, Storm, Who},
+    plan::{CLIENTS, Expected, Selector, Step, Storm, StormKind},
     rig::{Rig, What},
 };
 
-/// From whom to whom; `None` stands for clients.
-type Ways = Vec<(Option<u64>, Option<u64>)>;
+/// (Source, destination) pairs. `None` stands for clients.
+type Pairs = Vec<(Option<u64>, Option<u64>)>;
 
 impl Rig {
-    /// Goes through steps.
+    /// Runs steps in order.
     pub(super) fn follow(&mut self, steps: &[Step]) -> Result<(), Stop> {
         steps.iter().try_for_each(|step| self.step(step))
     }
 
-    /// The nodes that these words stand for; from now on, `it` stands for them, too.
-    fn who(&mut self, who: &Who) -> Result<Vec<u64>, Stop> {
+    /// Resolves a selector to nodes, which `it` then refers to.
+    fn who(&mut self, who: &Selector) -> Result<Vec<u64>, Stop> {
         let mut found = Vec::new();
         for word in who.words() {
             let nodes = &self.machines.cluster.nodes;
@@ -35,7 +35,8 @@ impl Rig {
                     let free =
                         |node: &&Node| node.runs() && voters.contains(&node.id) && !found.contains(&node.id);
                     let follower = behind.into_iter().find(free);
-                    found.push(follower.ok_or_else(|| Stop::NotHere("no follower runs".to_owned()))?.id);
+                    found
+                        .push(follower.ok_or_else(|| Stop::NotHere("no follower is running".to_owned()))?.id);
                 }
                 "any" => {
                     let up: Vec<u64> = nodes.iter().filter(|node| node.runs()).map(|node| node.id).collect();
@@ -51,16 +52,16 @@ impl Rig {
             }
         }
         if found.is_empty() {
-            return Err(Stop::NotHere(format!("`{}` is nobody here", who.words().join(", "))));
+            return Err(Stop::NotHere(format!("`{}` matches no node", who.words().join(", "))));
         }
         self.it.clone_from(&found);
         Ok(found)
     }
 
-    /// Does something to nodes, and notes it: a fault before it is done, all else behind.
+    /// Applies `act` to the selected nodes. A fault is recorded before it is applied, any other event afterwards.
     fn each(
         &mut self,
-        who: &Who,
+        who: &Selector,
         what: What,
         text: &str,
         act: fn(&mut Machines, u64) -> Result<(), Stop>,
@@ -78,14 +79,14 @@ impl Rig {
         Ok(())
     }
 
-    /// All ways from the first to the second.
-    fn ways(&mut self, [from, to]: &[Who; 2]) -> Result<Ways, Stop> {
-        let is_rest = |who: &Who| who.words().iter().any(|word| word == "others");
-        let mut end = |who: &Who| match who.words() {
+    /// All links from the first set to the second.
+    fn pairs(&mut self, [from, to]: &[Selector; 2]) -> Result<Pairs, Stop> {
+        let is_rest = |who: &Selector| who.words().iter().any(|word| word == "others");
+        let mut end = |who: &Selector| match who.words() {
             [word] if word == CLIENTS => Ok(vec![None]),
             _ => self.who(who).map(|nodes| nodes.into_iter().map(Some).collect()),
         };
-        // Who the others are depends on who was named.
+        // Resolve `others` last, since it depends on the other side.
         let (from, to): (Vec<_>, Vec<_>) = match is_rest(from) {
             true => {
                 let to = end(to)?;
@@ -100,42 +101,42 @@ impl Rig {
             .collect())
     }
 
-    fn cut(&mut self, ways: &Ways, back: bool) -> Result<(), Stop> {
+    fn cut(&mut self, pairs: &Pairs, back: bool) -> Result<(), Stop> {
         let name = |end: Option<u64>| end.map_or_else(|| CLIENTS.to_owned(), |node| node.to_string());
         let arrow = if back { "and" } else { "to" };
         let told: Vec<String> =
-            ways.iter().map(|(from, to)| format!("{} {arrow} {}", name(*from), name(*to))).collect();
+            pairs.iter().map(|(from, to)| format!("{} {arrow} {}", name(*from), name(*to))).collect();
         let between = if back { "between" } else { "from" };
-        self.note(What::Fault, format!("nothing passes {between} {}", told.join(", ")));
-        let contrary = ways.iter().filter(|_| back).map(|(from, to)| (*to, *from));
-        let all: Ways = ways.iter().copied().chain(contrary).collect();
+        self.note(What::Fault, format!("traffic is blocked {between} {}", told.join(", ")));
+        let contrary = pairs.iter().filter(|_| back).map(|(from, to)| (*to, *from));
+        let all: Pairs = pairs.iter().copied().chain(contrary).collect();
         self.machines.cut(&all)
     }
 
     fn storm(&mut self, storm: &Storm) -> Result<(), Stop> {
-        let gathered = self.gather(storm.of, storm.messages)?;
+        let prepared = self.prepare_storm(storm.of, storm.messages)?;
         let text = match storm.of {
-            Much::DueAtOnce => "messages become due in one moment",
-            Much::DeadLetters => "dead letters are made ready again",
-            Much::Abandoned => "messages are in the hands of somebody who has forgotten them",
+            StormKind::DueAtOnce => "messages become due at once",
+            StormKind::DeadLetters => "dead letters are redriven",
+            StormKind::Abandoned => "leased messages are abandoned",
         };
         self.note(What::Fault, format!("{} {text}", storm.messages));
-        let hurries = gathered.hurries.clone();
-        let passing = self.runtime.spawn(gathered.pass());
+        let unthrottled = prepared.unthrottled.clone();
+        let passing = self.runtime.spawn(prepared.pass());
         self.follow(&storm.meanwhile)?;
-        hurries.store(true, Relaxed);
+        unthrottled.store(true, Relaxed);
         let passed = self.wait_for(passing).map_err(|error| error.to_string());
         let (found, over) = passed.flatten().map_err(Stop::Broken)?;
-        // What happens behind it does not happen to it.
+        // A fault that comes after the storm does not test it.
         if found.is_empty() && self.last_fault() > over {
             let too_few = format!(
-                "{} messages are too few here: they were worked off before the last fault",
+                "all {} messages were consumed before the last fault; raise `messages`",
                 storm.messages
             );
             return Err(Stop::NotHere(too_few));
         }
         self.found.extend(found);
-        self.note(What::Mended, "they are worked off");
+        self.note(What::Mended, "the storm's queue has drained");
         Ok(())
     }
 
@@ -151,9 +152,9 @@ impl Rig {
             Step::Wait(time) => pause(time.0),
             Step::Storm(storm) => self.storm(storm)?,
             Step::LateConsumers(time) => {
-                self.note(Fault, "consumers take longer than their leases last");
+                self.note(Fault, "consumers overrun their leases");
                 self.late(time.0);
-                self.note(Mended, "consumers are in time again");
+                self.note(Mended, "consumers finish within their leases again");
             }
             Step::Flood(megabytes) => self.flood(*megabytes)?,
             Step::Repeat(repeat) => (0..repeat.times).try_for_each(|_| self.follow(&repeat.steps))?,
@@ -164,24 +165,25 @@ impl Rig {
             Step::Expect(Expected::Whole) => self.whole(),
             Step::Expect(Expected::Snapshot) => {
                 for node in self.it.clone() {
-                    self.machines.goes_on_behind_snapshot(node)?;
-                    self.note(What::Seen, format!("node {node} has been sent a snapshot"));
+                    self.machines.wait_for_snapshot(node)?;
+                    self.note(What::Seen, format!("node {node} has installed a snapshot"));
                 }
             }
             Step::Expect(Expected::AnotherLeader) => {
                 self.serves();
                 let leader = self.machines.cluster.nodes[self.leader()].id;
                 if self.it.contains(&leader) {
-                    return Err(Stop::Broken(format!("node {leader} still leads")));
+                    return Err(Stop::Broken(format!("node {leader} is still the leader")));
                 }
             }
-            Step::Ended(who) => self.each(who, What::Seen, "has ended by itself", Machines::ended)?,
+            Step::Ended(who) => self.each(who, What::Seen, "has exited", Machines::ended)?,
             Step::Refused(refused) => {
                 for node in self.who(&refused.node)? {
                     let finished = self.machines.refused(node)?;
-                    self.note(What::Seen, format!("node {node} is started, and refuses"));
+                    self.note(What::Seen, format!("node {node} refuses to start"));
                     if !finished.stderr.contains(&refused.saying) {
-                        let text = format!("it does not say `{}`: {}", refused.saying, finished.story());
+                        let text =
+                            format!("the node's error lacks `{}`: {}", refused.saying, finished.story());
                         return Err(Stop::Broken(text));
                     }
                 }
@@ -191,89 +193,87 @@ impl Rig {
             Step::Stop(who) => self.each(who, Fault, "is stopped with SIGTERM", Machines::stop)?,
             Step::Start(who) => self.each(who, Mended, "is up again", Machines::start)?,
             Step::Upgrade(who) => self.each(who, Fault, "restarts with the new binary", Machines::upgrade)?,
-            Step::Freeze(who) => self.each(who, Fault, "stands still", Machines::freeze)?,
-            Step::Thaw(who) => self.each(who, Mended, "goes on", Machines::thaw)?,
-            Step::Starve(who) => {
-                self.each(who, Fault, "gets a twentieth of a processor", Machines::starve)?
-            }
-            Step::Feed(who) => self.each(who, Mended, "gets all it wants", Machines::feed)?,
+            Step::Freeze(who) => self.each(who, Fault, "is frozen", Machines::freeze)?,
+            Step::Thaw(who) => self.each(who, Mended, "resumes", Machines::thaw)?,
+            Step::Starve(who) => self.each(who, Fault, "is throttled to 5% CPU", Machines::starve)?,
+            Step::Feed(who) => self.each(who, Mended, "is no longer throttled", Machines::feed)?,
             Step::NoDescriptors(who) => {
                 let act = |machines: &mut Machines, node| machines.limit(node, Limit::Descriptors);
-                self.each(who, Fault, "can open no file and no connection", act)?;
+                self.each(who, Fault, "runs out of file descriptors", act)?;
             }
             Step::NoMemory(who) => {
                 let act = |machines: &mut Machines, node| machines.limit(node, Limit::Memory);
-                self.each(who, Fault, "gets no more memory", act)?;
+                self.each(who, Fault, "has its memory capped", act)?;
             }
             Step::SetClock(clock) => {
                 for node in self.who(&clock.node)? {
                     self.machines.set_clock(node, clock.off_by.0)?;
-                    let text = format!(
-                        "the clock of node {node} will be {} s off from its next start on",
-                        clock.off_by.0
-                    );
+                    let text =
+                        format!("node {node} will restart with a clock offset of {} s", clock.off_by.0);
                     self.note(What::Seen, text);
                 }
             }
 
             Step::Cut(two) => {
-                let ways = self.ways(two)?;
-                self.cut(&ways, true)?;
+                let pairs = self.pairs(two)?;
+                self.cut(&pairs, true)?;
             }
             Step::CutWay(two) => {
-                let ways = self.ways(two)?;
-                self.cut(&ways, false)?;
+                let pairs = self.pairs(two)?;
+                self.cut(&pairs, false)?;
             }
             Step::SlowLinks(time) => {
-                self.note(Fault, format!("each piece that is sent takes {} ms", time.0.as_millis()));
-                self.machines.trouble(|trouble| trouble.delay = time.0)?;
+                self.note(Fault, format!("links have {} ms of added latency", time.0.as_millis()));
+                self.machines.link_faults(|link_faults| link_faults.delay = time.0)?;
             }
             Step::ResetLinks(()) => {
-                self.note(Fault, "all connections are broken off");
-                self.machines.trouble(|trouble| trouble.resets += 1)?;
+                self.note(Fault, "all connections are reset");
+                self.machines.link_faults(|link_faults| link_faults.resets += 1)?;
             }
-            Step::FlipBytes(pieces) => {
-                self.note(Fault, format!("a byte is changed in each of {pieces} pieces that are sent"));
-                self.machines.flip(*pieces)?;
+            Step::FlipBytes(chunks) => {
+                self.note(Fault, format!("{chunks} chunks of traffic are corrupted"));
+                self.machines.flip(*chunks)?;
             }
             Step::Heal(()) => {
                 self.machines.heal()?;
-                self.note(Mended, "all reach each other again");
+                self.note(Mended, "the network is healed");
             }
 
             Step::CutPower(who) => {
-                self.each(who, Fault, "loses its power", Machines::halt)?;
-                // All at once: only then do the disks go, and then the processes.
+                self.each(who, Fault, "loses power", Machines::halt)?;
+                // Halt all nodes before any disk fails, so that they lose power together.
                 let nodes = self.it.clone();
-                nodes.iter().try_for_each(|node| self.machines.injure(*node, Disk::shut_down))?;
+                nodes.iter().try_for_each(|node| self.machines.inject_disk_fault(*node, Disk::shut_down))?;
                 nodes.into_iter().try_for_each(|node| self.machines.kill(node))?;
             }
             Step::BreakDisk(who) => {
                 let act = |machines: &mut Machines, node| {
                     machines.halt(node)?;
-                    machines.injure(node, Disk::shut_down)?;
+                    machines.inject_disk_fault(node, Disk::shut_down)?;
                     machines.thaw(node)
                 };
-                self.each(who, Fault, "has a disk that fails", act)?;
+                self.each(who, Fault, "has a failed disk", act)?;
             }
-            Step::FailSyncs(who) => self.each(who, Fault, "can sync nothing", Machines::fail_syncs)?,
+            Step::FailSyncs(who) => self.each(who, Fault, "gets fsync errors", Machines::fail_syncs)?,
             Step::ReadOnlyDisk(who) => {
                 let act = |machines: &mut Machines, node| {
                     machines.halt(node)?;
-                    machines.injure(node, Disk::refuse_writes)?;
+                    machines.inject_disk_fault(node, Disk::refuse_writes)?;
                     machines.thaw(node)
                 };
-                self.each(who, Fault, "has a disk that can only be read", act)?;
+                self.each(who, Fault, "has a read-only disk", act)?;
             }
             Step::FillDisk(who) => {
-                let act = |machines: &mut Machines, node| machines.injure(node, Disk::fill);
-                self.each(who, Fault, "has a disk without room", act)?;
+                let act = |machines: &mut Machines, node| machines.inject_disk_fault(node, Disk::fill);
+                self.each(who, Fault, "has a full disk", act)?;
             }
             Step::HangDisk(who) => {
-                let act = |machines: &mut Machines, node| machines.injure(node, Disk::hang);
-                self.each(who, Fault, "has a disk that hangs", act)?;
+                let act = |machines: &mut Machines, node| machines.inject_disk_fault(node, Disk::hang);
+                self.each(who, Fault, "has a stalled disk", act)?;
             }
-            Step::MendDisk(who) => self.each(who, Mended, "has a disk that is well", Machines::mend_disk)?,
+            Step::MendDisk(who) => {
+                self.each(who, Mended, "has a healthy disk again", Machines::repair_disk)?
+            }
             Step::LoseDisk(who) => {
                 self.each(who, Fault, "has lost its disk", |machines, node| machines.lose_data(node))?;
             }
@@ -282,7 +282,7 @@ impl Rig {
             }
             Step::PutBackDisk(who) => {
                 let act = |machines: &mut Machines, node| machines.put_back_data(node);
-                self.each(who, Fault, "has the disk that it had a while ago", act)?;
+                self.each(who, Fault, "has its disk rolled back", act)?;
             }
             Step::Damage(damage) => {
                 for node in self.who(&damage.node)? {

@@ -1,4 +1,4 @@
-//! What several drills came to together.
+//! Counters of a drill's workload, and their sums over several drills.
 
 use std::fmt;
 
@@ -6,19 +6,42 @@ use serde_json::{Value, json};
 
 use super::report::{Report, Verdict};
 
-/// See the module.
+/// One counter of a workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Count {
+    /// The stable JSON key.
+    key: &'static str,
+    label: &'static str,
+    value: u64,
+}
+
+impl Count {
+    pub(super) fn new(key: &'static str, label: &'static str, value: u64) -> Self {
+        Self { key, label, value }
+    }
+
+    pub(super) fn json(counts: &[Self]) -> Value {
+        counts.iter().map(|count| (count.key, count.value)).collect()
+    }
+
+    pub(super) fn text(counts: &[Self]) -> String {
+        counts.iter().map(|count| format!("{} {}", count.value, count.label)).collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// The sums over several reports.
 #[derive(Debug)]
 pub struct Totals {
-    /// Drills that kept every promise, that broke one, and of which nothing is known.
+    /// The number of drills by verdict: kept, broken, unknown.
     drills: [usize; 3],
     faults: usize,
     seconds: u64,
-    /// What was counted, in the order in which it first came up.
-    counts: Vec<(&'static str, u64)>,
+    /// In order of first appearance.
+    counts: Vec<Count>,
 }
 
 impl Totals {
-    /// Adds up what these reports say.
+    /// Sums the reports.
     pub fn of(reports: &[Report]) -> Self {
         let mut totals = Self { drills: [0; 3], faults: 0, seconds: 0, counts: Vec::new() };
         for report in reports {
@@ -29,20 +52,19 @@ impl Totals {
             }] += 1;
             totals.faults += report.faults();
             totals.seconds += report.ended / 1_000_000;
-            for &(name, count) in report.counts() {
-                match totals.counts.iter_mut().find(|(known, _)| *known == name) {
-                    Some((_, sum)) => *sum += count,
-                    None => totals.counts.push((name, count)),
+            for count in report.counts() {
+                match totals.counts.iter_mut().find(|sum| sum.key == count.key) {
+                    Some(sum) => sum.value += count.value,
+                    None => totals.counts.push(*count),
                 }
             }
         }
         totals
     }
 
-    /// For scripts.
+    /// The totals as printed by `--json`.
     pub fn json(&self) -> Value {
         let [kept, broken, unknown] = self.drills;
-        let counts = self.counts.iter().map(|(name, count)| (name.replace(' ', "_"), json!(count)));
         json!({
             "drills": kept + broken + unknown,
             "kept": kept,
@@ -50,7 +72,7 @@ impl Totals {
             "unknown": unknown,
             "faults": self.faults,
             "seconds": self.seconds,
-            "counts": Value::Object(counts.collect()),
+            "counts": Count::json(&self.counts),
         })
     }
 }
@@ -59,9 +81,7 @@ impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [kept, broken, unknown] = self.drills;
         let (drills, faults) = (kept + broken + unknown, self.faults);
-        write!(f, "{drills} drills with {faults} faults: {kept} kept every promise, {broken} broke one, ")?;
-        writeln!(f, "{unknown} are unknown")?;
-        let counts: Vec<String> = self.counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
-        write!(f, "  {}", counts.join(", "))
+        writeln!(f, "{drills} drills, {faults} faults: {kept} kept, {broken} broken, {unknown} unknown")?;
+        write!(f, "  {}", Count::text(&self.counts))
     }
 }

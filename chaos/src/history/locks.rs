@@ -1,4 +1,4 @@
-//! What holders of a lock wrote under its guard (promises 5 and 8).
+//! Checks writes guarded by a lock's fencing token (promises 5 and 8).
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,15 @@ use crate::invariant::{Violation, violation};
 /// A write that the lock guards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guarded {
-    /// Who wrote.
+    /// The client that wrote.
     pub client: u32,
-    /// The fence of its grant.
+    /// The fencing token it presented.
     pub fence: u64,
-    /// Whether it had let go of the lock before.
+    /// Whether the client had already released the lock.
     pub late: bool,
-    /// The version that it made, one above the last; `None`: it was refused, or nobody knows.
+    /// The version it created, or `None` if it was rejected or its outcome is unknown.
     pub version: Option<u64>,
-    /// When.
+    /// The interval of the request.
     pub span: Span,
 }
 
@@ -24,13 +24,16 @@ pub struct Guarded {
 pub fn check(writes: &[Guarded]) -> Vec<Violation> {
     let mut found = Vec::new();
     if let Some(late) = writes.iter().find(|write| write.late && write.version.is_some()) {
-        found
-            .push(violation("5: late workers change nothing", format!("written without the lock: {late:?}")));
+        found.push(violation(
+            "5: late workers change nothing",
+            format!("a write succeeded after the lock was released: {late:?}"),
+        ));
     }
     let mut owners = BTreeMap::new();
     for write in writes {
         if *owners.entry(write.fence).or_insert(write.client) != write.client {
-            found.push(violation("8: one holder", format!("two clients had the fence of {write:?}")));
+            found
+                .push(violation("8: one holder", format!("two clients held the fencing token of {write:?}")));
             break;
         }
     }
@@ -38,11 +41,11 @@ pub fn check(writes: &[Guarded]) -> Vec<Violation> {
     in_order.sort_by_key(|write| write.version);
     for pair in in_order.windows(2) {
         if pair[0].version == pair[1].version {
-            found.push(violation("8: one holder", format!("two writes made one version: {pair:?}")));
+            found.push(violation("8: one holder", format!("two writes created the same version: {pair:?}")));
         } else if pair[0].fence > pair[1].fence {
             found.push(violation(
                 "8: one holder",
-                format!("an older grant wrote after a newer one: {pair:?}"),
+                format!("an older fencing token was accepted after a newer one: {pair:?}"),
             ));
         } else {
             continue;
@@ -57,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_planted_fault_is_found_as_what_it_is() {
+    fn each_planted_bug_violates_the_expected_promise() {
         let write = |client, fence, version| {
             let span = Span { asked: fence, ended: fence + 1 };
             Guarded { client, fence, late: false, version, span }

@@ -1,19 +1,19 @@
-//! What clients of a cluster saw, and whether a correct cluster could have shown it to them. An operation without an answer may
-//! have happened or not, and never counts as either. Pure: a history goes in, violations come out.
+//! Pure checkers that decide whether a correct cluster could have produced the histories that its clients recorded. An
+//! unanswered operation may or may not have taken effect. Each checker is tested with the violations it must detect.
 
 pub mod locks;
 pub mod queue;
 pub mod register;
 pub mod watch;
 
-/// Microseconds since the history began, by the clock of the process that all clients are in.
+/// Microseconds since the start of the history, on one clock shared by all clients.
 pub type Micros = u64;
 
-/// When an operation was asked for and when its answer came.
+/// The interval between an operation's invocation and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// Asked.
+    /// The time of the invocation.
     pub asked: Micros,
-    /// Answered, or given up.
+    /// The time of the response or timeout.
     pub ended: Micros,
 }

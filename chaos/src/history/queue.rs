@@ -1,21 +1,21 @@
-//! What producers and consumers of a queue saw (promises 1, 2, 5, 7 and 8). Each message carries its number as payload.
+//! Checks the history of a queue (promises 1, 2, 5, 7 and 8). Each message carries its number as payload.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Micros, Span};
 use crate::invariant::{Violation, violation};
 
-/// How much earlier than agreed a lease may seem to end: clocks go by milliseconds, and not all equally fast.
+/// How early a lease may appear to expire, given clock rounding and drift.
 const TOLERANCE: Micros = 20_000;
 
-/// What came of putting a message. Several may put the same one, if they put it under one dedup id.
+/// An attempt to enqueue a message. Several producers may enqueue the same one under one deduplication id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Put {
     /// Its number.
     pub number: u64,
-    /// When.
+    /// The interval of the request.
     pub span: Span,
-    /// Whether it was acknowledged; otherwise nobody knows.
+    /// Whether it was acknowledged. If not, its outcome is unknown.
     pub acknowledged: bool,
 }
 
@@ -28,11 +28,11 @@ pub struct Delivery {
     pub id: (u64, u32),
     /// Which delivery it is, as the cluster counts.
     pub attempt: u32,
-    /// Of the claim.
+    /// The interval of the claim.
     pub span: Span,
-    /// Who claimed it.
+    /// The consumer that claimed it.
     pub consumer: u64,
-    /// Until when nobody else may have it; `None` if the consumer means to give it back before.
+    /// The earliest expiry of the lease, or `None` if the consumer releases it sooner.
     pub until: Option<Micros>,
 }
 
@@ -41,15 +41,15 @@ pub struct Delivery {
 pub struct Completion {
     /// Its number.
     pub number: u64,
-    /// In which delivery it was worked on.
+    /// The delivery that it completes.
     pub attempt: u32,
-    /// When.
+    /// The interval of the request.
     pub span: Span,
-    /// Whether the cluster accepted it; `None`: nobody knows.
+    /// Whether the cluster accepted it, if known.
     pub accepted: Option<bool>,
 }
 
-/// All of it.
+/// The operations on one queue.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// Messages put.
@@ -58,23 +58,23 @@ pub struct History {
     pub deliveries: Vec<Delivery>,
     /// Messages done.
     pub completions: Vec<Completion>,
-    /// When which consumer began anew, and so gave back whatever it had.
+    /// The times at which consumers attached again, which ends their leases.
     pub anew: Vec<(u64, Micros)>,
 }
 
-/// What the cluster counts once nothing is left to be done.
+/// The counters of the drained queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
     /// Accepted.
     pub accepted: u64,
     /// Done.
     pub done: u64,
-    /// Given up.
+    /// Dead-lettered.
     pub dead: u64,
 }
 
 impl History {
-    /// Adds what somebody else saw.
+    /// Merges another client's history.
     pub fn add(&mut self, other: Self) {
         self.puts.extend(other.puts);
         self.deliveries.extend(other.deliveries);
@@ -87,7 +87,7 @@ impl History {
         distinct(self.puts.iter().filter(|put| put.acknowledged))
     }
 
-    /// Messages that were acknowledged and never done, in a queue that was worked off to the end.
+    /// Messages that were acknowledged but never completed. The queue must have drained.
     pub fn lost(&self) -> Vec<u64> {
         let done: BTreeSet<u64> =
             self.completions.iter().filter(|one| one.accepted != Some(false)).map(|one| one.number).collect();
@@ -96,12 +96,13 @@ impl History {
         lost.into_iter().collect()
     }
 
-    /// Checks a queue that was worked off to the end.
+    /// Checks the history of a drained queue.
     pub fn check(&self, counts: Counts) -> Vec<Violation> {
         let mut found = Vec::new();
         let lost = self.lost();
         if !lost.is_empty() {
-            let text = format!("{} acknowledged messages were never done: {:?} …", lost.len(), few(&lost));
+            let text =
+                format!("{} acknowledged messages were never completed: {:?} …", lost.len(), few(&lost));
             found.push(violation("2: nothing is lost", text));
         }
         let (least, most) = (self.acknowledged(), distinct(self.puts.iter()));
@@ -116,15 +117,17 @@ impl History {
         found
     }
 
-    /// A message has one identity, so that it was put once, and each of its deliveries a number of its own.
+    /// Each message is enqueued once, and each of its deliveries has a distinct attempt number.
     fn identities(&self) -> Option<Violation> {
         let mut ids = BTreeMap::new();
         let mut attempts = BTreeSet::new();
         for delivery in &self.deliveries {
             let id = ids.entry(delivery.number).or_insert(delivery.id);
             if *id != delivery.id {
-                let text =
-                    format!("message {} is there as {:?} and as {:?}", delivery.number, id, delivery.id);
+                let text = format!(
+                    "message {} was enqueued twice, as {:?} and {:?}",
+                    delivery.number, id, delivery.id
+                );
                 return Some(violation("1: a repeated write happens once", text));
             }
             if delivery.attempt == 0 || !attempts.insert((delivery.number, delivery.attempt)) {
@@ -137,7 +140,7 @@ impl History {
         None
     }
 
-    /// Whoever comes with a result after somebody else was given the message changes nothing.
+    /// A completion is rejected once the message has been redelivered.
     fn late(&self) -> Option<Violation> {
         let mut given: BTreeMap<u64, Vec<&Delivery>> = BTreeMap::new();
         self.deliveries.iter().for_each(|delivery| given.entry(delivery.number).or_default().push(delivery));
@@ -149,11 +152,11 @@ impl History {
         };
         let accepted = self.completions.iter().filter(|one| one.accepted == Some(true));
         let (done, newer) = accepted.filter_map(|done| Some((done, newer(done)?))).next()?;
-        let text = format!("{done:?} was accepted, though there was {newer:?}");
+        let text = format!("{done:?} was accepted after the newer {newer:?}");
         Some(violation("5: late workers change nothing", text))
     }
 
-    /// Nobody else is given a message before its lease ends.
+    /// A message is not redelivered before its lease expires.
     fn early(&self) -> Option<Violation> {
         let given: BTreeMap<(u64, u32), &Delivery> =
             self.deliveries.iter().map(|one| ((one.number, one.attempt), one)).collect();
@@ -166,10 +169,13 @@ impl History {
             is_early.then_some(before)
         };
         let (next, before) = self.deliveries.iter().find_map(|next| Some((next, before(next)?)))?;
-        Some(violation("8: a lease never ends early", format!("{next:?} came while there was {before:?}")))
+        Some(violation(
+            "8: a lease never ends early",
+            format!("{next:?} occurred during the lease of {before:?}"),
+        ))
     }
 
-    /// What was done is not delivered to anybody who asks after that.
+    /// A completed message is not delivered to a later claim.
     fn done_twice(&self) -> Option<Violation> {
         let accepted = self.completions.iter().filter(|one| one.accepted == Some(true));
         let done: BTreeMap<u64, u64> = accepted.map(|one| (one.number, one.span.ended)).collect();
@@ -177,7 +183,7 @@ impl History {
             .deliveries
             .iter()
             .find(|delivery| done.get(&delivery.number).is_some_and(|done| delivery.span.asked > *done))?;
-        Some(violation("2: done is done", format!("delivered again after it was done: {late:?}")))
+        Some(violation("2: done is done", format!("a completed message was redelivered: {late:?}")))
     }
 }
 
@@ -210,7 +216,7 @@ mod tests {
         let completion =
             |number, attempt, asked, accepted| Completion { number, attempt, span: span(asked), accepted };
         let history = History {
-            // Two have put the second one.
+            // Two producers enqueued message 2.
             puts: vec![put(1, true), put(2, true), put(2, true), put(3, false), put(4, false)],
             deliveries: vec![delivery(1, 1, 10), delivery(2, 1, 11), delivery(2, 2, 20), delivery(3, 1, 21)],
             completions: vec![
@@ -225,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn each_planted_fault_is_found_as_what_it_is() {
+    fn each_planted_bug_violates_the_expected_promise() {
         let (history, counts) = good();
         assert_eq!(history.check(counts), []);
         type Fault = fn(&mut History, &mut Counts);

@@ -1,9 +1,9 @@
-//! Linearizability of a register (promises 1 and 9): whether its operations can be put into one order that respects real time
-//! and explains each answer. The search is that of Wing and Gong with the memory of Lowe ("Testing for linearizability", 2017),
-//! as in Porcupine; which operations are placed is remembered as the exclusive or of 128 random bits for each.
+//! Checks that a register is linearizable (promises 1 and 9): some order of its operations respects real time and explains
+//! every response. This is Wing and Gong's search with Lowe's memoization ("Testing for linearizability", 2017), as in
+//! Porcupine. The set of linearized operations is hashed as the XOR of 128 random bits per operation.
 //!
-//! Operations without an answer may have happened at any later time, or never, and so many of them would make the search
-//! endless. Where each value is written once, most of them leave no choice: see [`Part`].
+//! Unanswered operations may take effect at any later time or never, which makes the search explode. If each value is written
+//! only once, most of them can be constrained in advance: see [`Constraint`].
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,27 +11,27 @@ use super::{Micros, Span};
 use crate::invariant::{Violation, violation};
 
 /// Operations that may be tried before the search gives up.
-const MOST_STEPS: u64 = 50_000_000;
+const MAX_STEPS: u64 = 50_000_000;
 
-/// What was done, and seen. `None`: there is no value.
+/// An operation and its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// It had this value.
+    /// A read that returned this value, or `None` if the register was unset.
     Read(Option<u64>),
-    /// It was given this value.
+    /// A write of this value.
     Write(u64),
-    /// It was given the second value if it had the first.
+    /// A compare-and-swap from the first value to the second.
     Swap(u64, u64),
-    /// It did not have the value that a swap expected.
+    /// A compare-and-swap that failed to find this value.
     NotSwapped(u64),
 }
 
 /// An operation of one client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Op {
-    /// When.
+    /// The interval of the request.
     pub span: Span,
-    /// What. Of one without an answer: what it would do.
+    /// What it did, or would have done if it was not answered.
     pub action: Action,
     /// Whether there was an answer.
     pub answered: bool,
@@ -40,15 +40,15 @@ pub struct Op {
 /// What the search found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// There is such an order.
+    /// The history is linearizable.
     Order,
-    /// There is none.
+    /// The history is not linearizable.
     NoOrder,
-    /// It was not found out within the bound.
+    /// The search reached its step limit.
     GaveUp,
 }
 
-/// The state after `action`; `None`: it cannot have happened now.
+/// The state after `action`, or `None` if it is impossible in `state`.
 fn apply(state: Option<u64>, action: Action) -> Option<Option<u64>> {
     match action {
         Action::Read(seen) => (state == seen).then_some(state),
@@ -58,15 +58,15 @@ fn apply(state: Option<u64>, action: Action) -> Option<Option<u64>> {
     }
 }
 
-/// What an operation has to do with the order.
+/// How an operation constrains the order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
-    /// It happened before this time: it was answered, or somebody saw what it wrote.
+enum Constraint {
+    /// It took effect before this time: it was answered, or its value was observed.
     Happened(Micros),
-    /// It may have happened, and nobody saw what it wrote. It can always be left out, but where it explains that a swap did
-    /// not find the value that it expected: so it is placed just before such a one, or nowhere.
+    /// It is unanswered and its value was never observed. It can only explain a failed swap, so it is placed just before one
+    /// or omitted.
     Spare,
-    /// It may have happened, whenever.
+    /// It may have taken effect at any time.
     Open,
 }
 
@@ -77,45 +77,48 @@ fn written(action: Action) -> Option<u64> {
     }
 }
 
-/// The part of each operation.
-fn parts(ops: &[Op]) -> Vec<Part> {
-    let part = |op: &Op| if op.answered { Part::Happened(op.span.ended) } else { Part::Open };
-    let mut parts: Vec<Part> = ops.iter().map(part).collect();
+/// Derives the constraint on each operation.
+fn constraints(ops: &[Op]) -> Vec<Constraint> {
+    let constraint =
+        |op: &Op| if op.answered { Constraint::Happened(op.span.ended) } else { Constraint::Open };
+    let mut constraints: Vec<Constraint> = ops.iter().map(constraint).collect();
     let mut writers = HashMap::new();
     for (number, op) in ops.iter().enumerate() {
         if written(op.action).is_some_and(|value| writers.insert(value, number).is_some()) {
-            // Who saw a value does not tell whose it was.
-            return parts;
+            // A repeated value does not identify its writer.
+            return constraints;
         }
     }
-    // A swap that happened saw a value, too, so that one leads to another.
-    let mut news: Vec<usize> = (0..ops.len()).filter(|number| ops[*number].answered).collect();
-    while let Some(number) = news.pop() {
+    // A successful swap also observes a value, so constraints propagate.
+    let mut pending: Vec<usize> = (0..ops.len()).filter(|number| ops[*number].answered).collect();
+    while let Some(number) = pending.pop() {
         let (Action::Read(Some(value)) | Action::Swap(value, _)) = ops[number].action else { continue };
         let Some(&writer) = writers.get(&value) else { continue };
-        let Part::Happened(seen) = parts[number] else { continue };
-        let earlier = match parts[writer] {
-            Part::Happened(before) => seen < before,
-            Part::Spare | Part::Open => true,
+        let Constraint::Happened(seen) = constraints[number] else { continue };
+        let earlier = match constraints[writer] {
+            Constraint::Happened(before) => seen < before,
+            Constraint::Spare | Constraint::Open => true,
         };
         if earlier {
-            parts[writer] = Part::Happened(seen);
-            news.push(writer);
+            constraints[writer] = Constraint::Happened(seen);
+            pending.push(writer);
         }
     }
     let expected: HashSet<u64> = ops
         .iter()
         .filter_map(|op| if let Action::NotSwapped(value) = op.action { Some(value) } else { None })
         .collect();
-    for (op, part) in ops.iter().zip(&mut parts) {
-        if *part == Part::Open && written(op.action).is_some_and(|value| !expected.contains(&value)) {
-            *part = Part::Spare;
+    for (op, constraint) in ops.iter().zip(&mut constraints) {
+        if *constraint == Constraint::Open
+            && written(op.action).is_some_and(|value| !expected.contains(&value))
+        {
+            *constraint = Constraint::Spare;
         }
     }
-    parts
+    constraints
 }
 
-/// A call or an answer in the order of time, linked to those that are not placed yet.
+/// An invocation or response, in a doubly linked list of those not yet linearized.
 #[derive(Clone, Copy, Debug)]
 struct Event {
     op: usize,
@@ -124,23 +127,23 @@ struct Event {
     after: usize,
 }
 
-/// The events between two ends, which are the places 0 and last.
-struct Line {
+/// The events in time order, with sentinels at the first and last index.
+struct EventList {
     events: Vec<Event>,
-    /// Where the time stands before which each operation happened.
+    /// The index of each operation's response event.
     answers: Vec<Option<usize>>,
 }
 
-impl Line {
-    fn new(ops: &[Op], parts: &[Part]) -> Self {
+impl EventList {
+    fn new(ops: &[Op], constraints: &[Constraint]) -> Self {
         let mut times: Vec<(Micros, bool, usize)> = Vec::with_capacity(ops.len() * 2);
-        for (number, (op, part)) in ops.iter().zip(parts).enumerate() {
+        for (number, (op, constraint)) in ops.iter().zip(constraints).enumerate() {
             times.push((op.span.asked, false, number));
-            if let Part::Happened(before) = part {
+            if let Constraint::Happened(before) = constraint {
                 times.push((*before, true, number));
             }
         }
-        // Of one microsecond, calls come first: the operations overlap.
+        // On a tie, invocations come first, so the operations overlap.
         times.sort_unstable();
         let mut answers = vec![None; ops.len()];
         let mut events = vec![Event { op: 0, is_call: false, before: 0, after: 1 }];
@@ -168,16 +171,18 @@ impl Line {
         self.events[after].before = at;
     }
 
-    /// An operation that was under way by the first answer, nobody's need but this: to take `state` away. A swap is of use
-    /// only now, so it comes before a write, which always is.
-    fn spare(&self, ops: &[Op], parts: &[Part], state: Option<u64>) -> Option<usize> {
+    /// Finds a spare operation, invoked before the first pending response, that overwrites `state`. Prefers a swap, which is
+    /// usable only in this state, to a write.
+    fn spare(&self, ops: &[Op], constraints: &[Constraint], state: Option<u64>) -> Option<usize> {
         let mut write = None;
         let mut at = self.events[0].after;
         while self.events[at].is_call {
             let op = self.events[at].op;
             match ops[op].action {
-                Action::Swap(from, _) if parts[op] == Part::Spare && state == Some(from) => return Some(at),
-                Action::Write(_) if parts[op] == Part::Spare => write = write.or(Some(at)),
+                Action::Swap(from, _) if constraints[op] == Constraint::Spare && state == Some(from) => {
+                    return Some(at);
+                }
+                Action::Write(_) if constraints[op] == Constraint::Spare => write = write.or(Some(at)),
                 _ => {}
             }
             at = self.events[at].after;
@@ -195,100 +200,95 @@ struct Placed {
     spare: Option<usize>,
 }
 
-/// Looks for an order of the operations on a register that had no value.
+/// Searches for a linearization, starting from an unset register.
 pub fn search(ops: &[Op]) -> Found {
-    let parts = parts(ops);
-    let too_early =
-        |(op, part): (&Op, &Part)| matches!(part, Part::Happened(before) if *before < op.span.asked);
-    if ops.iter().zip(&parts).any(too_early) {
+    let constraints = constraints(ops);
+    let too_early = |(op, constraint): (&Op, &Constraint)| matches!(constraint, Constraint::Happened(before) if *before < op.span.asked);
+    if ops.iter().zip(&constraints).any(too_early) {
         return Found::NoOrder;
     }
-    let mut line = Line::new(ops, &parts);
-    let last = line.events.len() - 1;
+    let mut list = EventList::new(ops, &constraints);
+    let last = list.events.len() - 1;
     let mut rng = fastrand::Rng::with_seed(ops.len() as u64);
-    let marks: Vec<u128> = ops.iter().map(|_| rng.u128(..)).collect();
+    let hashes: Vec<u128> = ops.iter().map(|_| rng.u128(..)).collect();
     let mut seen = HashSet::new();
     let (mut state, mut placed) = (None, 0_u128);
     let mut order: Vec<Placed> = Vec::new();
-    let mut left = line.answers.iter().flatten().count();
-    let mut at = line.events[0].after;
-    for _ in 0..MOST_STEPS {
+    let mut left = list.answers.iter().flatten().count();
+    let mut at = list.events[0].after;
+    for _ in 0..MAX_STEPS {
         if left == 0 {
             return Found::Order;
         }
-        let event = line.events[at];
+        let event = list.events[at];
         if at != last && event.is_call {
-            let (op, part) = (&ops[event.op], parts[event.op]);
-            let mut next = if part == Part::Spare { None } else { apply(state, op.action) };
+            let (op, constraint) = (&ops[event.op], constraints[event.op]);
+            let mut next = if constraint == Constraint::Spare { None } else { apply(state, op.action) };
             let mut spare = None;
             if let (None, Action::NotSwapped(_)) = (next, op.action) {
-                spare = line.spare(ops, &parts, state);
-                next = spare.map(|at| written(ops[line.events[at].op].action));
+                spare = list.spare(ops, &constraints, state);
+                next = spare.map(|at| written(ops[list.events[at].op].action));
             }
-            let after = placed ^ marks[event.op] ^ spare.map_or(0, |at| marks[line.events[at].op]);
+            let after = placed ^ hashes[event.op] ^ spare.map_or(0, |at| hashes[list.events[at].op]);
             if let Some(next) = next.filter(|next| seen.insert((after, *next))) {
                 order.push(Placed { call: at, before: state, spare });
                 (state, placed) = (next, after);
                 if let Some(spare) = spare {
-                    line.take(spare);
+                    list.take(spare);
                 }
-                line.take(at);
-                if let Some(answer) = line.answers[event.op] {
-                    line.take(answer);
+                list.take(at);
+                if let Some(answer) = list.answers[event.op] {
+                    list.take(answer);
                     left -= 1;
                 }
-                at = line.events[0].after;
+                at = list.events[0].after;
             } else {
                 at = event.after;
             }
             continue;
         }
-        // An answer of an operation that is not placed: the last one that was has to go elsewhere.
+        // This response belongs to an operation that is not linearized yet, so backtrack.
         let Some(Placed { call, before, spare }) = order.pop() else { return Found::NoOrder };
-        let op = line.events[call].op;
-        if let Some(answer) = line.answers[op] {
-            line.put_back(answer);
+        let op = list.events[call].op;
+        if let Some(answer) = list.answers[op] {
+            list.put_back(answer);
             left += 1;
         }
-        line.put_back(call);
-        placed ^= marks[op];
+        list.put_back(call);
+        placed ^= hashes[op];
         if let Some(spare) = spare {
-            line.put_back(spare);
-            placed ^= marks[line.events[spare].op];
+            list.put_back(spare);
+            placed ^= hashes[list.events[spare].op];
         }
         state = before;
-        at = line.events[call].after;
+        at = list.events[call].after;
     }
     Found::GaveUp
 }
 
-/// Whether the register `name` was linearizable; `Err(None)`: that could not be found out.
+/// Checks that the register `name` is linearizable. `Err(None)` means that the search was inconclusive.
 pub fn check(name: &str, ops: &[Op]) -> Result<(), Option<Violation>> {
     match search(ops) {
         Found::Order => Ok(()),
         Found::GaveUp => Err(None),
         Found::NoOrder => {
-            // The shortest beginning without an order ends with the answer that nothing explains.
+            // The shortest non-linearizable prefix ends with the offending response.
             let mut ended: Vec<Op> = ops.to_vec();
             ended.sort_by_key(|op| op.span.ended);
             let (mut good, mut bad) = (0, ended.len());
             while bad - good > 1 {
                 let middle = good.midpoint(bad);
-                if search(&beginning(&ended, middle)) == Found::NoOrder {
-                    bad = middle
-                } else {
-                    good = middle
-                }
+                if search(&prefix(&ended, middle)) == Found::NoOrder { bad = middle } else { good = middle }
             }
-            let text = format!("no order of the operations on `{name}` explains {:?}", ended[bad - 1]);
+            let text =
+                format!("`{name}` is not linearizable: no order of operations explains {:?}", ended[bad - 1]);
             Err(Some(violation("1: linearizable", text)))
         }
     }
 }
 
-/// What was known when the first `count` of these operations, sorted by their ends, had ended: others that were under way
-/// may have happened.
-fn beginning(ended: &[Op], count: usize) -> Vec<Op> {
+/// The history up to the `count`th response. Writes still in flight then count as unanswered.
+fn prefix(ended: &[Op], count: usize) -> Vec<Op> {
     let upto = ended[count - 1].span.ended;
     let under_way = ended[count..].iter().filter(|op| op.span.asked <= upto && written(op.action).is_some());
     ended[..count].iter().copied().chain(under_way.map(|op| Op { answered: false, ..*op })).collect()
@@ -302,7 +302,7 @@ mod tests {
         Op { span: Span { asked, ended }, action, answered: true }
     }
 
-    /// What clients of a correct register see, each with one operation at a time; some get no answer.
+    /// Generates a linearizable history of sequential clients, with some unanswered operations.
     fn correct(seed: u64, count: usize, clients: usize) -> Vec<Op> {
         let mut rng = fastrand::Rng::with_seed(seed);
         let (mut state, mut next) = (None, 1);
@@ -311,7 +311,7 @@ mod tests {
         let mut now = 0;
         while ops.len() < count {
             now += rng.u64(1..20);
-            // It happens now, somewhere between asking and the answer.
+            // The linearization point is `now`.
             let client = rng.usize(..clients);
             let asked = now.saturating_sub(rng.u64(..100)).max(free[client]);
             if asked > now {
@@ -340,14 +340,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_correct_register_shows_has_an_order() {
+    fn correct_histories_are_linearizable() {
         for (seed, count) in (0..50).map(|seed| (seed, 300)).chain([(50, 20_000)]) {
             assert_eq!(search(&correct(seed, count, 8)), Found::Order, "seed {seed}");
         }
     }
 
     #[test]
-    fn a_value_from_the_past_has_none() {
+    fn a_stale_read_is_not_linearizable() {
         for seed in 0..10 {
             let mut ops = correct(seed, 2_000, 8);
             let written = |op: &Op| {
@@ -384,7 +384,7 @@ mod tests {
             // Both cannot have swapped the same value.
             (vec![op(0, 1, Write(1)), op(2, 5, Swap(1, 2)), op(2, 5, Swap(1, 3))], Found::NoOrder),
             (vec![op(0, 1, Write(1)), op(2, 3, NotSwapped(1))], Found::NoOrder),
-            // … unless somebody was there in between, of whom nothing else is known.
+            // An unanswered write can explain a failed swap.
             (vec![op(0, 1, Write(1)), lost(op(0, 1, Write(2))), op(2, 3, NotSwapped(1))], Found::Order),
             (vec![op(0, 1, Write(1)), lost(op(0, 1, Swap(1, 2))), op(2, 3, NotSwapped(1))], Found::Order),
             (vec![op(0, 1, Write(1)), lost(op(0, 1, Swap(3, 2))), op(2, 3, NotSwapped(1))], Found::NoOrder),
@@ -398,7 +398,7 @@ mod tests {
                 ],
                 Found::NoOrder,
             ),
-            // What was seen had happened by then, and what it took the place of before.
+            // Observing a swap's value proves that the write it replaced came first.
             (
                 vec![
                     lost(op(0, 1, Write(1))),
@@ -408,7 +408,7 @@ mod tests {
                 ],
                 Found::NoOrder,
             ),
-            // Two wrote the same, so that nobody knows whose it was.
+            // A repeated value does not identify its writer.
             (
                 vec![
                     op(0, 1, Write(1)),

@@ -1,4 +1,4 @@
-//! What a watcher was told of the writes that others had acknowledged (promise 9).
+//! Checks that a watcher received every acknowledged write in order (promise 9).
 
 use std::ops::Range;
 
@@ -15,21 +15,20 @@ pub struct Change {
     pub value: u64,
 }
 
-/// Checks what was told from the first write on until behind the last. Of revisions in `gaps` the watcher was told that they are not
-/// kept any more.
-pub fn check(acknowledged: &[Change], told: &[Change], gaps: &[Range<u64>]) -> Vec<Violation> {
+/// Checks a watch that spans all the writes. `gaps` are the revisions that were reported as compacted.
+pub fn check(acknowledged: &[Change], received: &[Change], gaps: &[Range<u64>]) -> Vec<Violation> {
     const PROMISE: &str = "9: a watch has no gaps";
-    if let Some(pair) = told.windows(2).find(|pair| pair[0].revision >= pair[1].revision) {
-        return vec![violation(PROMISE, format!("told out of order or twice: {pair:?}"))];
+    if let Some(pair) = received.windows(2).find(|pair| pair[0].revision >= pair[1].revision) {
+        return vec![violation(PROMISE, format!("changes arrived out of order or twice: {pair:?}"))];
     }
-    let at = |change: &Change| told.binary_search_by_key(&change.revision, |told| told.revision);
-    let is_excused = |change: &&Change| gaps.iter().any(|gap| gap.contains(&change.revision));
+    let at = |change: &Change| received.binary_search_by_key(&change.revision, |received| received.revision);
+    let is_compacted = |change: &&Change| gaps.iter().any(|gap| gap.contains(&change.revision));
     let missing = acknowledged
         .iter()
-        .filter(|change| !is_excused(change))
-        .find(|change| at(change).map_or(true, |at| told[at] != **change));
+        .filter(|change| !is_compacted(change))
+        .find(|change| at(change).map_or(true, |at| received[at] != **change));
     missing
-        .map(|change| violation(PROMISE, format!("never told as it was: {change:?}")))
+        .map(|change| violation(PROMISE, format!("a change is missing or altered: {change:?}")))
         .into_iter()
         .collect()
 }
@@ -41,12 +40,12 @@ mod tests {
     #[test]
     fn each_planted_fault_is_found() {
         let change = |revision| Change { revision, key: "k".to_owned(), value: revision };
-        let told: Vec<Change> = [3, 4, 7, 8].map(change).into();
-        assert_eq!(check(&[change(4), change(3), change(8)], &told, &[]), []);
-        assert_eq!(check(&[change(5)], &told, &[]).len(), 1);
-        assert_eq!(check(&[change(5), change(6)], &told, &[5..6, 6..7]), []);
-        assert_eq!(check(&[change(5), change(6)], &told, &[4..5, 5..6]).len(), 1);
-        assert_eq!(check(&[Change { value: 0, ..change(4) }], &told, &[]).len(), 1);
+        let received: Vec<Change> = [3, 4, 7, 8].map(change).into();
+        assert_eq!(check(&[change(4), change(3), change(8)], &received, &[]), []);
+        assert_eq!(check(&[change(5)], &received, &[]).len(), 1);
+        assert_eq!(check(&[change(5), change(6)], &received, &[5..6, 6..7]), []);
+        assert_eq!(check(&[change(5), change(6)], &received, &[4..5, 5..6]).len(), 1);
+        assert_eq!(check(&[Change { value: 0, ..change(4) }], &received, &[]).len(), 1);
         for order in [[3, 3], [4, 3]] {
             assert_eq!(check(&[], &order.map(change), &[]).len(), 1);
         }

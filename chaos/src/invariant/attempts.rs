@@ -1,5 +1,4 @@
-//! Promise 7: attempts count 1, 2, 3 …, whatever crashes between them, and the failed ones among them are those whose
-//! retry was accepted.
+//! Promise 7: attempts are numbered consecutively across crashes, and only an accepted retry counts as a failure.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +6,7 @@ use dolomedes_raft::command::{Command, MessageId, Outcome, Reply};
 
 use super::{Violation, violation};
 
-/// See the module.
+/// Checks the attempt and failure counts of each delivery.
 #[derive(Debug, Default)]
 pub struct Attempts {
     /// Deliveries and failed attempts of each message.
@@ -15,7 +14,7 @@ pub struct Attempts {
 }
 
 impl Attempts {
-    /// Takes in a command and its reply, in the order of the log.
+    /// Observes a command and its reply, in log order.
     pub fn applied(&mut self, command: &Command, reply: &Reply) -> Result<(), Violation> {
         match (command, reply) {
             (Command::Claim { .. }, Reply::Claimed(claimed)) => {
@@ -26,7 +25,7 @@ impl Attempts {
                         return Err(violation(
                             "7: attempts",
                             format!(
-                                "{:?} came as attempt {} after {} failures; it is the {deliveries}th, after {failures}",
+                                "{:?} was delivered as attempt {} after {} failures; expected {deliveries} after {failures}",
                                 message.id, message.attempt, message.failures
                             ),
                         ));

@@ -1,5 +1,5 @@
-//! Promise 2: no URL is ever lost. A queue's counters add up after every entry, what is settled stays settled, and at the
-//! end of a crawl everything that was accepted is.
+//! Promise 2: no URL is lost. A queue's counters add up after every entry, its totals never decrease, and every accepted URL
+//! is done or dead at the end.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +9,20 @@ use super::{Violation, violation};
 
 const PROMISE: &str = "2: counters add up";
 
-/// See the module.
+/// Checks queue counters.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// The highest numbers of each queue: the entry, accepted, done, dead and units.
+    /// For each queue, the newest entry and its accepted, done, dead and unit counts.
     highest: BTreeMap<u64, (u64, [u64; 4])>,
 }
 
 impl Counters {
-    /// Looks at a queue after an entry was applied.
+    /// Checks a queue after an entry was applied.
     pub fn at_entry(&mut self, index: u64, queue: &QueueInfo) -> Result<(), Violation> {
         let c = &queue.counters;
         let sum = c.ready + c.delayed + c.leased + c.done + c.dead;
         if c.accepted != sum {
-            return Err(violation(PROMISE, format!("after entry {index}: {c:?}")));
+            return Err(violation(PROMISE, format!("the counters do not add up after entry {index}: {c:?}")));
         }
         let now = [c.accepted, c.done, c.dead, c.units];
         let (newest, before) = self.highest.entry(queue.id).or_default();
@@ -35,8 +35,7 @@ impl Counters {
         Ok(())
     }
 
-    /// Looks at the queue of a crawl that is over, which should have settled so many URLs and charged so many units and
-    /// bytes.
+    /// Checks the queue of a finished crawl against the expected totals.
     pub fn at_end(queue: &QueueInfo, urls: u64, units: u64, bytes: u64) -> Result<(), Violation> {
         let c = &queue.counters;
         if queue.state != QueueState::Finished {
@@ -45,7 +44,7 @@ impl Counters {
         if c.done + c.dead != c.accepted || (c.accepted, c.units, c.bytes) != (urls, units, bytes) {
             return Err(violation(
                 PROMISE,
-                format!("at the end, instead of {urls} URLs, {units} units and {bytes} bytes: {c:?}"),
+                format!("expected {urls} URLs, {units} units and {bytes} bytes at the end, found {c:?}"),
             ));
         }
         Ok(())

@@ -1,30 +1,46 @@
-//! The promises, one file each, checked from outside: on what was asked and answered, requested and delivered, and never on
-//! what the crawler says of itself. Numbers are those of the promises, which each file states.
+//! Invariants for the numbered promises in `docs/guarantees.md`. They observe commands, replies, requests and records, and
+//! never rely on the crawler's own reports.
 
 pub mod attempts;
 pub mod counters;
-pub mod pace;
+pub mod politeness;
+pub(crate) mod promise;
 pub mod records;
 pub mod repeats;
 pub mod replay;
 
-use std::any::Any;
+use std::{any::Any, fmt};
 
 use dolomedes_raft::{
     command::{Entry, Reply},
     machine::read::QueueInfo,
 };
 
+/// The former name of [`politeness`].
+#[deprecated(note = "renamed to `politeness`")]
+pub mod pace {
+    /// See [`super::politeness::Moment`].
+    pub type Moment = super::politeness::Moment;
+    /// The former name of [`super::politeness::Politeness`].
+    pub type Pace = super::politeness::Politeness;
+}
+
 /// A promise that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which one, by number and a word or two.
+    /// The promise's stable identifier, such as `8: one holder`. `Display` shows its title instead.
     pub promise: &'static str,
-    /// What was seen.
+    /// The evidence.
     pub text: String,
 }
 
-/// What a panic says.
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", promise::title(self.promise), self.text)
+    }
+}
+
+/// The message of a panic.
 pub fn text_of_panic(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -44,12 +60,12 @@ pub struct Checks {
     pub attempts: attempts::Attempts,
     /// Requests are repeated only for what was in flight.
     pub repeats: repeats::Repeats,
-    /// Replaying equals the first time.
+    /// Replay is deterministic.
     pub replay: replay::Replay,
 }
 
 impl Checks {
-    /// Takes in that an entry was applied; again after each crash that lost it. Returns whether it was for the first time.
+    /// Checks an applied or replayed entry. Returns whether it was applied for the first time.
     pub fn applied(
         &mut self,
         index: u64,

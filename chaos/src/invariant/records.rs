@@ -1,5 +1,4 @@
-//! Promises 2 and 6: each URL that can be reached has exactly one record, which says what became of it, and nothing else
-//! has one.
+//! Promises 2 and 6: each reachable URL has exactly one record with the expected outcome, and there are no others.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +7,7 @@ use crate::crawler::Expected;
 
 const PROMISE: &str = "6: one record per URL";
 
-/// Judges the records that are in a sink for good while the crawl goes on: none twice, none made up.
+/// Checks the durable records of a running crawl for duplicates and unexpected outcomes.
 pub fn so_far(
     records: &[(String, Expected)],
     truth: &BTreeMap<String, Expected>,
@@ -28,7 +27,7 @@ pub fn so_far(
     Ok(found)
 }
 
-/// Judges them when the crawl is over: none is missing either.
+/// Like [`so_far`], and also checks that no record is missing.
 pub fn at_end(records: &[(String, Expected)], truth: &BTreeMap<String, Expected>) -> Result<(), Violation> {
     let found = so_far(records, truth)?;
     match truth.keys().find(|url| !found.contains_key(*url)) {

@@ -1,6 +1,5 @@
-//! Promise 6, its cost: a crash can cost a repeated fetch, never more than the leases in flight. Each delivery of a message
-//! is requested at most once, and a message is delivered again only after a retry that was accepted, after it was given
-//! back, or after its lease was lost.
+//! Promise 6: a crash repeats fetches only for leased URLs. Each delivery is fetched at most once, and a message is
+//! redelivered only after an accepted retry, a release or a lost lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +10,13 @@ use super::{Violation, violation};
 
 const PROMISE: &str = "6: repeated fetches";
 
-/// See the module.
+/// Checks that every repeated fetch has a cause.
 #[derive(Debug, Default)]
 pub struct Repeats {
     urls: BTreeMap<MessageId, String>,
-    /// Who is leased, under what.
+    /// The fencing token of each leased message.
     held: BTreeMap<MessageId, Fence>,
-    /// Messages that may be delivered: never delivered yet, or open again.
+    /// Messages that are done or dead, and must not be delivered again.
     settled: BTreeSet<MessageId>,
     deliveries: BTreeMap<String, u32>,
     retries: BTreeMap<String, u32>,
@@ -26,7 +25,7 @@ pub struct Repeats {
 }
 
 impl Repeats {
-    /// Takes in a command and its reply, in the order of the log.
+    /// Observes a command and its reply, in log order.
     pub fn applied(&mut self, command: &Command, reply: &Reply) -> Result<(), Violation> {
         match (command, reply) {
             (Command::Attach { .. }, Reply::Attached(_)) => {
@@ -42,7 +41,10 @@ impl Repeats {
                         };
                         match self.held.insert(message.id, grant.lease.fence) {
                             Some(fence) if fence == grant.lease.fence => {
-                                return Err(violation(PROMISE, format!("{url} was granted twice at once")));
+                                return Err(violation(
+                                    PROMISE,
+                                    format!("{url} was delivered twice under one lease"),
+                                ));
                             }
                             Some(_) => self.lost += 1,
                             None => {}
@@ -50,7 +52,7 @@ impl Repeats {
                         if self.settled.contains(&message.id) {
                             return Err(violation(
                                 PROMISE,
-                                format!("{url} was granted after it was settled"),
+                                format!("{url} was delivered after it was completed"),
                             ));
                         }
                         *self.deliveries.entry(url.clone()).or_default() += 1;
@@ -87,7 +89,7 @@ impl Repeats {
         }
     }
 
-    /// Judges the requests that the servers saw. Returns how many were repeated for a lost lease.
+    /// Checks the requests that the servers received. Returns how many were repeated because of a lost lease.
     pub fn at_end(&self, requests: &BTreeMap<String, u32>) -> Result<u64, Violation> {
         let mut repeated = 0;
         for (url, &sent) in requests {

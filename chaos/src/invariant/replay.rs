@@ -1,12 +1,11 @@
-//! Promise 10, as far as one node can show it: replaying the log equals the first time. An entry that is applied again after
-//! a crash is the same entry and has the same replies. This is also what lets the other invariants look at each entry
-//! once.
+//! Promise 10 on a single node: an entry replayed after a crash is unchanged and produces the same replies. The other
+//! invariants therefore need to observe each entry only once.
 
 use dolomedes_raft::command::{Entry, Reply};
 
 use super::{Violation, violation};
 
-/// See the module.
+/// Compares replayed entries with their first application.
 #[derive(Debug, Default)]
 pub struct Replay {
     applied: Vec<(Entry, Vec<Reply>)>,
@@ -28,7 +27,7 @@ impl Replay {
             Some((first, answers)) => Err(violation(
                 "10: replay",
                 format!(
-                    "entry {index} was {first:?} with {answers:?}, and came again as {entry:?} with {replies:?}"
+                    "entry {index} was {first:?} with {answers:?}, but replayed as {entry:?} with {replies:?}"
                 ),
             )),
         }

@@ -1,5 +1,5 @@
-//! The simulated disk of one node: the engine in memory, and the crawler's files. Each durable step goes through the power
-//! supply, which may end between any two. What no sync covered is lost on a cut, as any suffix.
+//! The simulated disk of one node. Power can fail between any two durable steps, which loses a random suffix of the unsynced
+//! writes.
 
 use dolomedes_storage::{
     engine::{Batch, Durability, Engine},
@@ -10,7 +10,7 @@ use fastrand::Rng;
 use super::Stop;
 use crate::crawler::Files;
 
-/// What a power cut took.
+/// The data lost in a power cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lost {
     /// Writes of the engine.
@@ -21,7 +21,7 @@ pub struct Lost {
     pub delivered: u64,
 }
 
-/// See the module.
+/// The in-memory engine and the crawler's files.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     pub(super) engine: MemoryEngine,
@@ -41,7 +41,7 @@ impl Disk {
         Ok(self.engine.sync()?)
     }
 
-    /// Cuts the power: each file keeps what was synced and some of what was written behind it.
+    /// Cuts the power. Each file keeps its synced writes and a prefix of the rest.
     pub(super) fn crash(&mut self, rng: &mut Rng) -> Lost {
         let mut writes = 0;
         self.engine = self.engine.crash(|unsynced| {

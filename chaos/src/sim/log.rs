@@ -1,6 +1,5 @@
-//! The replicated log of a group with one voter: commands are gathered into entries, entries are written and synced in
-//! order, and only then applied by the real machine. A model of the glue around openraft (`dolomedes_raft::group`), of
-//! which only the promises to the machine are kept: order, durability before applying, and applying again after a restart.
+//! A model of `dolomedes_raft::group` with one voter, around the real state machine. Commands are batched into entries, which
+//! are synced in order before they are applied, and replayed after a restart.
 
 use std::{collections::VecDeque, ops::ControlFlow};
 
@@ -16,11 +15,11 @@ use super::{Stop, broken, disk::Disk};
 
 const GROUP: u32 = 1;
 const GENERATION: u64 = 0;
-/// The row that says up to where entries were applied.
+/// The row that stores the last applied index.
 const POSITION: &[u8] = b"P";
-/// Entries that are written and not yet synced at most.
-const IN_FLIGHT: usize = 3;
-/// Rows that the filter of known fingerprints is filled with in one step.
+/// The maximum number of unsynced entries.
+const MAX_IN_FLIGHT: usize = 3;
+/// Rows read per step when the Bloom filter is rebuilt.
 const FILTER_ROWS: usize = 4_096;
 
 /// An entry that was applied.
@@ -28,21 +27,21 @@ pub(super) struct Applied<W> {
     pub(super) index: u64,
     pub(super) entry: Entry,
     pub(super) replies: Vec<Reply>,
-    /// Who waits for the replies; nobody after a restart.
+    /// The waiters for the replies. Empty for a replayed entry.
     pub(super) waiting: Vec<W>,
 }
 
-/// See the module. `W` is who waits for a reply.
+/// The log and its state machine. `W` identifies the waiter for a reply.
 pub(super) struct Log<W> {
     machine: Machine,
     applied: u64,
     last: u64,
-    gathering: Vec<(Command, W)>,
+    pending: Vec<(Command, W)>,
     in_flight: VecDeque<Vec<W>>,
 }
 
 impl<W> Log<W> {
-    /// Opens what a disk holds. Entries behind the applied position are to be applied with [`Log::replay`].
+    /// Opens the log. Apply the entries after the last applied index with [`Log::replay`].
     pub(super) fn open(disk: &Disk) -> Result<Self, Stop> {
         let applied = match disk.engine.get(Family::Meta, POSITION)? {
             Some(bytes) => number(&bytes)?,
@@ -65,7 +64,7 @@ impl<W> Log<W> {
         while let Some(next) = machine.seen_filter().rebuild(&disk.engine, &cursor, FILTER_ROWS)? {
             cursor = next;
         }
-        Ok(Self { machine, applied, last, gathering: Vec::new(), in_flight: VecDeque::new() })
+        Ok(Self { machine, applied, last, pending: Vec::new(), in_flight: VecDeque::new() })
     }
 
     /// Applies the next entry that an earlier run had not, if there is one.
@@ -76,17 +75,17 @@ impl<W> Log<W> {
         self.apply(disk, Vec::new()).map(Some)
     }
 
-    /// Takes a command in.
+    /// Adds a command to the next entry.
     pub(super) fn submit(&mut self, command: Command, waiting: W) {
-        self.gathering.push((command, waiting));
+        self.pending.push((command, waiting));
     }
 
-    /// Writes the gathered commands as one entry, if there are any and there is room for it.
+    /// Writes the pending commands as one entry, unless too many entries are in flight.
     pub(super) fn propose(&mut self, disk: &mut Disk, stamp: u64) -> Result<bool, Stop> {
-        if self.gathering.is_empty() || self.in_flight.len() >= IN_FLIGHT {
+        if self.pending.is_empty() || self.in_flight.len() >= MAX_IN_FLIGHT {
             return Ok(false);
         }
-        let (commands, waiting) = std::mem::take(&mut self.gathering).into_iter().unzip();
+        let (commands, waiting) = std::mem::take(&mut self.pending).into_iter().unzip();
         let mut batch = Batch::new();
         let index = self.last + 1;
         batch.put(Family::Log, index.to_be_bytes(), encode_entry(&Entry { stamp, commands }));

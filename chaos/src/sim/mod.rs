@@ -1,8 +1,8 @@
-//! One crawl on simulated time, disk and web from one seed, with power cuts between any two durable steps. The real cores
-//! do the work (the machine, its codec, the crawl's window, pace, robots, spool records); the shells around them are modelled.
-//! Single-threaded, without clock or randomness of its own: a seed tells one story.
+//! The crawl simulator: one node with simulated time, disk and web, whose power can fail between any two durable steps. The
+//! state machine, codec, host scheduler, politeness, robots rules and spool records are real; their I/O shells are modelled.
+//! The seed determines the trace.
 //!
-//! Not here: openraft and networks between nodes, the real files of spool and sinks, HTML.
+//! It does not cover openraft, the network between nodes, HTML or the real spool and sink files.
 
 mod disk;
 mod log;
@@ -26,28 +26,28 @@ use crate::{
 /// Runs of the crawler in one simulation at most.
 const MAX_RUNS: u32 = 64;
 
-/// What happened in a simulation, to show that its faults did.
+/// How often each fault and rare path occurred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
-    /// URLs that were to be found.
+    /// Reachable URLs.
     pub urls: u64,
     /// Requests for pages.
     pub requests: u64,
     /// Requests that were repeated because a lease was lost.
     pub repeated: u64,
-    /// Power cuts in the midst of a run.
+    /// Power cuts that interrupted a run.
     pub cuts: u64,
     /// Power cuts while the data directory was opened.
     pub cuts_in_opening: u64,
-    /// What they took.
+    /// The data they lost.
     pub lost: Lost,
-    /// Spooled completions that were handed in again.
+    /// Spooled completions that were resubmitted.
     pub taken_up: u64,
     /// Results that were refused.
     pub refused: u64,
-    /// Clocks that were found to be wrong at a start.
+    /// Clock jumps between runs.
     pub clock_jumps: u64,
-    /// Disks that hung.
+    /// Disk stalls.
     pub stalls: u64,
     /// Simulated milliseconds.
     pub simulated_ms: u64,
@@ -77,22 +77,22 @@ impl fmt::Display for Coverage {
         writeln!(f, "  {} URLs, {} requests, {} of them repeated", self.urls, self.requests, self.repeated)?;
         writeln!(
             f,
-            "  {} power cuts, {} of them while opening; lost: {} writes, {} spooled and {} delivered records",
+            "  {} power cuts, {} of them during recovery; lost: {} writes, {} spooled and {} delivered records",
             self.cuts, self.cuts_in_opening, self.lost.writes, self.lost.spooled, self.lost.delivered
         )?;
         writeln!(
             f,
-            "  {} completions handed in again, {} results refused, {} wrong clocks, {} hung disks",
+            "  {} resubmitted completions, {} rejected results, {} clock jumps, {} disk stalls",
             self.taken_up, self.refused, self.clock_jumps, self.stalls
         )?;
         write!(f, "  {} simulated hours", self.simulated_ms / 3_600_000)
     }
 }
 
-/// A simulation that is over.
+/// The result of a simulation.
 #[derive(Debug)]
-pub struct Ended {
-    /// What happened, line by line.
+pub struct SimResult {
+    /// The trace, one line per event.
     pub story: Vec<String>,
     /// What it covered.
     pub coverage: Coverage,
@@ -102,30 +102,34 @@ pub struct Ended {
     pub violation: Option<Violation>,
 }
 
+/// The former name of [`SimResult`].
+#[deprecated(note = "renamed to `SimResult`")]
+pub type Ended = SimResult;
+
 /// Runs the simulation of `seed`.
-pub fn run(seed: u64, sabotage: Sabotage) -> Ended {
+pub fn run(seed: u64, sabotage: Sabotage) -> SimResult {
     run_with(seed, sabotage, &Faults::default())
 }
 
-/// The same with some of the seed's power cuts.
-pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> Ended {
+/// Like [`run`], but injects only the selected power cuts.
+pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> SimResult {
     let mut world = World::new(seed, sabotage);
     let planned = std::mem::take(&mut world.plan.cuts);
     let count = planned.len() as u32;
     world.plan.cuts =
         (0..).zip(planned).filter(|(number, _)| faults.happens(*number)).map(|(_, cut)| cut).collect();
-    let violation = match live(&mut world) {
+    let violation = match simulate(&mut world) {
         Ok(()) => None,
-        // `live` handles cuts; the last run has none.
-        Err(Stop::Cut) => Some(Violation { promise: "power", text: "it was cut out of turn".into() }),
+        // `simulate` handles all planned power cuts.
+        Err(Stop::Cut) => Some(Violation { promise: "power", text: "unplanned power cut".into() }),
         Err(Stop::Broken(violation)) => Some(violation),
     };
-    let (story, coverage) = world.end();
-    Ended { story, coverage, faults: count, violation }
+    let (trace, coverage) = world.end();
+    SimResult { story: trace, coverage, faults: count, violation }
 }
 
-/// One run of the crawler after another, until one finishes the crawl; then one more, which has nothing to do.
-fn live(world: &mut World) -> Result<(), Stop> {
+/// Restarts the crawler until the crawl finishes, then once more to check that nothing is left to do.
+fn simulate(world: &mut World) -> Result<(), Stop> {
     let mut cuts = std::mem::take(&mut world.plan.cuts).into_iter();
     let mut finished = false;
     for _ in 0..MAX_RUNS {
@@ -142,26 +146,26 @@ fn live(world: &mut World) -> Result<(), Stop> {
             node.run(world)
         });
         match ended {
-            Ok(()) if finished => return judge(world),
+            Ok(()) if finished => return check(world),
             Ok(()) => finished = true,
             Err(Stop::Cut) => world.coverage.cuts += 1,
             Err(broken) => return Err(broken),
         }
-        // A crawl that has ended is closed in order; what was not synced may be lost all the same.
+        // Unsynced writes can be lost even after a clean exit.
         world.crash();
     }
-    Err(broken("14: the end", format!("the crawl is not over after {MAX_RUNS} runs")))
+    Err(broken("14: the end", format!("the crawl did not finish within {MAX_RUNS} runs")))
 }
 
-fn judge(world: &mut World) -> Result<(), Stop> {
+fn check(world: &mut World) -> Result<(), Stop> {
     let delivered = world.disk.files.records()?;
     for queue in log::state(&world.disk).queues()? {
-        world.outside.judge(&delivered, &queue)?;
+        world.environment.check(&delivered, &queue)?;
     }
-    world.coverage.repeated = world.checks.repeats.at_end(&world.outside.web.requests)?;
-    world.coverage.urls = world.outside.truth.len() as u64;
-    world.coverage.requests = world.outside.web.requests.values().map(|&sent| u64::from(sent)).sum();
-    world.coverage.refused = world.outside.refused;
+    world.coverage.repeated = world.checks.repeats.at_end(&world.environment.web.requests)?;
+    world.coverage.urls = world.environment.truth.len() as u64;
+    world.coverage.requests = world.environment.web.requests.values().map(|&sent| u64::from(sent)).sum();
+    world.coverage.refused = world.environment.refused;
     world.coverage.simulated_ms = world.now;
     Ok(())
 }

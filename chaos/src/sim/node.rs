@@ -1,4 +1,4 @@
-//! One run of the simulated node: a crawler, and the log of the one group that it asks.
+//! The event loop of one run of the simulated node.
 
 use dolomedes::crawl::LEASE_TTL_MS;
 
@@ -8,7 +8,7 @@ use crate::crawler::{self, Crawler, End, Events, Waiter};
 /// The longest time that a sync of the log takes, unless the disk hangs.
 const SYNC_LOG_MS: u64 = 10;
 /// Simulated time in which every crawl must be over.
-const PATIENCE_MS: u64 = 24 * 3_600_000;
+const TIMEOUT_MS: u64 = 24 * 3_600_000;
 /// Events of one run at most.
 const MAX_EVENTS: u64 = 2_000_000;
 
@@ -19,15 +19,15 @@ enum Event {
     Cut,
     /// The oldest sync of the log is done.
     LogSynced,
-    /// The crawler wants to be looked at.
+    /// The crawler's timer fires.
     Wake,
-    /// It is the crawler's business.
+    /// An event that the crawler scheduled.
     Crawler(Box<crawler::Event>),
 }
 
-/// See the module.
+/// A crawler, its log and their pending events.
 pub(super) struct Node {
-    /// Nobody waits for the replies to what was submitted while the node was opened.
+    /// Commands submitted during recovery have no waiter.
     log: Log<Option<Waiter>>,
     crawler: Crawler,
     events: Events<Event>,
@@ -41,7 +41,7 @@ impl Node {
         Self { log, crawler, events: Events::default(), log_busy_until: 0, already_finished }
     }
 
-    /// Has the power cut at a moment.
+    /// Schedules a power cut.
     pub(super) fn cut_after(&mut self, world: &World, ms: u64) {
         self.events.push(world.now + ms, Event::Cut);
     }
@@ -61,18 +61,18 @@ impl Node {
             }
             let Some((at, event)) = self.events.pop() else { break };
             world.now = world.now.max(at);
-            if world.now > PATIENCE_MS || self.events.added() > MAX_EVENTS {
-                return Err(broken("14: the end", "the crawl goes on and on".to_owned()));
+            if world.now > TIMEOUT_MS || self.events.added() > MAX_EVENTS {
+                return Err(broken("14: the end", "the crawl does not terminate".to_owned()));
             }
             self.handle(world, event)?;
         }
-        world.tell("the crawl is over");
-        self.crawler.deliver(&mut world.here())
+        world.trace("the crawl has finished");
+        self.crawler.deliver(&mut world.context())
     }
 
     /// Does everything that can be done now.
     fn advance(&mut self, world: &mut World) -> Result<(), Stop> {
-        self.crawler.advance(&mut world.here())?;
+        self.crawler.advance(&mut world.context())?;
         for (command, waiter) in self.crawler.take_commands() {
             self.log.submit(command, Some(waiter));
         }
@@ -81,13 +81,13 @@ impl Node {
         }
         let stamp = world.stamp();
         while self.log.propose(&mut world.disk, stamp)? {
-            let rng = &mut world.outside.rng;
+            let rng = &mut world.environment.rng;
             let hangs = world.plan.stalls && rng.u16(..) < 200;
             let mut took_ms = rng.u64(1..=SYNC_LOG_MS);
             if hangs {
                 took_ms += rng.u64(LEASE_TTL_MS..=2 * LEASE_TTL_MS);
                 world.coverage.stalls += 1;
-                world.tell(&format!("the disk hangs for {took_ms} ms"));
+                world.trace(&format!("the disk stalls for {took_ms} ms"));
             }
             self.log_busy_until = self.log_busy_until.max(world.now) + took_ms;
             self.events.push(self.log_busy_until, Event::LogSynced);
@@ -99,13 +99,13 @@ impl Node {
         match event {
             Event::Cut => Err(Stop::Cut),
             Event::Wake => Ok(()),
-            Event::Crawler(event) => self.crawler.handle(&mut world.here(), *event),
+            Event::Crawler(event) => self.crawler.handle(&mut world.context(), *event),
             Event::LogSynced => {
                 let Some(applied) = self.log.flush(&mut world.disk)? else { return Ok(()) };
                 world.applied(applied.index, &applied.entry, &applied.replies)?;
                 for (reply, waiter) in applied.replies.into_iter().zip(applied.waiting) {
                     if let Some(waiter) = waiter {
-                        self.crawler.answered(&mut world.here(), reply, waiter)?;
+                        self.crawler.answered(&mut world.context(), reply, waiter)?;
                     }
                 }
                 Ok(())

@@ -1,6 +1,5 @@
-//! Opening the simulated node: the machine catches up with its log, the job is created once, and what an earlier run had
-//! spooled is taken up, in the order of `dolomedes::crawl::open`. One durable step after another, each of which a power
-//! cut may prevent.
+//! A model of `dolomedes::crawl::open`: replay the log, create or resume the job, and recover the spool. A power cut can
+//! interrupt any step.
 
 use bytes::Bytes;
 use dolomedes::{
@@ -22,39 +21,39 @@ use crate::crawler::{Crawler, MAX_ATTEMPTS, Waiter, message};
 const JOB: &str = "crawl";
 /// The worker number of the one node.
 const WORKER: u64 = 1;
-/// What the crawl loop has, too: far more than the cuts of one simulation.
+/// Crashes allowed per leased URL, far more than a simulation has.
 const MAX_LOST: u32 = 64;
-/// Failed probes of a host until it is given up.
+/// Failed probes after which a host is abandoned.
 const PROBES: u32 = 3;
 
 impl Node {
-    /// Opens what is on the disk.
+    /// Recovers the node from its disk.
     pub(super) fn open(world: &mut World) -> Result<Self, Stop> {
         let mut log = Log::open(&world.disk)?;
         while let Some(applied) = log.replay(&mut world.disk)? {
             world.applied(applied.index, &applied.entry, &applied.replies)?;
         }
         world.begin_stamps()?;
-        let (queue, before) = take_job(world, &mut log)?;
-        let attached = take_up(world, &mut log)?;
-        let seed = message(&world.outside.web.seed(), 0);
-        ask(world, &mut log, Command::Put { queue, messages: vec![seed] })?;
+        let (queue, before) = open_job(world, &mut log)?;
+        let attached = recover(world, &mut log)?;
+        let seed = message(&world.environment.web.seed(), 0);
+        submit(world, &mut log, Command::Put { queue, messages: vec![seed] })?;
         let state = log::state(&world.disk).queue(queue)?.map(|queue| queue.state);
         let finished = QueueState::Finished;
         let already_finished = before == Some(finished) && state == Some(finished);
         world.opening = false;
-        let window = Window::new(limits(world));
-        let crawler = Crawler::new(&world.here(), queue, &attached, window);
+        let scheduler = Window::new(limits(world));
+        let crawler = Crawler::new(&world.context(), queue, &attached, scheduler);
         Ok(Self::new(log, crawler, already_finished))
     }
 }
 
 /// Submits a command and waits for its reply.
-fn ask(world: &mut World, log: &mut Log<Option<Waiter>>, command: Command) -> Result<Reply, Stop> {
+fn submit(world: &mut World, log: &mut Log<Option<Waiter>>, command: Command) -> Result<Reply, Stop> {
     log.submit(command, None);
     let stamp = world.stamp();
     log.propose(&mut world.disk, stamp)?;
-    world.now += world.outside.rng.u64(1..=5);
+    world.now += world.environment.rng.u64(1..=5);
     let Some(mut applied) = log.flush(&mut world.disk)? else {
         return Err(broken("1: acknowledged", "an entry has vanished".into()));
     };
@@ -65,7 +64,7 @@ fn ask(world: &mut World, log: &mut Log<Option<Waiter>>, command: Command) -> Re
     }
 }
 
-fn take_job(world: &mut World, log: &mut Log<Option<Waiter>>) -> Result<(QueueId, Option<QueueState>), Stop> {
+fn open_job(world: &mut World, log: &mut Log<Option<Waiter>>) -> Result<(QueueId, Option<QueueState>), Stop> {
     let config = QueueConfig {
         max_attempts: MAX_ATTEMPTS,
         max_lost: u32::MAX,
@@ -82,20 +81,20 @@ fn take_job(world: &mut World, log: &mut Log<Option<Waiter>>) -> Result<(QueueId
     let stored = log::state(&world.disk).queue_by_name(JOB)?;
     let Some(queue) = stored else {
         let create = Command::CreateQueue { name: JOB.into(), config, spec: Bytes::new() };
-        return match ask(world, log, create)? {
+        return match submit(world, log, create)? {
             Reply::Queue { queue, .. } => Ok((queue, None)),
             other => Err(broken("2: jobs", format!("cannot create the job: {other:?}"))),
         };
     };
     let before = log::state(&world.disk).queue(queue)?.map(|queue| queue.state);
-    match ask(world, log, Command::ConfigureQueue { queue, config, spec: None })? {
+    match submit(world, log, Command::ConfigureQueue { queue, config, spec: None })? {
         Reply::Done => Ok((queue, before)),
-        other => Err(broken("2: jobs", format!("cannot go on with the job: {other:?}"))),
+        other => Err(broken("2: jobs", format!("cannot resume the job: {other:?}"))),
     }
 }
 
-/// Hands in again what was spooled and never judged, then begins a new incarnation.
-fn take_up(world: &mut World, log: &mut Log<Option<Waiter>>) -> Result<Attached, Stop> {
+/// Resubmits undecided completions, then attaches as a new incarnation.
+fn recover(world: &mut World, log: &mut Log<Option<Waiter>>) -> Result<Attached, Stop> {
     let judged_upto = log::state(&world.disk).consumer(WORKER)?.map_or(0, |consumer| consumer.judged_upto);
     let last = world.disk.files.last_sequence();
     if judged_upto > last {
@@ -103,18 +102,18 @@ fn take_up(world: &mut World, log: &mut Log<Option<Waiter>>) -> Result<Attached,
         return Err(broken("11: damage", text));
     }
     for sequence in judged_upto + 1..=last {
-        if world.outside.sabotage == Sabotage::NoTakeUp {
+        if world.environment.sabotage == Sabotage::NoTakeUp {
             break;
         }
         let Some(complete) = world.disk.files.complete_again(sequence)? else { continue };
-        let reply = ask(world, log, complete)?;
+        let reply = submit(world, log, complete)?;
         world.coverage.taken_up += 1;
-        world.tell(&format!("took up record {sequence}: {reply:?}"));
+        world.trace(&format!("recovered record {sequence}: {reply:?}"));
     }
-    let Reply::Attached(attached) = ask(world, log, Command::Attach { node: WORKER })? else {
+    let Reply::Attached(attached) = submit(world, log, Command::Attach { node: WORKER })? else {
         return Err(broken("5: incarnations", "cannot attach".into()));
     };
-    world.tell(&format!("attached: {attached:?}"));
+    world.trace(&format!("attached: {attached:?}"));
     Ok(attached)
 }
 

@@ -1,17 +1,17 @@
-//! What a seed decides before the crawl begins: its pace, and what will go wrong when.
+//! The crawl options and fault schedule, derived from the seed.
 
 use fastrand::Rng;
 
 /// When the power is cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cut {
-    /// After so many durable steps: between any two of them.
+    /// After this many durable steps.
     AfterSteps(u64),
-    /// So long after the start, whatever happens then.
+    /// This many milliseconds after the start.
     AfterMs(u64),
 }
 
-/// See the module.
+/// The parameters of one simulation.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) delay_ms: u64,
@@ -27,7 +27,7 @@ impl Plan {
     pub(super) fn new(mut rng: Rng) -> Self {
         let cuts = (0..rng.u32(2..=7)).map(|_| match rng.u8(..3) {
             0 => Cut::AfterMs(rng.u64(1..=40_000)),
-            // Opening and taking up is only a few steps.
+            // Recovery takes only a few steps, so aim some cuts at it.
             1 => Cut::AfterSteps(rng.u64(0..=20)),
             _ => Cut::AfterSteps(rng.u64(0..=300)),
         });

@@ -1,4 +1,4 @@
-//! What outlives a run of the crawler: time, the disk, the web, the invariants and the story that is told of it all.
+//! The state that survives a restart of the crawler: time, disk, web, invariants and trace.
 
 use dolomedes_raft::{
     command::{Entry, Reply},
@@ -8,10 +8,10 @@ use fastrand::Rng;
 
 use super::{Coverage, Sabotage, Stop, disk::Disk, log, plan::Plan};
 use crate::{
-    crawler::{Here, Outside, Web},
+    crawler::{Context, Environment, Web},
     invariant::{
         Checks,
-        pace::{Moment, Pace},
+        politeness::{Moment, Politeness},
     },
 };
 
@@ -21,24 +21,24 @@ const EPOCH_MS: u64 = 1_800_000_000_000;
 const LONGEST_OUTAGE_MS: u64 = 20_000;
 /// The longest time that a sync of the crawler's files takes.
 const SYNC_FILES_MS: u64 = 8;
-/// How far a clock is set forward at most while the power is out …
+/// The largest forward clock jump during an outage.
 const FORWARD_MS: u64 = 2 * 3_600_000;
-/// … and backward.
+/// The largest backward clock jump during an outage.
 const BACKWARD_MS: u64 = 48 * 3_600_000;
 
-/// See the module.
+/// The state of one crawl simulation.
 pub(super) struct World {
     /// True time in milliseconds.
     pub(super) now: u64,
     /// What the node's clock shows at true time 0.
     clock_base: u64,
-    /// What this run's node stamps entries with.
+    /// The source of entry timestamps in this run.
     stamps: Stamps,
     /// Which run of the crawler this is.
     pub(super) run: u32,
     pub(super) plan: Plan,
     pub(super) disk: Disk,
-    pub(super) outside: Outside,
+    pub(super) environment: Environment,
     pub(super) checks: Checks,
     pub(super) coverage: Coverage,
     /// Whether the crawler of this run is still opening its data directory.
@@ -52,7 +52,7 @@ impl World {
         let plan = Plan::new(rng.fork());
         // Leases run out while the disk hangs.
         let per_host = if plan.stalls { u32::MAX } else { plan.per_host };
-        let pace = Pace::new(plan.delay_ms, per_host, plan.per_host);
+        let politeness = Politeness::new(plan.delay_ms, per_host, plan.per_host);
         let mut stamps = Stamps::default();
         stamps.begin(0, EPOCH_MS, false);
         let mut world = Self {
@@ -61,24 +61,24 @@ impl World {
             stamps,
             run: 0,
             disk: Disk::default(),
-            outside: Outside::new(rng, sabotage, web, pace),
+            environment: Environment::new(rng, sabotage, web, politeness),
             plan,
             checks: Checks::default(),
             coverage: Coverage::default(),
             opening: true,
         };
-        world.tell(&format!("seed {seed}: {:?}", world.plan));
+        world.trace(&format!("seed {seed}: {:?}", world.plan));
         world
     }
 
-    /// What surrounds the node's crawler now.
-    pub(super) fn here(&mut self) -> Here<'_> {
-        Here {
+    /// The crawler's current context.
+    pub(super) fn context(&mut self) -> Context<'_> {
+        Context {
             at: self.moment(),
             now: self.clock(),
             files: &mut self.disk.files,
             sync_ms: SYNC_FILES_MS,
-            outside: &mut self.outside,
+            environment: &mut self.environment,
         }
     }
 
@@ -109,41 +109,41 @@ impl World {
         Moment { true_ms: self.now, clock_ms: self.clock(), run: self.run }
     }
 
-    pub(super) fn tell(&mut self, what: &str) {
-        self.outside.story.push((self.moment(), what.to_owned()));
+    pub(super) fn trace(&mut self, what: &str) {
+        self.environment.trace.push((self.moment(), what.to_owned()));
     }
 
     pub(super) fn begin_run(&mut self) {
         self.run += 1;
         self.opening = true;
-        self.tell("begins");
+        self.trace("starts");
     }
 
-    /// Cuts the power, and gives it back after a while.
+    /// Cuts the power and advances time to the end of the outage.
     pub(super) fn crash(&mut self) {
-        let lost = self.disk.crash(&mut self.outside.rng);
-        self.outside.pace.cut();
+        let lost = self.disk.crash(&mut self.environment.rng);
+        self.environment.politeness.cut();
         self.coverage.cuts_in_opening += u64::from(self.opening);
         self.coverage.lost.writes += lost.writes;
         self.coverage.lost.spooled += lost.spooled;
         self.coverage.lost.delivered += lost.delivered;
-        self.tell(&format!("power cut: {lost:?}"));
-        self.now += self.outside.rng.u64(1..=LONGEST_OUTAGE_MS);
-        let jump = match self.outside.rng.u8(..8) {
+        self.trace(&format!("power cut: {lost:?}"));
+        self.now += self.environment.rng.u64(1..=LONGEST_OUTAGE_MS);
+        let jump = match self.environment.rng.u8(..8) {
             0 => {
-                let forward = self.outside.rng.u64(1..=FORWARD_MS);
+                let forward = self.environment.rng.u64(1..=FORWARD_MS);
                 self.clock_base += forward;
                 format!("{forward} ms forward")
             }
             1 => {
-                let backward = self.outside.rng.u64(1..=BACKWARD_MS);
+                let backward = self.environment.rng.u64(1..=BACKWARD_MS);
                 self.clock_base -= backward;
                 format!("{backward} ms backward")
             }
             _ => return,
         };
         self.coverage.clock_jumps += 1;
-        self.tell(&format!("the clock was set {jump}"));
+        self.trace(&format!("the clock was set {jump}"));
     }
 
     /// An entry was applied.
@@ -157,10 +157,10 @@ impl World {
                 text.split([' ', '{']).next().unwrap_or_default().to_owned()
             })
             .collect();
-        self.tell(&format!("entry {index}: {}", kinds.join(", ")));
+        self.trace(&format!("entry {index}: {}", kinds.join(", ")));
         if self.checks.applied(index, entry, replies, &queues)? {
             for (command, reply) in entry.commands.iter().zip(replies) {
-                self.outside.pace.applied(command, reply);
+                self.environment.politeness.applied(command, reply);
             }
         }
         Ok(())
@@ -168,6 +168,6 @@ impl World {
 
     pub(super) fn end(self) -> (Vec<String>, Coverage) {
         let line = |(at, what): (Moment, String)| format!("{:>9} run {} {what}", at.true_ms, at.run);
-        (self.outside.story.into_iter().map(line).collect(), self.coverage)
+        (self.environment.trace.into_iter().map(line).collect(), self.coverage)
     }
 }

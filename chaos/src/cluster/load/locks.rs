@@ -1,4 +1,4 @@
-//! Clients that take turns at a lock and write a checkpoint under its guard, now and then after they have let go of it.
+//! Clients that compete for a lock and write a checkpoint with its fencing token, sometimes after releasing it.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -8,7 +8,7 @@ use std::{
 use dolomedes_raft::command::{Acquired, Command, Guard, Reply, SessionId};
 use tokio::time::sleep;
 
-use super::{Ending, REST, Saw};
+use super::{ClientHistory, Shutdown, THINK_TIME};
 use crate::{
     cluster::{Sabotage, client::Client, world::World},
     history::{Micros, locks::Guarded},
@@ -16,35 +16,35 @@ use crate::{
 };
 
 const LOCK: &str = "simulated";
-const TERM: Duration = Duration::from_secs(5);
+const SESSION_TTL: Duration = Duration::from_secs(5);
 
-pub(super) async fn hold(mut client: Client, ending: Arc<Ending>, number: u32) -> Saw {
+pub(super) async fn hold(mut client: Client, shutdown: Arc<Shutdown>, number: u32) -> ClientHistory {
     let mut writes = Vec::new();
     let mut session: Option<SessionId> = None;
-    // When it was asked to live on that it surely does.
+    // When the last acknowledged keepalive was sent.
     let mut kept = 0;
-    while !ending.stop.load(Relaxed) {
+    while !shutdown.stop.load(Relaxed) {
         let asked = client.world.now();
         let Some(mine) = session else {
-            let open = Command::OpenSession { ttl_ms: TERM.as_millis() as u64 };
-            if let Some(Reply::Session(opened)) = client.ask(&open).await {
+            let open = Command::OpenSession { ttl_ms: SESSION_TTL.as_millis() as u64 };
+            if let Some(Reply::Session(opened)) = client.submit(&open).await {
                 (session, kept) = (Some(opened), asked);
             }
             continue;
         };
-        // Asking again tells how it stands, and keeps the place in line.
+        // Repeating the request returns its status and keeps its position in the queue.
         let acquire = Command::Acquire { lock: LOCK.to_owned(), session: mine, wait: true };
-        let fence = match client.ask(&acquire).await {
+        let fence = match client.submit(&acquire).await {
             Some(Reply::Acquired(Acquired::Granted { fence })) => fence,
             Some(Reply::Acquired(_)) | None => {
                 let asked = client.world.now();
                 if let Some(Reply::Kept(alive)) =
-                    client.ask(&Command::KeepAlive { sessions: vec![mine] }).await
+                    client.submit(&Command::KeepAlive { sessions: vec![mine] }).await
                     && alive == [true]
                 {
                     kept = asked;
                 }
-                sleep(REST).await;
+                sleep(THINK_TIME).await;
                 continue;
             }
             Some(_) => {
@@ -57,21 +57,21 @@ pub(super) async fn hold(mut client: Client, ending: Arc<Ending>, number: u32) -
             writes.push(write(&mut client, number, fence, false).await);
         }
         let release = Command::Release { lock: LOCK.to_owned(), session: mine, fence: Some(fence) };
-        let released = matches!(client.ask(&release).await, Some(Reply::Released(_)));
+        let released = matches!(client.submit(&release).await, Some(Reply::Released(_)));
         if released && client.rng.u8(..4) == 0 {
             writes.push(write(&mut client, number, fence, true).await);
         }
-        sleep(REST).await;
+        sleep(THINK_TIME).await;
     }
-    Saw::Locks(writes)
+    ClientHistory::Locks(writes)
 }
 
-/// Checks that a session has had its time.
+/// Checks that a session did not expire before its TTL.
 fn ended(world: &World, session: SessionId, kept: Micros) {
     world.count("sessions that ended", 1);
     let lasted = Duration::from_micros(world.now().saturating_sub(kept));
-    if lasted < TERM {
-        let text = format!("session {session} was ended {lasted:?} after it was renewed for {TERM:?}");
+    if lasted < SESSION_TTL {
+        let text = format!("session {session} expired {lasted:?} after it was renewed for {SESSION_TTL:?}");
         world.broke(violation("8: a lease never ends early", text));
     }
 }
@@ -86,9 +86,9 @@ async fn write(client: &mut Client, number: u32, fence: u64, late: bool) -> Guar
         guard: (client.world.sabotage != Sabotage::NoFence).then_some(guard),
     };
     let asked = client.world.now();
-    let version = match client.ask(&write).await {
+    let version = match client.submit(&write).await {
         Some(Reply::Checkpoint { written: true, version }) => Some(version),
-        // The lock is lost, which the guard is for; or nobody knows.
+        // The fencing token was stale, or the outcome is unknown.
         _ => None,
     };
     Guarded { client: number, fence, late, version, span: client.span(asked) }

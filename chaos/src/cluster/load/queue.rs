@@ -12,9 +12,9 @@ use dolomedes_raft::command::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{Ending, REST, Saw, stuck};
+use super::{ClientHistory, Shutdown, THINK_TIME, stuck};
 use crate::{
-    cluster::{client::Client, world::PATIENCE},
+    cluster::{client::Client, world::TIMEOUT},
     history::queue::{Completion, Counts, Delivery, History, Put},
     invariant::Violation,
 };
@@ -24,11 +24,11 @@ const KEYS: u64 = 20;
 const LEASE: Duration = Duration::from_secs(2);
 const TOO_LONG: Duration = Duration::from_millis(2_500);
 
-/// Messages that all producers put, one in so many, and how long it is the same one, in microseconds.
+/// One message in `COMMON` has a fingerprint that all producers share for `COMMON_FOR` microseconds.
 const COMMON: u8 = 5;
 const COMMON_FOR: u64 = 300_000;
 
-/// A queue that takes so few messages is often full.
+/// A capacity at which the queue is often full.
 const SMALL: u64 = 12;
 
 pub(super) async fn create(client: &mut Client) -> Option<QueueId> {
@@ -47,65 +47,75 @@ pub(super) async fn create(client: &mut Client) -> Option<QueueId> {
         finishes: false,
     };
     let create = Command::CreateQueue { name: "simulated".to_owned(), config, spec: Bytes::new() };
-    match client.ask(&create).await {
+    match client.submit(&create).await {
         Some(Reply::Queue { queue, .. }) => Some(queue),
         _ => None,
     }
 }
 
-pub(super) async fn produce(mut client: Client, ending: Arc<Ending>, queue: QueueId, producer: u64) -> Saw {
+pub(super) async fn produce(
+    mut client: Client,
+    shutdown: Arc<Shutdown>,
+    queue: QueueId,
+    producer: u64,
+) -> ClientHistory {
     let mut history = History::default();
     let mut own = producer << 32;
-    while !ending.stop.load(Relaxed) {
+    while !shutdown.stop.load(Relaxed) {
         let is_common = client.rng.u8(..COMMON) == 0;
         own += 1;
         let number = if is_common { u64::MAX - client.world.now() / COMMON_FOR } else { own };
-        // A message is repeated under its fingerprint, under the command's number, or not at all.
-        let way = if is_common { 0 } else { client.rng.u8(..3) };
+        // A put is retried by fingerprint, retried as an idempotent request, or not retried.
+        let retry_mode = if is_common { 0 } else { client.rng.u8(..3) };
         let message = NewMessage {
             key: format!("key-{}", number % KEYS).into(),
             priority: client.rng.u8(..=9),
             delay_ms: if client.rng.u8(..10) == 0 { client.rng.u64(..2_000) } else { 0 },
-            fingerprint: (way == 0).then_some(u128::from(number)),
+            fingerprint: (retry_mode == 0).then_some(u128::from(number)),
             payload: number.to_be_bytes().to_vec().into(),
         };
         let put = Command::Put { queue, messages: vec![message] };
         let asked = client.world.now();
-        let reply = match way {
+        let reply = match retry_mode {
             0 => loop {
-                match client.ask(&put).await {
+                match client.submit(&put).await {
                     None if !client.world.is_broken() => {}
                     Some(Reply::Put(statuses)) if statuses == [PutStatus::Full] => {
                         client.world.count("times that a queue was full", 1);
-                        sleep(REST).await;
+                        sleep(THINK_TIME).await;
                     }
                     reply => break reply,
                 }
             },
-            1 => client.ask_once(put).await,
-            _ => client.ask(&put).await,
+            1 => client.submit_idempotent(put).await,
+            _ => client.submit(&put).await,
         };
         let acknowledged = match reply {
             Some(Reply::Put(statuses)) => match statuses[..] {
                 [PutStatus::Accepted] => true,
-                // Of a command that was repeated, or that somebody else was faster with.
-                [PutStatus::Duplicate] => way == 0,
+                // An earlier attempt or another producer enqueued it.
+                [PutStatus::Duplicate] => retry_mode == 0,
                 _ => false,
             },
             _ => false,
         };
         history.puts.push(Put { number, span: client.span(asked), acknowledged });
-        sleep(REST).await;
+        sleep(THINK_TIME).await;
     }
-    Saw::Queue(history)
+    ClientHistory::Queue(history)
 }
 
-pub(super) async fn consume(mut client: Client, ending: Arc<Ending>, queue: QueueId, worker: u64) -> Saw {
+pub(super) async fn consume(
+    mut client: Client,
+    shutdown: Arc<Shutdown>,
+    queue: QueueId,
+    worker: u64,
+) -> ClientHistory {
     let mut history = History::default();
     let mut attached: Option<Consumer> = None;
-    while !ending.drained.load(Relaxed) {
+    while !shutdown.drained.load(Relaxed) {
         let Some(consumer) = attached else {
-            if let Some(Reply::Attached(reply)) = client.ask(&Command::Attach { node: worker }).await {
+            if let Some(Reply::Attached(reply)) = client.submit(&Command::Attach { node: worker }).await {
                 attached = Some(reply.consumer);
             }
             continue;
@@ -119,15 +129,15 @@ pub(super) async fn consume(mut client: Client, ending: Arc<Ending>, queue: Queu
             ttl_ms: LEASE.as_millis() as u64,
         };
         let asked = client.world.now();
-        let Some(Reply::Claimed(Claimed { grants, .. })) = client.ask(&claim).await else {
-            // What was claimed is in nobody's hands: attaching anew gives it back.
+        let Some(Reply::Claimed(Claimed { grants, .. })) = client.submit(&claim).await else {
+            // The claim may have left orphaned leases. Attaching again ends them.
             attached = None;
             history.anew.push((worker, client.world.now()));
             continue;
         };
         let span = client.span(asked);
         if grants.is_empty() {
-            sleep(REST).await;
+            sleep(THINK_TIME).await;
             continue;
         }
         let (mut numbers, mut completions) = (Vec::new(), Vec::new());
@@ -151,7 +161,7 @@ pub(super) async fn consume(mut client: Client, ending: Arc<Ending>, queue: Queu
                     numbers.push(Some((number, attempt)));
                     Outcome::Done { units: 1, bytes: 0 }
                 };
-                // As the API hands it in.
+                // The same form as the API submits.
                 results.push(MessageResult { id: message.id, attempt: 0, outcome, sequence: 0 });
             }
             completions.push(Results { lease: grant.lease, results, pace: None, release: true });
@@ -161,7 +171,7 @@ pub(super) async fn consume(mut client: Client, ending: Arc<Ending>, queue: Queu
         }
         let asked = client.world.now();
         let complete = Command::Complete { queue, consumer, completions, released_upto: 0 };
-        let accepted: Vec<Option<bool>> = match client.ask(&complete).await {
+        let accepted: Vec<Option<bool>> = match client.submit(&complete).await {
             Some(Reply::Completed(verdicts)) => {
                 verdicts.into_iter().flat_map(|verdict| verdict.accepted).map(Some).collect()
             }
@@ -174,14 +184,14 @@ pub(super) async fn consume(mut client: Client, ending: Arc<Ending>, queue: Queu
             Some(Completion { number, attempt, span, accepted })
         });
         history.completions.extend(done);
-        sleep(REST).await;
+        sleep(THINK_TIME).await;
     }
-    Saw::Queue(history)
+    ClientHistory::Queue(history)
 }
 
 /// Waits until nothing is left in the queue.
 pub(super) async fn drained(client: &mut Client, queue: QueueId) -> Result<Counts, Violation> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut last = None;
     while Instant::now() < deadline {
         if let Some(Some(found)) = client.read(|state| state.queue(queue)).await {
@@ -191,7 +201,7 @@ pub(super) async fn drained(client: &mut Client, queue: QueueId) -> Result<Count
             }
             last = Some(counts);
         }
-        sleep(REST).await;
+        sleep(THINK_TIME).await;
     }
-    Err(stuck(format!("the queue is not worked off: {last:?}")))
+    Err(stuck(format!("the queue did not drain: {last:?}")))
 }

@@ -1,4 +1,4 @@
-//! Clients that read, write and swap keys of the registry, and others that watch them, now at one node and now at another.
+//! Clients that read, write and compare-and-swap registry keys, and watchers that keep switching nodes.
 
 use std::{
     ops::Range,
@@ -13,7 +13,7 @@ use dolomedes_raft::{
 };
 use tokio::time::sleep;
 
-use super::{Ending, REST, Saw as Any};
+use super::{ClientHistory as Any, Shutdown, THINK_TIME};
 use crate::{
     cluster::{Sabotage, client::Client},
     history::{
@@ -27,29 +27,29 @@ pub(super) const KEYS: usize = 2;
 const PREFIX: &str = "register/";
 /// Events that are read at once.
 const EVENTS: usize = 50;
-/// How long a watcher does not listen now and then.
+/// How long a watcher occasionally pauses.
 const LAZY: Duration = Duration::from_secs(4);
 
-/// What one client did, by register, and the writes that were acknowledged to it.
+/// One client's operations by register, and its acknowledged writes.
 #[derive(Default)]
-pub(super) struct Saw {
+pub(super) struct ClientHistory {
     pub(super) ops: Vec<(usize, Op)>,
     pub(super) written: Vec<Change>,
 }
 
-/// What a watcher heard.
+/// The changes that a watcher received.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct WatchHistory {
     pub(super) changes: Vec<Change>,
-    /// Revisions of which it heard that they are not kept any more.
+    /// The revisions reported as compacted.
     pub(super) gaps: Vec<Range<u64>>,
 }
 
-/// Has fewer events kept now and then than some watcher will need.
-pub(super) async fn forget_soon(client: &mut Client) {
+/// In half of the runs, shortens the change feed so that slow watchers hit compaction.
+pub(super) async fn limit_retention(client: &mut Client) {
     if client.rng.bool() {
         let retention = Retention { events: client.rng.u64(20..500), bytes: 1 << 20 };
-        client.ask(&Command::ConfigureFeed { retention }).await;
+        client.submit(&Command::ConfigureFeed { retention }).await;
     }
 }
 
@@ -65,26 +65,26 @@ fn bytes_of(value: u64) -> Bytes {
     value.to_be_bytes().to_vec().into()
 }
 
-pub(super) async fn write(mut client: Client, ending: Arc<Ending>, number: u64) -> Any {
-    let mut saw = Saw::default();
-    // What each register had when this client saw it last.
+pub(super) async fn write(mut client: Client, shutdown: Arc<Shutdown>, number: u64) -> Any {
+    let mut history = ClientHistory::default();
+    // The last value this client saw in each register.
     let mut last = [None; KEYS];
     let mut next = (number + 1) << 32;
-    while !ending.stop.load(Relaxed) {
+    while !shutdown.stop.load(Relaxed) {
         let key = client.rng.usize(..KEYS);
         next += 1;
         let asked = client.world.now();
         let (action, answered) = match (client.rng.u8(..3), last[key]) {
             (0, _) => match client.read(|state| state.registry_key(name(key).as_bytes())).await {
                 Some(found) => (Action::Read(found.map(|found| value_of(&found.value))), true),
-                // It says nothing.
+                // A failed read does not constrain the history.
                 None => continue,
             },
             (1, Some(from)) => {
                 let expected = Compare::Value { key: name(key).into(), value: bytes_of(from) };
                 match set(&mut client, key, next, vec![expected]).await {
                     Some(TxnReply::Written(revisions)) => {
-                        saw.written.push(change(key, next, &revisions));
+                        history.written.push(change(key, next, &revisions));
                         (Action::Swap(from, next), true)
                     }
                     Some(TxnReply::Failed { .. }) => (Action::NotSwapped(from), true),
@@ -93,7 +93,7 @@ pub(super) async fn write(mut client: Client, ending: Arc<Ending>, number: u64) 
             }
             _ => match set(&mut client, key, next, Vec::new()).await {
                 Some(TxnReply::Written(revisions)) => {
-                    saw.written.push(change(key, next, &revisions));
+                    history.written.push(change(key, next, &revisions));
                     (Action::Write(next), true)
                 }
                 _ => (Action::Write(next), false),
@@ -104,36 +104,37 @@ pub(super) async fn write(mut client: Client, ending: Arc<Ending>, number: u64) 
             Action::Write(value) | Action::Swap(_, value) => Some(value),
             Action::NotSwapped(_) => None,
         };
-        saw.ops.push((key, Op { span: client.span(asked), action, answered }));
-        sleep(REST).await;
+        history.ops.push((key, Op { span: client.span(asked), action, answered }));
+        sleep(THINK_TIME).await;
     }
-    Any::Registers(saw)
+    Any::Registers(history)
 }
 
 fn change(key: usize, value: u64, revisions: &[u64]) -> Change {
     Change { revision: revisions.first().copied().unwrap_or_default(), key: name(key), value }
 }
 
-/// `None`: it may have been written or not.
+/// Returns `None` if the outcome is unknown.
 async fn set(client: &mut Client, key: usize, value: u64, compare: Vec<Compare>) -> Option<TxnReply> {
     let set = RegistryOp::Set { key: name(key).into(), value: bytes_of(value), expect: None, session: None };
     let set = Command::Txn { compare, ops: vec![set] };
-    let reply = if client.rng.bool() { client.ask_once(set).await } else { client.ask(&set).await };
+    let reply =
+        if client.rng.bool() { client.submit_idempotent(set).await } else { client.submit(&set).await };
     match reply {
         Some(Reply::Txn(reply)) => Some(reply),
         _ => None,
     }
 }
 
-pub(super) async fn watch(mut client: Client, ending: Arc<Ending>) -> Any {
-    let mut told = Told::default();
+pub(super) async fn watch(mut client: Client, shutdown: Arc<Shutdown>) -> Any {
+    let mut watched = WatchHistory::default();
     let mut next = 1;
     loop {
-        let last = ending.last_change.load(Relaxed);
+        let last = shutdown.last_change.load(Relaxed);
         if last > 0 && next > last {
-            return Any::Watch(told);
+            return Any::Watch(watched);
         }
-        if let Some((group, life)) =
+        if let Some((group, incarnation)) =
             client.rng.choice(client.world.up()).and_then(|node| client.world.group(node))
         {
             let found = group.view(|reader, generation| {
@@ -144,16 +145,16 @@ pub(super) async fn watch(mut client: Client, ending: Arc<Ending>) -> Any {
                 };
                 state.events(from, &Feed::Registry(PREFIX.into()), EVENTS)
             });
-            // Of a node that has ended nothing is left to read.
-            match found.ok().filter(|_| client.world.is_up(life)) {
+            // Discard the result if the node has stopped.
+            match found.ok().filter(|_| client.world.is_up(incarnation)) {
                 Some(Events::Compacted { oldest }) => {
                     client.world.count("watches that came too late", 1);
-                    told.gaps.push(next..oldest);
+                    watched.gaps.push(next..oldest);
                     next = oldest;
                 }
                 Some(Events::Events { events, next: on, .. }) => {
                     next = on;
-                    told.changes.extend(events.into_iter().filter_map(|event| match event.change {
+                    watched.changes.extend(events.into_iter().filter_map(|event| match event.change {
                         Changed::Set { key, value, .. } => Some(Change {
                             revision: event.revision,
                             key: String::from_utf8_lossy(&key).into_owned(),
@@ -165,8 +166,8 @@ pub(super) async fn watch(mut client: Client, ending: Arc<Ending>) -> Any {
                 None => {}
             }
         }
-        // Some do not keep up.
+        // Fall behind occasionally.
         let lazy = client.rng.u8(..50) == 0;
-        sleep(if lazy { LAZY } else { REST }).await;
+        sleep(if lazy { LAZY } else { THINK_TIME }).await;
     }
 }

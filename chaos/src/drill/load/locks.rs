@@ -1,35 +1,35 @@
-//! Clients that take turns at a lock and write a checkpoint under its guard, now and then after they have let go of it.
+//! Clients that compete for a lock and write a checkpoint with its fencing token, sometimes after releasing it.
 
 use std::{sync::Arc, time::Duration};
 
 use dolomedes_netproto::wire::{ClientError, Session, v1};
 use tokio::time::sleep;
 
-use super::{Kind, REST, Saw, Shared};
+use super::{ClientHistory, Kind, Shared, THINK_TIME};
 use crate::history::locks::Guarded;
 
-const TERM: Duration = Duration::from_secs(5);
-const PATIENCE: Duration = Duration::from_secs(5);
-/// One turn in so many ends with a late write.
+const SESSION_TTL: Duration = Duration::from_secs(5);
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
+/// One turn in this many ends with a stale write.
 const LATE: u64 = 5;
 
-pub(super) async fn hold(shared: Arc<Shared>, client: u32) -> Result<Saw, ClientError> {
+pub(super) async fn hold(shared: Arc<Shared>, client: u32) -> Result<ClientHistory, ClientError> {
     let mut writes = Vec::new();
     let mut session: Option<Session> = None;
     let mut turns = 0_u64;
     while !shared.stopped() {
         let Some(mine) = &session else {
-            match shared.client.open_session(TERM).await {
+            match shared.client.open_session(SESSION_TTL).await {
                 Ok(opened) => session = Some(opened),
-                Err(error) if shared.is_open(&error) => {}
+                Err(error) if shared.is_indeterminate(&error) => {}
                 Err(error) => return Err(error),
             }
             continue;
         };
-        let lock = match mine.acquire(&shared.name, PATIENCE).await {
+        let lock = match mine.acquire(&shared.name, ACQUIRE_TIMEOUT).await {
             Ok(Some(lock)) => lock,
             Ok(None) => continue,
-            // The session may have ended meanwhile, which is no fault where nobody could keep it alive.
+            // The session may have expired, which is correct if its keepalives were blocked.
             Err(_) => {
                 session = None;
                 continue;
@@ -44,9 +44,9 @@ pub(super) async fn hold(shared: Arc<Shared>, client: u32) -> Result<Saw, Client
         if released.is_ok() && turns.is_multiple_of(LATE) {
             writes.push(write(&shared, client, fence, true).await?);
         }
-        sleep(REST).await;
+        sleep(THINK_TIME).await;
     }
-    Ok(Saw::Locks(writes))
+    Ok(ClientHistory::Locks(writes))
 }
 
 async fn write(shared: &Shared, client: u32, fence: u64, late: bool) -> Result<Guarded, ClientError> {
@@ -56,9 +56,9 @@ async fn write(shared: &Shared, client: u32, fence: u64, late: bool) -> Result<G
     let written = shared.client.set_checkpoint(&shared.name, Some(value), None, 1, Some(guard)).await;
     let version = match written {
         Ok(reply) => reply.written.then_some(reply.version),
-        // The lock is lost, which the guard is for.
+        // The fencing token was stale.
         Err(ClientError::Refused(_)) => None,
-        Err(error) if shared.is_open(&error) => None,
+        Err(error) if shared.is_indeterminate(&error) => None,
         Err(error) => return Err(error),
     };
     let span = shared.span(asked);

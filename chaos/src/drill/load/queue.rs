@@ -14,32 +14,32 @@ use dolomedes_netproto::wire::{
 };
 use tokio::time::sleep;
 
-use super::{Kind, REST, Saw, Shared};
+use super::{ClientHistory, Kind, Shared, THINK_TIME};
 use crate::history::queue::{Completion, Counts, Delivery, History, Put};
 
 /// How long a message is leased; some consumers take longer.
 const LEASE: Duration = Duration::from_secs(2);
 const TOO_LONG: Duration = Duration::from_millis(2_500);
-/// One claim in so many is held for too long.
+/// One claim in this many overruns its lease.
 const SLEEPERS: u64 = 100;
-/// One message in so many is one that all producers put, and so long it is the same, in microseconds.
+/// One message in `COMMON` has a deduplication id that all producers share for `COMMON_FOR` microseconds.
 const COMMON: u64 = 10;
 const COMMON_FOR: u64 = 100_000;
-/// Keys that the messages fall to.
+/// The number of distinct keys.
 const KEYS: u64 = 50;
 
-/// What somebody consumes, and how.
+/// The settings of a consumer.
 #[derive(Clone, Debug)]
 pub(super) struct Consumer {
     pub(super) queue: String,
     pub(super) number: u32,
-    /// Leased at once, at most: keys, and messages of each.
-    pub(super) most: (u32, u32),
-    /// What they say of each message.
+    /// The maximum keys per claim, and messages per key.
+    pub(super) claim_size: (u32, u32),
+    /// The result reported for every message.
     pub(super) outcome: Outcome,
 }
 
-pub(super) async fn produce(shared: Arc<Shared>, producer: u32) -> Result<Saw, ClientError> {
+pub(super) async fn produce(shared: Arc<Shared>, producer: u32) -> Result<ClientHistory, ClientError> {
     let mut history = History::default();
     let mut own = u64::from(producer) << 32;
     while !shared.stopped() {
@@ -58,11 +58,11 @@ pub(super) async fn produce(shared: Arc<Shared>, producer: u32) -> Result<Saw, C
         };
         let asked = shared.now();
         let acknowledged = match shared.client.put(&shared.name, vec![message]).await {
-            // Somebody else may have been faster.
+            // Another producer may have enqueued it first.
             Ok(statuses) => {
                 statuses == [v1::PutStatus::Accepted] || is_common && statuses == [v1::PutStatus::Duplicate]
             }
-            Err(error) if shared.is_open(&error) => false,
+            Err(error) if shared.is_indeterminate(&error) => false,
             Err(error) => return Err(error),
         };
         let span = shared.span(asked);
@@ -70,26 +70,26 @@ pub(super) async fn produce(shared: Arc<Shared>, producer: u32) -> Result<Saw, C
             shared.note(span.ended, Kind::Message);
         }
         history.puts.push(Put { number, span, acknowledged });
-        sleep(REST).await;
+        sleep(THINK_TIME).await;
     }
-    Ok(Saw::Queue(history))
+    Ok(ClientHistory::Queue(history))
 }
 
 pub(super) async fn consume(
     shared: Arc<Shared>,
     consumer: Consumer,
-    going_on: Arc<AtomicBool>,
-) -> Result<Saw, ClientError> {
+    running: Arc<AtomicBool>,
+) -> Result<ClientHistory, ClientError> {
     let client = &shared.client;
-    let Consumer { queue, number: consumer, most: (keys, per_key), outcome } = consumer;
+    let Consumer { queue, number: consumer, claim_size: (keys, per_key), outcome } = consumer;
     let mut history = History::default();
     let mut attached = None;
     let mut claims = u64::from(consumer) * SLEEPERS / 3;
-    while going_on.load(Relaxed) {
+    while running.load(Relaxed) {
         let Some(me) = attached else {
             match client.attach(&queue, u64::from(consumer) + 1).await {
                 Ok(me) => attached = Some(me),
-                Err(error) if shared.is_open(&error) => {}
+                Err(error) if shared.is_indeterminate(&error) => {}
                 Err(error) => return Err(error),
             }
             continue;
@@ -105,7 +105,7 @@ pub(super) async fn consume(
         let asked = shared.now();
         let grants = match client.claim(request).await {
             Ok(reply) => reply.grants,
-            Err(error) if shared.is_open(&error) => {
+            Err(error) if shared.is_indeterminate(&error) => {
                 attached = None;
                 history.anew.push((u64::from(consumer), shared.now()));
                 continue;
@@ -143,7 +143,7 @@ pub(super) async fn consume(
         let asked = shared.now();
         let accepted: Vec<Option<bool>> = match client.complete(&queue, me, completions).await {
             Ok(reply) => reply.verdicts.into_iter().flat_map(|verdict| verdict.accepted).map(Some).collect(),
-            Err(error) if shared.is_open(&error) => vec![None; numbers.len()],
+            Err(error) if shared.is_indeterminate(&error) => vec![None; numbers.len()],
             Err(error) => return Err(error),
         };
         let span = shared.span(asked);
@@ -151,11 +151,11 @@ pub(super) async fn consume(
         let done = done.map(|((number, attempt), accepted)| Completion { number, attempt, span, accepted });
         history.completions.extend(done);
     }
-    Ok(Saw::Queue(history))
+    Ok(ClientHistory::Queue(history))
 }
 
 /// Waits until nothing is left in a queue.
-pub(super) async fn drained(shared: &Shared, queue: &str, patience: Duration) -> Result<Counts, String> {
+pub(super) async fn drained(shared: &Shared, queue: &str, timeout: Duration) -> Result<Counts, String> {
     let begun = Instant::now();
     loop {
         let told = shared.client.describe_queue(queue).await.map_err(|error| error.to_string())?;
@@ -163,11 +163,8 @@ pub(super) async fn drained(shared: &Shared, queue: &str, patience: Duration) ->
         if counts.ready + counts.delayed + counts.leased == 0 {
             return Ok(Counts { accepted: counts.accepted, done: counts.done, dead: counts.dead });
         }
-        if begun.elapsed() > patience {
-            return Err(format!(
-                "queue `{queue}` was not worked off within {} s: {counts:?}",
-                patience.as_secs()
-            ));
+        if begun.elapsed() > timeout {
+            return Err(format!("queue `{queue}` did not drain within {} s: {counts:?}", timeout.as_secs()));
         }
         sleep(Duration::from_millis(50)).await;
     }

@@ -6,20 +6,20 @@ use bytes::Bytes;
 use dolomedes_netproto::wire::{ClientError, Watch, v1};
 use tokio::time::sleep;
 
-use super::{Kind, REST, Shared};
+use super::{Kind, Shared, THINK_TIME};
 use crate::history::{
     register::{Action, Op},
     watch::Change,
 };
 
-/// The key that is written last, so that the watcher knows when it has heard everything.
+/// The key that is written last, to tell the watcher to stop.
 const END: &str = "end";
 /// Registers.
 pub(super) const KEYS: usize = 3;
 
-/// What one client did, by register, and the writes that were acknowledged to it.
+/// One client's operations by register, and its acknowledged writes.
 #[derive(Debug, Default)]
-pub(super) struct Saw {
+pub(super) struct ClientHistory {
     pub(super) ops: Vec<(usize, Op)>,
     pub(super) written: Vec<Change>,
 }
@@ -36,10 +36,10 @@ fn bytes_of(value: u64) -> Bytes {
     value.to_be_bytes().to_vec().into()
 }
 
-pub(super) async fn write(shared: Arc<Shared>, client: u32) -> Result<super::Saw, ClientError> {
-    let mut saw = Saw::default();
+pub(super) async fn write(shared: Arc<Shared>, client: u32) -> Result<super::ClientHistory, ClientError> {
+    let mut history = ClientHistory::default();
     let mut rng = fastrand::Rng::with_seed(client.into());
-    // What each register had when this client saw it last.
+    // The last value this client saw in each register.
     let mut last = [None; KEYS];
     let mut next = (u64::from(client) + 1) << 32;
     while !shared.stopped() {
@@ -49,8 +49,8 @@ pub(super) async fn write(shared: Arc<Shared>, client: u32) -> Result<super::Saw
         let (action, answered) = match (rng.u8(..3), last[key]) {
             (0, _) => match shared.client.get_key(name(&shared, key)).await {
                 Ok(found) => (Action::Read(found.map(|found| value_of(&found.value))), true),
-                // It says nothing.
-                Err(error) if shared.is_open(&error) => continue,
+                // A failed read does not constrain the history.
+                Err(error) if shared.is_indeterminate(&error) => continue,
                 Err(error) => return Err(error),
             },
             (1, Some(from)) => {
@@ -59,7 +59,7 @@ pub(super) async fn write(shared: Arc<Shared>, client: u32) -> Result<super::Saw
                 match set(&shared, key, next, vec![condition]).await? {
                     None => (Action::Swap(from, next), false),
                     Some(reply) if reply.written => {
-                        saw.written.push(change(&shared, key, next, &reply));
+                        history.written.push(change(&shared, key, next, &reply));
                         (Action::Swap(from, next), true)
                     }
                     Some(_) => (Action::NotSwapped(from), true),
@@ -68,7 +68,7 @@ pub(super) async fn write(shared: Arc<Shared>, client: u32) -> Result<super::Saw
             _ => match set(&shared, key, next, Vec::new()).await? {
                 None => (Action::Write(next), false),
                 Some(reply) => {
-                    saw.written.push(change(&shared, key, next, &reply));
+                    history.written.push(change(&shared, key, next, &reply));
                     (Action::Write(next), true)
                 }
             },
@@ -82,17 +82,17 @@ pub(super) async fn write(shared: Arc<Shared>, client: u32) -> Result<super::Saw
             Action::Write(value) | Action::Swap(_, value) => Some(value),
             Action::NotSwapped(_) => None,
         };
-        saw.ops.push((key, Op { span, action, answered }));
-        sleep(REST).await;
+        history.ops.push((key, Op { span, action, answered }));
+        sleep(THINK_TIME).await;
     }
-    Ok(super::Saw::Registers(saw))
+    Ok(super::ClientHistory::Registers(history))
 }
 
 fn change(shared: &Shared, key: usize, value: u64, reply: &v1::TxnReply) -> Change {
     Change { revision: reply.revisions.first().copied().unwrap_or_default(), key: name(shared, key), value }
 }
 
-/// `None`: it may have been written or not.
+/// Returns `None` if the outcome is unknown.
 async fn set(
     shared: &Shared,
     key: usize,
@@ -103,12 +103,12 @@ async fn set(
     let operation = v1::Operation { operation: Some(v1::operation::Operation::Set(set)) };
     match shared.client.txn(conditions, vec![operation]).await {
         Ok(reply) => Ok(Some(reply)),
-        Err(error) if shared.is_open(&error) => Ok(None),
+        Err(error) if shared.is_indeterminate(&error) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// A watch from before the first write on.
+/// Opens the watch. Call this before the first write.
 pub(super) async fn watch(shared: &Shared) -> Result<Watch, ClientError> {
     shared.client.watch_keys(name(shared, ""), 0).await
 }
@@ -127,18 +127,21 @@ pub(super) async fn delete(shared: &Shared) -> Result<(), ClientError> {
     shared.client.txn(Vec::new(), keys.map(delete).collect()).await.map(drop)
 }
 
-/// Follows a watch up to the mark of the end.
-pub(super) async fn follow(shared: Arc<Shared>, mut watch: Watch) -> Result<super::Saw, ClientError> {
+/// Collects changes until the [`END`] key is written.
+pub(super) async fn follow(
+    shared: Arc<Shared>,
+    mut watch: Watch,
+) -> Result<super::ClientHistory, ClientError> {
     let mut told = Vec::new();
     loop {
         let changes = match watch.changes().await {
             Ok(changes) => changes,
-            Err(error) if shared.is_open(&error) => continue,
+            Err(error) if shared.is_indeterminate(&error) => continue,
             Err(error) => return Err(error),
         };
         for change in changes {
             if change.key.ends_with(END.as_bytes()) {
-                return Ok(super::Saw::Watch(told));
+                return Ok(super::ClientHistory::Watch(told));
             }
             let value = change.value.as_ref().map_or(0, value_of);
             let key = String::from_utf8_lossy(&change.key).into_owned();

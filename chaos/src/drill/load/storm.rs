@@ -1,5 +1,4 @@
-//! Much at once, on a queue of its own: messages that all become due in one moment, leases that all end, or dead letters that are all
-//! tried again.
+//! Bursts on a separate queue: many delays end, leases expire or dead letters are redriven at once.
 
 use std::{
     sync::{
@@ -15,55 +14,61 @@ use dolomedes_netproto::wire::{
 };
 use tokio::{task::JoinSet, time::sleep};
 
-use super::{DRAIN, Load, STORM, Seen, Shared, queue};
+use super::{DRAIN, Histories, Load, STORM, Shared, queue};
 use crate::{
-    drill::{Stop, plan::Much},
+    drill::{Stop, plan::StormKind},
     history::{Micros, queue::Put},
     invariant::Violation,
 };
 
-/// Who works it off.
+/// The number of consumers.
 const CONSUMERS: u32 = 4;
-/// What each of them leases at once: keys, and messages of each.
-const MOST: (u32, u32) = (128, 16);
-/// Keys that the messages fall to.
+/// The maximum keys per claim, and messages per key.
+const CLAIM_SIZE: (u32, u32) = (128, 16);
+/// The number of distinct keys.
 const KEYS: u32 = 1_000;
 /// Messages in a request.
 const BATCH: usize = 2_000;
-/// From the first message to the moment in which all are due.
+/// The time from the first put until all messages are due.
 const UNTIL_DUE: Duration = Duration::from_secs(10);
-/// So few at once, and with such pauses, that it goes on for as long as nodes are to die meanwhile.
+/// Redrive is throttled so that it lasts through the faults in `meanwhile`.
 const REDRIVEN_AT_ONCE: u32 = 10;
 const REDRIVEN_EVERY: Duration = Duration::from_millis(50);
 
-/// See the module.
+/// A prepared burst of messages.
 pub(in crate::drill) struct Storm {
     shared: Arc<Shared>,
     queue: String,
-    what: Much,
+    what: StormKind,
     puts: Vec<Put>,
-    /// Whether it is to pass as fast as it can.
-    pub(in crate::drill) hurries: Arc<AtomicBool>,
+    /// Set to end the throttling.
+    pub(in crate::drill) unthrottled: Arc<AtomicBool>,
 }
 
 impl Load {
-    /// Puts so many messages, none of which is to be worked on yet.
-    pub(in crate::drill) async fn gather(&self, what: Much, messages: u32) -> Result<Storm, Stop> {
+    /// Enqueues the messages and leaves them delayed, dead or leased.
+    pub(in crate::drill) async fn prepare_storm(
+        &self,
+        what: StormKind,
+        messages: u32,
+    ) -> Result<Storm, Stop> {
         let shared = self.shared.clone();
         shared.storms.store(true, Relaxed);
         let queue = shared.queue_of(STORM);
-        let mut storm = Storm { queue, shared, what, puts: Vec::new(), hurries: Arc::default() };
+        let mut storm = Storm { queue, shared, what, puts: Vec::new(), unthrottled: Arc::default() };
         let due = Instant::now() + UNTIL_DUE;
         let put = storm.put(messages, due).await;
-        put.map_err(|error| Stop::Broken(format!("nothing can be put: {error}")))?;
-        if what == Much::DeadLetters {
-            let reason = "a drill wants it dead".to_owned();
-            storm.work_off(Outcome::Dead(v1::GiveUp { reason })).await.map_err(Stop::Broken)?;
-        } else if what == Much::Abandoned {
+        put.map_err(|error| Stop::Broken(format!("cannot enqueue messages: {error}")))?;
+        if what == StormKind::DeadLetters {
+            let reason = "dead-lettered by a drill".to_owned();
+            storm.drain(Outcome::Dead(v1::GiveUp { reason })).await.map_err(Stop::Broken)?;
+        } else if what == StormKind::Abandoned {
             let leased = storm.abandon().await;
-            leased.map_err(|error| Stop::Broken(format!("nothing can be leased: {error}")))?;
+            leased.map_err(|error| Stop::Broken(format!("cannot lease messages: {error}")))?;
         } else if Instant::now() >= due {
-            return Err(Stop::NotHere(format!("{messages} messages cannot be put here before they are due")));
+            return Err(Stop::NotHere(format!(
+                "cannot enqueue {messages} messages before they are due; lower `messages`"
+            )));
         }
         Ok(storm)
     }
@@ -79,7 +84,7 @@ impl Storm {
             let message = |number: &u32| NewMessage {
                 key: (number % KEYS).to_be_bytes().to_vec().into(),
                 payload: u64::from(*number).to_be_bytes().to_vec().into(),
-                delay_ms: if self.what == Much::DueAtOnce { left.as_millis() as u64 } else { 0 },
+                delay_ms: if self.what == StormKind::DueAtOnce { left.as_millis() as u64 } else { 0 },
                 ..NewMessage::default()
             };
             let asked = self.shared.now();
@@ -95,9 +100,9 @@ impl Storm {
         Ok(())
     }
 
-    /// Leases everything, and does nothing with it.
+    /// Leases all messages and never completes them.
     async fn abandon(&self) -> Result<(), ClientError> {
-        // None of those who work it off later.
+        // Use a number that the later consumers do not.
         let consumer = self.shared.client.attach(&self.queue, u64::from(CONSUMERS) + 1).await?;
         let claim = v1::ClaimRequest {
             queue: self.queue.clone(),
@@ -111,28 +116,28 @@ impl Storm {
         Ok(())
     }
 
-    /// Has consumers say this of all messages, until nothing is left.
-    async fn work_off(&self, outcome: Outcome) -> Result<Seen, String> {
-        let going_on = Arc::new(AtomicBool::new(true));
+    /// Drains the queue, reporting `outcome` for every message.
+    async fn drain(&self, outcome: Outcome) -> Result<Histories, String> {
+        let running = Arc::new(AtomicBool::new(true));
         let mut consumers = JoinSet::new();
         for number in 0..CONSUMERS {
             let (queue, outcome) = (self.queue.clone(), outcome.clone());
-            let consumer = queue::Consumer { queue, number, most: MOST, outcome };
-            consumers.spawn(queue::consume(self.shared.clone(), consumer, going_on.clone()));
+            let consumer = queue::Consumer { queue, number, claim_size: CLAIM_SIZE, outcome };
+            consumers.spawn(queue::consume(self.shared.clone(), consumer, running.clone()));
         }
-        if self.what == Much::DeadLetters && matches!(outcome, Outcome::Done(_)) {
+        if self.what == StormKind::DeadLetters && matches!(outcome, Outcome::Done(_)) {
             self.redrive().await?;
         }
         let counts = queue::drained(&self.shared, &self.queue, UNTIL_DUE + DRAIN).await?;
-        going_on.store(false, Relaxed);
-        let mut seen = Seen { counts: Some(counts), ..Seen::default() };
+        running.store(false, Relaxed);
+        let mut seen = Histories { counts: Some(counts), ..Histories::default() };
         while let Some(ended) = consumers.join_next().await {
             seen.add(ended)?;
         }
         Ok(seen)
     }
 
-    /// Makes all dead letters ready again, a few at a time.
+    /// Redrives all dead letters in small batches.
     async fn redrive(&self) -> Result<(), String> {
         loop {
             let request = v1::RedriveRequest {
@@ -142,22 +147,22 @@ impl Storm {
             };
             match self.shared.client.redrive(request).await {
                 Ok(0) => return Ok(()),
-                Ok(_) if self.hurries.load(Relaxed) => {}
+                Ok(_) if self.unthrottled.load(Relaxed) => {}
                 Ok(_) => sleep(REDRIVEN_EVERY).await,
-                Err(error) if self.shared.is_open(&error) => {}
+                Err(error) if self.shared.is_indeterminate(&error) => {}
                 Err(error) => return Err(format!("dead letters cannot be redriven: {error}")),
             }
         }
     }
 
-    /// Lets it break loose, and works it off. Returns the promises that were broken, and when it was over.
+    /// Releases and consumes the messages. Returns the violations and the time it finished.
     pub(in crate::drill) async fn pass(mut self) -> Result<(Vec<Violation>, Micros), String> {
-        let mut seen = self.work_off(Outcome::Done(v1::Done {})).await?;
+        let mut seen = self.drain(Outcome::Done(v1::Done {})).await?;
         let over = self.shared.now();
         seen.queue.puts = std::mem::take(&mut self.puts);
         let dropped = self.shared.client.drop_queue(&self.queue).await;
         dropped.map_err(|error| format!("queue `{}` cannot be removed: {error}", self.queue))?;
         self.shared.storms.store(false, Relaxed);
-        Ok((seen.judge().0, over))
+        Ok((seen.check().0, over))
     }
 }

@@ -1,5 +1,5 @@
-/* Gives a process a time of day that is as many seconds off as its environment says. Why not libfaketime: it allocates memory when it is
-   first asked, which jemalloc does while it makes itself ready, and so both wait for each other. */
+/* Shifts the wall clock by DOLOMEDES_CLOCK_OFF_BY seconds. libfaketime cannot be used: it allocates on its first call,
+   which jemalloc makes during initialisation, and the two deadlock. */
 
 #include <stdlib.h>
 #include <sys/syscall.h>

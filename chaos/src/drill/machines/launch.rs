@@ -9,7 +9,7 @@ use std::{
 
 use dolomedes_tests::process::binary;
 
-use super::{Machines, Plan, Stop, not_here};
+use super::{Machines, Plan, Stop, unsupported};
 
 /// How new nodes are started.
 pub(super) struct Launch {
@@ -33,11 +33,11 @@ impl Launch {
     /// Stores the settings for the node that will use `dir`.
     pub(super) fn store(&self, dir: &Path) -> Result<(), Stop> {
         if let Some(old) = &self.old_binary {
-            std::os::unix::fs::symlink(old, binary_link(dir)).map_err(not_here)?;
+            std::os::unix::fs::symlink(old, binary_link(dir)).map_err(unsupported)?;
         }
         self.open_files
             .map_or(Ok(()), |limit| fs::write(limit_file(dir), limit.to_string()))
-            .map_err(not_here)
+            .map_err(unsupported)
     }
 }
 
@@ -74,7 +74,7 @@ impl Machines {
         let link = binary_link(&self.dir(node)?);
         if link.exists() {
             self.check_binary(node, &link)?;
-            fs::remove_file(link).map_err(not_here)?;
+            fs::remove_file(link).map_err(unsupported)?;
         }
         self.stop(node)?;
         self.start(node)?;
@@ -82,14 +82,14 @@ impl Machines {
     }
 
     fn check_binary(&mut self, node: u64, binary: &Path) -> Result<(), Stop> {
-        let binary = binary.canonicalize().map_err(not_here)?;
+        let binary = binary.canonicalize().map_err(unsupported)?;
         let process = self.process(node)?;
         if !process.is_running() {
             return Err(Stop::Broken(format!("node {node} has exited: {}", process.stderr())));
         }
         match process.has_loaded(&binary) {
             true => Ok(()),
-            false => Err(not_here(format!("node {node} does not run `{}`", binary.display()))),
+            false => Err(unsupported(format!("node {node} does not run `{}`", binary.display()))),
         }
     }
 }

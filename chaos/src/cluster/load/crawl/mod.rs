@@ -1,5 +1,5 @@
-//! A crawl by all nodes together: each has hosts granted to it through the cluster, as far as it reaches it, and keeps the records
-//! of the pages that it fetched. What a node had fetched that is lost is fetched again by others.
+//! A crawl shared by all nodes. Each leases hosts through the cluster and stores the records of the pages it fetches. The
+//! pages of a lost node are requeued.
 
 mod node;
 
@@ -21,55 +21,55 @@ use tokio::{
 };
 
 use self::node::Node;
-use super::{Ending, stuck};
+use super::{Shutdown, stuck};
 use crate::{
     cluster::{
         Sabotage,
         client::Client,
-        world::{PATIENCE, World},
+        world::{TIMEOUT, World},
     },
-    crawler::{self, MAX_ATTEMPTS, Outside, Stop, Web},
-    invariant::{Violation, pace::Pace, violation},
+    crawler::{self, Environment, MAX_ATTEMPTS, Stop, Web},
+    invariant::{Violation, politeness::Politeness, violation},
 };
 
-/// How many milliseconds a second of the web has, so that a crawl is over in a minute.
+/// The length of a second on the simulated web, shortened so that a crawl takes about a minute.
 const SECOND_MS: u64 = 100;
-/// So long a host that a dead node held is kept from the others.
+/// The TTL of a host lease.
 const LEASE_MS: u64 = 15_000;
-/// How often nodes look for work, and at the numbers of the job.
+/// How often nodes poll for work and job counters.
 const POLL: Duration = Duration::from_millis(500);
-/// How often it is looked which nodes there are.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often the set of running nodes is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The worker number of node 0; consumers of other queues have those below.
 const WORKERS: u64 = 1_000;
-/// Crashes at which a URL may be leased: far more than one simulation has.
+/// Crashes allowed per leased URL, far more than a simulation has.
 const MAX_LOST: u32 = 1_000;
-/// Failed probes of a host until it is given up.
+/// Failed probes after which a host is abandoned.
 const PROBES: u32 = 3;
-/// Messages that one command recalls: few, so that it takes several.
-const RECALLED_AT_ONCE: u32 = 10;
-/// How long the job remembers what is done: a node may be lost at any time.
+/// Messages requeued per command, few enough to need several commands.
+const REQUEUE_BATCH: u32 = 10;
+/// How long completed messages are kept, since a node can be lost at any time.
 const RETENTION_MS: u64 = 24 * 3_600_000;
 
-/// See the module.
+/// The state of the crawl that all nodes share.
 struct Crawl {
     world: Arc<World>,
     queue: QueueId,
     limits: WindowLimits,
-    outside: Mutex<Outside>,
-    /// Starts of nodes on which there is nothing to do.
-    resting: Mutex<BTreeSet<u64>>,
+    environment: Mutex<Environment>,
+    /// The incarnations that have no work.
+    idle_nodes: Mutex<BTreeSet<u64>>,
 }
 
-/// Crawls until nothing new is begun and every page has its record, and checks what there is then.
-pub(super) async fn crawl(mut client: Client, ending: Arc<Ending>) -> Result<(), Violation> {
+/// Runs the crawl until the workload stops and the job finishes, then checks its records.
+pub(super) async fn crawl(mut client: Client, shutdown: Arc<Shutdown>) -> Result<(), Violation> {
     let crawl = Arc::new(Crawl::create(&mut client).await?);
-    let judged = crawl.clone().run(&mut client, &ending).await;
-    let story = std::mem::take(&mut crawl.outside().story);
-    for (at, what) in story {
-        crawl.world.tell_of(1_000 * at.true_ms, format!("crawler {}: {what}", at.run));
+    let checked = crawl.clone().run(&mut client, &shutdown).await;
+    let trace = std::mem::take(&mut crawl.environment().trace);
+    for (at, what) in trace {
+        crawl.world.trace_at(1_000 * at.true_ms, format!("crawler {}: {what}", at.run));
     }
-    judged
+    checked
 }
 
 impl Crawl {
@@ -99,8 +99,8 @@ impl Crawl {
             Sabotage::LeasesBelieved => crawler::Sabotage::LeasesBelieved,
             _ => crawler::Sabotage::None,
         };
-        let pace = Pace::new(delay_ms, u32::MAX, limits.pace.per_host).by_rounded_clocks();
-        let outside = Outside::new(rng.fork(), sabotage, Web::new(rng.fork(), SECOND_MS), pace);
+        let pace = Politeness::new(delay_ms, u32::MAX, limits.pace.per_host).by_rounded_clocks();
+        let environment = Environment::new(rng.fork(), sabotage, Web::new(rng.fork(), SECOND_MS), pace);
         let config = QueueConfig {
             max_attempts: MAX_ATTEMPTS,
             max_lost: u32::MAX,
@@ -115,15 +115,16 @@ impl Crawl {
             finishes: true,
         };
         let create = Command::CreateQueue { name: "crawled".to_owned(), config, spec: Bytes::new() };
-        let Some(Reply::Queue { queue, .. }) = client.ask(&create).await else {
-            return Err(stuck("no job could be made".to_owned()));
+        let Some(Reply::Queue { queue, .. }) = client.submit(&create).await else {
+            return Err(stuck("cannot create the job".to_owned()));
         };
-        let (world, outside, resting) = (client.world.clone(), Mutex::new(outside), Mutex::default());
-        Ok(Self { world, queue, limits, outside, resting })
+        let (world, environment, idle_nodes) =
+            (client.world.clone(), Mutex::new(environment), Mutex::default());
+        Ok(Self { world, queue, limits, environment, idle_nodes })
     }
 
-    async fn run(self: Arc<Self>, client: &mut Client, ending: &Ending) -> Result<(), Violation> {
-        let (mut working, mut begun, mut recalled) = (JoinSet::new(), BTreeSet::new(), BTreeSet::new());
+    async fn run(self: Arc<Self>, client: &mut Client, shutdown: &Shutdown) -> Result<(), Violation> {
+        let (mut working, mut begun, mut requeued) = (JoinSet::new(), BTreeSet::new(), BTreeSet::new());
         let mut deadline = None;
         while !self.world.is_broken() {
             while let Some(ended) = working.try_join_next() {
@@ -131,83 +132,85 @@ impl Crawl {
             }
             for node in self.world.up() {
                 if let Some(node) = Node::new(&self, node)
-                    && begun.insert(node.life())
+                    && begun.insert(node.incarnation())
                 {
-                    working.spawn(node.attend());
+                    working.spawn(node.run());
                 }
             }
             for node in self.world.replaced() {
-                if self.world.sabotage != Sabotage::NothingRecalled && recalled.insert(node) {
-                    self.recall(client, node).await?;
+                if self.world.sabotage != Sabotage::NothingRecalled && requeued.insert(node) {
+                    self.requeue(client, node).await?;
                 }
             }
-            if ending.stop.load(Relaxed) {
+            if shutdown.stop.load(Relaxed) {
                 let job = client.read(|state| state.queue(self.queue)).await.flatten();
-                // None of them begins anything once the job is finished.
+                // No node starts new work once the job has finished.
                 if let Some(job) =
-                    job.as_ref().filter(|job| job.state == QueueState::Finished && self.all_rest())
+                    job.as_ref().filter(|job| job.state == QueueState::Finished && self.all_idle())
                 {
-                    return self.judge(job);
+                    return self.check(job);
                 }
-                if Instant::now() > *deadline.get_or_insert_with(|| Instant::now() + PATIENCE) {
+                if Instant::now() > *deadline.get_or_insert_with(|| Instant::now() + TIMEOUT) {
                     return Err(stuck(format!(
-                        "the crawl is not over after {} s: {job:?}",
-                        PATIENCE.as_secs()
+                        "the crawl did not finish within {} s: {job:?}",
+                        TIMEOUT.as_secs()
                     )));
                 }
             }
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
         }
         Ok(())
     }
 
-    fn outside(&self) -> MutexGuard<'_, Outside> {
-        self.outside.lock().unwrap_or_else(PoisonError::into_inner)
+    fn environment(&self) -> MutexGuard<'_, Environment> {
+        self.environment.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes whether there is nothing to do on a node, by its start.
-    fn rests(&self, life: u64, rests: bool) {
-        let mut resting = self.resting.lock().unwrap_or_else(PoisonError::into_inner);
-        if rests {
-            resting.insert(life)
+    /// Records whether an incarnation is idle.
+    fn set_idle(&self, incarnation: u64, idle: bool) {
+        let mut idle_nodes = self.idle_nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        if idle {
+            idle_nodes.insert(incarnation)
         } else {
-            resting.remove(&life)
+            idle_nodes.remove(&incarnation)
         };
     }
 
-    /// Whether all nodes are there and have nothing to do.
-    fn all_rest(&self) -> bool {
-        let resting = self.resting.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Whether all nodes are up and idle.
+    fn all_idle(&self) -> bool {
+        let idle_nodes = self.idle_nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let missing = !self.world.down().is_empty() || !self.world.lost().is_empty();
-        let rests = |node: u64| self.world.files(node).is_some_and(|(_, life)| resting.contains(&life));
-        !missing && self.world.up().into_iter().all(rests)
+        let idle = |node: u64| {
+            self.world.files(node).is_some_and(|(_, incarnation)| idle_nodes.contains(&incarnation))
+        };
+        !missing && self.world.up().into_iter().all(idle)
     }
 
-    /// Makes every page ready again that a node has completed which is gone with its records.
-    async fn recall(&self, client: &mut Client, node: u64) -> Result<(), Violation> {
+    /// Requeues the pages whose records were lost with a node.
+    async fn requeue(&self, client: &mut Client, node: u64) -> Result<(), Violation> {
         let (worker, mut next) = (WORKERS + node, Some(RecallFrom::default()));
-        // Whatever it may still hand in is refused from here on.
-        match client.insist(&Command::Attach { node: worker }).await {
+        // Fence out the node first, so that its completions in flight are rejected.
+        match client.submit_with_retries(&Command::Attach { node: worker }).await {
             Some(Reply::Attached(attached)) if attached.judged_upto == 0 => return Ok(()),
             _ => {}
         }
         while let Some(from) = next {
-            let recall = Command::Recall { queue: self.queue, worker, from, limit: RECALLED_AT_ONCE };
-            match client.insist(&recall).await {
+            let requeue = Command::Recall { queue: self.queue, worker, from, limit: REQUEUE_BATCH };
+            match client.submit_with_retries(&requeue).await {
                 Some(Reply::Recalled { moved, next: on }) => {
                     self.world.count("pages that were recalled", moved);
                     next = on;
                 }
                 other => {
-                    return Err(stuck(format!("the pages of node {node} cannot be recalled: {other:?}")));
+                    return Err(stuck(format!("cannot requeue the pages of node {node}: {other:?}")));
                 }
             }
         }
         Ok(())
     }
 
-    /// Checks the records of all nodes together, and the job's numbers.
-    fn judge(&self, job: &QueueInfo) -> Result<(), Violation> {
+    /// Checks the combined records of all nodes and the job's counters.
+    fn check(&self, job: &QueueInfo) -> Result<(), Violation> {
         let mut found = Vec::new();
         for (files, _) in self.world.up().into_iter().filter_map(|node| self.world.files(node)) {
             match files.lock().unwrap_or_else(PoisonError::into_inner).records() {
@@ -216,10 +219,10 @@ impl Crawl {
                 Err(Stop::Cut) => {}
             }
         }
-        let outside = self.outside();
-        outside.judge(&found, job)?;
+        let environment = self.environment();
+        environment.check(&found, job)?;
         self.world.count("pages with a record", found.len() as u64);
-        self.world.count("hosts that changed nodes", outside.moves);
+        self.world.count("hosts that changed nodes", environment.moves);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! One node's part of the crawl, in the order of `dolomedes::jobs` and `dolomedes::crawl`.
+//! One node's share of the crawl. Models `dolomedes::jobs` and `dolomedes::crawl`.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -15,58 +15,58 @@ use tokio::{task::JoinSet, time::sleep};
 use super::{Crawl, POLL, WORKERS};
 use crate::{
     cluster::{client::Client, world::Clock},
-    crawler::{Crawler, End, Event, Events, Files, Here, Stop, Waiter, broken, message},
-    invariant::{Violation, pace::Moment},
+    crawler::{Context, Crawler, End, Event, Events, Files, Stop, Waiter, broken, message},
+    invariant::{Violation, politeness::Moment},
 };
 
-/// Leases and holds are measured by clocks that go faster than right by one part of so many at most: so much may be missing.
+/// The clocks that measure leases and holds run fast by at most one part in this many.
 const DRIFT: u64 = 1_000;
 
 /// What the cluster has answered.
 enum Answer {
-    /// `reply`: `None` if nobody knows whether the command was carried out.
+    /// `reply` is `None` if the outcome is unknown.
     Replied { command: Command, waiter: Waiter, reply: Option<Reply> },
-    /// How the job stands.
-    Looked(Option<QueueInfo>),
+    /// The job's current state.
+    JobState(Option<QueueInfo>),
 }
 
-/// See the module. From one start of the node to its end.
+/// The crawler of one incarnation of a node.
 pub(super) struct Node {
     crawl: Arc<Crawl>,
     number: u64,
-    life: u64,
+    incarnation: u64,
     files: Arc<Mutex<Files>>,
     clock: Clock,
     client: Client,
 }
 
 impl Node {
-    /// `None`: it is not up.
+    /// Returns `None` if the node is down.
     pub(super) fn new(crawl: &Arc<Crawl>, number: u64) -> Option<Self> {
-        let (files, life) = crawl.world.files(number)?;
+        let (files, incarnation) = crawl.world.files(number)?;
         let clock = crawl.world.clock(number)?;
-        let client = Client::of(&crawl.world, number, life);
-        Some(Self { crawl: crawl.clone(), number, life, files, clock, client })
+        let client = Client::of(&crawl.world, number, incarnation);
+        Some(Self { crawl: crawl.clone(), number, incarnation, files, clock, client })
     }
 
-    /// Which start of any node it is.
-    pub(super) fn life(&self) -> u64 {
-        self.life
+    /// The incarnation number, unique across nodes.
+    pub(super) fn incarnation(&self) -> u64 {
+        self.incarnation
     }
 
     /// Works on the job whenever there is something to do, until the node ends.
-    pub(super) async fn attend(mut self) -> Result<(), Violation> {
+    pub(super) async fn run(mut self) -> Result<(), Violation> {
         while !self.client.has_ended() {
             match self.work().await {
                 Ok(Some(End::Finished)) => {}
-                Ok(Some(End::Anew)) => {
+                Ok(Some(End::Reattach)) => {
                     self.crawl.world.count("claims without an answer", 1);
                     continue;
                 }
                 Ok(None) | Err(Stop::Cut) => break,
                 Err(Stop::Broken(violation)) => return Err(violation),
             }
-            self.crawl.rests(self.life, true);
+            self.crawl.set_idle(self.incarnation, true);
             let queue = self.crawl.queue;
             while !self.client.has_ended() {
                 sleep(POLL).await;
@@ -75,7 +75,7 @@ impl Node {
                     break;
                 }
             }
-            self.crawl.rests(self.life, false);
+            self.crawl.set_idle(self.incarnation, false);
         }
         Ok(())
     }
@@ -84,15 +84,21 @@ impl Node {
         self.crawl.world.now() / 1_000
     }
 
-    /// Lets a crawler do something, here and now.
-    fn here<T>(&self, act: impl FnOnce(&mut Here<'_>) -> T) -> T {
+    /// Calls `act` with this node's current context.
+    fn context<T>(&self, act: impl FnOnce(&mut Context<'_>) -> T) -> T {
         let true_ms = self.now_ms();
-        let run = u32::try_from(self.life).unwrap_or(u32::MAX);
+        let run = u32::try_from(self.incarnation).unwrap_or(u32::MAX);
         let at = Moment { true_ms, clock_ms: true_ms + true_ms / DRIFT, run };
         let sync_ms = self.crawl.world.sync_ms(self.number);
-        let mut outside = self.crawl.outside();
+        let mut environment = self.crawl.environment();
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
-        act(&mut Here { at, now: (self.clock)(), files: &mut files, sync_ms, outside: &mut outside })
+        act(&mut Context {
+            at,
+            now: (self.clock)(),
+            files: &mut files,
+            sync_ms,
+            environment: &mut environment,
+        })
     }
 
     /// Works on the job until it is finished and every record of it delivered. `None`: the node has ended.
@@ -100,20 +106,20 @@ impl Node {
         let Some(mut crawler) = self.open().await? else { return Ok(None) };
         let mut events = Events::<Event>::default();
         let mut asked = JoinSet::new();
-        asked.spawn(self.look(Duration::ZERO));
+        asked.spawn(self.poll_job(Duration::ZERO));
         loop {
             let now = self.now_ms();
             while events.next_at().is_some_and(|at| at <= now)
                 && let Some((_, event)) = events.pop()
             {
-                self.here(|here| crawler.handle(here, event))?;
+                self.context(|context| crawler.handle(context, event))?;
             }
-            self.here(|here| crawler.advance(here))?;
+            self.context(|context| crawler.advance(context))?;
             if let Some(end) = crawler.end() {
-                return self.here(|here| crawler.deliver(here)).map(|()| Some(end));
+                return self.context(|context| crawler.deliver(context)).map(|()| Some(end));
             }
             for (command, waiter) in crawler.take_commands() {
-                asked.spawn(self.ask(command, waiter));
+                asked.spawn(self.submit(command, waiter));
             }
             for (at, event) in crawler.take_later() {
                 events.push(at, event);
@@ -130,49 +136,49 @@ impl Node {
             }
             match answer.transpose().map_err(|error| broken("nothing panics", error.to_string()))? {
                 None => {}
-                Some(Answer::Looked(job)) => {
+                Some(Answer::JobState(job)) => {
                     if let Some(job) = job {
                         let crawlers = self.crawl.world.up().len();
                         crawler.set_share(job.waiting_keys + job.leased_keys, crawlers);
                     }
-                    asked.spawn(self.look(POLL));
+                    asked.spawn(self.poll_job(POLL));
                 }
                 Some(Answer::Replied { command, waiter, reply: Some(reply) }) => {
-                    self.here(|here| {
-                        here.outside.pace.applied(&command, &reply);
-                        crawler.answered(here, reply, waiter)
+                    self.context(|context| {
+                        context.environment.politeness.applied(&command, &reply);
+                        crawler.answered(context, reply, waiter)
                     })?;
                 }
                 Some(Answer::Replied { reply: None, .. }) => {
-                    self.here(|here| crawler.claim_lost(here.now));
+                    self.context(|context| crawler.claim_lost(context.now));
                 }
             }
         }
     }
 
-    /// Has a command of the crawl carried out. All but claims are repeated until they were: what was granted twice would be lost once.
-    fn ask(&self, command: Command, waiter: Waiter) -> impl Future<Output = Answer> + Send + 'static {
-        let mut client = Client::of(&self.crawl.world, self.number, self.life);
+    /// Submits a command. All but claims are retried; a repeated claim would orphan the leases of the first.
+    fn submit(&self, command: Command, waiter: Waiter) -> impl Future<Output = Answer> + Send + 'static {
+        let mut client = Client::of(&self.crawl.world, self.number, self.incarnation);
         async move {
             let reply = match &waiter {
-                Waiter::Claimed { .. } => client.ask_for_long(&command).await,
-                _ => client.insist(&command).await,
+                Waiter::Claimed { .. } => client.submit_when_available(&command).await,
+                _ => client.submit_with_retries(&command).await,
             };
             Answer::Replied { command, waiter, reply }
         }
     }
 
-    /// Looks how the job stands, after a while.
-    fn look(&self, after: Duration) -> impl Future<Output = Answer> + Send + 'static {
-        let mut client = Client::of(&self.crawl.world, self.number, self.life);
+    /// Reads the job's state after a delay.
+    fn poll_job(&self, after: Duration) -> impl Future<Output = Answer> + Send + 'static {
+        let mut client = Client::of(&self.crawl.world, self.number, self.incarnation);
         let queue = self.crawl.queue;
         async move {
             sleep(after).await;
-            Answer::Looked(client.read(|state| state.queue(queue)).await.flatten())
+            Answer::JobState(client.read(|state| state.queue(queue)).await.flatten())
         }
     }
 
-    /// Takes up what an earlier start has left. `None`: the node has ended.
+    /// Recovers the previous incarnation's spool. Returns `None` if the node stops.
     async fn open(&mut self) -> Result<Option<Crawler>, Stop> {
         let worker = WORKERS + self.number;
         let judged_upto = loop {
@@ -182,7 +188,7 @@ impl Node {
                 None => {}
             }
         };
-        let last = self.here(|here| here.files.last_sequence());
+        let last = self.context(|context| context.files.last_sequence());
         if judged_upto > last {
             let text = format!(
                 "records up to {judged_upto} of node {} were acknowledged, but its spool ends at {last}",
@@ -191,25 +197,28 @@ impl Node {
             return Err(broken("11: damage", text));
         }
         for sequence in judged_upto + 1..=last {
-            let Some(complete) = self.here(|here| here.files.complete_again(sequence))? else { continue };
-            let Some(reply) = self.client.insist(&complete).await else { return Ok(None) };
-            self.here(|here| here.outside.pace.applied(&complete, &reply));
+            let Some(complete) = self.context(|context| context.files.complete_again(sequence))? else {
+                continue;
+            };
+            let Some(reply) = self.client.submit_with_retries(&complete).await else { return Ok(None) };
+            self.context(|context| context.environment.politeness.applied(&complete, &reply));
             self.crawl.world.count("completions handed in again", 1);
         }
-        let attached = match self.client.insist(&Command::Attach { node: worker }).await {
+        let attached = match self.client.submit_with_retries(&Command::Attach { node: worker }).await {
             Some(Reply::Attached(attached)) => attached,
             Some(other) => return Err(broken("5: incarnations", format!("cannot attach: {other:?}"))),
             None => return Ok(None),
         };
         let queue = self.crawl.queue;
-        let seed = self.here(|here| message(&here.outside.web.seed(), 0));
-        let Some(_) = self.client.insist(&Command::Put { queue, messages: vec![seed] }).await else {
+        let seed = self.context(|context| message(&context.environment.web.seed(), 0));
+        let Some(_) = self.client.submit_with_retries(&Command::Put { queue, messages: vec![seed] }).await
+        else {
             return Ok(None);
         };
-        Ok(self.here(|here| {
-            here.outside.story.push((here.at, format!("begins on node {}", self.number)));
-            let window = Window::new(WindowLimits { worker, ..self.crawl.limits.clone() });
-            Some(Crawler::new(here, queue, &attached, window))
+        Ok(self.context(|context| {
+            context.environment.trace.push((context.at, format!("starts on node {}", self.number)));
+            let scheduler = Window::new(WindowLimits { worker, ..self.crawl.limits.clone() });
+            Some(Crawler::new(context, queue, &attached, scheduler))
         }))
     }
 }

@@ -1,5 +1,4 @@
-//! What lies outside of crawlers: the web, those who watch it, and the story that is told of it all. Crawlers of one cluster share
-//! it.
+//! The environment of the simulated crawlers: the web, the politeness checker and the trace.
 
 use std::collections::BTreeMap;
 
@@ -10,52 +9,52 @@ use super::{Expected, Sabotage, files::Files, web::Web};
 use crate::invariant::{
     Violation,
     counters::Counters,
-    pace::{Moment, Pace},
+    politeness::{Moment, Politeness},
     records,
 };
 
-/// See the module.
-pub(crate) struct Outside {
+/// State shared by all crawlers of a simulation.
+pub(crate) struct Environment {
     pub(crate) rng: Rng,
     pub(crate) sabotage: Sabotage,
     pub(crate) web: Web,
-    /// Every URL that can be reached, with how it has to end.
+    /// The expected outcome of every reachable URL.
     pub(crate) truth: BTreeMap<String, Expected>,
-    /// Watches over politeness.
-    pub(crate) pace: Pace,
+    /// The politeness checker.
+    pub(crate) politeness: Politeness,
     /// Results that were refused.
     pub(crate) refused: u64,
-    /// How often a host was asked by another worker than before.
+    /// How often a host moved to another worker.
     pub(crate) moves: u64,
-    /// Who asked each host last.
-    askers: BTreeMap<String, u64>,
+    /// The last worker to fetch from each host.
+    owners: BTreeMap<String, u64>,
     /// What happened, and when.
-    pub(crate) story: Vec<(Moment, String)>,
+    pub(crate) trace: Vec<(Moment, String)>,
 }
 
-impl Outside {
-    pub(crate) fn new(rng: Rng, sabotage: Sabotage, web: Web, pace: Pace) -> Self {
+impl Environment {
+    pub(crate) fn new(rng: Rng, sabotage: Sabotage, web: Web, politeness: Politeness) -> Self {
         Self {
             rng,
             sabotage,
             truth: web.truth(),
             web,
-            pace,
+            politeness,
             refused: 0,
             moves: 0,
-            askers: BTreeMap::new(),
-            story: Vec::new(),
+            owners: BTreeMap::new(),
+            trace: Vec::new(),
         }
     }
 
-    /// Notes that a host is asked by this worker.
+    /// Records a worker's request to a host.
     pub(super) fn asked(&mut self, host: &str, worker: u64) {
-        let last = self.askers.insert(host.to_owned(), worker);
+        let last = self.owners.insert(host.to_owned(), worker);
         self.moves += u64::from(last.is_some_and(|last| last != worker));
     }
 
-    /// Checks what there is when a crawl is over: its records, and the numbers of its job.
-    pub(crate) fn judge(&self, found: &[(String, Expected)], job: &QueueInfo) -> Result<(), Violation> {
+    /// Checks the records and counters of a finished crawl.
+    pub(crate) fn check(&self, found: &[(String, Expected)], job: &QueueInfo) -> Result<(), Violation> {
         records::at_end(found, &self.truth)?;
         let sizes = self.truth.values().filter_map(|expected| match expected {
             Expected::Fetched(bytes) => Some(*bytes),
@@ -66,19 +65,19 @@ impl Outside {
     }
 }
 
-/// What surrounds a crawler at a moment.
-pub(crate) struct Here<'a> {
+/// The time, files and environment passed to each call of a crawler.
+pub(crate) struct Context<'a> {
     pub(crate) at: Moment,
     /// What the crawler's own clock shows.
     pub(crate) now: u64,
     pub(crate) files: &'a mut Files,
-    /// The longest time that a sync of them takes.
+    /// The maximum sync latency of `files`.
     pub(crate) sync_ms: u64,
-    pub(crate) outside: &'a mut Outside,
+    pub(crate) environment: &'a mut Environment,
 }
 
-impl Here<'_> {
-    pub(super) fn tell(&mut self, what: String) {
-        self.outside.story.push((self.at, what));
+impl Context<'_> {
+    pub(super) fn trace(&mut self, what: String) {
+        self.environment.trace.push((self.at, what));
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster that a drill did not start: somebody's own. What is done to its nodes is done by commands that its owner gives.
+//! Drills on an existing cluster. Faults are injected through shell commands (hooks) that the operator supplies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,33 +17,33 @@ use super::{
     plan::{Plan, read_text},
 };
 
-/// How long a command may take, and how long it has to end after that, in seconds.
-const PATIENCE: &str = "120";
+/// A hook's timeout, and the grace period before it is killed, in seconds.
+const HOOK_TIMEOUT: &str = "120";
 const GRACE: &str = "5";
-/// How long a node may take to be as a command should have made it.
-const SEEN: Duration = Duration::from_secs(60);
-/// How long one look at it may take.
-const LOOK: Duration = Duration::from_secs(1);
-/// Where an access token is looked for that no file has.
+/// How long a hook may take to have its effect.
+const EFFECT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout of one liveness probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The variable that holds the access token if there is no token file.
 const TOKEN: &str = "DOLOMEDES_TOKEN";
 
-/// Where such a cluster is, and how its nodes are dealt with.
+/// The addresses, credentials and hooks of an existing cluster.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct Elsewhere {
+pub struct ExternalCluster {
     /// Addresses of some of its members, `HOST:PORT`.
     to: Vec<String>,
-    /// A file with an access token. Without one, `DOLOMEDES_TOKEN` has it, or the cluster is insecure.
+    /// A file with an access token. Defaults to `DOLOMEDES_TOKEN`, or to none for an insecure cluster.
     #[serde(default)]
     token_file: Option<PathBuf>,
-    /// A shell command for each step that is to be possible. It finds `DOLOMEDES_NODE` (a number), `DOLOMEDES_ADDRESS` and
-    /// `DOLOMEDES_HOST` in its environment; `cut` and `heal` also `DOLOMEDES_FROM_NODE`, `DOLOMEDES_FROM_ADDRESS` and
-    /// `DOLOMEDES_FROM_HOST`: of whom the node is to hear nothing, or everything again.
+    /// A shell command for each supported step. `DOLOMEDES_NODE` (a number), `DOLOMEDES_ADDRESS` and `DOLOMEDES_HOST`
+    /// identify the target. For `cut` and `heal`, `DOLOMEDES_FROM_NODE`, `DOLOMEDES_FROM_ADDRESS` and `DOLOMEDES_FROM_HOST`
+    /// identify the peer whose traffic is blocked or unblocked.
     #[serde(default)]
     hooks: BTreeMap<Hook, String>,
 }
 
-/// What can be done to a node elsewhere; each is the step of its name.
+/// An action on an external node, named after the step it implements.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Hook {
@@ -70,20 +70,20 @@ impl Hook {
     }
 }
 
-/// Reads such a description.
+/// Reads a cluster description from a YAML file.
 ///
 /// # Errors
-/// What is wrong with it, and where.
-pub fn read(path: &Path) -> Result<Elsewhere, String> {
+/// If the file is unreadable or invalid. The message says where.
+pub fn read(path: &Path) -> Result<ExternalCluster, String> {
     serde_saphyr::from_str(&read_text(path)?).map_err(|error| format!("`{}`: {error}", path.display()))
 }
 
-impl Elsewhere {
-    /// The cluster as it is, if this plan is possible there.
+impl ExternalCluster {
+    /// Connects to the cluster, after checking that the plan can run on it.
     pub(super) fn cluster(&self, plan: &Plan) -> Result<Cluster, Stop> {
         let needed = plan.hooks().ok_or_else(|| {
-            let why = "it changes disks, members or single connections, which is only done to clusters that a drill starts itself";
-            Stop::NotHere(format!("this drill is not possible on a cluster that is there: {why}"))
+            let why = "hooks cannot perform all of its steps; omit `--on` (or `on:`) to use a local cluster";
+            Stop::NotHere(format!("this drill cannot run on an existing cluster: {why}"))
         })?;
         let missing: Vec<&str> =
             needed.into_iter().filter(|hook| !self.hooks.contains_key(hook)).map(Hook::name).collect();
@@ -95,58 +95,58 @@ impl Elsewhere {
             None => std::env::var(TOKEN).ok(),
         };
         let cluster = Cluster::elsewhere(&self.to, token.map(|token| token.trim().to_owned()));
-        let cluster =
-            cluster.map_err(|error| Stop::NotHere(format!("the cluster does not answer: {error}")))?;
+        let cluster = cluster.map_err(|error| Stop::NotHere(format!("cannot reach the cluster: {error}")))?;
         match cluster.nodes.iter().find(|node| !answers(&node.address)) {
             None => Ok(cluster),
             Some(node) => Err(Stop::NotHere(format!(
-                "node {} does not answer at {}: a drill begins with a whole cluster, all nodes of which are reached from here",
+                "cannot reach node {} at {}; every node must be up and reachable before a drill",
                 node.id, node.address
             ))),
         }
     }
 }
 
-/// Deals with the nodes of such a cluster. Dropped, it makes good what is still broken.
+/// Runs hooks, and undoes outstanding faults when dropped so that no exit path leaves the cluster damaged.
 #[derive(Debug)]
 pub(super) struct Hooks {
     commands: BTreeMap<Hook, String>,
-    /// What has to be done to make everything good.
+    /// The hooks that would undo the outstanding faults.
     open: BTreeSet<(Hook, Target)>,
 }
 
 /// A node by its number and address.
 pub(super) type Node = (u64, String);
 
-/// What is to be changed.
+/// What a hook acts on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
     /// A node.
     Node(Node),
-    /// What the second hears of the first.
-    Way(Node, Node),
+    /// Traffic from the first node to the second.
+    Link(Node, Node),
 }
 
-/// Whether a process is at work there: it has something to say even to nonsense.
+/// Whether a process is running at `address`. A frozen one accepts connections too, so this waits for a reaction to some
+/// bytes.
 fn answers(address: &str) -> bool {
     let reached = address.to_socket_addrs().ok();
-    let reach = |at| TcpStream::connect_timeout(&at, LOOK).ok();
+    let reach = |at| TcpStream::connect_timeout(&at, PROBE_TIMEOUT).ok();
     let Some(mut stream) = reached.and_then(|mut addresses| addresses.find_map(reach)) else {
         return false;
     };
     let said = stream
-        .set_read_timeout(Some(LOOK))
+        .set_read_timeout(Some(PROBE_TIMEOUT))
         .and_then(|()| stream.write_all(b"GET / HTTP/1.0\r\n\r\n"))
         .and_then(|()| stream.read(&mut [0; 1]));
     !said.is_err_and(|error| matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut))
 }
 
 impl Hooks {
-    pub(super) fn new(elsewhere: &Elsewhere) -> Self {
-        Self { commands: elsewhere.hooks.clone(), open: BTreeSet::new() }
+    pub(super) fn new(external: &ExternalCluster) -> Self {
+        Self { commands: external.hooks.clone(), open: BTreeSet::new() }
     }
 
-    /// Runs the command for this, and sees to it that it did what it has to.
+    /// Runs a hook and verifies its effect.
     pub(super) fn run(&mut self, hook: Hook, target: Target) -> Result<(), Stop> {
         let undo = match hook {
             Hook::Kill | Hook::Stop => Some(Hook::Start),
@@ -162,15 +162,15 @@ impl Hooks {
         Ok(())
     }
 
-    /// Makes all ways whole that were cut.
+    /// Heals all partitions.
     pub(super) fn heal(&mut self) -> Result<(), Stop> {
         let cut: Vec<Target> =
-            self.open.iter().filter(|(hook, _)| *hook == Hook::Heal).map(|(_, way)| way.clone()).collect();
-        cut.into_iter().try_for_each(|way| self.run(Hook::Heal, way))
+            self.open.iter().filter(|(hook, _)| *hook == Hook::Heal).map(|(_, pair)| pair.clone()).collect();
+        cut.into_iter().try_for_each(|pair| self.run(Hook::Heal, pair))
     }
 
-    /// Makes everything good that is still broken. Returns the nodes that were started.
-    pub(super) fn make_good(&mut self) -> Result<Vec<u64>, Stop> {
+    /// Undoes all outstanding faults. Returns the nodes that were restarted.
+    pub(super) fn undo_faults(&mut self) -> Result<Vec<u64>, Stop> {
         let mut started = Vec::new();
         for (hook, target) in self.open.clone() {
             self.run(hook, target.clone())?;
@@ -183,10 +183,10 @@ impl Hooks {
 
     fn command(&self, hook: Hook, target: &Target) -> Result<(), Stop> {
         let Some(text) = self.commands.get(&hook) else {
-            return Err(Stop::NotHere(format!("there is no hook `{}`", hook.name())));
+            return Err(Stop::NotHere(format!("the hook `{}` is not defined", hook.name())));
         };
         let mut command = Command::new("timeout");
-        command.args(["--kill-after", GRACE, PATIENCE, "sh", "-c", text]);
+        command.args(["--kill-after", GRACE, HOOK_TIMEOUT, "sh", "-c", text]);
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let mut name = |which: &str, (number, address): &Node| {
             let host =
@@ -198,7 +198,7 @@ impl Hooks {
         };
         match target {
             Target::Node(node) => name("", node),
-            Target::Way(from, to) => {
+            Target::Link(from, to) => {
                 name("FROM_", from);
                 name("", to);
             }
@@ -206,28 +206,27 @@ impl Hooks {
         let ended =
             command.status().map_err(|error| Stop::NotHere(format!("cannot run `timeout`: {error}")))?;
         match (ended.code(), target) {
-            (Some(0), Target::Node(node)) => saw(hook, node),
-            (Some(0), Target::Way(..)) => Ok(()),
+            (Some(0), Target::Node(node)) => wait_for_effect(hook, node),
+            (Some(0), Target::Link(..)) => Ok(()),
             (Some(124 | 137), _) => Err(Stop::NotHere(format!(
-                "`{text}` had not ended after {PATIENCE} s; what is to go on running belongs into the background"
+                "`{text}` timed out after {HOOK_TIMEOUT} s; start long-running processes in the background"
             ))),
             _ => Err(Stop::NotHere(format!("`{text}` failed: {ended}"))),
         }
     }
 }
 
-/// Waits until a node is as a command should have made it.
-fn saw(hook: Hook, (number, address): &Node) -> Result<(), Stop> {
+/// Waits until the node is up or down, as the hook requires.
+fn wait_for_effect(hook: Hook, (number, address): &Node) -> Result<(), Stop> {
     let wanted = matches!(hook, Hook::Start | Hook::Thaw);
-    let until = Instant::now() + SEEN;
+    let until = Instant::now() + EFFECT_TIMEOUT;
     while answers(address) != wanted {
         if Instant::now() > until {
             let how = if wanted { "does not answer" } else { "still answers" };
             let name = hook.name();
             return Err(Stop::NotHere(format!("after the hook `{name}`, node {number} {how} at {address}")));
         }
-        // Nobody tells when somebody's own node has changed: it is asked again until then.
-        std::thread::sleep(LOOK / 10);
+        std::thread::sleep(PROBE_TIMEOUT / 10);
     }
     Ok(())
 }
@@ -236,7 +235,7 @@ impl Drop for Hooks {
     fn drop(&mut self) {
         for (hook, target) in std::mem::take(&mut self.open) {
             if let Err(Stop::NotHere(error) | Stop::Broken(error)) = self.command(hook, &target) {
-                say(format_args!("dolomedes-chaos: {target:?} is left broken: {error}"));
+                say(format_args!("dolomedes-chaos: cannot undo the fault on {target:?}: {error}"));
             }
         }
     }

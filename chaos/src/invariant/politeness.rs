@@ -1,13 +1,13 @@
-//! Promise 4: no crash or restart makes two requests to a host come closer than its delay, and `Retry-After` is kept.
+//! Promise 4: the politeness delay and `Retry-After` hold across crashes and restarts.
 //!
-//! What a server said counts as soon as the crawler knows it, and across a crash once the completion that tells it was
-//! applied, as far as whoever watches hears of that. A wait is over when either the true time or the crawler's clock says so: that a clock was set forward while the
-//! power was out cannot be told from a longer outage.
+//! A server's instruction binds the crawler as soon as it arrives, and later incarnations once the completion that carries it
+//! is applied. A wait ends by true time or by the crawler's clock, whichever is first, because a forward jump during an
+//! outage looks like a longer outage.
 //!
-//! Whoever has lost a host begins no request to it once its next owner has.
+//! A host's former owner starts no request after the new owner has started one.
 //!
-//! The delay lies between requests as they go out. A wait is for requests that are begun after it is known: one whose
-//! connection was being opened already is under way.
+//! The delay is measured between the times requests are sent. `Retry-After` applies only to requests started after it
+//! arrived, not to those already connecting.
 
 use std::collections::BTreeMap;
 
@@ -54,14 +54,14 @@ struct Host {
     kept_delay_ms: u64,
     waits: Vec<Wait>,
     running: u32,
-    /// The newest lease under which it was asked, and the requests that run under it.
+    /// The newest fencing token used for a request, and the requests in flight under it.
     fence: Fence,
     leased: u32,
 }
 
-/// See the module.
+/// Checks the timing and concurrency of requests to each host.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct Politeness {
     delay_ms: u64,
     per_host: u32,
     per_lease: u32,
@@ -69,19 +69,19 @@ pub struct Pace {
     hosts: BTreeMap<String, Host>,
 }
 
-impl Pace {
-    /// The least time between two requests to a host, and how many of them may run at once: in all, and under one lease. One
-    /// that runs out under a request leaves the request running.
+impl Politeness {
+    /// Sets the delay and the concurrency limits per host and per lease. The limits differ because a request can outlive its
+    /// lease.
     pub fn new(delay_ms: u64, per_host: u32, per_lease: u32) -> Self {
         Self { delay_ms, per_host, per_lease, ..Self::default() }
     }
 
-    /// The same where clocks show whole milliseconds, each with a beginning of its own: one may be missing of a wait.
+    /// Tolerates waits that are one millisecond short, for clocks that round independently.
     pub fn by_rounded_clocks(self) -> Self {
         Self { rounding_ms: 1, ..self }
     }
 
-    /// A request to `host` is begun: first it needs a connection.
+    /// A request to `host` starts, before it has a connection.
     pub fn begin(&mut self, host: &str, fence: Option<Fence>, at: Moment) -> Result<(), Violation> {
         let record = self.hosts.entry(host.to_owned()).or_default();
         for wait in &record.waits {
@@ -97,7 +97,7 @@ impl Pace {
         if let Some(fence) = fence {
             if fence < record.fence {
                 let text = format!(
-                    "{host}: a request under lease {fence} at {at:?}, after one under {}",
+                    "{host}: a request with fencing token {fence} at {at:?}, after one with {}",
                     record.fence
                 );
                 return Err(violation(PROMISE, text));
@@ -107,27 +107,29 @@ impl Pace {
             }
             record.leased += 1;
             if record.leased > self.per_lease.max(1) {
-                let text = format!("{host}: {} requests run at once under lease {fence}", record.leased);
+                let text =
+                    format!("{host}: {} concurrent requests with fencing token {fence}", record.leased);
                 return Err(violation(PROMISE, text));
             }
         }
         record.running += 1;
         if record.running > self.per_host.max(1) {
-            return Err(violation(PROMISE, format!("{host}: {} requests run at once", record.running)));
+            return Err(violation(PROMISE, format!("{host}: {} concurrent requests", record.running)));
         }
         Ok(())
     }
 
-    /// The request begun last goes out.
+    /// The most recently started request is sent.
     pub fn sent(&mut self, host: &str, at: Moment) -> Result<(), Violation> {
         let floor_ms = self.delay_ms;
         let record = self.hosts.entry(host.to_owned()).or_default();
         if let Some(last) = record.last {
-            // From the last request on, even if that was the one for the robots.txt that asks for it.
+            // A crawl delay also counts from the request for the robots.txt that sets it, including one refetched after a
+            // crash.
             let known = record.crawl_delay.filter(|(_, run)| *run == at.run).map_or(0, |(ms, _)| ms);
             let needed = known.max(record.kept_delay_ms).max(floor_ms);
             if at.since(last) + self.rounding_ms < needed {
-                let text = format!("{host}: requests at {last:?} and {at:?}, {needed} ms apart at least");
+                let text = format!("{host}: requests at {last:?} and {at:?} are less than {needed} ms apart");
                 return Err(violation(PROMISE, text));
             }
         }
@@ -135,7 +137,7 @@ impl Pace {
         Ok(())
     }
 
-    /// A request to `host` has ended, which was begun under `fence`.
+    /// A request to `host` that started under `fence` has ended.
     pub fn end(&mut self, host: &str, fence: Option<Fence>) {
         if let Some(host) = self.hosts.get_mut(host) {
             host.running = host.running.saturating_sub(1);
@@ -143,7 +145,7 @@ impl Pace {
         }
     }
 
-    /// The power was cut: no request runs any more.
+    /// A power cut ends all requests.
     pub fn cut(&mut self) {
         self.hosts.values_mut().for_each(|host| (host.running, host.leased) = (0, 0));
     }
@@ -153,13 +155,13 @@ impl Pace {
         self.hosts.entry(host.to_owned()).or_default().crawl_delay = Some((delay_ms, run));
     }
 
-    /// The answer to the request for `message`, sent under `fence`, asks to wait.
+    /// The response for `message`, requested under `fence`, has a `Retry-After`.
     pub fn retry_after(&mut self, host: &str, message: MessageId, fence: Fence, wait_ms: u64, from: Moment) {
         let wait = Wait { from, wait_ms, message, fence, kept: false };
         self.hosts.entry(host.to_owned()).or_default().waits.push(wait);
     }
 
-    /// Takes in a command and its reply.
+    /// Observes a command and its reply.
     pub fn applied(&mut self, command: &Command, reply: &Reply) {
         let (Command::Complete { completions, .. }, Reply::Completed(verdicts)) = (command, reply) else {
             return;
