@@ -8,17 +8,18 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use dolomedes_raft::command::{
     Command, Completion, Consumer, LeaseRef, MessageId, MessageResult, NewMessage, Outcome, Pace, PutStatus,
     QueueId, Reply,
 };
 use dolomedes_storage::spool::Spool;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-use super::{frontier::Frontier, harvest::message_bytes, rules::Rules};
-use crate::{record::Envelope, sink::DeliveryHandle, totals::Class};
+use super::{frontier::Frontier, harvest::message_bytes, note::HostNote, rules::Rules};
+use crate::{record::Envelope, sink::Outputs, totals::Class};
 
 /// Results that one batch takes at most.
 const BATCH: usize = 512;
@@ -110,7 +111,8 @@ pub(super) struct Finisher {
     pub queue: QueueId,
     pub consumer: Consumer,
     pub rules: Arc<Rules>,
-    pub delivery: Arc<DeliveryHandle>,
+    pub delivery: Arc<Outputs>,
+    pub stop: CancellationToken,
 }
 
 struct Sequenced {
@@ -182,10 +184,12 @@ impl Finisher {
         next: &mpsc::Sender<Sequenced>,
     ) -> anyhow::Result<()> {
         while let Some((finished, grew)) = batches.blocking_recv() {
-            while spool.is_full() {
+            // A stopping crawl exceeds the limit by what is in flight, so that a sink that is down cannot hold it up.
+            while spool.is_full() && !self.stop.is_cancelled() {
+                self.delivery.progress.flush();
                 // The sinks are behind; if they have failed, waiting is in vain.
                 if let Some(failure) = self.delivery.failure() {
-                    return Err(anyhow!(failure).context("records cannot be delivered"));
+                    return Err(failure.context("records cannot be delivered"));
                 }
                 std::thread::sleep(FULL_WAIT);
             }
@@ -215,6 +219,8 @@ impl Finisher {
     }
 
     fn envelope(&self, result: &Finished, id: MessageId, record: Recorded) -> Envelope {
+        // Other host state can be learnt again after a crash, but a login cannot.
+        let has_cookies = |note: &bytes::Bytes| !HostNote::session(note).cookies.is_empty();
         Envelope {
             queue: self.queue,
             consumer: self.consumer,
@@ -223,7 +229,10 @@ impl Finisher {
             attempt: result.attempt,
             class: record.class,
             outcome: result.outcome.clone(),
-            pace: result.pace.as_ref().map(|pace| Pace { note: None, ..*pace }),
+            pace: result
+                .pace
+                .as_ref()
+                .map(|pace| Pace { note: pace.note.clone().filter(has_cookies), ..*pace }),
             line: record.line,
             exchange: record.exchange,
         }
@@ -259,7 +268,7 @@ impl Finisher {
             queue: self.queue,
             consumer: self.consumer,
             completions,
-            released_upto: self.delivery.released(),
+            released_upto: self.delivery.progress.released(),
         };
         let verdicts = match self.frontier.submit(command).await.context("cannot hand results in")? {
             Reply::Completed(verdicts) => verdicts,
@@ -274,9 +283,7 @@ impl Finisher {
                 .extend(judged.filter(|(sequence, _)| *sequence > 0).map(|(sequence, &ok)| (sequence, ok)));
             after.push((lease, verdict.stands, verdict.ready_left));
         }
-        self.delivery
-            .judge(records)
-            .map_err(|failure| anyhow!(failure).context("records cannot be delivered"))?;
+        self.delivery.judge(records).context("records cannot be delivered")?;
         Ok(after)
     }
 }
@@ -331,7 +338,7 @@ pub(super) async fn enqueue(
 }
 
 /// Cuts completions into commands that stay well below what one may have: notes are up to 64 KiB each.
-fn commands(completions: Vec<Completion>) -> Vec<Vec<Completion>> {
+pub(super) fn commands(completions: Vec<Completion>) -> Vec<Vec<Completion>> {
     /// Bytes of a result, about.
     const RESULT: usize = 300;
     let mut commands: Vec<Vec<Completion>> = Vec::new();

@@ -1,9 +1,9 @@
 //! Opening a job: the spool and the sinks; and taking up what an earlier run left unfinished, so that no record is repeated
 //! or lost. For an embedded node, the queue with its description, too.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{collections::HashSet, path::PathBuf, sync::Arc};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use dolomedes_raft::{
     command::{Attached, Command, Consumer, Counters, QueueConfig, QueueId, QueueState, Reply},
@@ -14,15 +14,21 @@ use dolomedes_raft::{
 use dolomedes_storage::{
     directory::DataDir,
     rocks::RocksOptions,
-    spool::{Spool, SpoolOptions, SpoolReader},
+    spool::{Spool, SpoolReader},
 };
 
-use super::{Ended, Stats, Summary, Watch, Worked, finish::enqueue, frontier::Frontier, rules::Rules};
+use super::{
+    Ended, Stats, Summary, Watch, Worked,
+    deliver::{Replica, Supervisor},
+    finish::{commands, enqueue},
+    frontier::Frontier,
+    rules::Rules,
+};
 use crate::{
     clock::Clock,
     config::{CrawlConfig, JobSpec},
     record::Envelope,
-    sink::{Delivery, DeliveryHandle, DeliveryOptions, Items, JsonLines, Marks, Sink, Warc, WarcOptions},
+    sink::{Items, JsonLines, Marks, Origin, Outputs, Sink, Warc, WarcOptions},
     totals::Class,
 };
 
@@ -34,7 +40,7 @@ pub(super) const WORKER: u64 = 1;
 const CAPACITY: u64 = 1 << 40;
 /// Bytes of seeds in a job's stored description, which has 1 MiB at most. Further seeds carry their own scope.
 const MAX_STORED_SEED_BYTES: usize = 768 << 10;
-/// Records handed in again by one command: they carry no notes, so it stays well below its bound.
+/// Records handed in again by one command at most.
 const TAKE_UP_RECORDS: usize = 512;
 /// Bytes of the spool that are read at once when it is taken up.
 const TAKE_UP_BYTES: usize = 4 << 20;
@@ -69,7 +75,7 @@ pub(crate) struct Taken {
 pub(super) struct Job {
     pub consumer: Consumer,
     pub spool: Spool,
-    pub delivery: DeliveryHandle,
+    pub supervisor: Supervisor,
     pub rules: Arc<Rules>,
     pub already_finished: bool,
 }
@@ -111,7 +117,7 @@ pub(super) async fn open(
     place: &Place,
     taken: Taken,
     config: &CrawlConfig,
-    watch: &Watch,
+    watch: &Arc<Watch>,
     clock: Clock,
 ) -> anyhow::Result<Job> {
     let Taken { queue, spec, before } = taken;
@@ -142,18 +148,33 @@ pub(super) async fn open(
         };
         sinks.push(Box::new(Warc::open(&config.job.out, &marks, warc)?));
     }
-    let (spool, recovered) = Spool::open(&place.spool, SpoolOptions::default())?;
-    if recovered.cut_bytes > 0 {
-        tracing::info!(bytes = recovered.cut_bytes, "cut an unfinished write off the spool");
+    let in_cluster = matches!(frontier, Frontier::Cluster(_));
+    let node = in_cluster.then(|| place.warc_name.clone());
+    let origin = Origin { job: place.job.clone(), node, spool: place.spool.clone() };
+    let (outputs, spool) = Outputs::open(config, origin, &marks, sinks)?;
+    watch.set_delivery(outputs.progress.clone());
+    for name in &outputs.late {
+        watch.notify(format!(
+            "warning: sink {name} gets only pages that are not fetched yet; use --fresh to start over"
+        ));
     }
-    let delivery = Delivery::new(spool.reader(), sinks, &marks, DeliveryOptions::default())?;
-    let first = delivery.next_seq();
-    let delivery = DeliveryHandle::spawn(delivery)?;
     hand_in_again(frontier, place, spool.reader(), spool.last_seq()).await?;
     if before.is_some() {
         watch.set_resumed(frontier.info(queue).await?.counters);
     }
-    let consumer = attach(frontier, place, spool.last_seq(), first, &delivery).await?;
+    let consumer = attach(frontier, place, spool.last_seq(), &outputs).await?;
+    let mut replica = None;
+    if in_cluster && config.sinks.covers(config.extract.rules.is_some(), config.job.warc) {
+        replica = Some(Replica::start(frontier, consumer, outputs.progress.remote_offset()).await?);
+    }
+    let supervisor = Supervisor {
+        outputs: Arc::new(outputs),
+        replica,
+        failing: HashSet::new(),
+        watch: watch.clone(),
+        job: place.job.clone(),
+        clock,
+    };
 
     let mut seeds = Vec::new();
     for seed in &config.job.seeds {
@@ -168,7 +189,7 @@ pub(super) async fn open(
     if state == QueueState::Finished && !already_finished {
         tracing::debug!("nothing is left to do");
     }
-    Ok(Job { consumer, spool, delivery, rules, already_finished })
+    Ok(Job { consumer, spool, supervisor, rules, already_finished })
 }
 
 fn year(clock: Clock) -> u16 {
@@ -230,7 +251,7 @@ pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Res
 /// Adds new seeds to the description as long as they fit.
 fn store_seeds(spec: &mut JobSpec, seeds: &[String]) {
     let json_bytes = |seed: &String| seed.len() + r#""","#.len();
-    let mut known: std::collections::HashSet<String> = spec.seeds.iter().cloned().collect();
+    let mut known: HashSet<String> = spec.seeds.iter().cloned().collect();
     let mut bytes: usize = spec.seeds.iter().map(json_bytes).sum();
     for seed in seeds {
         if bytes < MAX_STORED_SEED_BYTES && known.insert(seed.clone()) {
@@ -278,27 +299,30 @@ async fn hand_in_again(
             |a: &(u64, Envelope), b: &(u64, Envelope)| (a.1.queue, a.1.consumer) == (b.1.queue, b.1.consumer);
         for together in envelopes.chunk_by(alike).flat_map(|run| run.chunks(TAKE_UP_RECORDS)) {
             let Some((_, first)) = together.first() else { continue };
-            let command = Command::Complete {
-                queue: first.queue,
-                consumer: first.consumer,
-                completions: together.iter().map(|(seq, envelope)| envelope.completion(*seq)).collect(),
-                released_upto: 0,
-            };
-            // Refused as a whole under an epoch that was superseded: the receipt does not cover the records then, and
-            // they are not real.
-            frontier.submit(command).await.context("cannot hand in what an earlier run had finished")?;
+            for completions in
+                commands(together.iter().map(|(seq, envelope)| envelope.completion(*seq)).collect())
+            {
+                let command = Command::Complete {
+                    queue: first.queue,
+                    consumer: first.consumer,
+                    completions,
+                    released_upto: 0,
+                };
+                // Refused as a whole under an epoch that was superseded: the receipt does not cover the records then, and
+                // they are not real.
+                frontier.submit(command).await.context("cannot hand in what an earlier run had finished")?;
+            }
         }
     }
     Ok(())
 }
 
-/// Begins a new incarnation, whose receipt says which records of the spool, from `first` on, are real.
+/// Begins a new incarnation, whose receipt says which undelivered records of the spool are real.
 async fn attach(
     frontier: &Frontier,
     place: &Place,
     last_seq: u64,
-    first: u64,
-    delivery: &DeliveryHandle,
+    outputs: &Outputs,
 ) -> anyhow::Result<Consumer> {
     let attach = Command::Attach { node: place.worker };
     let reply = frontier.submit(attach).await.context("cannot attach to the job")?;
@@ -306,9 +330,10 @@ async fn attach(
         bail!("cannot attach to the job: {reply:?}");
     };
     tracing::info!(epoch = consumer.epoch, leases_ended, "attached");
-    let refused: std::collections::HashSet<u64> = refused.into_iter().collect();
+    let refused: HashSet<u64> = refused.into_iter().collect();
+    let first = outputs.progress.released() + 1;
     let verdicts = (first..=last_seq).map(|seq| (seq, seq <= judged_upto && !refused.contains(&seq)));
-    delivery.judge(verdicts).map_err(|failure| anyhow!(failure))?;
+    outputs.judge(verdicts.collect())?;
     Ok(consumer)
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::Context as _;
 
-use crate::sink::Marks;
+use crate::sink::{Marks, finished_files};
 
 /// A file below the job's OUT.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,6 +53,9 @@ pub(crate) fn deliverables(dir: &Path) -> anyhow::Result<Vec<Deliverable>> {
             let bytes = marked.get(&name).copied().unwrap_or(length);
             found.push(Deliverable { name, path, bytes });
         }
+    }
+    for (name, bytes) in finished_files(&sinks, &out)? {
+        found.push(Deliverable { path: out.join(&name), name, bytes });
     }
     found.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(found)

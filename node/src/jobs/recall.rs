@@ -11,7 +11,8 @@ use super::{Jobs, spec, worker};
 /// Messages that one command recalls at most.
 const AT_ONCE: u32 = 4_096;
 
-/// Makes every page ready again that `node` completed, in all jobs; returns how many. May be repeated.
+/// Makes every page ready again that `node` completed and did not deliver to remote sinks, in all jobs. Returns how many.
+/// May be repeated.
 pub(crate) async fn recall(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
     let mut recalled = 0;
     for group in jobs.node.queue_groups() {

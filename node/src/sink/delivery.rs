@@ -231,7 +231,7 @@ struct Desk {
     inbox: Mutex<Inbox>,
     to_thread: Condvar,
     to_callers: Condvar,
-    released: AtomicU64,
+    released: Arc<AtomicU64>,
 }
 
 impl Desk {
@@ -252,7 +252,8 @@ impl DeliveryHandle {
     /// Starts the thread.
     pub fn spawn(delivery: Delivery) -> Result<Self> {
         let inbox = Mutex::new(Inbox { totals: delivery.totals(), ..Inbox::default() });
-        let desk = Arc::new(Desk { inbox, released: delivery.released().into(), ..Desk::default() });
+        let desk =
+            Arc::new(Desk { inbox, released: Arc::new(delivery.released().into()), ..Desk::default() });
         let thread = {
             let desk = Arc::clone(&desk);
             std::thread::Builder::new()
@@ -290,6 +291,11 @@ impl DeliveryHandle {
     /// See [`Delivery::released`].
     pub fn released(&self) -> u64 {
         self.desk.released.load(Ordering::Acquire)
+    }
+
+    /// The same for an observer that must not keep the thread alive.
+    pub(super) fn offset(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.desk.released)
     }
 
     /// What the records delivered so far count up to.

@@ -129,6 +129,7 @@ impl Marks {
             return Err(locked.foreign());
         }
         let out = locked.path();
+        super::offset::discard(dir, out)?;
         for name in [super::items::NAME, jsonl::NAME, warc::NAME] {
             let paths = [marks.path(name), marks.off_path(name)];
             for path in &paths {

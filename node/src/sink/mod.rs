@@ -2,27 +2,53 @@
 //! accepted record of the spool once. Exactly once, also across crashes: a sink's mark says how long its files were when
 //! the record with a certain number had been written, and at start they are cut back to that.
 //!
+//! Each `--sink` is a `destination` behind a `pipeline` with its own thread, spool reader and `offset`. `outputs` joins
+//! both kinds.
+//!
 //! Not here: which records are accepted (the state machine says so) and what a record means ([`crate::record`]).
 
+mod batch;
+pub(crate) mod bench;
+mod catalog;
+mod clickhouse;
+mod csv;
 mod delivery;
+mod destination;
 mod head;
 mod items;
 mod jsonl;
 mod mark;
+mod offset;
 mod output;
+mod outputs;
 mod owner;
+mod parquet;
+mod pipeline;
+mod progress;
+mod s3;
+mod spec;
+mod stdout;
+mod table;
 #[cfg(test)]
 mod tests;
 mod warc;
 
 use std::path::PathBuf;
 
+pub(crate) use catalog::Catalog;
 pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
+pub(crate) use destination::{check_crawl, check_job};
 pub use head::{request_head, response_head};
 pub(crate) use items::Items;
 pub use jsonl::JsonLines;
 pub use mark::Marks;
+pub(crate) use offset::finished_files;
+pub(crate) use output::files_below;
+pub(crate) use outputs::{Origin, Outputs};
 pub(crate) use owner::OutDir;
+pub(crate) use progress::Progress;
+pub use progress::SinkStatus;
+pub use spec::SinkConfig;
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
 use crate::{record::Envelope, totals::Totals};

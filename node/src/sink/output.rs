@@ -181,3 +181,44 @@ pub(super) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<(
     make().map_err(|source| SinkError::io("write", path, source))?;
     path.parent().map_or(Ok(()), sync_dir)
 }
+
+/// Creates the directories that lead to the file `name` below `out`, durably.
+pub(super) fn create_parents(out: &Path, name: &str) -> Result<()> {
+    let path = out.join(name);
+    let Some(parent) = path.parent().filter(|parent| !parent.is_dir()) else { return Ok(()) };
+    create_dir(parent)?;
+    parent.ancestors().skip(1).take_while(|dir| dir.starts_with(out)).try_for_each(sync_dir)
+}
+
+/// Writes the file `name` below `out` atomically and durably. It is staged directly in `out` under the name of `sink`,
+/// where a reader of the target directory cannot see it.
+pub(super) fn publish(out: &Path, name: &str, sink: &str, bytes: &[u8]) -> Result<()> {
+    create_parents(out, name)?;
+    let (path, staged) = (out.join(name), out.join(format!(".dolomedes-{sink}")));
+    let write = || -> io::Result<()> {
+        let mut file = File::create(&staged)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(&staged, &path)
+    };
+    write().map_err(|source| SinkError::io("write", &path, source))?;
+    path.parent().map_or(Ok(()), sync_dir)
+}
+
+/// All files in `dir` and its subdirectories; none if it does not exist.
+pub(crate) fn files_below(dir: &Path) -> Result<Vec<PathBuf>> {
+    let failed = |source| SinkError::io("list the directory", dir, source);
+    let mut files = Vec::new();
+    if !dir.is_dir() {
+        return Ok(files);
+    }
+    for entry in fs::read_dir(dir).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        if entry.file_type().map_err(failed)?.is_dir() {
+            files.extend(files_below(&entry.path())?);
+        } else {
+            files.push(entry.path());
+        }
+    }
+    Ok(files)
+}

@@ -204,7 +204,14 @@ fn spool_has(dir: &Path, start: &[u8]) -> Option<bool> {
     Some(false)
 }
 
-fn read(path: &Path) -> Result<Option<String>> {
+/// Identifies the spool of the crawl of `marks`. Has 48 bits, which any JSON reader keeps exact.
+pub(super) fn stream_id(marks: &Marks) -> Result<i64> {
+    let path = marks.dir().join(ID_FILE);
+    let id = fs::read(&path).map_err(|source| SinkError::io("read", &path, source))?;
+    Ok((xxhash_rust::xxh3::xxh3_64(&id) >> 16).cast_signed())
+}
+
+pub(super) fn read(path: &Path) -> Result<Option<String>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -21,7 +21,7 @@ use std::{
 };
 
 use reader::{Shared, Span, State, file_name, sync_dir};
-pub use reader::{SpoolEntry, SpoolReader};
+pub use reader::{SpoolEntry, SpoolHold, SpoolReader};
 use segment::{HEADER, Header, RECORD_HEADER};
 
 use crate::{Error, Result};
@@ -251,6 +251,21 @@ impl Spool {
     /// Deletes the segments that hold only records up to `upto`.
     pub fn release(&mut self, upto: u64) -> Result<()> {
         self.shared.release(upto)
+    }
+
+    /// As [`release`](Self::release), but also deletes the last segment if all its records are released.
+    pub fn trim(&mut self, upto: u64) -> Result<()> {
+        if upto >= self.last_seq() && self.segment_bytes > HEADER as u64 {
+            self.rotate()?;
+        }
+        self.release(upto)
+    }
+
+    /// Keeps the records above `upto` until the hold has released them too.
+    pub fn hold(&self, upto: u64) -> SpoolHold {
+        let mut state = self.shared.state();
+        state.holds.push(upto);
+        SpoolHold { shared: Arc::clone(&self.shared), index: state.holds.len() - 1 }
     }
 
     fn check_usable(&self) -> Result<()> {

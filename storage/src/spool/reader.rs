@@ -36,6 +36,8 @@ pub(super) struct Span {
 pub(super) struct Shared {
     pub(super) dir: PathBuf,
     state: Mutex<State>,
+    /// Held while segments are deleted, which must happen in order.
+    deleting: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -46,12 +48,16 @@ pub(super) struct State {
     pub(super) last_seq: u64,
     /// Bytes of all segments, written or still buffered.
     pub(super) total_bytes: u64,
+    /// The lowest of `requested` and `holds`.
     pub(super) released_upto: u64,
+    pub(super) requested: u64,
+    /// The position of each [`SpoolHold`].
+    pub(super) holds: Vec<u64>,
 }
 
 impl Shared {
     pub(super) fn new(dir: &Path, state: State) -> Arc<Self> {
-        Arc::new(Self { dir: dir.to_path_buf(), state: Mutex::new(state) })
+        Arc::new(Self { dir: dir.to_path_buf(), state: Mutex::new(state), deleting: Mutex::default() })
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -68,10 +74,13 @@ impl Shared {
     }
 
     pub(super) fn release(&self, upto: u64) -> Result<()> {
+        let _deleting = self.deleting.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             let (path, bytes) = {
                 let mut state = self.state();
-                state.released_upto = state.released_upto.max(upto.min(state.last_seq));
+                state.requested = state.requested.max(upto.min(state.last_seq));
+                let allowed = state.holds.iter().copied().fold(state.requested, u64::min);
+                state.released_upto = state.released_upto.max(allowed);
                 match (state.segments.front().copied(), state.segments.get(1).copied()) {
                     (Some(oldest), Some(next)) if next.first <= state.released_upto.saturating_add(1) => {
                         state.segments.pop_front();
@@ -86,6 +95,22 @@ impl Shared {
             // One by one and in order, so that a crash leaves no gap between the segments that remain.
             sync_dir(&self.dir)?;
         }
+    }
+}
+
+/// Keeps the records above a position from being deleted, for a consumer with its own offset. It lasts as long as the
+/// spool is open, even if it is dropped.
+#[derive(Debug)]
+pub struct SpoolHold {
+    pub(super) shared: Arc<Shared>,
+    pub(super) index: usize,
+}
+
+impl SpoolHold {
+    /// Moves the position to `upto`, and deletes the released segments that no other hold keeps.
+    pub fn release(&mut self, upto: u64) -> Result<()> {
+        self.shared.state().holds[self.index] = upto;
+        self.shared.release(0)
     }
 }
 
@@ -121,6 +146,11 @@ impl SpoolReader {
     /// The greatest sequence number on stable storage: what can be read.
     pub fn synced_upto(&self) -> u64 {
         self.shared.state().synced_upto
+    }
+
+    /// The size of all segments in bytes.
+    pub fn total_bytes(&self) -> u64 {
+        self.shared.state().total_bytes
     }
 
     /// Records `from` to `upto` as far as they are on stable storage, in order, at least one if there is one. Ends where

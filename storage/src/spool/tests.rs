@@ -313,3 +313,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_hold_keeps_records_and_trimming_frees_the_last_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = SpoolOptions { segment_bytes: 1, ..SpoolOptions::default() };
+    let (mut spool, _) = Spool::open(dir.path(), options).unwrap();
+    let (mut hold, reader) = (spool.hold(1), spool.reader());
+    spool.append_batch(["a", "b", "c", "d"]).unwrap();
+    spool.release(2).unwrap();
+    assert_eq!(reader.first_seq(), 2);
+    hold.release(4).unwrap();
+    assert_eq!(reader.first_seq(), 3);
+    spool.trim(4).unwrap();
+    assert_eq!((reader.first_seq(), reader.total_bytes()), (5, HEADER as u64));
+    assert_eq!(Spool::open(dir.path(), options).unwrap().0.append(b"e").unwrap(), 5);
+}

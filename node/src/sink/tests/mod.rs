@@ -1,5 +1,6 @@
 //! Sinks and delivery together with a real spool, on real files.
 
+mod columns;
 mod crash;
 mod files;
 mod ownership;

@@ -8,6 +8,7 @@ mod cdxj;
 mod gzip;
 mod record;
 mod seen;
+pub(super) mod whole;
 
 use std::path::{Path, PathBuf};
 

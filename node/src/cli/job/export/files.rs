@@ -1,0 +1,136 @@
+//! The files of an export. Each is staged beside its place, so that an interrupted export leaves nothing that looks whole.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::Write as _,
+    path::{Component, Path, PathBuf},
+};
+
+use anyhow::{Context as _, ensure};
+
+use super::{ITEMS, PAGES, superseded};
+use crate::sink::{files_below, merge_indexes};
+
+const INDEX: &str = "index.cdxj";
+
+/// The length of each file, by its path below the output directory.
+pub(super) type Lengths = BTreeMap<String, u64>;
+
+pub(super) struct Files {
+    out: PathBuf,
+    pub lengths: Lengths,
+}
+
+impl Files {
+    pub(super) fn new(out: PathBuf) -> anyhow::Result<Self> {
+        let mut files = Self { out, lengths: Lengths::new() };
+        files.begin(PAGES)?;
+        // The items of a replaced export must not stay beside the new records.
+        if files.out.join(ITEMS).exists() {
+            files.begin(ITEMS)?;
+        }
+        Ok(files)
+    }
+
+    /// Creates the file `name`. pages.jsonl and items.jsonl combine all nodes, so they may exist already.
+    pub(super) fn begin(&mut self, name: &str) -> anyhow::Result<()> {
+        if self.lengths.contains_key(name) {
+            ensure!(name == PAGES || name == ITEMS, "two nodes have a file `{name}`");
+            return Ok(());
+        }
+        ensure!(
+            !name.is_empty() && Path::new(name).components().all(|part| matches!(part, Component::Normal(_))),
+            "a node names a file `{name}`, which is not below --out"
+        );
+        let path = self.staged(name);
+        let created = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create(&path));
+        created.with_context(|| format!("cannot create `{}`", path.display()))?;
+        self.lengths.insert(name.to_owned(), 0);
+        Ok(())
+    }
+
+    pub(super) fn append(&mut self, name: &str, data: &[u8]) -> anyhow::Result<()> {
+        *self.lengths.get_mut(name).context("a file was not begun")? += data.len() as u64;
+        self.with_file(name, |mut file| file.write_all(data))
+    }
+
+    /// Undoes everything since the files had these lengths.
+    pub(super) fn roll_back(&mut self, lengths: Lengths) -> anyhow::Result<()> {
+        for name in self.lengths.keys() {
+            match lengths.get(name) {
+                Some(&length) => self.with_file(name, |file| file.set_len(length))?,
+                None => remove(&self.staged(name))?,
+            }
+        }
+        self.lengths = lengths;
+        Ok(())
+    }
+
+    /// Removes the sink files of an earlier export of `job` that this one does not have. They would be read as duplicates.
+    pub(super) fn remove_stale(&self, job: &str) -> anyhow::Result<()> {
+        let pattern = regex::Regex::new(&format!(
+            r"[/.]{}-n\d+([-.][^/]*)?\.(parquet|csv|jsonl)$",
+            regex::escape(job)
+        ))?;
+        for dir in ["parquet", "csv", "rejected"] {
+            for path in files_below(&self.out.join(dir))? {
+                let name = path.strip_prefix(&self.out)?.to_string_lossy();
+                if pattern.is_match(&name) && !self.lengths.contains_key(&*name) {
+                    remove(&path)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves all files into place, durably, and builds the WARC index. Returns the number of records and bytes.
+    pub(super) fn complete(&self) -> anyhow::Result<(u64, u64)> {
+        let pages = self.staged(PAGES);
+        let records =
+            superseded::remove(&pages).with_context(|| format!("cannot rewrite `{}`", pages.display()))?;
+        let (mut bytes, mut indexes) = (0, Vec::new());
+        for name in self.lengths.keys() {
+            let path = self.out.join(name);
+            self.with_file(name, |file| {
+                bytes += file.metadata()?.len();
+                file.sync_all()?;
+                fs::rename(self.staged(name), &path)
+            })?;
+            if name.ends_with(".cdxj") {
+                indexes.push(path);
+            }
+        }
+        if let Some(dir) = indexes.first().and_then(|index| index.parent()) {
+            merge_indexes(&indexes, &dir.join(INDEX))?;
+        }
+        Ok((records, bytes))
+    }
+
+    /// Files are not kept open, because a job can have thousands.
+    fn with_file(&self, name: &str, action: impl FnOnce(File) -> std::io::Result<()>) -> anyhow::Result<()> {
+        let path = self.staged(name);
+        File::options()
+            .append(true)
+            .open(&path)
+            .and_then(action)
+            .with_context(|| format!("cannot write `{}`", path.display()))
+    }
+
+    fn staged(&self, name: &str) -> PathBuf {
+        self.out.join(format!("{name}.part"))
+    }
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        for name in self.lengths.keys() {
+            // Already gone if the export was completed.
+            let _ = fs::remove_file(self.staged(name));
+        }
+    }
+}
+
+fn remove(path: &Path) -> anyhow::Result<()> {
+    fs::remove_file(path).with_context(|| format!("cannot remove `{}`", path.display()))
+}

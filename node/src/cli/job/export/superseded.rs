@@ -1,0 +1,87 @@
+//! Removes the records of failures that were redriven, so that an export has only the last result of such a URL.
+
+use std::{
+    borrow::Cow,
+    collections::HashMap,
+    fs::File,
+    io::{self, BufRead as _, BufReader, BufWriter, Seek as _, Write as _},
+    path::Path,
+};
+
+use serde::Deserialize;
+
+#[derive(Default, Deserialize)]
+struct Record<'a> {
+    #[serde(borrow)]
+    url: Cow<'a, str>,
+    outcome: &'a str,
+    fetched_at: &'a str,
+    /// Set by recrawls, where the record of every round counts.
+    change: Option<&'a str>,
+}
+
+/// Orders the records of one URL: a final response, then the time, then the line number.
+type Rank = (bool, i64, u64);
+
+impl Record<'_> {
+    fn key(&self) -> u128 {
+        xxhash_rust::xxh3::xxh3_128(self.url.as_bytes())
+    }
+
+    fn is_dead_letter(&self) -> bool {
+        matches!(self.outcome, "failed" | "refused")
+    }
+
+    fn rank(&self, line: u64) -> Rank {
+        // Nothing can follow a final response, whatever the nodes' clocks say.
+        let is_final = self.outcome == "fetched";
+        let time =
+            chrono::DateTime::parse_from_rfc3339(self.fetched_at).map_or(0, |time| time.timestamp_millis());
+        (is_final, time, line)
+    }
+}
+
+/// Compacts the file in place and returns the number of records left. Takes about 100 bytes per failed URL.
+pub(super) fn remove(path: &Path) -> io::Result<u64> {
+    let mut last: HashMap<u128, Rank> = HashMap::new();
+    let mut recrawled = false;
+    let total = scan(path, |number, record, _| {
+        recrawled |= record.change.is_some();
+        if record.is_dead_letter() {
+            last.insert(record.key(), record.rank(number));
+        }
+        Ok(())
+    })?;
+    if recrawled || last.is_empty() {
+        return Ok(total);
+    }
+    scan(path, |number, record, _| {
+        last.entry(record.key()).and_modify(|rank| *rank = record.rank(number).max(*rank));
+        Ok(())
+    })?;
+    // The writer never overtakes the reader.
+    let (mut writer, mut kept) = (BufWriter::new(File::options().write(true).open(path)?), 0);
+    scan(path, |number, record, line| {
+        if record.is_dead_letter() && last.get(&record.key()) != Some(&record.rank(number)) {
+            return Ok(());
+        }
+        kept += 1;
+        writer.write_all(line)
+    })?;
+    let mut file = writer.into_inner()?;
+    let length = file.stream_position()?;
+    file.set_len(length)?;
+    Ok(kept)
+}
+
+/// Visits each record with its line number and line. Returns the number of lines.
+fn scan(path: &Path, mut visit: impl FnMut(u64, &Record<'_>, &[u8]) -> io::Result<()>) -> io::Result<u64> {
+    let (mut reader, mut line, mut number) = (BufReader::new(File::open(path)?), Vec::new(), 0);
+    while reader.read_until(b'\n', &mut line)? > 0 {
+        number += 1;
+        // A line that was damaged on its node is exported as it is.
+        visit(number, &serde_json::from_slice(&line).unwrap_or_default(), &line)?;
+        line.clear();
+    }
+    Ok(number)
+}

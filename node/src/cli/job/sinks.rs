@@ -1,0 +1,44 @@
+//! The sinks of a job in `job show` and `job wait`.
+
+use dolomedes_netproto::wire::{Client, v1};
+use indicatif::HumanCount;
+use serde_json::{Value, json};
+
+/// Whether the job was submitted with `--sink`.
+pub(super) fn has_sinks(job: &v1::Job) -> bool {
+    serde_json::from_str::<Value>(&job.options).is_ok_and(|options| options["sink"].is_array())
+}
+
+/// What keeps the sinks of an ended job from being complete, if anything.
+pub(super) async fn pending(client: &Client, job: &v1::Job) -> anyhow::Result<Option<String>> {
+    if !has_sinks(job) {
+        return Ok(None);
+    }
+    let nodes = super::show::on_nodes(client, &job.name, 0).await?;
+    Ok(nodes.into_iter().find_map(|(node, reply)| match reply {
+        Ok(reply) if reply.delivered => None,
+        Ok(reply) if !reply.trouble.is_empty() => {
+            Some(format!("; waiting for node {node}: {}", reply.trouble))
+        }
+        Ok(reply) => Some(format!("; node {node} is still delivering{}", text(&reply))),
+        Err(error) => Some(format!("; waiting until node {node} is back or removed: {error}")),
+    }))
+}
+
+/// An indented line for each `--sink` of a node. The default files come first and are left out.
+pub(super) fn text(node: &v1::JobOnNodeReply) -> String {
+    let line = |sink: &v1::SinkStatus| {
+        let (lag, rejected) = (HumanCount(sink.lag), HumanCount(sink.rejected));
+        let colon = if sink.error.is_empty() { "" } else { ": " };
+        format!("\n    sink {}: lag {lag}, {rejected} rejected{colon}{}", sink.name, sink.error)
+    };
+    node.sinks.iter().skip(1).map(line).collect()
+}
+
+pub(super) fn json(node: &v1::JobOnNodeReply) -> Value {
+    let object = |sink: &v1::SinkStatus| {
+        let error = (!sink.error.is_empty()).then_some(&sink.error);
+        json!({"name": sink.name, "lag": sink.lag, "rejected": sink.rejected, "error": error})
+    };
+    node.sinks.iter().map(object).collect()
+}

@@ -1,0 +1,194 @@
+//! All sinks of a job on one node: the default files, and a pipeline for each `--sink`.
+
+use std::{
+    path::PathBuf,
+    sync::{Mutex, PoisonError},
+    thread::JoinHandle,
+};
+
+use anyhow::{Context as _, anyhow, ensure};
+use dolomedes_storage::spool::{Spool, SpoolOptions};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Catalog, Delivery, DeliveryHandle, DeliveryOptions, Marks, Progress, Sink,
+    batch::Stream,
+    destination, mark,
+    offset::{Offset, State},
+    owner,
+    pipeline::Pipeline,
+    progress::SinkProgress,
+    spec::Spec,
+};
+use crate::{config::CrawlConfig, totals::Totals};
+
+/// Whose records they are.
+pub(crate) struct Origin {
+    pub job: String,
+    /// `JOB-nNODE` in a cluster.
+    pub node: Option<String>,
+    pub spool: PathBuf,
+}
+
+/// Dropping it stops all delivery, as a crash would.
+pub(crate) struct Outputs {
+    pub progress: Progress,
+    /// The sinks that are new in this run and lack the records of earlier ones.
+    pub late: Vec<String>,
+    files: DeliveryHandle,
+    spool: PathBuf,
+    cancel: CancellationToken,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Outputs {
+    /// Opens the spool and starts delivering from it. Every record above [`Progress::released`] needs its verdict.
+    pub(crate) fn open(
+        config: &CrawlConfig,
+        origin: Origin,
+        marks: &Marks,
+        files: Vec<Box<dyn Sink>>,
+    ) -> anyhow::Result<(Self, Spool)> {
+        let defaults = SpoolOptions::default();
+        let max_bytes = config.sinks.spool_bytes.unwrap_or(defaults.max_bytes);
+        let (mut spool, recovered) = Spool::open(&origin.spool, SpoolOptions { max_bytes, ..defaults })?;
+        if recovered.cut_bytes > 0 {
+            tracing::info!(bytes = recovered.cut_bytes, "cut an unfinished write off the spool");
+        }
+        let files =
+            DeliveryHandle::spawn(Delivery::new(spool.reader(), files, marks, DeliveryOptions::default())?)?;
+        let specs = &config.sinks.specs;
+        let mut offsets = load_offsets(specs, marks, files.released())?;
+        let (mut late, mut sinks) = (Vec::new(), Vec::new());
+        for (spec, Offset { state, .. }) in specs.iter().zip(&mut offsets) {
+            let (name, committed) = (spec.name.clone(), state.committed);
+            ensure!(
+                committed + 1 >= recovered.first_seq && committed.max(state.begun) <= recovered.last_seq,
+                "the data directory is damaged: the sink {name} is at record {committed}, but the spool holds {} to {}",
+                recovered.first_seq,
+                recovered.last_seq
+            );
+            if std::mem::replace(&mut state.name, name.clone()).is_empty() && committed > 0 {
+                late.push(name.clone());
+            }
+            sinks.push(SinkProgress {
+                name,
+                remote: spec.is_remote(),
+                committed,
+                rejected: state.rejected,
+                error: None,
+            });
+        }
+        let progress = Progress::new(spool.reader(), files.offset(), sinks);
+        let (cancel, threads) = (CancellationToken::new(), Mutex::default());
+        let outputs = Self { progress, late, files, spool: origin.spool, cancel, threads };
+        let ca = destination::read_ca(config)?;
+        for (index, (spec, offset)) in specs.iter().cloned().zip(offsets).enumerate() {
+            let stream = Stream {
+                id: offset.state.stream,
+                job: origin.job.clone(),
+                node: origin.node.clone(),
+                out: config.job.out.clone(),
+                catalog: Catalog::new(marks.dir()),
+            };
+            let destination = destination::open(&spec, &stream, &offset, &ca)
+                .with_context(|| format!("--sink `{}`", spec.name))?;
+            offset.store()?;
+            let (hold, progress) = (spool.hold(offset.state.committed), outputs.progress.clone());
+            let pipeline = Pipeline { spec, stream, destination, offset, hold, progress, index };
+            let thread = pipeline.spawn(spool.reader(), outputs.cancel.clone())?;
+            outputs.threads.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
+        }
+        // The default files release only when they advance, which a spool that is already full would prevent.
+        spool.release(outputs.files.released())?;
+        Ok((outputs, spool))
+    }
+
+    /// Passes on whether the state machine accepted each record, in order and without gaps.
+    pub(crate) fn judge(&self, verdicts: Vec<(u64, bool)>) -> anyhow::Result<()> {
+        let released = self.progress.released();
+        let mut shared = self.progress.lock();
+        shared.refused = shared.refused.split_off(&released);
+        for &(seq, accepted) in &verdicts {
+            ensure!(
+                seq == shared.judged + 1,
+                "record {seq} was judged right after {}; start again",
+                shared.judged
+            );
+            shared.judged = seq;
+            shared.refused.extend((!accepted).then_some(seq));
+        }
+        drop(shared);
+        self.files.judge(verdicts)?;
+        self.failure().map_or(Ok(()), Err)
+    }
+
+    /// The error that has ended delivery, if any.
+    pub(crate) fn failure(&self) -> Option<anyhow::Error> {
+        let of_files = self.files.failure().filter(|failure| !matches!(**failure, super::SinkError::Stopped));
+        of_files
+            .map(anyhow::Error::new)
+            .or_else(|| self.progress.lock().failure.clone().map(|text| anyhow!(text)))
+    }
+
+    pub(crate) fn totals(&self) -> Totals {
+        self.files.totals()
+    }
+
+    /// Flushes and closes the default files; see [`DeliveryHandle::close`]. Blocks.
+    pub(crate) fn close_files(&self, finished: bool) -> anyhow::Result<()> {
+        let released = self.files.close(finished)?;
+        let mut shared = self.progress.lock();
+        shared.files_closed = released == shared.spool.synced_upto();
+        Ok(())
+    }
+
+    /// Stops the pipelines where they are. Blocks.
+    pub(crate) fn stop(&self) {
+        self.cancel.cancel();
+        for thread in self.threads.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+            // The thread reports its own panic.
+            let _ = thread.join();
+        }
+    }
+
+    /// Deletes the delivered records, including those in the last segment. Nothing may append any more. Blocks.
+    pub(crate) fn trim_spool(&self) -> anyhow::Result<()> {
+        let (mut spool, _) = Spool::open(&self.spool, SpoolOptions::default())?;
+        spool.trim(self.progress.released())?;
+        self.progress.lock().spool = spool.reader();
+        Ok(())
+    }
+}
+
+impl Drop for Outputs {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// The offset of each spec. A new sink starts after record `start` and has no name yet.
+fn load_offsets(specs: &[Spec], marks: &Marks, start: u64) -> anyhow::Result<Vec<Offset>> {
+    let mut stored = Offset::load_all(marks.dir())?;
+    let mut offsets = Vec::new();
+    for spec in specs {
+        let path = Offset::path(marks.dir(), spec);
+        offsets.push(match stored.iter().position(|offset| offset.path == path) {
+            Some(at) => stored.swap_remove(at),
+            None => Offset {
+                path,
+                state: State { stream: owner::stream_id(marks)?, committed: start, ..State::default() },
+            },
+        });
+    }
+    for Offset { path, state } in stored {
+        ensure!(
+            state.name == "stdout",
+            "this crawl delivers to {}; resume it with that --sink, or delete `{}` to drop the sink",
+            state.name,
+            path.display()
+        );
+        mark::remove(&path)?;
+    }
+    Ok(offsets)
+}

@@ -1,0 +1,142 @@
+//! Standalone crawls into ClickHouse.
+
+use std::{fs, time::Instant};
+
+use dolomedes_tests::{
+    clickhouse::{ClickHouse, PASSWORD},
+    cluster::PATIENCE,
+    process::run,
+    say,
+    shop::{RULES, Shop},
+    site::Site,
+};
+use serde_json::Value;
+
+use super::{bytes_in, crawl, size, until};
+
+const SMALL: Shop = Shop { pages: 12, items: 2 };
+
+#[test]
+fn mistakes_are_reported_before_fetching_and_tls_works_needs_servers() {
+    let (mut server, site) = (ClickHouse::start(), Site::start());
+    server.query("CREATE TABLE a_pages (x Int8) ENGINE = Log");
+    server.query("CREATE TABLE b_pages (_stream Int64, _sequence Int64, status String) ENGINE = Log");
+    let secure = format!("clickhouses://crawler@127.0.0.1:{}/shop", server.tls_port);
+    let refuses = |sink: &str, says: &str| {
+        let job = crawl(&site, SMALL, &[sink]);
+        let refused = job.run(PATIENCE).expect_code(1).says(&[says]);
+        assert!(!refused.stderr.contains("hunter") && !job.data().exists(), "{}", refused.story());
+    };
+    refuses(&format!("clickhouse://crawler:hunter3@127.0.0.1:{}", server.port), "login failed");
+    refuses(&format!("clickhouse://127.0.0.1:{}", server.http_port), "native port");
+    refuses(&server.sink("default?prefix=a_"), "no column `_stream`");
+    refuses(&server.sink("default?prefix=b_"), "has type String, not Nullable(Int64)");
+    refuses(&secure, "--ca-file");
+
+    let mut job = crawl(&site, SMALL, &[&secure]);
+    let file = job.dir().join("password");
+    fs::write(&file, format!("\u{feff}{PASSWORD}\r\n")).unwrap();
+    job.set("--ca-file", server.dir().join("cert.pem").display().to_string());
+    job.through(["env", &format!("CLICKHOUSE_PASSWORD_FILE={}", file.display())]).complete(PATIENCE);
+    job.through(["env", &format!("CLICKHOUSE_PASSWORD={PASSWORD}")]).complete(PATIENCE);
+    job.through(["env"]).run(PATIENCE).expect_code(1).says(&["login failed"]);
+    assert_eq!(SMALL.differences(&server, "shop"), [""; 0]);
+    let row = server.query("SELECT name, tags, added, _job FROM shop.items_product WHERE number = 5");
+    assert_eq!(row, "=Größe, \"L\"\t['new','new']\t2025-12-24 00:00:00\tcrawl");
+
+    server.kill();
+    refuses(&server.sink("shop"), "cannot reach");
+}
+
+#[test]
+fn a_crash_between_insert_and_offset_repeats_nothing_needs_servers() {
+    let (server, site) = (ClickHouse::start(), Site::start());
+    let mut job = crawl(&site, SMALL, &[&server.sink("shop?interval=1h")]);
+    job.set("--max-pages", "1").run(PATIENCE).expect_code(0);
+    // The pages are stored, and the insert of the items is still running when the next run starts.
+    server.query("ALTER TABLE shop.items_product ADD COLUMN slow UInt8 MATERIALIZED sleepEachRow(0.13)");
+    let process = job.unset("--max-pages").start();
+    let inserts = "SELECT count() FROM system.processes WHERE match(query, '^INSERT.*dolomedes [0-9].*items') AND elapsed > 0.2";
+    until("the items are being inserted", || server.query(inserts) == "1");
+    process.kill();
+    job.complete(PATIENCE);
+    assert_eq!(SMALL.differences(&server, "shop"), [""; 0]);
+}
+
+#[test]
+fn a_rejected_row_is_set_aside_with_its_reason_needs_servers() {
+    let (server, site) = (ClickHouse::start(), Site::start());
+    let columns =
+        "_stream Int64, _sequence Int64, url String, valid UInt8 MATERIALIZED throwIf(url LIKE '%/7')";
+    server.query(&format!("CREATE TABLE pages ({columns}) ENGINE = MergeTree() ORDER BY _sequence"));
+    let job = crawl(&site, SMALL, &[&server.sink("default")]);
+    job.complete(PATIENCE).says(&["rejected/"]);
+    assert_eq!(
+        SMALL.differences(&server, "default"),
+        ["pages has 11 rows, 11 of them distinct; expected 12"]
+    );
+    let file = job.out().join("rejected").read_dir().unwrap().next().unwrap().unwrap();
+    let line: Value = serde_json::from_slice(&fs::read(file.path()).unwrap()).unwrap();
+    assert!(line["record"]["title"] == "7" && line["reason"].to_string().contains("throwIf"), "{line}");
+}
+
+#[test]
+fn a_full_spool_pauses_the_crawl_and_outlives_a_rule_reload_needs_servers() {
+    let (mut server, site, shop) = (ClickHouse::start(), Site::start(), Shop { pages: 600, items: 1 });
+    let mut job = crawl(&site, shop, &[&server.sink("shop"), "parquet"]);
+    let rules = job.dir().join("rules.yaml");
+    fs::write(&rules, RULES).unwrap();
+    job.unset("--rules-text").set("--rules", rules.display().to_string());
+    job.set("--max-pages", "1").run(PATIENCE).expect_code(0);
+
+    server.kill();
+    job.unset("--max-pages").unset("--quiet").set("--spool-size", "64KiB").set("--concurrency", "4");
+    let process = job.start();
+    until("the progress line shows the lag", || process.stderr().contains("/shop lag "));
+    process.signal("TERM");
+    process.wait(PATIENCE).expect_code(1).says(&["retrying", "parquet lag 0", "stay in the spool"]);
+    assert!(job.records().len() < 300 && bytes_in(&job.data().join("spool")) >= 64 << 10);
+
+    let process = job.start();
+    until("the outage is reported", || process.stderr().contains("retrying"));
+    let changed = RULES.replace("{css: q}", "{css: b, type: number}") + "      'a`b\\ $1); --': {css: b}\n";
+    fs::write(&rules, changed).unwrap();
+    until("the rules are reloaded", || process.stderr().contains("rules reloaded"));
+    server.restart();
+    process.wait(PATIENCE).expect_code(0).says(&["has recovered"]);
+    assert_eq!(shop.differences(&server, "shop"), [""; 0]);
+    let filled = r"isNotNull(name) AS old, isNotNull(name__number), isNotNull(`a\`b\\ $1); --`)";
+    assert_eq!(
+        server.query(&format!("SELECT DISTINCT {filled} FROM shop.items_product ORDER BY old")),
+        "0\t1\t1\n1\t0\t0"
+    );
+}
+
+/// Prints the rates for `docs/performance.md`.
+#[test]
+fn the_sink_benchmark_and_the_client_insert_the_same_rows_needs_servers() {
+    let (server, rows) = (ClickHouse::start(), size(2_000));
+    let bench =
+        run(["bench", "sink", &server.sink("default"), "--json", "--rows", &rows.to_string()]).expect_code(0);
+    say(format_args!(
+        "dolomedes: {} rows/s in {} MiB",
+        bench.number("rows_per_second"),
+        bench.peak_memory >> 20
+    ));
+    for format in ["JSONEachRow", "Native"] {
+        let file = server.dir().join(format);
+        let mut dump = server.client(&format!("SELECT * FROM bench_pages FORMAT {format}"));
+        assert!(dump.stdout(fs::File::create(&file).unwrap()).status().unwrap().success());
+        server.query("CREATE TABLE copy AS bench_pages");
+        until("merges have ended", || server.query("SELECT count() FROM system.merges") == "0");
+        let (mut insert, started) =
+            (server.client(&format!("INSERT INTO copy FORMAT {format}")), Instant::now());
+        assert!(insert.stdin(fs::File::open(&file).unwrap()).status().unwrap().success());
+        say(format_args!(
+            "clickhouse-client, {format}: {:.0} rows/s",
+            rows as f64 / started.elapsed().as_secs_f64()
+        ));
+        assert_eq!(server.query("SELECT count(), uniqExact(url) FROM copy"), format!("{rows}\t{rows}"));
+        server.query("DROP TABLE copy");
+    }
+}
