@@ -1,0 +1,4 @@
+about: kill ClickHouse and the nodes at random while a job delivers to it
+steps:
+  - sink-crawl: {pages: 2000, items: 4, kills: 4}
+  - expect: whole
