@@ -5,7 +5,7 @@ use std::{env, error::Error, fs, path::PathBuf};
 /// What nodes say to each other, below `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The public API.
-const API: [&str; 8] = [
+const API: [&str; 9] = [
     "dolomedes/v1/queue.proto",
     "dolomedes/v1/cluster.proto",
     "dolomedes/v1/jobs.proto",
@@ -13,10 +13,11 @@ const API: [&str; 8] = [
     "dolomedes/v1/registry.proto",
     "dolomedes/v1/checkpoint.proto",
     "dolomedes/v1/snapshot.proto",
+    "dolomedes/v1/scaling.proto",
     "dolomedes/v1/monitor.proto",
 ];
 /// Messages that the dashboard and `cluster health` show as JSON.
-const AS_JSON: [&str; 12] = [
+const AS_JSON: [&str; 13] = [
     "HealthReply",
     "NodeHealth",
     "GroupHealth",
@@ -26,6 +27,7 @@ const AS_JSON: [&str; 12] = [
     "RecentPage",
     "RecentItem",
     "SinkActivity",
+    "SinkStatus",
     "JobCounts",
     "JobOnNodeReply",
     "LogLine",

@@ -168,3 +168,8 @@ fn a_cluster_that_is_in_use_can_be_drilled() {
     let left = cluster.command(&["queue", "list", "--json"]).expect_code(0);
     assert!(!left.stdout.contains("drill-"), "{}", left.stdout);
 }
+
+#[test]
+fn clickhouse_gets_each_record_once_despite_kills_needs_servers() {
+    is_kept(&["sink-down"]);
+}

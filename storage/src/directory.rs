@@ -93,7 +93,7 @@ impl DataDir {
     /// wrote it, [`Error::Corrupt`] if its identity is damaged, or missing where there are data.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self> {
         let path = path.into();
-        fs::create_dir_all(&path).map_err(|error| Error::io("create", &path, error))?;
+        crate::private::create_dir(&path).map_err(|error| Error::io("create", &path, error))?;
         let lock = lock(&path)?;
         let mut dir = Self { path, identity: None, _lock: lock };
         dir.identity = read_identity(&dir.path)?;
@@ -107,7 +107,7 @@ impl DataDir {
 
     fn create_folders(&self) -> Result<()> {
         for folder in self.folders() {
-            fs::create_dir_all(&folder).map_err(|error| Error::io("create", &folder, error))?;
+            crate::private::create_dir(&folder).map_err(|error| Error::io("create", &folder, error))?;
         }
         file::sync_dir(&self.path)
     }
@@ -120,7 +120,7 @@ impl DataDir {
     /// As [`open`](Self::open); if it belongs to a node; [`Error::Occupied`] if somebody else's files are where a node's go.
     pub fn begin(path: impl Into<PathBuf>) -> Result<Self> {
         let path = path.into();
-        fs::create_dir_all(&path).map_err(|error| Error::io("create", &path, error))?;
+        crate::private::create_dir(&path).map_err(|error| Error::io("create", &path, error))?;
         let lock = lock(&path)?;
         if !is_unfinished(&path)
             && let Some(own) = read_identity(&path)?

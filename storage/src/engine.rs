@@ -4,7 +4,7 @@
 //! difference between *written* and *synced* and can lose any unsynced suffix on a simulated crash. Both pass
 //! [`crate::conformance`]. The traits are object-safe; scans take a visitor so that no row is copied unless wanted.
 
-use std::{ops::ControlFlow, path::Path};
+use std::{ops::ControlFlow, path::Path, time::Duration};
 
 use crate::error::Result;
 
@@ -124,6 +124,9 @@ pub trait Reader: Send + Sync {
     fn scan_back(&self, family: Family, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<()>;
 }
 
+/// Called with the duration of each [`Engine::sync`].
+pub type SyncObserver = Box<dyn Fn(Duration) + Send + Sync>;
+
 /// An ordered, crash-safe store. All methods may block on the disk.
 ///
 /// After an error from [`write`](Engine::write) or [`sync`](Engine::sync) the state on disk is unknown; the caller
@@ -151,4 +154,12 @@ pub trait Engine: Reader + 'static {
 
     /// An estimate of the bytes that live rows of `[from, to)` take on disk.
     fn approximate_size(&self, family: Family, from: &[u8], to: &[u8]) -> Result<u64>;
+
+    /// A statistic by its RocksDB property name, if the engine has it.
+    fn property(&self, _family: Family, _name: &str) -> Option<u64> {
+        None
+    }
+
+    /// Sets the observer, unless there is one already. An engine without a disk ignores it.
+    fn observe_syncs(&self, _observer: SyncObserver) {}
 }

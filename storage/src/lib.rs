@@ -10,6 +10,7 @@ pub mod file;
 pub mod floor;
 pub mod log;
 pub mod memory;
+pub mod private;
 pub mod rocks;
 pub mod spool;
 

@@ -245,7 +245,8 @@ impl Cluster {
         serde_json::from_str(&finished.stdout).map_err(|error| format!("{error}: {}", finished.stdout))
     }
 
-    /// Waits until every group has so many voters for good, no learners, a leader, and everybody is close behind.
+    /// Waits until every group has so many voters for good, a leader, and everybody is close behind. Only a sole voter may
+    /// have a learner.
     #[track_caller]
     pub fn wait_for_voters(&self, voters: usize) {
         eventually("the groups have their voters", PATIENCE, || {
@@ -253,12 +254,11 @@ impl Cluster {
             let groups = status["groups"].as_array().cloned().unwrap_or_default();
             let settled = |group: &Value| {
                 let members = group["members"].as_array().cloned().unwrap_or_default();
-                let close = |member: &Value| {
-                    member["votes"] == true && member["behind"].as_u64().is_some_and(|behind| behind < 100)
-                };
+                let close = |member: &Value| member["behind"].as_u64().is_some_and(|behind| behind < 100);
                 group["leader"].is_u64()
                     && group["changing"] == false
-                    && members.len() == voters
+                    && members.iter().filter(|member| member["votes"] == true).count() == voters
+                    && members.len() <= voters.max(2)
                     && members.iter().all(close)
             };
             if !groups.is_empty() && groups.iter().all(settled) { Ok(()) } else { Err(format!("{status:#}")) }

@@ -9,12 +9,15 @@
     reason = "a failed expectation of the testkit is a failed test"
 )]
 
+pub mod clickhouse;
 pub mod cluster;
 pub mod failover;
 pub mod kill_loop;
+pub mod operations;
 pub mod outcome;
 pub mod process;
 mod say;
+pub mod shop;
 pub mod site;
 pub mod wait;
 pub mod warc;

@@ -17,6 +17,7 @@ mod page;
 mod plan;
 mod report;
 mod rig;
+mod sink;
 mod steps;
 mod totals;
 mod upgrade;

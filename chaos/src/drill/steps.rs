@@ -158,6 +158,7 @@ impl Rig {
             }
             Step::Flood(megabytes) => self.flood(*megabytes)?,
             Step::Repeat(repeat) => (0..repeat.times).try_for_each(|_| self.follow(&repeat.steps))?,
+            Step::SinkCrawl(shape) => self.sink_crawl(*shape)?,
             Step::BroadCrawl(shape) => self.broad_crawl(*shape)?,
             Step::Expect(Expected::Upgraded) => self.upgraded(),
             Step::Expect(Expected::OldClient) => self.old_client()?,

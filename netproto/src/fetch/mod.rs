@@ -59,4 +59,4 @@ pub use names::{Resolve, ResolveError, ResolveErrorKind, Resolving};
 pub use read::LARGE_BODIES;
 pub use static_names::{BadStaticName, StaticNames};
 pub use timings::Timings;
-pub use tls::TlsInfo;
+pub use tls::{TlsInfo, tls_config};

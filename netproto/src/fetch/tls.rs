@@ -58,6 +58,17 @@ pub(super) fn client_config(
     Ok(config)
 }
 
+/// TLS for a protocol other than HTTP, trusting the same certificates as a fetcher with `ca_pem`.
+///
+/// # Errors
+/// If `ca_pem` holds no valid certificates.
+pub fn tls_config(ca_pem: Option<&[u8]>) -> Result<ClientConfig, ConfigError> {
+    let mut config = client_config(ca_pem, HttpVersions::Http1, Arc::new(Intermediates::new()))?;
+    config.alpn_protocols.clear();
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
 /// A session store that also tells when a handshake begins: rustls asks for the hint when it builds a ClientHello.
 #[derive(Debug)]
 struct Sessions {

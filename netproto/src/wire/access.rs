@@ -65,7 +65,8 @@ impl Access {
             }
             Self::Node(node) => Some((CALLING_NODE, MetadataValue::from(node.member.node))),
         };
-        Credentials { header }
+        let traceparent = std::env::var("TRACEPARENT").ok().and_then(|value| value.parse().ok());
+        Credentials { header, traceparent }
     }
 }
 
@@ -73,12 +74,19 @@ impl Access {
 #[derive(Clone, Debug)]
 pub struct Credentials {
     header: Option<(&'static str, MetadataValue<Ascii>)>,
+    /// The W3C trace context that this process was started in.
+    traceparent: Option<MetadataValue<Ascii>>,
 }
 
 impl Interceptor for Credentials {
     fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
         if let Some((name, value)) = &self.header {
             request.metadata_mut().insert(*name, value.clone());
+        }
+        if let Some(value) =
+            self.traceparent.as_ref().filter(|_| !request.metadata().contains_key("traceparent"))
+        {
+            request.metadata_mut().insert("traceparent", value.clone());
         }
         Ok(request)
     }

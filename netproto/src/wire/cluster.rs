@@ -88,4 +88,16 @@ impl Client {
             .await
             .map(drop)
     }
+
+    /// Creates an access token that is limited to `role`.
+    pub async fn create_role_token(
+        &self,
+        token: v1::CreateTokenRequest,
+        role: v1::AccessRole,
+    ) -> Result<(), ClientError> {
+        let request = v1::CreateRoleTokenRequest { token: Some(token), role: role.into() };
+        self.cluster(request, |mut client, request| async move { client.create_role_token(request).await })
+            .await
+            .map(drop)
+    }
 }

@@ -7,9 +7,9 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{
     Client, ClientError, Connection,
     v1::{
-        AddSeedsReply, AddSeedsRequest, ExportChunk, ExportRequest, Job, JobOnNodeReply, JobOnNodeRequest,
-        JobState, ListJobsRequest, SetJobStateRequest, ShowJobRequest, SubmitJobRequest,
-        jobs_client::JobsClient,
+        AddSeedsReply, AddSeedsRequest, DeleteJobRequest, ExportChunk, ExportRequest, Job, JobOnNodeReply,
+        JobOnNodeRequest, JobState, ListJobsRequest, SetJobStateRequest, ShowJobRequest, SubmitJobRequest,
+        UpdateJobRequest, jobs_client::JobsClient,
     },
 };
 
@@ -55,7 +55,15 @@ impl Client {
         let request = ListJobsRequest { group: 0 };
         let reply =
             self.jobs(request, |mut client, request| async move { client.list_jobs(request).await }).await?;
-        Ok(reply.jobs)
+        let mut jobs = reply.jobs;
+        // A long list comes without the details of its largest jobs.
+        for job in jobs.iter_mut().filter(|job| job.options.is_empty()) {
+            match self.show_job(&job.name).await {
+                Err(ClientError::Refused(status)) if status.code() == tonic::Code::NotFound => {}
+                shown => *job = shown?,
+            }
+        }
+        Ok(jobs)
     }
 
     /// State and numbers of a job.
@@ -71,6 +79,20 @@ impl Client {
             .jobs(request, |mut client, request| async move { client.set_job_state(request).await })
             .await;
         reply.map(drop)
+    }
+
+    /// Changes the options in the JSON object `options`, and returns the updated job.
+    pub async fn update_job(&self, name: &str, options: String) -> Result<Job, ClientError> {
+        let request = UpdateJobRequest { name: name.to_owned(), options };
+        self.jobs(request, |mut client, request| async move { client.update_job(request).await }).await
+    }
+
+    /// Deletes a job and its records on the nodes; returns whether it existed.
+    pub async fn delete_job(&self, name: &str) -> Result<bool, ClientError> {
+        let request = DeleteJobRequest { name: name.to_owned() };
+        let reply =
+            self.jobs(request, |mut client, request| async move { client.delete_job(request).await }).await?;
+        Ok(reply.deleted)
     }
 
     /// What one node does for a job, with the newest `lines` of its log.

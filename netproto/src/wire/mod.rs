@@ -13,6 +13,7 @@ mod producer;
 mod put_stream;
 mod queues;
 mod registry;
+mod scaling;
 mod session;
 mod snapshots;
 mod token;

@@ -21,4 +21,15 @@ impl Client {
         });
         taken.await.map(tonic::Response::into_inner)
     }
+
+    /// The answering member's own replica. Works without a quorum, but may be stale.
+    pub async fn take_local_snapshot(&self) -> Result<Streaming<SnapshotPart>, ClientError> {
+        let taken = self.with_members(|channel| async move {
+            SnapshotsClient::new(channel)
+                .max_decoding_message_size(MESSAGE_BYTES)
+                .take_local(TakeRequest {})
+                .await
+        });
+        taken.await.map(tonic::Response::into_inner)
+    }
 }

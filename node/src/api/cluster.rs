@@ -7,7 +7,11 @@ use std::{
 
 use dolomedes_netproto::wire::v1::{self, cluster_client::ClusterClient, cluster_server::Cluster};
 use dolomedes_raft::{
-    cluster::{ClusterNode, META, plan::GroupState},
+    cluster::{
+        ClusterNode, META,
+        plan::GroupState,
+        worker::{self, is_worker},
+    },
     command::{Command, Enrolled, NodeWish, Reply},
     group::Group,
     machine::read::NodeInfo,
@@ -15,12 +19,21 @@ use dolomedes_raft::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{Api, read, submit, tokens, unexpected};
+use super::{Api, Role, read, roles, submit, tokens, unexpected};
 use crate::jobs::{Jobs, recall};
 
 pub(super) struct ClusterService {
     pub(super) api: Api,
     pub(super) jobs: Arc<Jobs>,
+}
+
+impl ClusterService {
+    fn require_secure(&self) -> Result<(), Status> {
+        match self.api.authority {
+            Some(_) => Ok(()),
+            None => Err(Status::failed_precondition("this cluster is insecure: it asks for no tokens")),
+        }
+    }
 }
 
 /// Passes a call on as it is.
@@ -70,6 +83,9 @@ impl Cluster for ClusterService {
                     Status::unavailable(format!("node {} has not got the CA's key yet", node.number()))
                 })?);
             }
+            if is_worker(&request.version) {
+                self.api.require(worker::SINCE, "--worker").await?;
+            }
             let command =
                 Command::EnrolNode { uuid, address: request.address, version: request.version, token };
             let reply = submit(&group, command, None).await?;
@@ -100,10 +116,18 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::CreateTokenReply>, Status> {
-        if self.api.authority.is_none() {
-            return Err(Status::failed_precondition("this cluster is insecure: it asks for no tokens"));
-        }
-        self.api.serve(META, request, tokens::create, there!(create_token)).await
+        self.require_secure()?;
+        let here = |group, request| tokens::create(group, request, Role::Admin);
+        self.api.serve(META, request, here, there!(create_token)).await
+    }
+
+    async fn create_role_token(
+        &self,
+        request: Request<v1::CreateRoleTokenRequest>,
+    ) -> Result<Response<v1::CreateTokenReply>, Status> {
+        self.require_secure()?;
+        self.api.require(roles::SINCE, "--role").await?;
+        self.api.serve(META, request, tokens::create_with_role, there!(create_role_token)).await
     }
 
     async fn list_tokens(
@@ -127,11 +151,7 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::RemoveNodeReply>, Status> {
         let jobs = self.jobs.clone();
         let here = |group: Group, request: v1::RemoveNodeRequest| async move {
-            let nodes = read(&group, |state| state.nodes()).await?;
-            let left = nodes.iter().filter(|info| info.node != request.node).count();
-            if left == 0 {
-                return Err(Status::failed_precondition("the last node cannot be removed"));
-            }
+            check_removable(&group, request.node).await?;
             submit(&group, Command::RemoveNode { node: request.node }, None).await?;
             if request.exported {
                 return Ok(v1::RemoveNodeReply { recalled: 0 });
@@ -157,6 +177,9 @@ impl Cluster for ClusterService {
                 (false, false) => NodeWish::Drain,
                 (false, true) => NodeWish::Leave,
             };
+            if wish == NodeWish::Leave {
+                check_removable(&group, request.node).await?;
+            }
             let command = Command::SetNode {
                 node: request.node,
                 address: None,
@@ -182,6 +205,16 @@ impl Cluster for ClusterService {
         };
         self.api.serve(META, request, here, there!(transfer_leader)).await
     }
+}
+
+async fn check_removable(meta: &Group, node: u64) -> Result<(), Status> {
+    let nodes = read(meta, |state| state.nodes()).await?;
+    if nodes.iter().all(|other| other.node == node || is_worker(&other.version)) {
+        return Err(Status::failed_precondition(
+            "the last node that can vote cannot be removed; first add one without --worker",
+        ));
+    }
+    Ok(())
 }
 
 /// The cluster as this node sees it by itself.

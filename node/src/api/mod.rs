@@ -8,8 +8,11 @@ mod gate;
 mod jobs;
 mod locks;
 mod monitor;
+mod page;
 mod queues;
 mod registry;
+mod roles;
+mod scaling;
 mod snapshots;
 mod tokens;
 
@@ -26,7 +29,7 @@ use dolomedes_netproto::{
     wire::{self, CALLING_NODE, LEADER, may_have_happened, node_channel, v1},
 };
 use dolomedes_raft::{
-    cluster::ClusterNode,
+    cluster::{ClusterNode, VersionError},
     command::{Command, Refusal, Reply},
     group::{Group, SubmitError},
     machine::read::State,
@@ -40,7 +43,7 @@ use tonic::{
     transport::Channel,
 };
 
-pub(crate) use self::{cluster::seen_here as local_status, jobs::describe as describe_job};
+pub(crate) use self::{cluster::seen_here as local_status, jobs::describe as describe_job, roles::Role};
 use crate::{
     health::{Monitor, explain_outage},
     jobs::Jobs,
@@ -81,6 +84,7 @@ pub(crate) async fn services(
     process: u128,
     security: Security,
     authority: Option<Arc<Authority>>,
+    policy: crate::scaling::Policy,
 ) -> anyhow::Result<Routes> {
     let gate = authority.as_ref().map(|own| Arc::new(gate::Gate::new(node.clone(), *own.fingerprint())));
     let answering = disk::WhileItAnswers { hangs: node.disk_hangs() };
@@ -94,6 +98,8 @@ pub(crate) async fn services(
     let cluster = v1::cluster_server::ClusterServer::new(cluster);
     let explaining = axum::middleware::from_fn_with_state(monitor.clone(), explain_outage);
     let monitor = monitor::MonitorService { api: api.clone(), jobs: jobs.clone(), monitor };
+    let scaling = scaling::ScalingService { api: api.clone(), jobs: jobs.clone() };
+    tokio::spawn(scaling.clone().publish(policy));
     let feeds = feed::Feeds::new();
     tokio::spawn(feeds.clone().run(api.node.clone()));
     let locks = locks::LockService { api: api.clone(), feeds: feeds.clone() };
@@ -120,6 +126,7 @@ pub(crate) async fn services(
     health.set_serving::<v1::jobs_server::JobsServer<jobs::JobService>>().await;
     health.set_serving::<v1::snapshots_server::SnapshotsServer<snapshots::SnapshotService>>().await;
     health.set_serving::<v1::cluster_server::ClusterServer<cluster::ClusterService>>().await;
+    health.set_serving::<v1::scaling_server::ScalingServer<scaling::ScalingService>>().await;
     let described = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(wire::DESCRIPTORS)
@@ -134,12 +141,13 @@ pub(crate) async fn services(
         .add_service(registry)
         .add_service(checkpoints)
         .add_service(snapshots)
+        .add_service(v1::scaling_server::ScalingServer::new(scaling))
         .add_service(v1::monitor_server::MonitorServer::new(monitor))
         .add_service(served)
         .add_service(reflection)
         .add_service(first_reflection);
     let routes = routes.add_service(peers);
-    let routes = routes.into_axum_router();
+    let routes = routes.into_axum_router().layer(axum::middleware::from_fn(crate::telemetry::trace_call));
     let routes = match gate {
         Some(gate) => routes.layer(gate::Gated(gate)),
         None => routes,
@@ -148,6 +156,14 @@ pub(crate) async fn services(
 }
 
 impl Api {
+    /// Refuses `feature` until every node supports it.
+    async fn require(&self, version: u32, feature: &str) -> Result<(), Status> {
+        self.node.require_version(version, feature).await.map_err(|error| match error {
+            VersionError::Unavailable { .. } => Status::unavailable(error.to_string()),
+            _ => Status::failed_precondition(error.to_string()),
+        })
+    }
+
     /// Carries a call out here, if this node leads `group`, or passes it on to who does.
     async fn serve<Q, T, L, P>(
         &self,

@@ -134,7 +134,9 @@ impl Queues for QueueService {
     async fn put(&self, request: Request<v1::PutRequest>) -> Result<Response<v1::PutReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
         let wakes = self.0.wakes.clone();
-        let here = |group: Group, request| async move { put::put(&group, request, &wakes).await };
+        let context = crate::telemetry::MessageContext::current(&self.0.node);
+        let here =
+            |group: Group, request| async move { put::put(&group, context.attach(request), &wakes).await };
         self.0.serve(group, request, here, there!(put)).await
     }
 

@@ -169,6 +169,9 @@ async fn give_away(client: &Client, node: u64) -> anyhow::Result<Vec<String>> {
     if others.is_empty() || others.len() == nodes.len() {
         return Ok(others);
     }
+    if let Some(warning) = super::redundancy::warning(&nodes, node) {
+        eprintln!("{warning}");
+    }
     client.drain_node(v1::DrainNodeRequest { node, undo: false, for_good: true }).await?;
     let has_left = |status: &v1::StatusReply| {
         // Of a group without a leader nothing is known; it may need the node for its next one.

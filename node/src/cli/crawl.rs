@@ -44,9 +44,10 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
         server.attach(CrawlBackend::new(watch.clone(), &config.job.seeds));
     }
     let output = config.output;
+    let stdout_is_sink = config.sinks.uses_stdout();
     let screen = indicatif::MultiProgress::new();
-    let shown =
-        (!output.quiet).then(|| tokio::spawn(progress::show(watch.clone(), screen.clone(), output.hosts)));
+    let shown = (!output.quiet && !crate::telemetry::logs_json())
+        .then(|| tokio::spawn(progress::show(watch.clone(), screen.clone(), output.hosts)));
     let result =
         progress::with_notices(&watch, &screen, Box::pin(crawl::run(config, watch.clone(), stop.clone())))
             .await;
@@ -55,7 +56,7 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
     }
     let signal = if stop.is_cancelled() { signalled.await.ok() } else { None };
     let summary = result?;
-    print(&summary, output.json)?;
+    print(&summary, output.json, stdout_is_sink)?;
     Ok(match (summary.end, signal) {
         (End::Stopped, Some(number)) => Ending::Stopped(number),
         (End::Stopped, None) => Ending::Failed,
@@ -82,7 +83,9 @@ fn signals(
                 _ = show_hosts.recv() => progress::print_hosts(&watch),
             }
         };
-        eprintln!("stopping: waiting a moment for running requests; once more to stop at once");
+        crate::telemetry::notice!(
+            "stopping: waiting a moment for running requests; once more to stop at once"
+        );
         stop.cancel();
         tokio::spawn(second(interrupt, terminate));
         number
@@ -94,11 +97,15 @@ async fn second(mut interrupt: Signal, mut terminate: Signal) {
         _ = interrupt.recv() => libc::SIGINT,
         _ = terminate.recv() => libc::SIGTERM,
     };
-    eprintln!("stopped at once; run the same command to go on");
+    crate::telemetry::notice!("stopped at once; run the same command to go on");
     std::process::exit(128 + number);
 }
 
-fn print(summary: &Summary, json: bool) -> anyhow::Result<()> {
+fn print(summary: &Summary, json: bool, stdout_is_sink: bool) -> anyhow::Result<()> {
     let text = if json { serde_json::to_string(summary)? } else { summary.to_string() };
+    if stdout_is_sink {
+        eprintln!("{text}");
+        return Ok(());
+    }
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")
 }

@@ -3,17 +3,21 @@
 //! Exit codes: 0 done, 1 failed (the message says how to go on), 2 wrong usage, 130 or 143 stopped by SIGINT or SIGTERM
 //! (resumable).
 
+mod autoscale;
 mod bench;
 mod child;
 mod cluster;
 mod crawl;
 mod extract;
 mod fetch;
+mod generate;
 mod job;
 mod lock;
 mod node;
+mod outdated;
 mod progress;
 mod queue;
+mod redundancy;
 #[cfg(test)]
 mod reference;
 mod registry;
@@ -27,11 +31,14 @@ mod token;
 use std::process::ExitCode;
 
 use clap::{
-    Parser, Subcommand,
+    CommandFactory as _, Parser, Subcommand,
     error::{ContextKind, ContextValue},
 };
 
-use crate::config::{Usage, redact};
+use crate::{
+    config::{Usage, redact},
+    telemetry::{self, LogFormat, Role},
+};
 
 const AFTER_HELP: &str = "\
 Exit codes: 0 done, 1 failed, 2 wrong usage, 130/143 stopped by SIGINT/SIGTERM (run the same command to resume).
@@ -42,6 +49,16 @@ Logs: set DOLOMEDES_LOG, e.g. DOLOMEDES_LOG=info or DOLOMEDES_LOG=dolomedes=debu
 struct Cli {
     #[command(subcommand)]
     command: Command,
+    /// Format of the logs on standard error
+    #[arg(
+        long,
+        global = true,
+        value_name = "FORMAT",
+        env = "DOLOMEDES_LOG_FORMAT",
+        default_value = "text",
+        display_order = 900
+    )]
+    log_format: LogFormat,
 }
 
 #[derive(Subcommand)]
@@ -55,7 +72,7 @@ enum Command {
     /// Extract items from WARC files and print them as JSON lines
     Extract(extract::ExtractArgs),
     /// Run a cluster node: bootstrap a cluster, join one, or restart
-    Node(node::NodeArgs),
+    Node(Box<node::NodeArgs>),
     /// Show cluster status and manage members and tokens
     Cluster(cluster::ClusterArgs),
     /// Submit, monitor and export crawl jobs on a cluster
@@ -72,6 +89,11 @@ enum Command {
     Snapshot(snapshot::SnapshotArgs),
     /// Benchmark a cluster
     Bench(bench::BenchArgs),
+    /// Run a command whenever the cluster needs a different number of workers
+    Autoscale(autoscale::AutoscaleArgs),
+    /// Generate man pages or shell completions
+    #[command(subcommand)]
+    Generate(generate::Generate),
 }
 
 /// How a command ended.
@@ -89,7 +111,7 @@ pub(crate) enum Ending {
 
 /// Parses the arguments, runs the command and turns the result into an exit code.
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match node::arguments(Cli::command).and_then(Cli::try_parse_from) {
         Ok(cli) => cli,
         Err(mut error) => {
             redact_arguments(&mut error);
@@ -98,9 +120,14 @@ pub fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
-    logging();
-    // Not for `lock run` and `queue take`: the user's program would inherit the limit.
-    if !matches!(cli.command, Command::Lock(_) | Command::Queue(_)) {
+    let role = match cli.command {
+        Command::Node(_) => Role::Node,
+        Command::Crawl(_) => Role::Crawl,
+        _ => Role::Client,
+    };
+    let _telemetry = telemetry::start(role, cli.log_format);
+    // Not for `lock run`, `queue take` and `autoscale`: the user's program would inherit the limit.
+    if !matches!(cli.command, Command::Lock(_) | Command::Queue(_) | Command::Autoscale(_)) {
         crate::descriptors::raise_limit();
     }
     let result = match cli.command {
@@ -108,7 +135,7 @@ pub fn main() -> ExitCode {
         Command::Fetch(args) => fetch::run(*args),
         Command::Rules(args) => rules::run(args),
         Command::Extract(args) => extract::run(&args),
-        Command::Node(args) => node::run(args),
+        Command::Node(args) => node::run(*args),
         Command::Cluster(args) => cluster::run(args),
         Command::Job(args) => job::run(args),
         Command::Queue(args) => queue::run(args),
@@ -117,6 +144,8 @@ pub fn main() -> ExitCode {
         Command::Checkpoint(args) => registry::run_checkpoint(args),
         Command::Snapshot(args) => snapshot::run(args),
         Command::Bench(args) => bench::run(args),
+        Command::Autoscale(args) => autoscale::run(&args),
+        Command::Generate(what) => generate::run(what),
     };
     match result {
         Ok(Ending::Done) => ExitCode::SUCCESS,
@@ -124,7 +153,7 @@ pub fn main() -> ExitCode {
         Ok(Ending::As(code)) => ExitCode::from(code),
         Ok(Ending::Stopped(signal)) => ExitCode::from(u8::try_from(128 + signal).unwrap_or(1)),
         Err(error) => {
-            eprintln!("dolomedes: {}", describe(&error));
+            telemetry::announce(tracing::Level::ERROR, format_args!("dolomedes: {}", describe(&error)));
             ExitCode::from(if error.is::<Usage>() { 2 } else { 1 })
         }
     }
@@ -145,12 +174,4 @@ fn redact_arguments(error: &mut clap::Error) {
             error.insert(kind, ContextValue::String(masked));
         }
     }
-}
-
-fn logging() {
-    use tracing_subscriber::{EnvFilter, fmt};
-    let filter =
-        EnvFilter::try_from_env("DOLOMEDES_LOG").unwrap_or_else(|_| EnvFilter::new("error,openraft=off"));
-    // Only fails if a subscriber is installed already, which then serves as well.
-    let _ = fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
 }

@@ -1,7 +1,9 @@
 //! `dolomedes node`: one member of a cluster, from its data directory to its last word. Who it is and how it comes to be
 //! a member is in `seat`.
 
+mod config;
 mod seat;
+mod worker;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -12,10 +14,11 @@ use dolomedes_raft::{
     cluster::{ClusterNode, ClusterOptions, SecretKeeper, plan::PlanRules},
     group::GroupOptions,
 };
-use dolomedes_storage::{directory::DataDir, rocks::RocksOptions};
+use dolomedes_storage::rocks::RocksOptions;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::config::arguments;
 use self::seat::{Taken, is_address, take_seat};
 use super::{Ending, Usage, time::time};
 use crate::{
@@ -24,6 +27,7 @@ use crate::{
     health::Monitor,
     jobs::Jobs,
     keys::random,
+    scaling,
     snapshot::{Place, Taker, schedule},
     web,
 };
@@ -33,9 +37,14 @@ const MOST_GROUPS: u32 = 64;
 /// How far all other threads stand back behind those of consensus, as `nice` counts: with every processor busy, everybody waits
 /// for what they do.
 const STAND_BACK: i32 = 10;
+/// A healthy worker can be silent for a few seconds during an election.
+const MIN_EVICTION_MS: u64 = 5_000;
 
 #[derive(Args)]
 pub(super) struct NodeArgs {
+    /// Read options from a TOML file whose keys are the flag names; flags and environment variables take precedence
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     /// Data directory; an empty one bootstraps a new cluster unless --join is given
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
@@ -51,6 +60,9 @@ pub(super) struct NodeArgs {
     /// Join token from `dolomedes cluster token create --join`; it also authenticates the cluster
     #[arg(long, value_name = "TOKEN", env = "DOLOMEDES_JOIN_TOKEN", hide_env_values = true)]
     token: Option<String>,
+    /// Never vote, and leave the cluster on shutdown if remote sinks have all records; remembered across restarts
+    #[arg(long)]
+    worker: bool,
     /// Disable TLS and tokens; allowed only on loopback addresses
     #[arg(long)]
     insecure: bool,
@@ -71,6 +83,19 @@ pub(super) struct NodeArgs {
     keep_snapshots: usize,
     #[command(flatten)]
     http: web::HttpArgs,
+    #[command(flatten)]
+    scaling: scaling::Policy,
+    /// Remove a worker that is silent for this long, and fetch its undelivered pages again; set it on every voter
+    #[arg(long, value_name = "TIME", value_parser = time, help_heading = scaling::HEADING)]
+    evict_workers_after: Option<u64>,
+}
+
+impl NodeArgs {
+    /// The release that the node reports.
+    fn release(&self) -> String {
+        let release = env!("CARGO_PKG_VERSION");
+        if self.worker { dolomedes_raft::cluster::worker::release(release) } else { release.to_owned() }
+    }
 }
 
 /// Runs the command.
@@ -86,6 +111,14 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Ending> {
             return Err(Usage(anyhow::anyhow!("{flag} `{address}`: expected HOST:PORT")).into());
         }
     }
+    args.scaling.check()?;
+    if args.evict_workers_after.is_some_and(|ms| ms < MIN_EVICTION_MS) {
+        return Err(Usage(anyhow::anyhow!(
+            "--evict-workers-after: expected at least {}s",
+            MIN_EVICTION_MS / 1_000
+        ))
+        .into());
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("node")
         // Consensus has threads of its own, made by the first one, which stands where it stood. On Linux each thread has a
@@ -99,14 +132,16 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Ending> {
     ending
 }
 
-async fn serve(args: NodeArgs) -> anyhow::Result<Ending> {
+async fn serve(mut args: NodeArgs) -> anyhow::Result<Ending> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
     let place = args.snapshots.as_deref().map(|place| Place::open(place, true)).transpose()?;
     let http = web::Server::start(&args.http).await?;
-    let dir = DataDir::open(&args.data_dir)?;
+    let dir = worker::open_directory(&mut args)?;
     let Taken { seat, listener, start, security, authority, first_access } = take_seat(&args, &dir).await?;
     let clock = Clock::start();
+    crate::jobs::prepare_directory(dir.path(), seat.starts == 0, clock.now_ms())
+        .with_context(|| format!("cannot create `jobs` in `{}`", dir.path().display()))?;
     let options = ClusterOptions {
         clock: Arc::new(move || clock.now_ms()),
         group: GroupOptions::default(),
@@ -115,19 +150,21 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Ending> {
         secret: authority.clone().map(|authority| authority as Arc<dyn SecretKeeper>),
         first_access,
         plan: PlanRules { voters: seat.voters, ..PlanRules::default() },
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: args.release(),
     };
     let advertise = seat.advertise.clone();
     let node = Arc::new(ClusterNode::open(dir, seat, start, options).await?);
     let jobs = Jobs::new(node.clone(), clock);
     let taker = Taker::new(node.clone());
     let monitor = Monitor::start(node.clone(), security.clone());
+    let observers = crate::telemetry::observe_node(&node, monitor.clone());
     let routes = api::services(
         node.clone(),
         (jobs.clone(), taker.clone(), monitor.clone()),
         random()?,
         security.clone(),
         authority,
+        args.scaling,
     );
     let routes = routes.await?;
     if let Some(http) = &http {
@@ -136,17 +173,26 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Ending> {
     let stopping = CancellationToken::new();
     let stopped = stopping.clone().cancelled_owned();
     let serving = tokio::spawn(peer::serve(listener, routes, security, stopped));
-    eprintln!("node {} of cluster {:032x} is up, reached at {advertise}", node.number(), node.cluster());
+    crate::telemetry::notice!(
+        "node {} of cluster {:032x} is up, reached at {advertise}",
+        node.number(),
+        node.cluster()
+    );
     let working = tokio::spawn(jobs.clone().run());
     let every = Duration::from_millis(args.snapshot_every);
     let saving = place.map(|place| tokio::spawn(schedule::run(taker, place, every, args.keep_snapshots)));
+    let evicting = args.evict_workers_after.map(|ms| {
+        tokio::spawn(scaling::evict_workers(node.clone(), jobs.clone(), Duration::from_millis(ms)))
+    });
     let ending = tokio::select! {
         _ = interrupt.recv() => Ok(Ending::Stopped(libc::SIGINT)),
         _ = terminate.recv() => Ok(Ending::Stopped(libc::SIGTERM)),
         reason = node.failed() => Err(anyhow::anyhow!(reason)),
     };
     if let Ok(Ending::Stopped(_)) = ending {
-        eprintln!("stopping: finishing pages and transferring leaderships; signal again to stop immediately");
+        crate::telemetry::notice!(
+            "stopping: finishing pages and transferring leaderships; signal again to stop immediately"
+        );
         tokio::spawn(async move {
             tokio::select! {
                 _ = interrupt.recv() => {}
@@ -155,14 +201,18 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Ending> {
             std::process::exit(1);
         });
     }
+    if args.worker && ending.is_ok() {
+        Box::pin(worker::leave(&node, &jobs)).await;
+    }
     // What the crawls hold is given back first: that takes leaders. A node that was removed has lost it already.
     match ending {
         Ok(_) => jobs.stop().await,
         Err(_) => jobs.break_off(),
     }
     working.abort();
-    if let Some(saving) = saving {
-        saving.abort();
+    drop(observers);
+    for task in saving.into_iter().chain(evicting) {
+        task.abort();
     }
     // Others must be reached while leaderships are handed over, so the server goes last.
     let closed = node.close().await;

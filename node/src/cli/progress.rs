@@ -92,7 +92,8 @@ pub(super) async fn with_notices<T>(
             result = &mut crawl => Some(result),
             () = watch.noticed() => None,
         };
-        screen.suspend(|| watch.take_notices().iter().for_each(|notice| eprintln!("{notice}")));
+        screen
+            .suspend(|| watch.take_notices().iter().for_each(|notice| crate::telemetry::notice!("{notice}")));
         if let Some(result) = ended {
             return result;
         }
@@ -101,7 +102,7 @@ pub(super) async fn with_notices<T>(
 
 /// Prints the state of the busiest hosts once.
 pub(super) fn print_hosts(watch: &Watch) {
-    watch.hosts(64).iter().for_each(|line| eprintln!("  {line}"));
+    watch.hosts(64).iter().for_each(|line| crate::telemetry::notice!("  {line}"));
 }
 
 /// The part of a progress line that counts open circuit breakers.
@@ -133,11 +134,13 @@ impl Meter {
             self.rate = if self.pages == 0 { now } else { 0.5 * self.rate + 0.5 * now };
         }
         (self.at, self.pages) = (Instant::now(), pages);
+        let lag = |sink: &crate::sink::SinkStatus| format!(", {} lag {}", sink.name, HumanCount(sink.lag));
+        let lags: String = watch.sinks().iter().skip(1).map(lag).collect();
         let counters = watch.counters();
         let errors: Vec<String> =
             stats.errors().iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         format!(
-            "{} pages, {:.0}/s, {}, queue {} (+{} later), {} in flight, {} hosts{}{}{}",
+            "{} pages, {:.0}/s, {}, queue {} (+{} later), {} in flight, {} hosts{}{lags}{}{}",
             HumanCount(pages),
             self.rate,
             HumanBytes(Stats::get(&stats.bytes_wire)),

@@ -18,7 +18,9 @@ fn render(command: &mut Command, page: &mut String) {
     let level = if name.split(' ').count() > 2 { "###" } else { "##" };
     let about = command.get_long_about().or(command.get_about()).expect("every command has a description");
     writeln!(page, "\n{level} {name}\n\n{about}\n\n```text\n{usage}\n```").unwrap();
-    let shown = |arg: &&Arg| !arg.is_hide_set() && arg.get_id() != "help";
+    let shown = |arg: &&Arg| {
+        !arg.is_hide_set() && arg.get_id() != "help" && !(arg.get_id() == "log_format" && name.contains(' '))
+    };
     let rows: String = command.get_arguments().filter(shown).map(row).collect();
     if !rows.is_empty() {
         write!(page, "\n| Argument | Description |\n|---|---|\n{rows}").unwrap();

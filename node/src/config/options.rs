@@ -174,6 +174,10 @@ options! {
     #[arg(long, value_name = "HOST", help_heading = "Network")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     credentials_host: Vec<String>,
+    /// Send a W3C traceparent header to crawled sites
+    #[arg(long, help_heading = "Network")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    send_traceparent: bool,
     /// Add a middleware step, such as '{hosts: example.com, random-delay: 2s}' (repeatable); other keys: headers,
     /// user-agents, referer, basic-auth, bearer-token, cookies-file, adaptive-delay, proxies, mirrors
     #[arg(long, value_name = "YAML", value_parser = yaml_text, help_heading = "Network")]
@@ -225,6 +229,14 @@ options! {
     #[arg(long, value_name = "SIZE", value_parser = units::mebibytes, help_heading = "Files")]
     #[serde(deserialize_with = "units::de::mebibytes")]
     warc_size: Option<u64>,
+    /// Also deliver records and items to parquet, csv, - (standard output), clickhouse://HOST/DATABASE or s3://BUCKET/PREFIX (repeatable)
+    #[arg(long, value_name = "SPEC", help_heading = "Files")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    sink: Vec<String>,
+    /// Disk space for records that a sink does not have yet; fetching waits when it is full [default: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Files")]
+    #[serde(deserialize_with = "units::de::bytes", skip_serializing_if = "Option::is_none")]
+    spool_size: Option<u64>,
 
     /// Extract items into OUT/items.jsonl with this YAML rule file; `crawl` reloads it when it changes
     #[arg(long, value_name = "FILE", help_heading = "Extraction")]

@@ -55,6 +55,8 @@ pub struct CrawlConfig {
     pub network: NetworkConfig,
     /// What to extract from pages.
     pub extract: ExtractConfig,
+    /// Where records go besides the default files.
+    pub sinks: crate::sink::SinkConfig,
     /// What to print.
     pub output: OutputConfig,
 }
@@ -148,6 +150,8 @@ pub struct NetworkConfig {
     /// Hosts besides the seeds' origins that get Authorization and Cookie headers: `host`, `*.domain`, `host:port` or
     /// `scheme://host[:port]`, in lower case and punycode.
     pub credentials_hosts: Vec<String>,
+    /// Whether requests for pages carry the trace context.
+    pub send_traceparent: bool,
     /// What every request passes through.
     pub middleware: Chain,
     /// Resolving a name.
@@ -237,6 +241,7 @@ pub fn job(
         data_dir,
         fresh: false,
         extract: extraction(&options)?,
+        sinks: crate::sink::SinkConfig::parse(&options)?,
         retry_failed: false,
         refresh: false,
         seed_file: None,
@@ -387,6 +392,7 @@ pub fn network(options: &NetworkOptions) -> anyhow::Result<NetworkConfig> {
             .map(|host| host_pattern::normalize(host))
             .collect::<anyhow::Result<_>>()?,
         middleware: middleware::spec::build(&options.middleware)?,
+        send_traceparent: options.send_traceparent,
         dns_timeout: deadline("--dns-timeout", options.dns_timeout, 5_000)?,
         connect_timeout: deadline("--connect-timeout", options.connect_timeout, 10_000)?,
         tls_timeout: deadline("--tls-timeout", options.tls_timeout, 10_000)?,

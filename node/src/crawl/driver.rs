@@ -389,7 +389,7 @@ impl Run {
                 if let Some(info) = info {
                     self.driver.watch.set_counters(info.counters);
                     let hosts = info.waiting_keys + info.leased_keys;
-                    self.driver.window.set_share(hosts, self.driver.frontier.crawlers());
+                    self.driver.window.rebalance(hosts, self.driver.frontier.crawlers(), now);
                 }
             }
             Event::Renewed { answer, leases, asked_at } => {

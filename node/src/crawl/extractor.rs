@@ -10,13 +10,14 @@ use std::{
 use dolomedes_netproto::fetch::Fetched;
 use url::Url;
 
-use super::{Frontier, Watch};
+use super::{Frontier, Place, Watch};
 use crate::{
     clock::Clock,
     config::resolve::ExtractConfig,
     extract::ContentType,
     items::{self, Input, Output, Pending, RuleVersion},
     rules::Content,
+    sink::Catalog,
 };
 
 /// How often the rules are read again. Reading by path also follows renames and symlink swaps, on any file system.
@@ -33,6 +34,7 @@ pub(super) struct Extractor {
     current: Mutex<Option<Arc<RuleVersion>>>,
     content: Option<Content>,
     origin: Origin,
+    catalog: Catalog,
     job: String,
     watch: Arc<Watch>,
     clock: Clock,
@@ -43,7 +45,7 @@ impl Extractor {
     pub(super) async fn open(
         config: &ExtractConfig,
         frontier: &Frontier,
-        job: &str,
+        place: &Place,
         watch: Arc<Watch>,
         clock: Clock,
     ) -> anyhow::Result<Self> {
@@ -57,12 +59,13 @@ impl Extractor {
             current: Mutex::default(),
             content: config.content,
             origin,
-            job: job.to_owned(),
+            catalog: Catalog::new(&place.sinks),
+            job: place.job.clone(),
             watch,
             clock,
         };
         if let Some(text) = &config.rules {
-            this.install(RuleVersion::parse(text.clone())?);
+            this.install(RuleVersion::parse(text.clone())?)?;
         }
         if matches!(this.origin, Origin::Published(_)) {
             this.update(Ok(this.read().await?));
@@ -155,22 +158,24 @@ impl Extractor {
 
     fn update(&self, read: Result<Option<String>, String>) {
         let (Some(old), Some(read)) = (self.current(), read.transpose()) else { return };
-        let message =
-            match read.and_then(|text| RuleVersion::parse(text).map_err(|error| format!("{error:#}"))) {
-                Ok(new) if new.id == old.id => return,
-                Ok(new) => {
-                    let message = format!("rules reloaded: version {}", new.id);
-                    self.install(new);
-                    message
-                }
-                Err(error) => format!("warning: rules not reloaded, keeping version {}: {error}", old.id),
-            };
+        let installed = match read.map_err(anyhow::Error::msg).and_then(RuleVersion::parse) {
+            Ok(new) if new.id == old.id => return,
+            parsed => parsed.and_then(|new| self.install(new)),
+        };
+        let message = match installed {
+            Ok(id) => format!("rules reloaded: version {id}"),
+            Err(error) => format!("warning: rules not reloaded, keeping version {}: {error:#}", old.id),
+        };
         self.watch.notify(message.clone());
         self.watch.say(&self.job, self.clock.now_ms(), message);
     }
 
-    fn install(&self, version: RuleVersion) {
+    /// Returns the version's id.
+    fn install(&self, version: RuleVersion) -> anyhow::Result<String> {
+        self.catalog.record(&version)?;
+        let id = version.id.clone();
         self.watch.stats.rule_health().set_rules(version.rules.names());
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(version));
+        Ok(id)
     }
 }

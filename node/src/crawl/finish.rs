@@ -8,17 +8,17 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use dolomedes_raft::command::{
     Command, Completion, Consumer, LeaseRef, MessageId, MessageResult, NewMessage, Outcome, Pace, PutStatus,
     QueueId, Reply,
 };
 use dolomedes_storage::spool::Spool;
 use tokio::sync::mpsc;
-use tracing::Instrument as _;
+use tokio_util::sync::CancellationToken;
 
-use super::{frontier::Frontier, harvest::message_bytes, rules::Rules};
-use crate::{record::Envelope, sink::DeliveryHandle, totals::Class};
+use super::{frontier::Frontier, harvest::message_bytes, note::HostNote, rules::Rules};
+use crate::{record::Envelope, sink::Outputs, telemetry, totals::Class};
 
 /// Results that one batch takes at most.
 const BATCH: usize = 512;
@@ -82,6 +82,7 @@ impl Finished {
 /// What is written down about it.
 #[derive(Debug)]
 pub(super) struct Recorded {
+    pub trace_id: u128,
     pub class: Class,
     pub line: bytes::Bytes,
     /// Lines of items.jsonl.
@@ -110,7 +111,8 @@ pub(super) struct Finisher {
     pub queue: QueueId,
     pub consumer: Consumer,
     pub rules: Arc<Rules>,
-    pub delivery: Arc<DeliveryHandle>,
+    pub delivery: Arc<Outputs>,
+    pub stop: CancellationToken,
 }
 
 struct Sequenced {
@@ -165,10 +167,10 @@ impl Finisher {
                 .flat_map(|result| std::mem::take(&mut result.outlinks))
                 .filter(|message| message.fingerprint.is_none_or(|identity| seen.insert(identity)))
                 .collect();
-            let grew = enqueue(&self.frontier, self.queue, outlinks, |known| self.rules.known.insert(known))
-                .await?
-                > 0;
-            if next.send((finished, grew)).await.is_err() {
+            let new =
+                enqueue(&self.frontier, self.queue, outlinks, |known| self.rules.known.insert(known)).await?;
+            telemetry::count_new_links(new);
+            if next.send((finished, new > 0)).await.is_err() {
                 break;
             }
         }
@@ -182,14 +184,19 @@ impl Finisher {
         next: &mpsc::Sender<Sequenced>,
     ) -> anyhow::Result<()> {
         while let Some((finished, grew)) = batches.blocking_recv() {
-            while spool.is_full() {
+            // A stopping crawl exceeds the limit by what is in flight, so that a sink that is down cannot hold it up.
+            while spool.is_full() && !self.stop.is_cancelled() {
+                self.delivery.progress.flush();
                 // The sinks are behind; if they have failed, waiting is in vain.
                 if let Some(failure) = self.delivery.failure() {
-                    return Err(anyhow!(failure).context("records cannot be delivered"));
+                    return Err(failure.context("records cannot be delivered"));
                 }
                 std::thread::sleep(FULL_WAIT);
             }
-            let _span = tracing::debug_span!("storage.write", records = finished.len()).entered();
+            let spans: Vec<_> = finished
+                .iter()
+                .filter_map(|result| telemetry::write_span(result.record.as_ref()?.trace_id))
+                .collect();
             let mut results = Vec::with_capacity(finished.len());
             let mut wrote = false;
             for mut result in finished {
@@ -207,6 +214,7 @@ impl Finisher {
             if wrote {
                 spool.sync().context("cannot keep records")?;
             }
+            drop(spans);
             if next.blocking_send(Sequenced { results, grew }).is_err() {
                 break;
             }
@@ -215,6 +223,8 @@ impl Finisher {
     }
 
     fn envelope(&self, result: &Finished, id: MessageId, record: Recorded) -> Envelope {
+        // Other host state can be learnt again after a crash, but a login cannot.
+        let has_cookies = |note: &bytes::Bytes| !HostNote::session(note).cookies.is_empty();
         Envelope {
             queue: self.queue,
             consumer: self.consumer,
@@ -223,7 +233,10 @@ impl Finisher {
             attempt: result.attempt,
             class: record.class,
             outcome: result.outcome.clone(),
-            pace: result.pace.as_ref().map(|pace| Pace { note: None, ..*pace }),
+            pace: result
+                .pace
+                .as_ref()
+                .map(|pace| Pace { note: pace.note.clone().filter(has_cookies), ..*pace }),
             line: record.line,
             exchange: record.exchange,
         }
@@ -259,7 +272,7 @@ impl Finisher {
             queue: self.queue,
             consumer: self.consumer,
             completions,
-            released_upto: self.delivery.released(),
+            released_upto: self.delivery.progress.released(),
         };
         let verdicts = match self.frontier.submit(command).await.context("cannot hand results in")? {
             Reply::Completed(verdicts) => verdicts,
@@ -274,9 +287,7 @@ impl Finisher {
                 .extend(judged.filter(|(sequence, _)| *sequence > 0).map(|(sequence, &ok)| (sequence, ok)));
             after.push((lease, verdict.stands, verdict.ready_left));
         }
-        self.delivery
-            .judge(records)
-            .map_err(|failure| anyhow!(failure).context("records cannot be delivered"))?;
+        self.delivery.judge(records).context("records cannot be delivered")?;
         Ok(after)
     }
 }
@@ -301,12 +312,13 @@ pub(super) async fn enqueue(
         let identities: Vec<Option<u128>> = sent.iter().map(|message| message.fingerprint).collect();
         let retained = sent.clone();
         let put = Command::Put { queue, messages: sent };
-        let span = tracing::debug_span!("scheduler.enqueue", messages = identities.len());
-        let statuses = match frontier.submit(put).instrument(span).await.context("cannot queue links")? {
+        let spans = telemetry::Enqueue::begin(&retained);
+        let statuses = match frontier.submit(put).await.context("cannot queue links")? {
             Reply::Put(statuses) => statuses,
             Reply::Refused(refusal) => bail!("cannot queue links: {refusal}"),
             other => bail!("cannot queue links: unexpected answer {other:?}"),
         };
+        spans.end(&statuses);
         let mut again = VecDeque::new();
         for ((status, identity), message) in statuses.into_iter().zip(identities).zip(retained) {
             match status {
@@ -331,7 +343,7 @@ pub(super) async fn enqueue(
 }
 
 /// Cuts completions into commands that stay well below what one may have: notes are up to 64 KiB each.
-fn commands(completions: Vec<Completion>) -> Vec<Vec<Completion>> {
+pub(super) fn commands(completions: Vec<Completion>) -> Vec<Vec<Completion>> {
     /// Bytes of a result, about.
     const RESULT: usize = 300;
     let mut commands: Vec<Vec<Completion>> = Vec::new();

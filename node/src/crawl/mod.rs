@@ -6,6 +6,7 @@ pub(crate) mod blocked;
 mod cause;
 mod control;
 mod credentials;
+mod deliver;
 mod driver;
 mod extractor;
 mod finish;
@@ -103,6 +104,11 @@ pub async fn run(
         opened = seeding::open_file(&mut config) => opened.map_err(crate::config::Usage)?,
         () = stop.cancelled() => anyhow::bail!("stopped while waiting for seeds; nothing was changed"),
     };
+    tokio::select! {
+        biased;
+        checked = Box::pin(crate::sink::check_crawl(&config)) => checked?,
+        () = stop.cancelled() => anyhow::bail!("stopped while checking the sinks; nothing was changed"),
+    }
     let node = open::embedded(&config, clock).await?;
     let failed = node.failed();
     let frontier = Frontier::Embedded(node.group());
@@ -114,6 +120,7 @@ pub async fn run(
         warc_name: WarcOptions::default().name,
     };
     let run = async {
+        let _metrics = crate::telemetry::observe_storage(vec![node.group()], node.dir().path());
         let taken = open::take_job(&node.group(), &config).await?;
         let queue = taken.queue;
         blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
@@ -217,16 +224,16 @@ pub(crate) async fn work(
     stop: CancellationToken,
 ) -> anyhow::Result<Worked> {
     let queue = taken.queue;
-    let mut requester = requester.with_seeds(&config.job.seeds, &taken.spec.seeds);
+    let mut requester = requester.with_seeds(&config.job.seeds, &taken.spec.seeds).for_job(&place.job);
+    let _metrics = crate::telemetry::observe_job(&place.job, watch.clone());
     let (listener, job) = (watch.clone(), place.job.clone());
     requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
     let embedded = matches!(frontier, Frontier::Embedded(_));
-    let extractor = Arc::new(
-        extractor::Extractor::open(&config.extract, frontier, &place.job, watch.clone(), clock).await?,
-    );
-    let open::Job { consumer, spool, delivery, rules, already_finished } =
+    let extractor =
+        Arc::new(extractor::Extractor::open(&config.extract, frontier, place, watch.clone(), clock).await?);
+    let open::Job { consumer, spool, mut supervisor, rules, already_finished } =
         open::open(frontier, place, taken, config, &watch, clock).await?;
-    let delivery = Arc::new(delivery);
+    let delivery = supervisor.outputs.clone();
     let end = if already_finished {
         Ok(End::Finished)
     } else {
@@ -247,8 +254,14 @@ pub(crate) async fn work(
             nothing_reached: (embedded && config.seed_file.is_none() && watch.counters().units == 0).into(),
         };
         let frontier = frontier.clone();
-        let finisher =
-            Finisher { frontier: frontier.clone(), queue, consumer, rules, delivery: delivery.clone() };
+        let finisher = Finisher {
+            frontier: frontier.clone(),
+            queue,
+            consumer,
+            rules,
+            delivery: delivery.clone(),
+            stop: stop.clone(),
+        };
         let depth = RESULTS_PER_REQUEST * config.run.concurrency as usize;
         let (finisher, settled) = finisher.start(spool, depth);
         let mut window = Window::new(limits);
@@ -260,17 +273,19 @@ pub(crate) async fn work(
             window.enable_groups();
         }
         let visitor = Arc::new(visitor);
+        let stop = stop.clone();
         let driver =
             Driver { window, visitor, frontier, queue, consumer, finisher, settled, watch, clock, stop };
         let end = tokio::select! {
             end = driver.run() => end,
             never = extractor.reload() => match never {},
+            never = supervisor.run() => match never {},
         };
         extractor.report();
         end
     };
     // Also after a failure: what was judged before is delivered, and the files are let go.
-    let delivered = deliver_rest(&delivery, matches!(end, Ok(End::Finished))).await;
+    let delivered = supervisor.close(end.as_ref().ok().copied(), &stop).await;
     match end {
         Ok(end) => {
             delivered?;
@@ -278,20 +293,10 @@ pub(crate) async fn work(
         }
         // The sinks' own failure explains more than that the crawl could not go on without them.
         Err(error) => Err(match delivery.failure() {
-            Some(failure) => anyhow!(failure).context("records cannot be delivered"),
+            Some(failure) => failure.context("records cannot be delivered"),
             None => error,
         }),
     }
-}
-
-/// Brings what was judged to the sinks, and ends delivering. `finished`: the job is, so that the sinks complete theirs.
-async fn deliver_rest(delivery: &Arc<crate::sink::DeliveryHandle>, finished: bool) -> anyhow::Result<()> {
-    let closing = delivery.clone();
-    let closed = tokio::task::spawn_blocking(move || closing.close(finished).map(drop));
-    closed
-        .await
-        .context("delivering the last records failed")?
-        .map_err(|failure| anyhow!(failure).context("the last records cannot be delivered"))
 }
 
 /// What working on a job came to.

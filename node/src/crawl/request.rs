@@ -25,6 +25,7 @@ use crate::{
     middleware::{Call, Chain, Reply},
     politeness::FetchResult,
     robots::{self, RobotsAnswer, RobotsPolicy, RobotsVerdict},
+    telemetry::Requests,
 };
 
 /// Sites whose cookies are kept at the same time.
@@ -35,6 +36,7 @@ const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// Makes requests.
 pub(crate) struct Requester {
     pub(super) fetchers: Fetchers,
+    pub(super) telemetry: Requests,
     chain: Chain,
     /// Receives the events that middleware reports.
     pub(super) announce: Box<dyn Fn(String) + Send + Sync>,
@@ -121,6 +123,7 @@ impl Requester {
         })?;
         Ok(Self {
             fetchers,
+            telemetry: Requests::new(config.send_traceparent),
             chain: config.middleware.clone(),
             announce: Box::new(|text| tracing::warn!("{text}")),
             deadlines,
@@ -148,6 +151,12 @@ impl Requester {
         let parse = |seed: &String| Url::parse(seed).ok();
         earlier.iter().filter_map(parse).for_each(|seed| self.credentials.add_login(&seed));
         seeds.iter().filter_map(parse).for_each(|seed| self.credentials.add_seed(&seed));
+        self
+    }
+
+    /// Counts requests in the metrics of `job`.
+    pub(super) fn for_job(mut self, job: &str) -> Self {
+        self.telemetry.set_job(job);
         self
     }
 

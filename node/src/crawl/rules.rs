@@ -167,6 +167,7 @@ impl<'a> Source<'a> {
             Ok(url) => url,
             Err(error) => return LinkVerdict::Unusable(error),
         };
+        crate::telemetry::saw_url(&written);
         let wanted = match self.scope(&written) {
             Verdict::In => true,
             Verdict::Out(OutReason::Excluded | OutReason::Scheme) => false,

@@ -70,7 +70,7 @@ impl Transport for Sender<'_> {
                 Ok(fetcher) => fetcher,
                 Err(error) => return Reply::unsent(FailureKind::InvalidRequest, error.to_string()),
             };
-            let result = fetcher.fetch_telling(request, self.sent).await;
+            let result = self.requester.telemetry.fetch(&fetcher, request, self.sent).await;
             let cookies_changed =
                 result.as_ref().is_ok_and(|response| cookies.store(JOB, &url, &response.headers));
             Reply { cookies_changed, ..Reply::new(result) }

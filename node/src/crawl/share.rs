@@ -17,6 +17,8 @@ pub(super) struct Share {
     /// Hosts with something to do, here and elsewhere.
     hosts: u64,
     crawlers: u64,
+    /// Whether these numbers have been set.
+    known: bool,
     weight: Weight,
     /// When more than the share may be asked for.
     beyond_at: u64,
@@ -29,12 +31,27 @@ pub(super) struct Share {
 impl Share {
     /// The share before anything is known: one host.
     pub(super) fn new(every_ms: u64) -> Self {
-        Self { every_ms, hosts: 1, crawlers: 1, weight: Weight::new(), beyond_at: 0, beyond: 1, asked: 0 }
+        Self {
+            every_ms,
+            hosts: 1,
+            crawlers: 1,
+            known: false,
+            weight: Weight::new(),
+            beyond_at: 0,
+            beyond: 1,
+            asked: 0,
+        }
     }
 
     /// Tells how many hosts there are with something to do, here and elsewhere, and how many crawlers work on them.
     pub(super) fn set(&mut self, hosts: u64, crawlers: usize) {
         (self.hosts, self.crawlers) = (hosts.max(1), crawlers.max(1) as u64);
+        self.known = true;
+    }
+
+    /// Whether `crawlers` are more than at the last [`set`](Self::set).
+    pub(super) fn has_grown_to(&self, crawlers: usize) -> bool {
+        self.known && crawlers as u64 > self.crawlers
     }
 
     /// Hosts that fall to this crawler. Who is alone has them all, whatever its weight.

@@ -89,7 +89,7 @@ impl Stats {
         self.changes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(super) fn rule_health(&self) -> MutexGuard<'_, Health> {
+    pub(crate) fn rule_health(&self) -> MutexGuard<'_, Health> {
         self.rule_health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -15,7 +15,6 @@ use bytes::Bytes;
 use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
 use dolomedes_raft::command::{NewMessage, Outcome};
 use http::Version;
-use tracing::Instrument as _;
 use url::Url;
 
 use super::{
@@ -43,6 +42,7 @@ use crate::{
     middleware::{Call, Reply},
     politeness::FetchResult,
     record::{Exchange, OptionalKeys, PageRecord, Timings, Truncated, millis, rfc3339_ms},
+    telemetry,
     totals::Class,
 };
 
@@ -122,14 +122,12 @@ impl Visitor {
         let mut record = self.blank_record(work, revisit);
         let fingerprint = self.rules.fingerprint(&work.task.url);
         let (max_body, _permit) = self.large_sitemaps.allowance(fingerprint, work.task.kind).await.unzip();
-        let trace_id = record.page.trace_id.clone();
-        let span = tracing::debug_span!("http.request", trace_id, url = %work.url, attempt = work.attempt);
-        async {
-            let download = tracing::debug_span!("http.download");
+        let attempt = telemetry::attempt(&self.job, fingerprint, work);
+        let visit = async {
             let mut call =
                 Call { referrer: work.task.referrer_url(), ..self.requester.call(&work.url, max_body) };
             call.request.conditional = record.revisit.as_ref().and_then(|revisit| revisit.last.conditional());
-            let reply = self.requester.send(call, sent).instrument(download).await;
+            let reply = self.requester.send(call, sent).await;
             let feedback = Some(self.requester.feedback(&work.url, &reply));
             let Reply { result: exchange, source, cookies_changed, .. } = reply;
             record.optional.source = source.map(String::from);
@@ -162,9 +160,8 @@ impl Visitor {
                 Meaning::Failed(word) => self.lost(work, record, exchange, "refused", word.into()),
             };
             Visited { host, feedback, ..visited }
-        }
-        .instrument(span)
-        .await
+        };
+        attempt.scope(visit).await
     }
 
     /// Settles a URL that is not to be requested, because of robots.txt or of its host.
@@ -286,7 +283,7 @@ impl Visitor {
         };
         let inline = response.body.len() <= INLINE_BODY;
         let read = |response: &Fetched, record: &mut PageRecord| {
-            let _span = tracing::debug_span!("html.parse", bytes = response.body.len()).entered();
+            let _span = telemetry::parse_span();
             harvest(&source, response, follow, record)
         };
         let Parsed { outlinks, skipped, is_page, reloads } = if inline {
@@ -483,6 +480,7 @@ impl Visitor {
         };
         record.page.outcome = outcome.into();
         record.page.error = error;
+        telemetry::recorded(&record.page);
         self.watch.activity().record(&record.page, &record.items);
         let outlinks = self.track_change(work, &mut record).into_iter().collect();
         let line = match record.page.to_line_with(&record.optional) {
@@ -499,7 +497,9 @@ impl Visitor {
         };
         let _room = response.as_ref().and_then(|response| response.room.clone());
         let exchange = response.and_then(|response| self.exchange(work, &record.page, response));
-        let recorded = Recorded { class, line: Bytes::from(line), items: record.items, exchange, _room };
+        let trace_id = self.rules.fingerprint(&work.task.url);
+        let recorded =
+            Recorded { trace_id, class, line: Bytes::from(line), items: record.items, exchange, _room };
         Visited { outcome: result, outlinks, record: Some(recorded), host: None, feedback: None }
     }
 

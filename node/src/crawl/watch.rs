@@ -13,6 +13,7 @@ use dolomedes_raft::command::Counters;
 use tokio::sync::Notify;
 
 use super::{activity::Activity, blocked::BlockedHost, control::Control, log::JobLog, stats::Stats};
+use crate::sink::{Progress, SinkStatus};
 
 /// Distinct warnings per topic and run. The records have the details of all others.
 const MAX_WARNINGS: usize = 50;
@@ -37,6 +38,7 @@ pub struct Watch {
     notices: Mutex<Vec<String>>,
     noticed: Notify,
     seeds_read: AtomicU64,
+    delivery: Mutex<Option<Progress>>,
 }
 
 impl Watch {
@@ -77,13 +79,18 @@ impl Watch {
         }
         // Parts of it come from servers.
         text.retain(|c| !c.is_control());
-        self.notify(format!("warning: {text}"));
-        self.say(job, at_ms, text);
+        if !crate::telemetry::logs_json() {
+            self.notify(format!("warning: {text}"));
+        }
+        tracing::warn!(job, "{text}");
+        self.log.say(at_ms, text);
     }
 
     /// Reports an event on the terminal and in the job's log.
     pub(super) fn announce(&self, job: &str, at_ms: u64, text: String) {
-        self.notify(text.clone());
+        if !crate::telemetry::logs_json() {
+            self.notify(text.clone());
+        }
         self.say(job, at_ms, text);
     }
 
@@ -113,6 +120,29 @@ impl Watch {
 
     pub(super) fn set_seeds_read(&self, seeds: u64) {
         self.seeds_read.store(seeds, Relaxed);
+    }
+
+    /// The status of the default files, then of each `--sink`. Empty until the job is open.
+    pub fn sinks(&self) -> Vec<SinkStatus> {
+        self.delivery().map(|progress| progress.sinks()).unwrap_or_default()
+    }
+
+    /// The size of the spool in bytes.
+    pub fn spool_bytes(&self) -> u64 {
+        self.delivery().map_or(0, |progress| progress.spool_bytes())
+    }
+
+    /// See [`Progress::files_complete`].
+    pub(crate) fn files_complete(&self) -> bool {
+        self.delivery().is_some_and(|progress| progress.files_complete())
+    }
+
+    fn delivery(&self) -> Option<Progress> {
+        self.delivery.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn set_delivery(&self, progress: Progress) {
+        *self.delivery.lock().unwrap_or_else(PoisonError::into_inner) = Some(progress);
     }
 
     /// The job's counters, at most about a second old.

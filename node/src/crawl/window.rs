@@ -478,6 +478,15 @@ impl Window {
         }
     }
 
+    /// As [`Window::set_share`]. If crawlers have joined, it also releases hosts for them.
+    pub(super) fn rebalance(&mut self, hosts: u64, crawlers: usize, now: u64) {
+        let joined = self.share.as_ref().is_some_and(|share| share.has_grown_to(crawlers));
+        self.set_share(hosts, crawlers);
+        if joined {
+            self.shed(now);
+        }
+    }
+
     /// Starts nothing any more and gives everything back that has not been started.
     pub fn stop(&mut self) {
         self.stopping = true;

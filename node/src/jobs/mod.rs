@@ -2,10 +2,14 @@
 //! is a crawl here. What a job is and how it stands is kept by the group of its queue; here are only a node's own part of
 //! it, its spool and its records, in `jobs/NAME.GROUP.QUEUE` of the data directory.
 
+mod cleanup;
+mod departure;
 pub(crate) mod files;
+mod load;
 mod recall;
 mod runner;
 pub(crate) mod spec;
+mod updates;
 pub(crate) mod versions;
 
 use std::{
@@ -24,6 +28,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::{
+    cleanup::{prepare_directory, remove_directories},
     recall::{recall, recall_restored},
     spec::{PREFIX, Spec},
 };
@@ -98,6 +103,9 @@ pub(crate) struct OnNode {
     pub trouble: String,
     /// It has failed again and again, and nobody gets on with the job.
     pub stuck: bool,
+    pub sinks: Vec<crate::sink::SinkStatus>,
+    /// The last run has ended with every record in every sink.
+    pub delivered: bool,
     pub log: Vec<(u64, String)>,
 }
 
@@ -116,6 +124,7 @@ impl Jobs {
 
     /// Looks jobs up and works on them until [`stop`](Self::stop).
     pub(crate) async fn run(self: Arc<Self>) {
+        tokio::spawn(cleanup::run(self.clone()));
         let mut every = tokio::time::interval(EVERY);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -126,6 +135,7 @@ impl Jobs {
             for group in self.node.queue_groups() {
                 // Whoever cannot be asked now is asked again soon.
                 if let Ok(found) = self.node.queues(group, spec::PREFIX).await {
+                    self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
                     for info in found {
                         self.attend(group, &info);
                     }
@@ -190,7 +200,7 @@ impl Jobs {
             watch,
             stop: stop.clone(),
         };
-        entry.working = Some(Working { stop, task: tokio::spawn(run.work(info.id)) });
+        entry.working = Some(Working { stop, task: tokio::spawn(updates::work_until_updated(run, info.id)) });
     }
 
     /// Takes in how the work on a job ended.
@@ -240,6 +250,8 @@ impl Jobs {
             pages: Stats::get(&stats.pages),
             trouble: entry.trouble.clone(),
             stuck: entry.failures >= STUCK,
+            sinks: entry.watch.sinks(),
+            delivered: entry.working.is_none() && entry.rested,
             log: entry.log.newest(lines),
         }
     }
@@ -254,6 +266,7 @@ impl Jobs {
         loop {
             let left = match self.table().get(&id) {
                 Some(entry) if entry.working.is_none() && entry.rested => return Ok(()),
+                Some(entry) if entry.watch.files_complete() => return Ok(()),
                 Some(entry) if !entry.trouble.is_empty() => entry.trouble.clone(),
                 None if !self.place(name, id).exists() => return Ok(()),
                 Some(_) | None => "the last records are still being written".to_owned(),

@@ -18,6 +18,16 @@ use crate::{
 pub(crate) const PREFIX: &str = "job/";
 /// Bytes of the certificates that come with a job.
 const MOST_CA_BYTES: usize = 256 << 10;
+/// The options that can change after a job is submitted.
+pub(crate) const UPDATABLE: [&str; 7] = [
+    "delay",
+    "per-host",
+    "concurrency",
+    "max-pages",
+    "max-bytes",
+    "max-pages-per-host",
+    "max-bytes-per-host",
+];
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -53,7 +63,11 @@ impl Spec {
         );
         crate::middleware::spec::refuse_files(&options.network.middleware)?;
         let seeds = resolve::seeds(seeds)?;
-        resolve::job(seeds.clone(), &options, "/".into(), "/".into())?;
+        let config = resolve::job(seeds.clone(), &options, "/".into(), "/".into())?;
+        ensure!(
+            !config.sinks.uses_stdout(),
+            "--sink - works only with `crawl`; use another sink, or `job export`"
+        );
         let version = newest_option(&options)?.map_or(1, |(version, _)| version);
         Ok(Self { version, seeds, options, ca, hash_seed: random_seed()? })
     }
@@ -72,8 +86,27 @@ impl Spec {
         Ok(serde_json::to_string(&set_options(&self.options)?)?)
     }
 
+    /// Applies a JSON object of changed options. A null restores the default.
+    pub(crate) fn update(&mut self, json: &str) -> anyhow::Result<()> {
+        let changes: Map<String, Value> =
+            serde_json::from_str(json).context("the options are not a JSON object")?;
+        for key in changes.keys() {
+            ensure!(
+                UPDATABLE.contains(&key.as_str()),
+                "`{}` cannot be updated; these options can: {}",
+                redact::excerpt(key),
+                UPDATABLE.join(", ")
+            );
+        }
+        let mut options = set_options(&self.options)?;
+        options.extend(changes);
+        self.options = Self::options(&serde_json::to_string(&options)?)?;
+        Ok(())
+    }
+
     /// Masks all credentials, for display.
     pub(crate) fn redacted(mut self) -> Self {
+        self.options.sink.iter_mut().for_each(|sink| *sink = redact::url(sink));
         let network = &mut self.options.network;
         self.seeds.iter_mut().chain(&mut network.proxy).for_each(|url| *url = redact::url(url));
         network.middleware.iter_mut().for_each(crate::middleware::spec::redact);

@@ -14,6 +14,7 @@ mod json;
 mod output;
 mod rule;
 mod select;
+mod types;
 pub mod xpath;
 mod yaml;
 
@@ -25,5 +26,6 @@ pub use document::Page;
 pub use evaluate::extract;
 pub use output::{Data, Extraction, FieldError, Follow, Item, RuleCounts};
 pub use rule::RuleSet;
+pub(crate) use types::{FieldType, ItemTypes, ValueType};
 pub(crate) use yaml::MAX_FILE;
 pub use yaml::RuleError;

@@ -65,7 +65,10 @@ impl Server {
             )
         })?;
         let local = socket.local_addr().context("--http-listen: cannot read the address")?;
-        eprintln!("dashboard and metrics at {}://{local}/", if tls.is_some() { "https" } else { "http" });
+        crate::telemetry::notice!(
+            "dashboard and metrics at {}://{local}/",
+            if tls.is_some() { "https" } else { "http" }
+        );
         let app = Arc::new(App { backend: OnceLock::new() });
         let serving = tokio::spawn(listener::serve(socket, tls, routes::router(app.clone())));
         Ok(Some(Self { app, _listener: AbortOnDropHandle::new(serving) }))

@@ -61,7 +61,10 @@ impl App {
 }
 
 pub(super) fn router(app: Arc<App>) -> Router {
-    let public = Router::new().route("/readyz", get(ready)).route_layer(from_fn(admit_public));
+    let public = Router::new()
+        .route("/readyz", get(ready))
+        .route("/metrics", get(metrics))
+        .route_layer(from_fn(admit_public));
     let api = Router::new()
         .route("/api/overview", get(overview))
         .route("/api/jobs/{name}", get(job))
@@ -103,6 +106,10 @@ async fn admit_api(
     request.extensions_mut().insert(caller);
     let response = tokio::time::timeout(API_TIMEOUT, next.run(request)).await;
     response.map_err(|_| Status::unavailable("the request timed out").into())
+}
+
+async fn metrics() -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], crate::telemetry::prometheus_text())
 }
 
 async fn ready(State(app): State<Arc<App>>) -> (StatusCode, String) {

@@ -12,6 +12,7 @@ use super::{
     plan::{self, GroupState, NodeState, Step},
     presence,
     wire::{Answer, Ask},
+    worker::is_worker,
 };
 use crate::{command::NodeWish, machine::read::NodeInfo};
 
@@ -124,7 +125,7 @@ pub(super) fn seen_here(shared: &Shared) -> BTreeMap<u32, GroupState> {
 async fn picture(shared: &Arc<Shared>, nodes: &[NodeInfo]) -> BTreeMap<u32, GroupState> {
     let mut groups = own_groups(shared);
     if groups.len() < shared.groups.len() {
-        let others = nodes.iter().filter(|node| node.node != shared.number);
+        let others = nodes.iter().filter(|node| node.node != shared.number && !is_worker(&node.version));
         let asked = others.map(|node| async move { presence::ask(shared, node.node, Ask::Picture).await });
         for answer in futures_util::future::join_all(asked).await {
             let Ok(Answer::Picture(theirs)) = answer else { continue };
@@ -154,6 +155,7 @@ fn states(
 ) -> BTreeMap<u64, NodeState> {
     let mut states: BTreeMap<u64, NodeState> = nodes
         .iter()
+        .filter(|node| !is_worker(&node.version))
         .map(|node| {
             // Either way of hearing of it is good enough.
             let answered = groups.values().filter_map(|group| group.silent_ms.get(&node.node)).min().copied();

@@ -4,17 +4,20 @@
 mod controller;
 mod cut;
 mod disk;
+mod idle_keys;
 mod node;
 pub mod plan;
 mod presence;
 mod question;
 mod reach;
+mod reclaim;
 mod restore;
 mod seat;
 mod secret;
 mod ticker;
 mod upgrade;
 mod wire;
+pub mod worker;
 
 pub use self::{
     cut::{Cut, GroupCut},

@@ -49,6 +49,8 @@ mod tag {
     pub(super) const REVOKE_TOKEN: u8 = 29;
     pub(super) const SET_VOTERS: u8 = 30;
     pub(super) const RECALL: u8 = 31;
+    pub(super) const FORGET_KEYS: u8 = 42;
+    pub(super) const DELIVERED: u8 = 32;
 }
 
 pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
@@ -68,6 +70,9 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
         }
         Command::DropQueue { queue } => {
             to.u8(tag::DROP_QUEUE).uint(*queue);
+        }
+        Command::ForgetKeys { queue, keys } => {
+            to.u8(tag::FORGET_KEYS).uint(*queue).list(keys, |to, key| _ = to.bytes(key));
         }
         Command::Put { queue, messages } => {
             to.u8(tag::PUT).uint(*queue).list(messages, |to, message| {
@@ -128,6 +133,9 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
         Command::Recall { queue, worker, from, limit } => {
             encode_recall(to.u8(tag::RECALL).uint(*queue).uint(*worker), *from);
             to.uint((*limit).into());
+        }
+        Command::Delivered { consumer, upto } => {
+            encode_consumer(to.u8(tag::DELIVERED).uint(*upto), consumer);
         }
         Command::OpenSession { ttl_ms } => {
             to.u8(tag::OPEN_SESSION).uint(*ttl_ms);
@@ -216,6 +224,9 @@ fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
             Command::SetQueueState { queue: from.decoder.uint()?, state: decode_state(&mut from.decoder)? }
         }
         tag::DROP_QUEUE => Command::DropQueue { queue: from.decoder.uint()? },
+        tag::FORGET_KEYS => {
+            Command::ForgetKeys { queue: from.decoder.uint()?, keys: from.list(Source::bytes)? }
+        }
         tag::PUT => Command::Put { queue: from.decoder.uint()?, messages: from.list(decode_message)? },
         tag::CLAIM => Command::Claim {
             queue: from.decoder.uint()?,
@@ -274,6 +285,9 @@ fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
             from: decode_recall(&mut from.decoder)?,
             limit: from.decoder.uint32()?,
         },
+        tag::DELIVERED => {
+            Command::Delivered { upto: from.decoder.uint()?, consumer: decode_consumer(&mut from.decoder)? }
+        }
         tag::OPEN_SESSION => Command::OpenSession { ttl_ms: from.decoder.uint()? },
         tag::KEEP_ALIVE => Command::KeepAlive { sessions: from.list(Source::uint)? },
         tag::CLOSE_SESSION => Command::CloseSession { session: from.decoder.uint()? },

@@ -236,6 +236,14 @@ pub enum Command {
         /// At most so many messages (bounds the entry's work).
         limit: u32,
     },
+    /// Records that a worker's results up to a sequence number are safe outside its node, so that [`Command::Recall`] skips
+    /// them. Applies to the results that follow the worker's first such command. Needs cluster version 2. → [`Reply::Done`]
+    Delivered {
+        /// The worker.
+        consumer: Consumer,
+        /// The sequence number. It never goes back, or beyond what was judged.
+        upto: u64,
+    },
     /// Begins a session. It ends with [`Command::CloseSession`], or with a command that finds its term over; with it go
     /// its locks, its places in line and its ephemeral keys. → [`Reply::Session`]
     OpenSession {
@@ -363,6 +371,14 @@ pub enum Command {
     RevokeToken {
         /// Its hash.
         hash: TokenHash,
+    },
+    /// Deletes the rows of those keys that have no waiting message, lease, hold or note. Does nothing in a crawl's queue or
+    /// one with a budget. Needs cluster version 2. → [`Reply::Done`]
+    ForgetKeys {
+        /// The queue.
+        queue: QueueId,
+        /// The candidates.
+        keys: Vec<Bytes>,
     },
     /// Which nodes shall vote in a group: the controller's plan. → [`Reply::Done`]
     SetVoters {

@@ -25,6 +25,7 @@ pub mod snapshot;
 mod stamper;
 pub mod state;
 mod status;
+mod trim;
 pub mod types;
 
 use std::{

@@ -334,6 +334,7 @@ fn command_weight(command: &Command) -> usize {
         Command::Replay { key, after, .. } | Command::Purge { key, after, .. } => {
             key.iter().chain(after).map(|bytes| bytes.len()).sum()
         }
+        Command::ForgetKeys { keys, .. } => keys.iter().map(|key| 2 + key.len()).sum(),
         Command::KeepAlive { sessions } => sessions.len() * 8,
         Command::Acquire { lock, .. } | Command::Release { lock, .. } => lock.len(),
         Command::Txn { compare, ops } => {
@@ -365,6 +366,7 @@ fn command_weight(command: &Command) -> usize {
         | Command::Attach { .. }
         | Command::Tick
         | Command::Recall { .. }
+        | Command::Delivered { .. }
         | Command::OpenSession { .. }
         | Command::CloseSession { .. }
         | Command::ConfigureFeed { .. }

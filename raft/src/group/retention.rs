@@ -22,7 +22,7 @@ const GONE: Duration = Duration::from_secs(1);
 
 /// How far the last of the followers is that answer. Who catches up by a snapshot needs the log behind that snapshot
 /// next; purged meanwhile, it would need another snapshot, and another.
-fn least_matched(metrics: &GroupMetrics) -> Option<u64> {
+pub(super) fn least_matched(metrics: &GroupMetrics) -> Option<u64> {
     let there = metrics.followers.values().filter(|f| f.answered.is_some_and(|answered| answered < GONE));
     there.map(|follower| follower.matched.unwrap_or(0)).min()
 }

@@ -20,6 +20,8 @@ struct Judge {
     refused: Vec<u64>,
     /// Newly refused.
     newly_refused: Vec<u64>,
+    /// Whether messages that end are stored with their sequence numbers.
+    keeps_sequences: bool,
 }
 
 impl Judge {
@@ -72,7 +74,8 @@ impl Work<'_, '_> {
         }
         let mut refused = std::mem::take(&mut receipts.refused);
         refused.drain(..kept);
-        let mut judge = Judge { before, refused, newly_refused: Vec::new() };
+        let keeps_sequences = receipts.delivered_upto.is_some();
+        let mut judge = Judge { before, refused, newly_refused: Vec::new(), keeps_sequences };
         let mut verdicts = Vec::with_capacity(completions.len());
         for completion in completions {
             verdicts.push(self.complete_one(id, consumer, completion, &mut judge)?);
@@ -119,8 +122,11 @@ impl Work<'_, '_> {
                 let delivery = if held { place.take_leased(result.id, result.attempt)? } else { None };
                 judge.record(result.sequence, delivery.is_some());
                 accepted.push(delivery.is_some());
+                let sequence = judge.keeps_sequences.then_some(result.sequence);
                 dead.push(match delivery {
-                    Some(delivery) => apply(&mut place, result.id, delivery, message, &result.outcome)?,
+                    Some(delivery) => {
+                        apply(&mut place, result.id, delivery, message, &result.outcome, sequence)?
+                    }
                     None => false,
                 });
             }
@@ -168,6 +174,7 @@ fn apply(
     delivery: Delivery,
     message: Option<Stored>,
     outcome: &Outcome,
+    sequence: Option<u64>,
 ) -> Result<bool> {
     let row = place.row(delivery.priority, id);
     place.rows.delete(Family::State, row);
@@ -177,12 +184,12 @@ fn apply(
     match outcome {
         Outcome::Done { units, bytes } => {
             place.charge(*units, *bytes);
-            place.finish(id, message, *units, *bytes);
+            place.finish(id, message, *units, *bytes, sequence);
             Ok(false)
         }
         Outcome::Dead { reason, units, bytes } => {
             place.charge(*units, *bytes);
-            place.bury(id, read(message)?, reason, (*units, *bytes));
+            place.bury(id, read(message)?, reason, (*units, *bytes), sequence);
             Ok(true)
         }
         Outcome::Retry { after_ms, reason, free } => {
@@ -190,7 +197,7 @@ fn apply(
             if *free {
                 message.free = message.free.saturating_add(1);
             } else if message.failures() >= place.queue.config.max_attempts {
-                place.bury(id, message, reason, (0, 0));
+                place.bury(id, message, reason, (0, 0), sequence);
                 return Ok(true);
             } else {
                 place.queue.counters.retries += 1;

@@ -7,6 +7,7 @@ mod claim;
 mod cluster;
 mod complete;
 mod feed;
+mod forget;
 mod lease;
 pub mod limits;
 mod lock;

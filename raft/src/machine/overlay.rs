@@ -173,6 +173,13 @@ impl<K: Name, R: Record> Cache<K, R> {
         self.slots.retain(|name, _| !gone(name));
     }
 
+    /// Deletes a record that has been looked up, and its row.
+    pub(super) fn delete(&mut self, rows: &mut Rows<'_>, name: &K) {
+        if let Some(slot) = self.slots.remove(name) {
+            rows.delete(Family::State, slot.row);
+        }
+    }
+
     fn flush(&mut self, rows: &mut Rows<'_>) {
         for name in self.changed.drain(..) {
             if let Some(slot) = self.slots.get_mut(&name).filter(|slot| slot.changed) {

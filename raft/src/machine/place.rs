@@ -73,12 +73,19 @@ impl Place<'_, '_> {
     }
 
     /// Makes a dead letter of a message that is in no table and in no count.
-    pub(super) fn bury(&mut self, id: MessageId, message: Stored, reason: &str, (units, bytes): (u32, u64)) {
+    pub(super) fn bury(
+        &mut self,
+        id: MessageId,
+        message: Stored,
+        reason: &str,
+        (units, bytes): (u32, u64),
+        sequence: Option<u64>,
+    ) {
         let dead = Dead {
             key: self.name.clone(),
             reason: reason.to_owned(),
             at: self.now,
-            settled: self.settled(units, bytes),
+            settled: self.settled(units, bytes, sequence),
             message,
         };
         self.rows.put(Family::State, self.tables.dead(self.id, id), dead.encode());
@@ -91,18 +98,26 @@ impl Place<'_, '_> {
     }
 
     /// Ends a message that is in no table and in no count as worked off; it is needed where such are kept.
-    pub(super) fn finish(&mut self, id: MessageId, message: Option<Stored>, units: u32, bytes: u64) {
+    pub(super) fn finish(
+        &mut self,
+        id: MessageId,
+        message: Option<Stored>,
+        units: u32,
+        bytes: u64,
+        sequence: Option<u64>,
+    ) {
         self.queue.counters.done += 1;
         if let Some(message) = message.filter(|_| self.keeps_done()) {
-            let done = Done { key: self.name.clone(), settled: self.settled(units, bytes), message };
+            let done =
+                Done { key: self.name.clone(), settled: self.settled(units, bytes, sequence), message };
             self.rows.put(Family::State, self.tables.done(self.id, self.now, id), done.encode());
             self.queue.done_from.get_or_insert(self.now);
         }
     }
 
     /// What is kept of how a message ended: its worker is who holds the key.
-    fn settled(&self, units: u32, bytes: u64) -> Settled {
-        Settled { worker: self.key.lease.map_or(0, |lease| lease.consumer.node), units, bytes }
+    fn settled(&self, units: u32, bytes: u64, sequence: Option<u64>) -> Settled {
+        Settled { worker: self.key.lease.map_or(0, |lease| lease.consumer.node), units, bytes, sequence }
     }
 
     /// Takes a delayed message out of its table and its counts.
@@ -339,7 +354,7 @@ impl Place<'_, '_> {
             message.lost = message.lost.saturating_add(1);
             if message.lost >= self.queue.config.max_lost {
                 self.rows.delete(Family::State, row);
-                self.bury(id, message, LOST, (0, 0));
+                self.bury(id, message, LOST, (0, 0), None);
             } else {
                 self.add_ready(id, &message, self.now);
             }

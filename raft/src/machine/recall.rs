@@ -8,12 +8,21 @@ use super::{
     tables::{Range, Table, parts, tail_id},
     work::Work,
 };
-use crate::command::{MessageId, QueueId, RecallFrom, Refusal, Reply};
+use crate::command::{Consumer, MessageId, QueueId, RecallFrom, Refusal, Reply};
 
 /// How many messages one scan brings into memory.
 const PAGE: usize = 256;
 
 impl Work<'_, '_> {
+    pub(super) fn set_delivered(&mut self, consumer: Consumer, upto: u64) -> Result<Reply> {
+        if let Err(refused) = self.check_consumer(consumer)? {
+            return Ok(refused);
+        }
+        let receipts = self.receipts(consumer.node)?;
+        receipts.delivered_upto = receipts.delivered_upto.max(Some(upto.min(receipts.judged_upto)));
+        Ok(Reply::Done)
+    }
+
     pub(super) fn recall(&mut self, id: QueueId, worker: u64, from: RecallFrom, limit: u32) -> Result<Reply> {
         if self.queue(id)?.is_none() {
             return Ok(Reply::Refused(Refusal::NoQueue(id)));
@@ -78,8 +87,8 @@ impl Work<'_, '_> {
                 (dead.key, dead.settled, dead.message)
             }
         };
-        let Settled { worker: by, units, bytes } = settled;
-        if by != worker {
+        let Settled { worker: by, units, bytes, sequence } = settled;
+        if by != worker || (sequence.is_some() && sequence <= self.receipts(worker)?.delivered_upto) {
             return Ok(false);
         }
         let mut place = self.existing_place(id, &key)?;

@@ -57,7 +57,7 @@ impl Work<'_, '_> {
     /// Makes one dead letter ready; not if its key is at its budget, as it would be dead again at once.
     fn revive(&mut self, id: QueueId, row: Vec<u8>, letter: Dead) -> Result<bool> {
         let now = self.now;
-        let mut place = self.existing_place(id, &letter.key)?;
+        let mut place = self.recreated_place(id, &letter.key)?;
         place.judge_budget()?;
         if place.key.exhausted {
             return Ok(false);

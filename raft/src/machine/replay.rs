@@ -70,7 +70,7 @@ impl Work<'_, '_> {
     /// Makes a message ready that was worked off; not if its key is at its budget, as it would be dead at once.
     fn put_back(&mut self, id: QueueId, row: Vec<u8>, done: Done) -> Result<bool> {
         let now = self.now;
-        let mut place = self.existing_place(id, &done.key)?;
+        let mut place = self.recreated_place(id, &done.key)?;
         place.judge_budget()?;
         if place.key.exhausted {
             return Ok(false);
@@ -167,7 +167,7 @@ impl Work<'_, '_> {
         if key.is_some_and(|key| *key != name) {
             return Ok(false);
         }
-        let mut place = self.existing_place(id, &name)?;
+        let mut place = self.recreated_place(id, &name)?;
         match what {
             PurgeFrom::Ready => return place.purge_ready(row),
             PurgeFrom::Delayed => {

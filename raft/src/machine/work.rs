@@ -53,6 +53,7 @@ impl<'w, 'a> Work<'w, 'a> {
             }
             Command::SetQueueState { queue, state } => self.set_queue_state(*queue, *state),
             Command::DropQueue { queue } => self.drop_queue(*queue),
+            Command::ForgetKeys { queue, keys } => self.forget_keys(*queue, keys),
             Command::Put { queue, messages } => self.put(*queue, messages),
             Command::Claim { queue, consumer, keys, per_key, more, ttl_ms } => {
                 self.claim(*queue, *consumer, (*keys, *per_key), more, *ttl_ms)
@@ -78,6 +79,7 @@ impl<'w, 'a> Work<'w, 'a> {
                 self.purge(*queue, *from, key.as_ref(), after.as_ref(), *limit)
             }
             Command::Recall { queue, worker, from, limit } => self.recall(*queue, *worker, *from, *limit),
+            Command::Delivered { consumer, upto } => self.set_delivered(*consumer, *upto),
             Command::OpenSession { ttl_ms } => self.open_session(*ttl_ms),
             Command::KeepAlive { sessions } => self.keep_alive(sessions),
             Command::CloseSession { session } => self.close_session(*session),

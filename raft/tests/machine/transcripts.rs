@@ -202,6 +202,10 @@ impl Story {
                 },
             },
             "drop" => Command::DropQueue { queue: self.queue(words.next()) },
+            "forget" => Command::ForgetKeys {
+                queue: self.queue(words.next()),
+                keys: words.rest().into_iter().map(|key| key.to_owned().into()).collect(),
+            },
             "put" => Command::Put {
                 queue: self.queue(words.next()),
                 messages: words.rest().into_iter().map(message).collect(),
@@ -249,6 +253,7 @@ impl Story {
                 within_ms: words.option("within").map(number),
                 after: words.option("after").map(stories::place),
             },
+            "delivered" => Command::Delivered { consumer: self.consumer(words.next()), upto: words.number() },
             "recall" => Command::Recall {
                 queue: self.queue(words.next()),
                 worker: words.number(),

@@ -2,6 +2,7 @@
 //!
 //! Not here: when to sync, compact or checkpoint, and what the rows mean.
 
+mod compact;
 mod options;
 mod work;
 
@@ -9,8 +10,9 @@ use std::{
     fs,
     ops::ControlFlow,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     thread,
+    time::Instant,
 };
 
 use rocksdb::{
@@ -20,7 +22,7 @@ use rocksdb::{
 };
 
 use crate::{
-    engine::{Batch, Change, Durability, Engine, Family, Reader, Visit},
+    engine::{Batch, Change, Durability, Engine, Family, Reader, SyncObserver, Visit},
     error::{Error, Result},
     file,
 };
@@ -45,6 +47,7 @@ pub struct RocksEngine {
     buffered: WriteOptions,
     synced: WriteOptions,
     work: Arc<Work>,
+    on_sync: OnceLock<SyncObserver>,
 }
 
 impl RocksEngine {
@@ -79,7 +82,16 @@ impl RocksEngine {
             .map_err(|error| translate(&dir, error))?;
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
-        Ok(Self { db, dir, bounds, cache, buffered: WriteOptions::default(), synced, work: Arc::default() })
+        Ok(Self {
+            db,
+            dir,
+            bounds,
+            cache,
+            buffered: WriteOptions::default(),
+            synced,
+            work: Arc::default(),
+            on_sync: OnceLock::new(),
+        })
     }
 
     /// What is done with the disk at present.
@@ -178,7 +190,20 @@ impl Engine for RocksEngine {
     }
 
     fn sync(&self) -> Result<()> {
-        self.work.during(|| self.db.flush_wal(true)).map_err(|error| self.translate(error))
+        let started = Instant::now();
+        self.work.during(|| self.db.flush_wal(true)).map_err(|error| self.translate(error))?;
+        if let Some(observer) = self.on_sync.get() {
+            observer(started.elapsed());
+        }
+        Ok(())
+    }
+
+    fn property(&self, family: Family, name: &str) -> Option<u64> {
+        self.db.property_int_value_cf(self.view().handle(family).ok()?, name).ok()?
+    }
+
+    fn observe_syncs(&self, observer: SyncObserver) {
+        let _ = self.on_sync.set(observer);
     }
 
     fn snapshot(&self) -> Box<dyn Reader + '_> {

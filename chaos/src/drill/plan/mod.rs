@@ -49,6 +49,7 @@ const BUILT_IN: &[(&str, &str)] = plans![
     "two-incidents",
     "no-descriptors",
     "broad-crawl",
+    "sink-down",
     "no-memory",
     "late-consumers",
     "due-at-once",

@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use dolomedes::cli::time::time;
 use serde::Deserialize;
 
+use crate::drill::sink::SinkCrawl;
+
 /// One action or expectation of a plan.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -21,6 +23,8 @@ pub(in crate::drill) enum Step {
     Storm(Storm),
     /// Runs a job over many hosts to its end.
     BroadCrawl(BroadCrawl),
+    /// Runs a job that delivers to ClickHouse, and kills the server and nodes meanwhile.
+    SinkCrawl(SinkCrawl),
     /// Makes consumers overrun their leases for this long.
     LateConsumers(Time),
     /// Waits up to a minute for a condition.
@@ -263,7 +267,11 @@ impl Step {
             Self::SetClock(clock) => vec![&clock.node],
             Self::Damage(damage) => vec![&damage.node],
             Self::Wait(_) | Self::Flood(_) | Self::Repeat(_) | Self::Expect(_) => Vec::new(),
-            Self::BroadCrawl(_) | Self::SlowLinks(_) | Self::Storm(_) | Self::LateConsumers(_) => Vec::new(),
+            Self::SinkCrawl(_)
+            | Self::BroadCrawl(_)
+            | Self::SlowLinks(_)
+            | Self::Storm(_)
+            | Self::LateConsumers(_) => Vec::new(),
             Self::ResetLinks(()) | Self::FlipBytes(_) | Self::Heal(()) | Self::Join(_) => Vec::new(),
             Self::Ended(who) | Self::Kill(who) | Self::Stop(who) | Self::Start(who) | Self::Freeze(who) => {
                 vec![who]

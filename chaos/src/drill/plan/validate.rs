@@ -62,6 +62,9 @@ fn check(steps: &[Step], names: &mut BTreeSet<String>) -> Result<(), String> {
             Step::Storm(storm) if !(1..=MAX_MESSAGES).contains(&storm.messages) => {
                 return Err(format!("`messages: {}`: expected 1 to {MAX_MESSAGES}", storm.messages));
             }
+            Step::SinkCrawl(shape) if !(1..=MAX_BROAD_PAGES).contains(&shape.pages) => {
+                return Err(format!("`pages: {}`: expected 1 to {MAX_BROAD_PAGES}", shape.pages));
+            }
             Step::BroadCrawl(BroadCrawl { hosts, pages })
                 if !(1..=MAX_BROAD_PAGES).contains(&hosts.saturating_mul(*pages)) =>
             {

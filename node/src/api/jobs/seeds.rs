@@ -11,7 +11,7 @@ use dolomedes_raft::{
 };
 use tonic::Status;
 
-use super::{create, find};
+use super::{cancelled, create, find};
 use crate::{
     api::{submit, unexpected},
     config::{redact, resolve},
@@ -44,7 +44,7 @@ pub(super) async fn add(group: Group, request: v1::AddSeedsRequest) -> Result<v1
         )));
     }
     if info.state == QueueState::Cancelled {
-        return Err(Status::failed_precondition(format!("job `{name}` is cancelled; choose another name")));
+        return Err(cancelled(&name));
     }
 
     let total = seeds.len();
@@ -53,9 +53,12 @@ pub(super) async fn add(group: Group, request: v1::AddSeedsRequest) -> Result<v1
         .map_err(|error| Status::internal(error.to_string()))?;
     let mut added = 0;
     while !messages.is_empty() {
-        let put = Command::Put { queue: info.id, messages: take_batch(&mut messages) };
+        let batch = take_batch(&mut messages);
+        let spans = crate::telemetry::Enqueue::begin(&batch);
+        let put = Command::Put { queue: info.id, messages: batch };
         let reply = submit(&group, put, None).await?;
         let Reply::Put(statuses) = reply else { return Err(unexpected(&reply)) };
+        spans.end(&statuses);
         for status in statuses {
             match status {
                 PutStatus::Accepted => added += 1,

@@ -162,11 +162,15 @@ fn spread(wait_ms: u64, salt: u64) -> u64 {
 }
 
 fn grant(grant: Grant) -> v1::Grant {
-    let message = |message: Message| v1::Message {
-        id: Some(v1::MessageId { index: message.id.index, ordinal: message.id.ordinal }),
-        attempt: message.attempt,
-        priority: message.priority.into(),
-        payload: message.payload,
+    let message = |message: Message| {
+        let (traceparent, payload) = crate::telemetry::split_payload(message.payload);
+        v1::Message {
+            id: Some(v1::MessageId { index: message.id.index, ordinal: message.id.ordinal }),
+            attempt: message.attempt,
+            priority: message.priority.into(),
+            payload,
+            traceparent,
+        }
     };
     v1::Grant {
         lease: Some(v1::Lease { key: grant.lease.key, fence: grant.lease.fence }),

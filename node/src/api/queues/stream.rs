@@ -51,8 +51,10 @@ pub(super) async fn put(
     let request = first(request).await?;
     let queue: Arc<str> = request.get_ref().0.queue.as_str().into();
     let wakes = api.wakes.clone();
+    let context = crate::telemetry::MessageContext::current(&api.node);
     let here = |group: Group, (first, rest): Requests<v1::PutRequest>| async move {
         let carry_out = move |request: Result<v1::PutRequest, Status>| {
+            let request = request.map(|request| context.attach(request));
             let (group, wakes, queue) = (group.clone(), wakes.clone(), queue.clone());
             async move {
                 let mut request = request?;

@@ -3,6 +3,7 @@
 
 mod lock;
 mod queue;
+mod sink;
 mod watch;
 
 use std::{
@@ -41,6 +42,8 @@ enum BenchCommand {
     Lock(lock::LockBench),
     /// Benchmark registry writes and watch delivery
     Watch(watch::WatchBench),
+    /// Benchmark delivery from a spool to ClickHouse
+    Sink(sink::SinkBench),
 }
 
 /// Runs the command.
@@ -54,6 +57,7 @@ pub(super) fn run(args: BenchArgs) -> anyhow::Result<Ending> {
         match args.command {
             BenchCommand::Queue(bench) => queue::run(bench).await,
             BenchCommand::Lock(bench) => lock::run(bench).await,
+            BenchCommand::Sink(bench) => sink::run(bench).await,
             BenchCommand::Watch(bench) => watch::run(bench).await,
         }
     });

@@ -2,8 +2,10 @@
 
 mod export;
 mod file;
+mod lifecycle;
 mod seeds;
 mod show;
+mod sinks;
 
 use std::{io::Write as _, path::PathBuf};
 
@@ -73,6 +75,12 @@ enum JobCommand {
         /// Job name
         name: String,
     },
+    /// Change a job's delay, concurrency or budgets
+    Update(Box<lifecycle::UpdateArgs>),
+    /// Add start URLs to a job; a finished job runs again
+    AddSeeds(lifecycle::AddSeedsArgs),
+    /// Delete a job with its records on all nodes, and free its name
+    Delete(lifecycle::DeleteArgs),
     /// Print a job's log lines from all nodes
     Logs {
         #[command(flatten)]
@@ -98,6 +106,9 @@ enum JobCommand {
         /// Overwrite an earlier export in the directory
         #[arg(long)]
         replace: bool,
+        /// Skip the nodes that are down, and name them
+        #[arg(long)]
+        partial: bool,
         /// Print one JSON object at the end
         #[arg(long)]
         json: bool,
@@ -153,14 +164,17 @@ async fn carry_out(command: JobCommand) -> anyhow::Result<Ending> {
         }
         JobCommand::Wait { to, name, json } => wait(&to.client()?, &name, json, None).await,
         JobCommand::Pause { to, name } => set(&to, &name, v1::JobState::Paused, "paused").await,
-        JobCommand::Resume { to, name } => set(&to, &name, v1::JobState::Running, "goes on").await,
+        JobCommand::Resume { to, name } => lifecycle::resume(&to, &name).await,
+        JobCommand::Update(args) => lifecycle::update(*args).await,
+        JobCommand::AddSeeds(args) => lifecycle::add_seeds(args).await,
+        JobCommand::Delete(args) => lifecycle::delete(args).await,
         JobCommand::Cancel { to, name } => set(&to, &name, v1::JobState::Cancelled, "cancelled").await,
         JobCommand::Logs { to, name, lines, json } => {
             let lines = show::logs(&to.client()?, &name, lines, json).await?;
             if lines.is_empty() { Ok(Ending::Done) } else { say(&lines.join("\n")) }
         }
-        JobCommand::Export { to, name, out, replace, json } => {
-            let done = export::gather(&to.client()?, &name, &out, replace).await?;
+        JobCommand::Export { to, name, out, replace, partial, json } => {
+            let done = export::gather(&to.client()?, &name, &out, replace, partial).await?;
             say(&if json { done.json().to_string() } else { done.text() })
         }
     }
@@ -205,6 +219,12 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Ending> {
         Some(file) => file.upload(&client, request).await.map(|upload| (upload.created, Some(upload)))?,
         None => (client.submit_job(request).await?, None),
     };
+    if !created {
+        eprintln!(
+            "job {name} was submitted earlier; {}",
+            lifecycle::condition(&client.show_job(&name).await?)
+        );
+    }
     if waits {
         if let Some(upload) = &upload {
             eprintln!("job {name}: {upload}");

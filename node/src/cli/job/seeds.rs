@@ -92,6 +92,25 @@ impl SeedFile {
     }
 }
 
+/// Adds URLs and the contents of a seed file to an existing job.
+pub(super) async fn add(
+    client: &Client,
+    name: &str,
+    mut urls: Vec<String>,
+    file: Option<SeedFile>,
+) -> anyhow::Result<Upload> {
+    let mut upload = Upload::default();
+    urls.extend(file.iter().flat_map(|file| &file.scope).cloned());
+    for batch in urls.chunks(BATCH_SEEDS) {
+        upload.send(client, name, batch.to_vec(), None).await?;
+    }
+    if let Some(file) = file {
+        let streamed = file.stream(client, name, &mut upload).await;
+        streamed.with_context(|| format!("stopped after {upload}; run the command again to add the rest"))?;
+    }
+    Ok(upload)
+}
+
 impl Upload {
     async fn send(
         &mut self,

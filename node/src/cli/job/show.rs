@@ -6,6 +6,7 @@ use dolomedes_netproto::wire::{Client, v1};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
+use super::sinks;
 use crate::record::rfc3339_ms;
 
 /// How often progress is looked at.
@@ -53,8 +54,13 @@ pub(super) async fn until_end(client: &Client, name: &str) -> anyhow::Result<v1:
     let mut failed = None;
     loop {
         let job = client.show_job(name).await?;
+        let mut note = String::new();
         match job.state() {
-            v1::JobState::Finished | v1::JobState::Cancelled => return Ok(job),
+            v1::JobState::Cancelled => return Ok(job),
+            v1::JobState::Finished => match sinks::pending(client, &job).await? {
+                Some(pending) => note = pending,
+                None => return Ok(job),
+            },
             v1::JobState::Failed => {
                 let since = failed.get_or_insert_with(tokio::time::Instant::now);
                 if since.elapsed() >= FAILED_FOR {
@@ -65,7 +71,7 @@ pub(super) async fn until_end(client: &Client, name: &str) -> anyhow::Result<v1:
         }
         if said.elapsed() >= LINE {
             said = tokio::time::Instant::now();
-            eprintln!("{}", line(&job));
+            eprintln!("{}{note}", line(&job));
         }
         tokio::time::sleep(LOOK).await;
     }
@@ -131,6 +137,7 @@ pub(super) fn text(shown: &Shown) -> String {
             Ok(_) => write!(text, "\n  node {node}: does nothing for it"),
             Err(error) => write!(text, "\n  node {node}: {error}"),
         };
+        text.extend(reply.iter().map(sinks::text));
     }
     text
 }
@@ -146,6 +153,7 @@ pub(super) fn json(shown: &Shown) -> Value {
                 "node": node, "working": reply.working, "pages": reply.pages, "hosts": reply.hosts,
                 "in_flight": reply.in_flight, "limit": reply.limit, "weight": reply.weight,
                 "trouble": (!reply.trouble.is_empty()).then_some(&reply.trouble),
+                "sinks": sinks::json(reply), "delivered": reply.delivered,
             }),
             Err(error) => json!({"node": node, "error": error}),
         })

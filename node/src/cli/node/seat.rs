@@ -12,7 +12,7 @@ use dolomedes_netproto::{
     },
     wire::{Access, Client, ClientOptions, Token, TokenKind, v1},
 };
-use dolomedes_raft::cluster::{ClusterStart, FIRST_NODE, Seat, plan::PlanRules};
+use dolomedes_raft::cluster::{ClusterStart, FIRST_NODE, Seat, plan::PlanRules, worker};
 use dolomedes_raft::version::{self, MAX_CLUSTER_VERSION};
 use dolomedes_storage::directory::DataDir;
 use tokio::net::TcpListener;
@@ -93,7 +93,7 @@ pub(super) async fn take_seat(args: &NodeArgs, dir: &DataDir) -> anyhow::Result<
             first_access = keys.operator_hash()?;
         }
         if matches!(start, ClusterStart::Bootstrap { .. }) {
-            eprintln!(
+            crate::telemetry::notice!(
                 "bootstrapped a new cluster; its access token is in `{}`, and local commands can use `--data-dir {place}` instead",
                 keys.operator_token().display()
             );
@@ -170,7 +170,7 @@ fn stays_where_it_is(args: &NodeArgs, dir: &DataDir, keys: &Keys) -> anyhow::Res
         }
     }
     if member.node == FIRST_NODE {
-        eprintln!(
+        crate::telemetry::notice!(
             "`{place}` bootstrapped cluster {:032x} and stays in it: --join is for new directories",
             member.cluster
         );
@@ -192,6 +192,7 @@ async fn first_start(
         join => join.to_vec(),
     };
     if asked.is_empty() {
+        ensure!(!args.worker, super::worker::needs_join());
         ensure!(
             args.token.is_none(),
             Usage(anyhow!("--token needs --join with the address of a cluster member"))
@@ -263,7 +264,7 @@ async fn enrol(
     let mut request = v1::EnrolRequest {
         uuid: seat.uuid.to_be_bytes().to_vec().into(),
         address: seat.advertise.clone(),
-        version: version::label(env!("CARGO_PKG_VERSION"), MAX_CLUSTER_VERSION),
+        version: version::label(&args.release(), MAX_CLUSTER_VERSION),
         ..v1::EnrolRequest::default()
     };
     let mut access = Access::Insecure;
@@ -276,8 +277,16 @@ async fn enrol(
     }
     let options = ClientOptions { deadline: JOIN_PATIENCE, access, ..ClientOptions::default() };
     let client = Client::new(asked, options)?;
-    eprintln!("joining through {}", asked.join(", "));
+    crate::telemetry::notice!("joining through {}", asked.join(", "));
     let reply = client.enrol(request).await.context("cannot join the cluster")?;
+    // A leader of the first release enrols a worker like any other node, and could make it a voter.
+    ensure!(
+        !args.worker
+            || version::of_cluster(reply.members.iter().map(|member| &member.version)) >= worker::SINCE,
+        "--worker needs cluster version {}; run `dolomedes cluster remove {}`, upgrade all nodes and use an empty --data-dir",
+        worker::SINCE,
+        reply.node
+    );
     let cluster = <[u8; 16]>::try_from(reply.cluster.as_ref())
         .map(u128::from_be_bytes)
         .ok()

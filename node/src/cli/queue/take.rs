@@ -254,6 +254,9 @@ impl Taker {
             .env("DOLOMEDES_ATTEMPT", message.attempt.to_string())
             .env("DOLOMEDES_FENCE", lease.fence.to_string())
             .stdin(Stdio::piped());
+        if !message.traceparent.is_empty() {
+            command.env("TRACEPARENT", &message.traceparent);
+        }
         // Those that the cluster made up cannot stand there, and say nothing.
         match lease.key.contains(&0) {
             true => command.env_remove("DOLOMEDES_KEY"),

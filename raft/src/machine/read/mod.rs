@@ -358,7 +358,7 @@ impl<'a> State<'a> {
     /// A worker that has ever attached.
     pub fn consumer(&self, node: u64) -> Result<Option<ConsumerInfo>> {
         let found = self.record::<Receipts>(&self.tables.consumer(node))?;
-        Ok(found.map(|Receipts { epoch, judged_upto, released_upto, refused }| ConsumerInfo {
+        Ok(found.map(|Receipts { epoch, judged_upto, released_upto, refused, .. }| ConsumerInfo {
             consumer: Consumer { node, epoch },
             judged_upto,
             released_upto,

@@ -31,6 +31,9 @@ const VERSION: u8 = 1;
 /// ended: with the worker that said so.
 const VERSION_2: u8 = 2;
 
+/// Of messages that ended: with the sequence number of the result. Written only after `Command::Delivered`.
+const VERSION_3: u8 = 3;
+
 /// A value with bytes of its own.
 pub(super) trait Record: Sized {
     fn encode(&self) -> Vec<u8>;
@@ -371,11 +374,13 @@ pub(super) struct Receipts {
     pub(super) released_upto: u64,
     /// Refused results above `released_upto`, ascending.
     pub(super) refused: Vec<u64>,
+    /// Results up to this one are safe outside the worker's node; `None` if the worker does not report that.
+    pub(super) delivered_upto: Option<u64>,
 }
 
 impl Record for Receipts {
     fn encode(&self) -> Vec<u8> {
-        let mut to = Encoder::versioned(VERSION);
+        let mut to = extended(VERSION, VERSION_2, self.delivered_upto);
         to.uint(self.epoch).uint(self.judged_upto).uint(self.released_upto);
         let mut before = 0;
         to.list(&self.refused, |to, &sequence| {
@@ -386,7 +391,8 @@ impl Record for Receipts {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self> {
-        let mut from = open("consumer record", bytes)?;
+        let (version, mut from) = open_either("consumer record", bytes)?;
+        let delivered_upto = (version == VERSION_2).then(|| from.uint()).transpose()?;
         let (epoch, judged_upto, released_upto) = (from.uint()?, from.uint()?, from.uint()?);
         let mut before = 0u64;
         let refused = from.list(|from| {
@@ -394,7 +400,7 @@ impl Record for Receipts {
             Ok(before)
         })?;
         from.finish()?;
-        Ok(Self { epoch, judged_upto, released_upto, refused })
+        Ok(Self { epoch, judged_upto, released_upto, refused, delivered_upto })
     }
 }
 
@@ -451,6 +457,28 @@ pub(super) struct Settled {
     pub(super) units: u32,
     /// Bytes charged.
     pub(super) bytes: u64,
+    /// The result's sequence number, if its worker reports what it has delivered.
+    pub(super) sequence: Option<u64>,
+}
+
+/// Begins a row of version `new` with `number`, or one of version `old` if there is none.
+fn extended(old: u8, new: u8, number: Option<u64>) -> Encoder {
+    let Some(number) = number else { return Encoder::versioned(old) };
+    let mut to = Encoder::versioned(new);
+    to.uint(number);
+    to
+}
+
+/// Reads the version and the sequence number of a message that ended.
+fn open_settled<'a>(what: &'static str, bytes: &'a [u8]) -> Result<(u8, Option<u64>, Decoder<'a>)> {
+    let mut from = Decoder::new(what, bytes);
+    match from.u8()? {
+        version @ (VERSION | VERSION_2) => Ok((version, None, from)),
+        VERSION_3 => Ok((VERSION_3, Some(from.uint()?), from)),
+        found => {
+            Err(Error::UnknownFormat { place: what.into(), found: found.into(), known: VERSION_3.into() })
+        }
+    }
 }
 
 /// A message that was given up.
@@ -465,7 +493,7 @@ pub(super) struct Dead {
 
 impl Dead {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut to = Encoder::versioned(VERSION_2);
+        let mut to = extended(VERSION_2, VERSION_3, self.settled.sequence);
         to.bytes(&self.key).str(&self.reason).uint(self.at);
         to.uint(self.settled.worker).uint(self.settled.units.into()).uint(self.settled.bytes);
         self.message.write(&mut to);
@@ -474,12 +502,12 @@ impl Dead {
 
     pub(super) fn decode(row: Vec<u8>) -> Result<Self> {
         let row = Bytes::from(row);
-        let (version, mut from) = open_either("dead letter", &row)?;
+        let (version, sequence, mut from) = open_settled("dead letter", &row)?;
         let key = row.slice_ref(from.bytes()?);
         let (reason, at) = (from.str()?.to_owned(), from.uint()?);
         let settled = match version {
             VERSION => Settled::default(),
-            _ => Settled { worker: from.uint()?, units: from.uint32()?, bytes: from.uint()? },
+            _ => Settled { worker: from.uint()?, units: from.uint32()?, bytes: from.uint()?, sequence },
         };
         Ok(Self { key, reason, at, settled, message: Stored::read(&row, &mut from)? })
     }
@@ -495,7 +523,7 @@ pub(super) struct Done {
 
 impl Done {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut to = Encoder::versioned(VERSION_2);
+        let mut to = extended(VERSION_2, VERSION_3, self.settled.sequence);
         to.bytes(&self.key)
             .uint(self.settled.units.into())
             .uint(self.settled.bytes)
@@ -506,11 +534,11 @@ impl Done {
 
     pub(super) fn decode(row: Vec<u8>) -> Result<Self> {
         let row = Bytes::from(row);
-        let (version, mut from) = open_either("message worked off", &row)?;
+        let (version, sequence, mut from) = open_settled("message worked off", &row)?;
         let key = row.slice_ref(from.bytes()?);
         let (units, bytes) = (from.uint32()?, from.uint()?);
         let worker = if version == VERSION { 0 } else { from.uint()? };
-        let settled = Settled { worker, units, bytes };
+        let settled = Settled { worker, units, bytes, sequence };
         Ok(Self { key, settled, message: Stored::read(&row, &mut from)? })
     }
 }

@@ -1,0 +1,20 @@
+# From the repository's root: docker build -f deploy/Dockerfile -t dolomedes:0.1.0 .
+FROM rust:1.95-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN .ci/setup build \
+    && cargo build --release --locked --bin dolomedes \
+    && install --strip target/release/dolomedes /dolomedes
+
+FROM debian:bookworm-slim
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends ca-certificates libstdc++6 \
+    && rm -rf /var/lib/apt/lists/* \
+    && install -d -o 10001 -g 10001 -m 700 /data
+COPY --from=build /dolomedes /usr/bin/dolomedes
+USER 10001:10001
+WORKDIR /data
+VOLUME /data
+EXPOSE 7001 7080
+ENTRYPOINT ["dolomedes"]
+CMD ["--help"]

@@ -1,0 +1,140 @@
+//! The service that measures the demand for workers, and the gauges that publish it.
+
+use std::{sync::Arc, time::Duration};
+
+use dolomedes_netproto::wire::v1::{self, scaling_client::ScalingClient, scaling_server::Scaling};
+use dolomedes_raft::{
+    cluster::{META, worker::is_worker},
+    command::{NodeWish, QueueState},
+    group::Group,
+    machine::read::QueueInfo,
+};
+use futures_util::future::join_all;
+use tonic::{Request, Response, Status};
+
+use super::{Api, failed, read};
+use crate::{
+    jobs::{Jobs, PREFIX, Spec},
+    scaling::{INTERVAL, Policy, Stabilizer},
+};
+
+/// A node that is silent for longer counts as down.
+const MAX_SILENCE: Duration = Duration::from_secs(5);
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(super) struct ScalingService {
+    pub(super) api: Api,
+    pub(super) jobs: Arc<Jobs>,
+}
+
+#[tonic::async_trait]
+impl Scaling for ScalingService {
+    async fn get_demand(
+        &self,
+        request: Request<v1::GetDemandRequest>,
+    ) -> Result<Response<v1::Demand>, Status> {
+        let there = |channel, request| async move { ScalingClient::new(channel).get_demand(request).await };
+        self.api.serve(META, request, |meta, _| self.measure(meta), there).await
+    }
+
+    async fn get_node_load(
+        &self,
+        request: Request<v1::GetNodeLoadRequest>,
+    ) -> Result<Response<v1::NodeLoad>, Status> {
+        let here = |_| std::future::ready(Ok(v1::NodeLoad { jobs: self.jobs.load() }));
+        let there =
+            |channel, request| async move { ScalingClient::new(channel).get_node_load(request).await };
+        self.api.serve_on(request.get_ref().node, request, here, there).await
+    }
+}
+
+impl ScalingService {
+    /// Updates the gauges until the process ends. They are 0 unless this node leads group 0.
+    pub(super) async fn publish(self, policy: Policy) {
+        let Some(meta) = self.api.node.group(META) else { return };
+        let gauge = |name: &'static str, help: &'static str| {
+            opentelemetry::global::meter("dolomedes").u64_gauge(name).with_description(help).build()
+        };
+        let desired = gauge("crawler_desired_workers", "Workers that the running jobs need");
+        let backlog = gauge("crawler_backlog_urls", "Ready and leased URLs of running jobs");
+        let mut stabilizer = Stabilizer::new(policy);
+        loop {
+            if !meta.watch().borrow().leads {
+                stabilizer = Stabilizer::new(policy);
+                desired.record(0, &[]);
+                backlog.record(0, &[]);
+            } else if let Ok(demand) = self.measure(meta.clone()).await {
+                desired.record(stabilizer.observe(&demand, self.api.node.now_ms()).into(), &[]);
+                backlog.record(demand.jobs.iter().map(|job| job.backlog).sum(), &[]);
+            } else {
+                stabilizer.hold(self.api.node.now_ms());
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn measure(&self, meta: Group) -> Result<v1::Demand, Status> {
+        let mut nodes = read(&meta, |state| state.nodes()).await?;
+        nodes.retain(|node| node.wish == NodeWish::Any && self.api.node.silent(node.node) < MAX_SILENCE);
+        let mut jobs = self.running_jobs().await?;
+        if !jobs.is_empty() {
+            let asked: Vec<_> = nodes.iter().map(|node| self.load_of(node.node)).collect();
+            let loads = join_all(asked).await.concat();
+            for job in &mut jobs {
+                job.load = mean(&loads, &job.name);
+            }
+        }
+        let workers = nodes.iter().filter(|node| is_worker(&node.version)).count();
+        Ok(v1::Demand { workers: workers as u32, other_nodes: (nodes.len() - workers) as u32, jobs })
+    }
+
+    async fn running_jobs(&self) -> Result<Vec<v1::JobDemand>, Status> {
+        let (node, mut jobs) = (&self.api.node, Vec::new());
+        for group in node.queue_groups() {
+            for info in node.queues(group, PREFIX).await.map_err(failed)? {
+                if info.state == QueueState::Running
+                    && let Some((info, spec)) = node.queue(group, &info.name).await.map_err(failed)?
+                {
+                    jobs.extend(Spec::read(&spec).ok().map(|spec| demand_of(&info, &spec)));
+                }
+            }
+        }
+        Ok(jobs)
+    }
+
+    /// Empty if the node does not answer.
+    async fn load_of(&self, node: u64) -> Vec<v1::JobLoad> {
+        let asking = self.get_node_load(Request::new(v1::GetNodeLoadRequest { node }));
+        match tokio::time::timeout(NODE_TIMEOUT, asking).await {
+            Ok(Ok(reply)) => reply.into_inner().jobs,
+            _ => Vec::new(),
+        }
+    }
+}
+
+fn demand_of(info: &QueueInfo, spec: &Spec) -> v1::JobDemand {
+    let counters = &info.counters;
+    let pages_left = info.config.unit_budget.map_or(u64::MAX, |budget| budget.saturating_sub(counters.units));
+    v1::JobDemand {
+        name: info.name.trim_start_matches(PREFIX).to_owned(),
+        backlog: (counters.ready + counters.leased).min(pages_left),
+        hosts: info.waiting_keys + info.leased_keys,
+        delay_ms: info.config.key_delay_ms,
+        per_host: spec.options.per_host.unwrap_or(1),
+        load: None,
+    }
+}
+
+fn mean(loads: &[v1::JobLoad], job: &str) -> Option<v1::JobLoad> {
+    let loads: Vec<_> = loads.iter().filter(|load| load.name == job).collect();
+    let mean =
+        |value: fn(&v1::JobLoad) -> f64| loads.iter().copied().map(value).sum::<f64>() / loads.len() as f64;
+    (!loads.is_empty()).then(|| v1::JobLoad {
+        name: job.to_owned(),
+        p95_ms: mean(|load| load.p95_ms),
+        requests_per_second: mean(|load| load.requests_per_second),
+        concurrency: mean(|load| load.concurrency as f64).round() as u64,
+        weight: mean(|load| load.weight),
+    })
+}

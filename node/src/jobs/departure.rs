@@ -1,0 +1,74 @@
+//! Decides whether a node's disk can be discarded without losing a record.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::{bail, ensure};
+use dolomedes_raft::machine::read::QueueInfo;
+
+use super::{JobId, Jobs, PREFIX, Spec, worker};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Jobs {
+    /// Stops all crawls and waits for their sinks, without a timeout. Fails if some record exists only on this node.
+    pub(crate) async fn deliver_all(&self) -> anyhow::Result<()> {
+        self.stopping.cancel();
+        while self.any_working() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let directories = self.directories().await?;
+        for group in self.node.queue_groups() {
+            let existing = loop {
+                match self.node.queues(group, PREFIX).await {
+                    Ok(existing) => break existing,
+                    Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+                }
+            };
+            for (id, dir) in &directories {
+                if let Some(info) = existing.iter().find(|info| (group, info.id) == *id) {
+                    self.check_delivered(*id, info, dir).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn any_working(&self) -> bool {
+        let mut table = self.table();
+        for entry in table.values_mut() {
+            if let Some(ended) = entry.working.take_if(|working| working.task.is_finished()) {
+                self.conclude(entry, ended);
+            }
+        }
+        table.values().any(|entry| entry.working.is_some())
+    }
+
+    async fn check_delivered(&self, id: JobId, info: &QueueInfo, dir: &Path) -> anyhow::Result<()> {
+        let name = info.name.trim_start_matches(PREFIX);
+        let frontier = self.frontier(id.0, info.name.clone());
+        let undelivered = match self.table().get(&id) {
+            Some(entry) if entry.rested => None,
+            Some(entry) if !entry.trouble.is_empty() => Some(entry.trouble.clone()),
+            _ => Some("the node has not opened it since it started".to_owned()),
+        };
+        if frontier.judged_upto(worker(self.node.number(), id)).await?.unwrap_or(0) == 0 {
+            return Ok(());
+        }
+        let config = Spec::read(&frontier.described(info.id).await?.1)?.config(dir)?;
+        ensure!(
+            config.sinks.covers(config.extract.rules.is_some(), config.job.warc),
+            "it holds records of job {name} that go to no remote sink"
+        );
+        if let Some(reason) = undelivered {
+            bail!("job {name} is not fully delivered: {reason}");
+        }
+        let rejected = config.job.out.join("rejected");
+        let mut files = std::fs::read_dir(&rejected).into_iter().flatten().flatten();
+        ensure!(
+            files.all(|file| file.metadata().is_ok_and(|file| file.len() == 0)),
+            "`{}` holds records that a sink rejected",
+            rejected.display()
+        );
+        Ok(())
+    }
+}

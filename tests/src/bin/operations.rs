@@ -1,0 +1,29 @@
+//! `dolomedes-operations`: the operational scenarios at full size. Prints the measurements as JSON, or fails.
+#![allow(clippy::print_stdout, reason = "its output is its result")]
+
+use clap::Parser;
+use dolomedes_tests::operations::{disk, scaling};
+use serde_json::json;
+
+#[derive(Parser)]
+#[command(name = "dolomedes-operations")]
+enum Scenario {
+    /// Delete jobs and drain a queue, and check that the disk space comes back
+    Disk(disk::Options),
+    /// Submit a burst of URLs, and check that workers come and go without flapping or losing a record
+    Scaling(scaling::Options),
+}
+
+fn main() {
+    let report = match Scenario::parse() {
+        Scenario::Disk(options) => {
+            let usage = disk::run(&options);
+            json!({"start_bytes": usage.start, "peak_bytes": usage.peak, "end_bytes": usage.end})
+        }
+        Scenario::Scaling(options) => {
+            let burst = scaling::run(&options);
+            json!({"workers": burst.steps, "seconds_to_peak": burst.to_peak.as_secs_f64(), "records": burst.records})
+        }
+    };
+    println!("{report}");
+}
