@@ -140,8 +140,10 @@ async fn serve(mut args: NodeArgs) -> anyhow::Result<Ending> {
     let dir = worker::open_directory(&mut args)?;
     let Taken { seat, listener, start, security, authority, first_access } = take_seat(&args, &dir).await?;
     let clock = Clock::start();
-    crate::jobs::prepare_directory(dir.path(), seat.starts == 0, clock.now_ms())
-        .with_context(|| format!("cannot create `jobs` in `{}`", dir.path().display()))?;
+    if seat.starts == 0 {
+        crate::jobs::keep_leftovers(dir.path(), clock.now_ms())
+            .with_context(|| format!("cannot move the old job files in `{}`", dir.path().display()))?;
+    }
     let options = ClusterOptions {
         clock: Arc::new(move || clock.now_ms()),
         group: GroupOptions::default(),

@@ -68,7 +68,13 @@ async fn sweep(jobs: &Jobs) -> io::Result<()> {
 
 fn list(dir: &Path) -> io::Result<Vec<(JobId, PathBuf)>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(dir)? {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(found);
+        }
+        entries => entries?,
+    };
+    for entry in entries {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             found.extend(entry.file_name().to_str().and_then(job_id).map(|id| (id, entry.path())));
@@ -85,22 +91,18 @@ fn job_id(directory: &str) -> Option<JobId> {
     Some((group.parse().ok()?, queue.parse().ok()?))
 }
 
-/// Creates the jobs directory. On a node's first start, job files in it belong to an earlier node. They would look like
-/// deleted jobs, so they are moved aside.
-pub(crate) fn prepare_directory(data_dir: &Path, first_start: bool, now_ms: u64) -> io::Result<()> {
+/// For a node's first start. Job files from an earlier node would look like deleted jobs, so they are moved aside.
+pub(crate) fn keep_leftovers(data_dir: &Path, now_ms: u64) -> io::Result<()> {
     let dir = data_dir.join("jobs");
-    dolomedes_storage::private::create_dir(&dir)?;
-    if first_start {
-        let aside = dir.join(format!("earlier-{now_ms}"));
-        for (_, path) in list(&dir)? {
-            fs::create_dir_all(&aside)?;
-            fs::rename(&path, aside.join(path.file_name().unwrap_or_default()))?;
-            crate::telemetry::notice!(
-                "moved `{}`, which an earlier node left, into `{}`",
-                path.display(),
-                aside.display()
-            );
-        }
+    let aside = dir.join(format!("earlier-{now_ms}"));
+    for (_, path) in list(&dir)? {
+        fs::create_dir_all(&aside)?;
+        fs::rename(&path, aside.join(path.file_name().unwrap_or_default()))?;
+        crate::telemetry::notice!(
+            "moved `{}`, which an earlier node left, into `{}`",
+            path.display(),
+            aside.display()
+        );
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::{
-    cleanup::{prepare_directory, remove_directories},
+    cleanup::{keep_leftovers, remove_directories},
     recall::{recall, recall_restored},
     spec::{PREFIX, Spec},
 };

@@ -34,7 +34,8 @@ impl Run {
         let (info, spec) = self.frontier.described(queue).await?;
         let spec = Spec::read(&spec)?;
         let dir = self.dir.clone();
-        std::fs::create_dir_all(&dir).with_context(|| format!("cannot create `{}`", dir.display()))?;
+        dolomedes_storage::private::create_dir(&dir)
+            .with_context(|| format!("cannot create `{}`", dir.display()))?;
         let config = spec.config(&dir)?;
         let requester =
             Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, self.clock)?;

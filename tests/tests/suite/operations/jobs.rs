@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dolomedes_tests::cluster::PATIENCE;
+use dolomedes_tests::cluster::{Cluster, PATIENCE};
 use dolomedes_tests::operations::disk;
 use dolomedes_tests::wait::eventually;
 
@@ -88,4 +88,13 @@ fn a_job_takes_new_limits_and_seeds_and_reports_its_state() {
 fn deleted_jobs_and_drained_queues_give_their_disk_back() {
     let usage = disk::run(&disk::Options { nodes: 1, jobs: 2, messages: 40_000 });
     assert!(usage.peak > 2 * usage.end, "{usage:?}");
+}
+
+#[test]
+fn a_new_node_keeps_job_files_that_it_finds() {
+    let mut cluster = Cluster::empty(false);
+    let jobs = cluster.next_dir().join("jobs");
+    std::fs::create_dir_all(jobs.join("old.1.7")).unwrap();
+    cluster.join();
+    assert_eq!(entries(&jobs.join(&entries(&jobs)[0])), ["old.1.7"]);
 }
