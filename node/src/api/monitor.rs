@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dolomedes_netproto::wire::v1::{self, monitor_client::MonitorClient, monitor_server};
 use tonic::{Request, Response, Status};
 
-use super::Api;
+use super::{Api, Role};
 use crate::{crawl::activity, health::Monitor, jobs::Jobs};
 
 pub(super) struct MonitorService {
@@ -16,8 +16,13 @@ pub(super) struct MonitorService {
 
 #[tonic::async_trait]
 impl monitor_server::Monitor for MonitorService {
-    async fn health(&self, _: Request<v1::HealthRequest>) -> Result<Response<v1::HealthReply>, Status> {
-        Ok(Response::new(Arc::unwrap_or_clone(self.monitor.current())))
+    async fn health(&self, request: Request<v1::HealthRequest>) -> Result<Response<v1::HealthReply>, Status> {
+        let mut response = Response::new(Arc::unwrap_or_clone(self.monitor.current()));
+        // Extensions reach only callers in this process: this is how the dashboard learns its token's role.
+        if let Some(role) = request.extensions().get::<Role>() {
+            response.extensions_mut().insert(*role);
+        }
+        Ok(response)
     }
 
     async fn job_activity(

@@ -103,6 +103,12 @@ impl Activity {
 pub(crate) fn report(watch: &Watch) -> v1::JobActivityReply {
     let now_ms = now_ms();
     let mut errors = watch.stats.errors();
+    let sinks = watch.sinks().into_iter().map(|sink| v1::SinkActivity {
+        name: sink.name,
+        lag: sink.lag,
+        rejected: sink.rejected,
+        error: truncate(&sink.error.unwrap_or_default()),
+    });
     let state = watch.activity().state();
     add_counts(&mut errors, state.earlier_errors.clone());
     v1::JobActivityReply {
@@ -112,7 +118,7 @@ pub(crate) fn report(watch: &Watch) -> v1::JobActivityReply {
         slow_hosts: state.hosts.slowest(ROWS),
         pages: state.pages.iter().cloned().collect(),
         items: state.items.iter().cloned().collect(),
-        ..Default::default()
+        sinks: sinks.collect(),
     }
 }
 

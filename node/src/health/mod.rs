@@ -92,7 +92,7 @@ impl Prober {
         let groups = || std::iter::once(META).chain(node.queue_groups());
         let probes = join_all(self.channels.iter().map(|((id, address), channel)| async move {
             let view = match channel {
-                _ if *id == node.number() => Some(crate::api::local_status(node).groups),
+                _ if *id == node.number() => Some(own_view(node)),
                 Some(channel) => remote_view(channel.clone(), node.number()).await,
                 None => None,
             };
@@ -120,6 +120,19 @@ impl Prober {
             });
         }
     }
+}
+
+fn own_view(node: &ClusterNode) -> Vec<v1::Group> {
+    let groups = node.seen_here().into_iter().map(|(group, state)| {
+        let members = state.voters.union(&state.learners).map(|id| v1::Member {
+            node: *id,
+            votes: state.voters.contains(id),
+            behind: state.behind.get(id).copied().unwrap_or(state.last),
+        });
+        let (leader, members) = (state.leader.unwrap_or(0), members.collect());
+        v1::Group { group, leader, members, term: state.term, last_index: state.last, ..Default::default() }
+    });
+    groups.collect()
 }
 
 async fn remote_view(channel: Channel, caller: u64) -> Option<Vec<v1::Group>> {

@@ -42,6 +42,8 @@ impl Caller {
 #[derive(Serialize)]
 pub(crate) struct Overview {
     pub(super) embedded: bool,
+    /// Only disables the buttons; the API enforces the role.
+    pub(super) read_only: bool,
     pub(super) health: v1::HealthReply,
     /// `None` while a group is unavailable.
     pub(super) jobs: Option<Vec<JobSummary>>,
@@ -54,6 +56,7 @@ pub(super) struct JobSummary {
     budget_reached: bool,
     seed: Option<String>,
     counts: v1::JobCounts,
+    open_breakers: Vec<v1::OpenBreaker>,
 }
 
 impl From<v1::Job> for JobSummary {
@@ -64,6 +67,7 @@ impl From<v1::Job> for JobSummary {
             budget_reached: job.budget_reached,
             seed: job.seeds.into_iter().next(),
             counts: job.counts.unwrap_or_default(),
+            open_breakers: job.open_breakers,
         }
     }
 }

@@ -19,7 +19,7 @@ use super::{
     backend::{Backend, Caller, DEAD_LETTERS, DeadLetter, JobDetail, JobNode, Overview},
     merge,
 };
-use crate::{crawl::activity::now_ms, health::Monitor, jobs::PREFIX};
+use crate::{api::Role, crawl::activity::now_ms, health::Monitor, jobs::PREFIX};
 
 /// For a call without which the page can still be shown.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -62,9 +62,8 @@ impl ClusterBackend {
         let row = JobNode { id: node, status, reporting: report.is_some() };
         let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         let cached = reports.get_or_insert_mut((name.to_owned(), node), Default::default);
-        match report {
-            Some(report) => *cached = merge::align(report, now_ms()),
-            None => cached.blocked_hosts.clear(),
+        if let Some(report) = report {
+            *cached = merge::align(report, now_ms());
         }
         (row, cached.clone())
     }
@@ -87,9 +86,13 @@ impl Backend for ClusterBackend {
     async fn overview(&self, caller: &Caller) -> Result<Overview, Status> {
         let health =
             MonitorClient::new(self.api.clone()).health(caller.request(v1::HealthRequest {})).await?;
-        let listed = optional(self.jobs().list_jobs(caller.request(v1::ListJobsRequest::default()))).await;
-        let jobs = listed.map(|listed| listed.jobs.into_iter().map(Into::into).collect());
-        Ok(Overview { embedded: false, health: health.into_inner(), jobs })
+        let listed = match health.get_ref().ready {
+            true => Some(self.jobs().list_jobs(caller.request(v1::ListJobsRequest::default())).await?),
+            false => None,
+        };
+        let jobs = listed.map(|listed| listed.into_inner().jobs.into_iter().map(Into::into).collect());
+        let read_only = health.extensions().get() == Some(&Role::Read);
+        Ok(Overview { embedded: false, read_only, health: health.into_inner(), jobs })
     }
 
     async fn job(&self, caller: &Caller, name: &str) -> Result<JobDetail, Status> {

@@ -55,6 +55,11 @@ impl CrawlBackend {
         let info = info.ok_or_else(|| Status::internal("the crawl has no queue"))?;
         let mut job = api::describe_job(group.number(), info, None);
         job.seeds.extend(self.seed.clone());
+        job.open_breakers.extend(self.watch.blocked_hosts().into_iter().map(|blocked| v1::OpenBreaker {
+            host: blocked.host,
+            reason: blocked.reason,
+            next_probe_in_ms: blocked.until_ms.saturating_sub(activity::now_ms()),
+        }));
         if self.watch.control().is_paused() {
             job.set_state(v1::JobState::Paused);
         }
@@ -85,7 +90,7 @@ impl Backend for CrawlBackend {
 
     async fn overview(&self, _: &Caller) -> Result<Overview, Status> {
         let jobs = Some(vec![self.only_job().await?.into()]);
-        Ok(Overview { embedded: true, health: self.health(), jobs })
+        Ok(Overview { embedded: true, read_only: false, health: self.health(), jobs })
     }
 
     async fn job(&self, _: &Caller, name: &str) -> Result<JobDetail, Status> {

@@ -19,7 +19,6 @@ pub(super) struct Merged {
     current: Point,
     errors: BTreeMap<String, u64>,
     slow_hosts: Vec<v1::SlowHost>,
-    blocked_hosts: Vec<v1::BlockedHost>,
     pages: Vec<v1::RecentPage>,
     items: Vec<v1::RecentItem>,
     sinks: Vec<v1::SinkActivity>,
@@ -71,13 +70,9 @@ pub(super) fn merge(reports: Vec<v1::JobActivityReply>, now_ms: u64) -> Merged {
         add_counts(&mut all.errors, report.errors);
         report.slow_hosts.into_iter().for_each(|host| add_host(&mut all.slow_hosts, host));
         report.sinks.into_iter().for_each(|sink| add_sink(&mut all.sinks, sink));
-        all.blocked_hosts.extend(report.blocked_hosts);
         all.pages.extend(report.pages);
         all.items.extend(report.items);
     }
-    all.blocked_hosts.sort_by_key(|host| (host.host.clone(), Reverse(host.remaining_ms)));
-    all.blocked_hosts.dedup_by(|a, b| a.host == b.host);
-    keep_top(&mut all.blocked_hosts, |host| host.remaining_ms);
     keep_top(&mut all.slow_hosts, |host| (host.mean_ms * 1e3) as u64);
     keep_top(&mut all.pages, |page| page.at_ms);
     keep_top(&mut all.items, |item| item.at_ms);

@@ -55,7 +55,12 @@ class Feed {
 
 const overview = new Feed();
 const job = new Feed();
-const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
+
+/** Formats a message of the server, in which backticks quote names and commands. */
+function sentence(text) {
+  const parts = `${text.charAt(0).toUpperCase()}${text.slice(1)}.`.split("`");
+  return parts.map((part, at) => (at % 2 ? h("samp", part) : part));
+}
 
 function selectedJob() {
   const { data } = overview.state;

@@ -4,7 +4,7 @@ import { chart } from "./chart.js";
 import { h } from "./dom.js";
 import {
   UNKNOWN, backlog, badge, bar, bytes, card, clipped, clock, compact, count, duration, percent, plural, progress,
-  stateBadge, table,
+  roughDuration, stateBadge, table,
 } from "./widgets.js";
 
 const CHARTS = [
@@ -47,9 +47,9 @@ const slowHosts = (job) =>
   ], "No recent requests"));
 
 const blockedHosts = (job) =>
-  card("Blocked hosts", table(job.blocked_hosts, [
+  card("Blocked hosts", table(job.open_breakers, [
     ["Host", (row) => [clipped(row.host), clipped(row.reason, "sub")], "grow"],
-    ["Next try in", (row) => duration(Math.ceil(row.remaining_ms / 1e3) * 1e3), "num"],
+    ["Next probe in", (row) => roughDuration(row.next_probe_in_ms), "num"],
   ], "No host is blocked"));
 
 function pages(job) {

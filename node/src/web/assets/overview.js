@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import {
-  UNKNOWN, backlog, badge, card, clipped, count, duration, empty, percent, plural, progress, stateBadge, table,
+  UNKNOWN, backlog, badge, card, clipped, count, empty, percent, plural, progress, roughDuration, stateBadge, table,
 } from "./widgets.js";
 
 const STATE_ORDER = ["failed", "running", "paused", "finished", "cancelled"];
@@ -20,7 +20,7 @@ function totals({ nodes, groups }, jobs) {
 }
 
 function jobTable(jobs) {
-  if (!jobs) return empty("Jobs cannot be listed until every group has a leader.");
+  if (!jobs) return empty("Jobs cannot be listed while the cluster is unavailable.");
   const link = (job) => h("a.clip", { href: `#/jobs/${job.name}` }, job.name);
   const done = ({ counts }) =>
     h("div.inline", progress(counts), percent((counts.done + counts.dead) / (counts.urls || 1)));
@@ -40,7 +40,7 @@ function jobTable(jobs) {
 
 function nodeTable({ nodes, groups, answered_by }) {
   const name = (node) => [`Node ${node.id}`, node.id === answered_by && h("small", " this node")];
-  const health = (node) => (node.up ? badge("good", "up") : badge("bad", `down for ${duration(node.silent_ms)}`));
+  const health = (node) => (node.up ? badge("good", "up") : badge("bad", `down for ${roughDuration(node.silent_ms)}`));
   const led = (node) => groups.filter((group) => group.leader === node.id).map((group) => group.group);
   return table(nodes, [
     ["Node", (node) => [name(node), clipped(node.address, "sub")], "grow"],
