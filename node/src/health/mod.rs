@@ -36,6 +36,9 @@ pub(crate) use self::{
 /// Time between two rounds of probes.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A busy leader, or one that is handing over, can refuse a single read.
+const READ_ATTEMPTS: u32 = 4;
+const READ_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A handle to the latest result. Probing ends when the last handle is dropped.
 #[derive(Clone)]
@@ -98,9 +101,8 @@ impl Prober {
             };
             Probe { node: *id, address: address.clone(), view }
         }));
-        // Looking up a queue that cannot exist is the cheapest read that needs a quorum.
         let reads = join_all(groups().map(|group| async move {
-            (group, matches!(timeout(PROBE_TIMEOUT, node.queue(group, "")).await, Ok(Ok(_))))
+            (group, timeout(PROBE_TIMEOUT, serves_reads(node, group)).await.unwrap_or(false))
         }));
         let (probes, reads) = tokio::join!(probes, reads);
         let mut disk_stalled = *node.disk_hangs().borrow();
@@ -120,6 +122,17 @@ impl Prober {
             });
         }
     }
+}
+
+async fn serves_reads(node: &ClusterNode, group: u32) -> bool {
+    for _ in 0..READ_ATTEMPTS {
+        // Looking up a queue that cannot exist is the cheapest read that needs a quorum.
+        if node.queue(group, "").await.is_ok() {
+            return true;
+        }
+        tokio::time::sleep(READ_BACKOFF).await;
+    }
+    false
 }
 
 fn own_view(node: &ClusterNode) -> Vec<v1::Group> {
