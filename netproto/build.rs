@@ -23,7 +23,7 @@ const AS_JSON: [&str; 13] = [
     "GroupHealth",
     "ReplicaHealth",
     "SlowHost",
-    "BlockedHost",
+    "OpenBreaker",
     "RecentPage",
     "RecentItem",
     "SinkActivity",

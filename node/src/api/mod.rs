@@ -43,7 +43,7 @@ use tonic::{
     transport::Channel,
 };
 
-pub(crate) use self::{cluster::seen_here as local_status, jobs::describe as describe_job, roles::Role};
+pub(crate) use self::{jobs::describe as describe_job, roles::Role};
 use crate::{
     health::{Monitor, explain_outage},
     jobs::Jobs,

@@ -32,4 +32,5 @@ mod smoke;
 mod snapshots;
 mod telemetry;
 mod upgrade;
+mod web;
 mod zoo;
