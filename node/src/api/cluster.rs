@@ -218,7 +218,7 @@ async fn check_removable(meta: &Group, node: u64) -> Result<(), Status> {
 }
 
 /// The cluster as this node sees it by itself.
-pub(crate) fn seen_here(node: &ClusterNode) -> v1::StatusReply {
+fn seen_here(node: &ClusterNode) -> v1::StatusReply {
     let (picture, members) = (node.seen_here(), node.members());
     let numbers = members.keys().copied().collect();
     let describe =

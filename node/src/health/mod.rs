@@ -36,6 +36,9 @@ pub(crate) use self::{
 /// Time between two rounds of probes.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A busy leader, or one that is handing over, can refuse a single read.
+const READ_ATTEMPTS: u32 = 4;
+const READ_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A handle to the latest result. Probing ends when the last handle is dropped.
 #[derive(Clone)]
@@ -92,15 +95,14 @@ impl Prober {
         let groups = || std::iter::once(META).chain(node.queue_groups());
         let probes = join_all(self.channels.iter().map(|((id, address), channel)| async move {
             let view = match channel {
-                _ if *id == node.number() => Some(crate::api::local_status(node).groups),
+                _ if *id == node.number() => Some(own_view(node)),
                 Some(channel) => remote_view(channel.clone(), node.number()).await,
                 None => None,
             };
             Probe { node: *id, address: address.clone(), view }
         }));
-        // Looking up a queue that cannot exist is the cheapest read that needs a quorum.
         let reads = join_all(groups().map(|group| async move {
-            (group, matches!(timeout(PROBE_TIMEOUT, node.queue(group, "")).await, Ok(Ok(_))))
+            (group, timeout(PROBE_TIMEOUT, serves_reads(node, group)).await.unwrap_or(false))
         }));
         let (probes, reads) = tokio::join!(probes, reads);
         let mut disk_stalled = *node.disk_hangs().borrow();
@@ -120,6 +122,30 @@ impl Prober {
             });
         }
     }
+}
+
+async fn serves_reads(node: &ClusterNode, group: u32) -> bool {
+    for _ in 0..READ_ATTEMPTS {
+        // Looking up a queue that cannot exist is the cheapest read that needs a quorum.
+        if node.queue(group, "").await.is_ok() {
+            return true;
+        }
+        tokio::time::sleep(READ_BACKOFF).await;
+    }
+    false
+}
+
+fn own_view(node: &ClusterNode) -> Vec<v1::Group> {
+    let groups = node.seen_here().into_iter().map(|(group, state)| {
+        let members = state.voters.union(&state.learners).map(|id| v1::Member {
+            node: *id,
+            votes: state.voters.contains(id),
+            behind: state.behind.get(id).copied().unwrap_or(state.last),
+        });
+        let (leader, members) = (state.leader.unwrap_or(0), members.collect());
+        v1::Group { group, leader, members, term: state.term, last_index: state.last, ..Default::default() }
+    });
+    groups.collect()
 }
 
 async fn remote_view(channel: Channel, caller: u64) -> Option<Vec<v1::Group>> {
