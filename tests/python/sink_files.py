@@ -10,9 +10,10 @@ import json
 import os
 import sys
 import threading
-from datetime import datetime, timezone
+from collections.abc import Iterable
+from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Iterable
+from typing import Any
 
 BUCKET = "results"
 NAME = '=Größe, "L"'
@@ -62,7 +63,7 @@ def check_parquet(root: Path, pages: int, items: int) -> None:
         assert_each_once((row[0] for row in rows), count)
     for row in pyarrow.parquet.read_table(root / "items/product").to_pylist():
         assert row["tags"] == ["new"] * int(row["number"] % 3), row
-        assert (row["name"], row["added"]) == (NAME, datetime(2025, 12, 24, tzinfo=timezone.utc)), row
+        assert (row["name"], row["added"]) == (NAME, datetime(2025, 12, 24, tzinfo=UTC)), row
     for row in pyarrow.parquet.read_table(root / "pages").to_pylist():
         assert (row["status"], row["error"], row["truncated"]) == (200, None, False) and row["timings_total"] > 0, row
 
