@@ -41,11 +41,13 @@ impl Enqueue {
             if statuses.get(position) != Some(&PutStatus::Accepted) {
                 continue;
             }
+            // A recrawl wraps the task in a message with another fingerprint, and adds to the URL's existing trace.
+            let Some(task) = Task::decode(&payload).ok().filter(|task| task.encode() == payload) else {
+                continue;
+            };
             let mut span = Span::root("scheduler.enqueue", root, self.started);
-            if let Ok(Task { url, depth, .. }) = Task::decode(&payload) {
-                span.set("url.full", || url);
-                span.set("dolomedes.depth", || i64::from(depth));
-            }
+            span.set("dolomedes.depth", || i64::from(task.depth));
+            span.set("url.full", || task.url);
             if let Some(call) = traces::current() {
                 span.link(call);
             }

@@ -4,7 +4,8 @@ use std::{io, sync::LazyLock};
 
 use anyhow::anyhow;
 use opentelemetry_otlp::{
-    LogExporter, MetricExporter, Protocol, SpanExporter, WithExportConfig as _, WithTonicConfig as _,
+    LogExporter, MetricExporter, Protocol, SpanExporter, WithExportConfig as _, WithHttpConfig as _,
+    WithTonicConfig as _,
 };
 use tokio::runtime::{Builder, EnterGuard, Runtime};
 use tonic::transport::ClientTlsConfig;
@@ -25,8 +26,14 @@ macro_rules! constructor {
     ($exporter:ty) => {
         |transport| {
             let builder = <$exporter>::builder();
-            if transport == Transport::Http {
-                return Ok(builder.with_http().with_protocol(Protocol::HttpBinary).build()?);
+            if let Transport::Http { .. } | Transport::Https = transport {
+                let mut builder = builder.with_http().with_protocol(Protocol::HttpBinary);
+                if let Transport::Http { timeout } = transport {
+                    // The default client loads the system's roots, which takes time and fails if there are none.
+                    let client = reqwest::blocking::Client::builder().tls_certs_only([]).timeout(timeout);
+                    builder = builder.with_http_client(client.build()?);
+                }
+                return Ok(builder.build()?);
             }
             let _runtime = enter_grpc_runtime()?;
             let mut builder = builder.with_tonic();

@@ -1,6 +1,9 @@
 //! Which signals the `OTEL_*` variables ask to export, and how. A core. The SDK reads the remaining variables itself.
 
+use std::time::Duration;
+
 use anyhow::{bail, ensure};
+use opentelemetry_otlp::OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT as DEFAULT_TIMEOUT;
 use url::Url;
 
 /// Looks up a variable.
@@ -8,7 +11,8 @@ type Env<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transport {
-    Http,
+    Http { timeout: Duration },
+    Https,
     Grpc,
     GrpcTls,
 }
@@ -67,7 +71,11 @@ pub(super) fn transport(env: Env<'_>, signal: &str) -> anyhow::Result<Option<Tra
         tls = url.scheme() == "https";
     }
     Ok(Some(match (grpc, tls) {
-        (false, _) => Transport::Http,
+        (false, false) => {
+            let millis = setting("TIMEOUT").and_then(|(_, value)| value.parse().ok());
+            Transport::Http { timeout: millis.map_or(DEFAULT_TIMEOUT, Duration::from_millis) }
+        }
+        (false, true) => Transport::Https,
         (true, false) => Transport::Grpc,
         (true, true) => Transport::GrpcTls,
     }))
@@ -104,8 +112,11 @@ mod tests {
             ("PROTOCOL=grpc TRACES_SAMPLER=always_on", None),
             ("LOGS_ENDPOINT=http://c.test", None),
             ("ENDPOINT=http://c.test TRACES_EXPORTER=none", None),
-            ("TRACES_EXPORTER=console,OTLP", Some(Transport::Http)),
-            ("ENDPOINT=https://c.test", Some(Transport::Http)),
+            (
+                "TRACES_EXPORTER=console,OTLP TIMEOUT=3000",
+                Some(Transport::Http { timeout: Duration::from_secs(3) }),
+            ),
+            ("ENDPOINT=https://c.test", Some(Transport::Https)),
             ("ENDPOINT=http://c.test PROTOCOL=http/json TRACES_PROTOCOL=grpc", Some(Transport::Grpc)),
             ("ENDPOINT=c.test:4317 PROTOCOL=grpc", Some(Transport::GrpcTls)),
             ("ENDPOINT=c.test:4317 PROTOCOL=grpc INSECURE=true", Some(Transport::Grpc)),

@@ -46,7 +46,7 @@ pub(super) fn install(role: Role, format: LogFormat, instance: String, otlp: Opt
     let filter = |default| {
         let directives = chosen.as_deref().filter(|_| invalid.is_none()).unwrap_or(default);
         // A later directive for the same target wins.
-        EnvFilter::new(format!("openraft=off,{directives}"))
+        EnvFilter::new(format!("openraft=off,klickhouse=off,{directives}"))
     };
     if format == LogFormat::Json {
         let _ = JSON_INSTANCE.set(instance);
@@ -132,6 +132,10 @@ impl<S: Subscriber> Layer<S> for Writer {
             Line { time: SystemTime::now(), level, target, message: String::new(), fields: BTreeMap::new() };
         event.record(&mut line);
         if !is_own {
+            // Records of the `log` crate have their origin in fields.
+            let origin = line.fields.remove("log.target");
+            line.fields.retain(|name, _| !name.starts_with("log."));
+            let target = origin.as_ref().and_then(|origin| origin.as_str()).unwrap_or(target);
             line.message = format!("{target}: {}", line.message).trim_end().to_owned();
         }
         let Some(suppressed) = self.admit(event.metadata().callsite(), &line) else { return };

@@ -2,6 +2,7 @@
 
 mod logs;
 mod otlp;
+mod prometheus;
 
 use std::path::{Path, PathBuf};
 
