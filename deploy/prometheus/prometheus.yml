@@ -9,4 +9,4 @@ rule_files:
 scrape_configs:
   - job_name: dolomedes
     static_configs:
-      - targets: ["node1.example:7480", "node2.example:7480", "node3.example:7480"]
+      - targets: ["node1.example:7080", "node2.example:7080", "node3.example:7080"]

@@ -1,6 +1,6 @@
 //! Metrics of this node's work on one job.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use opentelemetry::KeyValue;
 
@@ -16,6 +16,7 @@ pub(crate) fn observe_job(job: &str, watch: Arc<Watch>) -> Option<Sampler> {
         totals(samples, &bounded, &watch.stats);
         rules(samples, &bounded, &watch.stats);
         gauges(samples, &named, &watch.stats);
+        output(samples, &named, &watch);
     });
     Some(sampler.with_final_poll())
 }
@@ -49,6 +50,29 @@ fn rules(samples: &mut Samples, job: &KeyValue, stats: &Stats) {
         ] {
             samples.total(name, help, &labels, total as f64);
         }
+    }
+}
+
+fn output(samples: &mut Samples, job: &KeyValue, watch: &Watch) {
+    samples.gauge(
+        "crawler_spool_bytes",
+        "Size of the spool",
+        std::slice::from_ref(job),
+        watch.spool_bytes() as f64,
+    );
+    // By kind, because a sink's name contains its address.
+    let mut kinds = BTreeMap::<String, Vec<_>>::new();
+    for sink in watch.sinks() {
+        kinds.entry(sink.name.split(':').next().unwrap_or_default().to_owned()).or_default().push(sink);
+    }
+    for (kind, sinks) in kinds {
+        let labels = [job.clone(), KeyValue::new("sink", kind)];
+        let lag = sinks.iter().map(|sink| sink.lag as f64).sum();
+        let rejected = sinks.iter().map(|sink| sink.rejected as f64).sum();
+        let failing = sinks.iter().any(|sink| sink.error.is_some());
+        samples.gauge("crawler_sink_lag_records", "Records not yet delivered", &labels, lag);
+        samples.gauge("crawler_sink_rejected_records", "Records set aside", &labels, rejected);
+        samples.gauge("crawler_sink_failing", "1 while delivery fails", &labels, failing.into());
     }
 }
 
