@@ -1,0 +1,16 @@
+#![no_main]
+
+#[path = "../../../node/src/robots"]
+mod robots {
+    mod group;
+    pub mod rules;
+}
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| {
+    let rules = robots::rules::RobotsRules::parse(data, data.len().is_multiple_of(2), "dolomedes");
+    let mut url = url::Url::parse("http://a.test/robots.txt").unwrap();
+    assert!(rules.allows(&url));
+    assert!(rules.crawl_delay() <= Some(robots::rules::MAX_CRAWL_DELAY));
+    url.set_path(&String::from_utf8_lossy(&data[..data.len().min(32)]));
+    std::hint::black_box(rules.allows(&url));
+});
