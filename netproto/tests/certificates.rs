@@ -10,6 +10,7 @@ use rcgen::{
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
+use crate::http3::server::{Quic, forced, ok, request};
 use crate::support::{Authority, Server, canned, config, fetcher, get, page, raw, response, serve_on, web};
 
 fn params(common_name: &str, names: &[&str], ca: bool) -> CertificateParams {
@@ -184,4 +185,17 @@ async fn failed_handshakes_name_the_cause() {
         .await;
         says(&fetcher(), &server, expected).await;
     }
+}
+
+#[tokio::test]
+async fn a_missing_intermediate_is_downloaded_for_http3_too() {
+    let root = Ca::root();
+    let issuer = root.issue(params("issuer", &[], true), &canned(response("", root.certificate.der())).await);
+    let leaf = issuer
+        .issue(params("leaf", &["a.test"], false), &canned(response("", issuer.certificate.der())).await);
+    let server =
+        Quic::start(&Authority::serving(Vec::new(), &leaf.certificate, leaf.issuer.key(), &[]), |_| {
+            vec![ok()]
+        });
+    assert_eq!(forced(trusting(&root.certificate)).fetch(request(server.port)).await.unwrap().body, "quic");
 }

@@ -10,8 +10,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket};
 
 use crate::deadlines::deaf;
+use crate::http3::server::{Quic, forced, ok, request, trusting};
 use crate::support::{
-    config, fetcher, get, kind, page, patient, raw, read_head, response, serve_on, url, web,
+    Authority, config, fetcher, get, kind, page, patient, raw, read_head, response, serve_on, url, web,
 };
 
 /// Runs `test` again in a child process that may open 128 files, against a server in this one.
@@ -51,6 +52,22 @@ async fn fetchers_share_one_budget() {
         let busy = fetchers[2].fetch(get(&format!("http://busy.test:{port}/"))).await.unwrap();
         assert_eq!(busy.timings.reused, n > 0);
     }
+}
+
+#[tokio::test]
+async fn tcp_and_quic_share_one_budget() {
+    let Some(port) = under_a_low_limit("tcp_and_quic_share_one_budget").await else { return };
+    let authority = Authority::new(&[]);
+    let server = Quic::start(&authority, |_| vec![ok()]);
+    let fetcher = forced(FetcherConfig { idle_timeout: Duration::from_secs(600), ..trusting(&authority) });
+    fetcher.fetch(request(server.port)).await.unwrap();
+    for (hosts, kept) in [(10, true), (100, false)] {
+        for n in 0..hosts {
+            fetcher.fetch(get(&format!("http://h{n}.test:{port}/"))).await.unwrap();
+        }
+        assert_eq!(fetcher.fetch(request(server.port)).await.unwrap().timings.reused, kept);
+    }
+    server.connections()[0].closed().await;
 }
 
 /// Never answers for `stuck.example`.
@@ -162,5 +179,26 @@ async fn a_stray_body_is_not_the_next_response() {
         let fetcher = fetcher();
         assert_eq!(fetcher.fetch(get(&server.url("/"))).await.unwrap().status, status);
         assert_eq!(fetcher.fetch(get(&server.url("/next"))).await.unwrap().body, "next");
+    }
+}
+
+#[tokio::test]
+async fn a_304_keeps_the_connection_unless_it_announces_a_body() {
+    for (headers, connections) in [("", 1), ("Content-Length: 0\r\n", 1), ("Content-Length: 43\r\n", 3)] {
+        let server = raw(move |mut stream| async move {
+            while read_head(&mut stream).await.is_some() {
+                stream
+                    .write_all(format!("HTTP/1.1 304 Not Modified\r\n{headers}\r\n").as_bytes())
+                    .await
+                    .unwrap();
+            }
+        })
+        .await;
+        let (fetcher, mut request) = (fetcher(), get(&server.url("/")));
+        request.headers.insert("if-none-match", "\"1\"".parse().unwrap());
+        for _ in 0..3 {
+            assert_eq!(fetcher.fetch(request.clone()).await.unwrap().status, 304);
+        }
+        assert_eq!(server.connections(), connections, "{headers}");
     }
 }

@@ -5,6 +5,7 @@
 mod calls;
 mod certificates;
 mod claims;
+mod client_tls;
 mod codings;
 mod connections;
 mod cookies;
@@ -12,6 +13,7 @@ mod deadlines;
 mod framing;
 mod guard;
 mod headers;
+mod http3;
 mod peer;
 mod peer_support;
 mod protocols;

@@ -144,7 +144,7 @@ pub(crate) fn response(headers: &str, body: &[u8]) -> Vec<u8> {
 /// A certificate authority and a server that it vouches for.
 pub(crate) struct Authority {
     pub(crate) pem: Vec<u8>,
-    config: rustls::ServerConfig,
+    pub(crate) config: rustls::ServerConfig,
 }
 
 impl Authority {

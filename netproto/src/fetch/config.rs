@@ -7,20 +7,49 @@ use http::HeaderMap;
 use ipnet::IpNet;
 use url::Url;
 
+use super::client_identity::ClientIdentity;
 use super::dns::DnsConfig;
 use super::names::Resolve;
 use super::static_names::StaticNames;
+use super::tls_profile::TlsProfile;
 
 /// Which HTTP versions are spoken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum HttpVersions {
-    /// HTTP/2 where TLS negotiates it (ALPN), HTTP/1.1 otherwise.
+    /// HTTP/2 where TLS negotiates it (ALPN), HTTP/1.1 otherwise. For HTTP/3, see [`Http3Mode`].
     #[default]
     Auto,
     /// HTTP/1.1 only.
     Http1,
     /// HTTP/2 only, also without TLS ("prior knowledge", RFC 9113 3.3).
     Http2,
+}
+
+/// When https URLs are fetched over HTTP/3. It requires [`HttpVersions::Auto`], TLS 1.3 and no proxy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Http3Mode {
+    /// Where `Alt-Svc` or an HTTPS record offers it, with TCP as the fallback.
+    #[default]
+    Discover,
+    /// Always, on the port of the URL.
+    Force,
+    /// Never.
+    Off,
+}
+
+/// The HTTP/3 and TLS settings for [`super::Fetcher::with_transport`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct TransportOptions {
+    /// When HTTP/3 is used.
+    pub http3: Http3Mode,
+    /// Send requests as 0-RTT data when a QUIC session is resumed. Anyone on the path can replay them.
+    pub early_data: bool,
+    /// What the ClientHello offers.
+    pub tls_profile: TlsProfile,
+    /// The client certificate.
+    pub identity: Option<ClientIdentity>,
 }
 
 /// How a [`super::Fetcher`] behaves.
@@ -98,7 +127,7 @@ pub enum ConfigError {
 pub struct Deadlines {
     /// Resolving the name.
     pub dns: Duration,
-    /// Opening the TCP connection, all addresses together.
+    /// Opening the connection, all addresses together.
     pub connect: Duration,
     /// The TLS handshake (and a proxy's tunnel).
     pub tls: Duration,

@@ -16,8 +16,8 @@ use hickory_resolver::system_conf::read_system_conf;
 use tokio::sync::Semaphore;
 
 use super::budget::BUDGET;
-use super::names::{Resolve, ResolveError, ResolveErrorKind, Resolving};
-use super::phase;
+use super::names::{Http3Lookup, Http3Record, Resolve, ResolveError, ResolveErrorKind, Resolving};
+use super::{https_record, phase};
 
 /// How long the AAAA answer is awaited once there is an IPv4 address. Some name servers never send it.
 const AAAA_GRACE: Duration = Duration::from_millis(250);
@@ -75,13 +75,22 @@ impl SystemResolver {
     pub(super) fn new(config: DnsConfig) -> Self {
         Self { config, resolver: OnceLock::new() }
     }
+
+    fn system(&self) -> Result<Arc<System>, ResolveError> {
+        self.resolver.get_or_init(|| System::new(&self.config).map(Arc::new)).clone()
+    }
 }
 
 impl Resolve for SystemResolver {
     fn resolve(&self, name: &str) -> Resolving {
-        let system = self.resolver.get_or_init(|| System::new(&self.config).map(Arc::new)).clone();
+        let system = self.system();
         let name = name.to_owned();
         Box::pin(async move { system?.look_up(&name).await })
+    }
+
+    fn http3_record(&self, name: &str, port: u16) -> Option<Http3Lookup> {
+        let (system, name) = (self.system().ok()?, name.to_owned());
+        Some(Box::pin(async move { system.http3_record(&name, port).await }))
     }
 }
 
@@ -148,6 +157,17 @@ impl System {
         }
     }
 
+    async fn http3_record(&self, name: &str, port: u16) -> Option<Http3Record> {
+        // The record is optional and some name servers never answer for it, so address lookups keep half the sockets.
+        if self.without_servers.is_some() || SOCKETS.available_permits() < BUDGET.dns_sockets / 2 {
+            return None;
+        }
+        let _sockets = SOCKETS.try_acquire_many(self.sockets.div_ceil(2)).ok()?;
+        let found =
+            self.resolver.lookup(https_record::query_name(name, port)?, RecordType::HTTPS).await.ok()?;
+        https_record::select(found.answers(), name, port)
+    }
+
     async fn records(&self, name: Name, kind: RecordType) -> Answer {
         let found = self.resolver.lookup(name, kind).await?;
         Ok(found.answers().iter().filter_map(|record| record.data.ip_addr()).collect())
@@ -198,6 +218,10 @@ fn is_empty_answer(error: &NetError) -> bool {
 mod tests {
     use hickory_resolver::config::NameServerConfig;
     use hickory_resolver::proto::op::Message;
+    use hickory_resolver::proto::rr::rdata::HTTPS;
+    use hickory_resolver::proto::rr::rdata::svcb::{
+        Alpn, Mandatory, SVCB, SvcParamKey as Key, SvcParamValue as Value,
+    };
     use hickory_resolver::proto::rr::{RData, Record};
     use tokio::net::UdpSocket;
 
@@ -205,6 +229,10 @@ mod tests {
 
     /// A resolver whose name server answers with `addresses` and drops queries for any other record type.
     async fn resolver(addresses: Vec<IpAddr>, attempt_timeout: Duration) -> System {
+        serving("a.test.", addresses.into_iter().map(RData::from).collect(), attempt_timeout).await
+    }
+
+    async fn serving(name: &'static str, records: Vec<RData>, attempt_timeout: Duration) -> System {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let mut server = NameServerConfig::udp(socket.local_addr().unwrap().ip());
         server.connections[0].port = socket.local_addr().unwrap().port();
@@ -213,9 +241,10 @@ mod tests {
             while let Ok((length, client)) = socket.recv_from(&mut packet).await {
                 let mut message = Message::from_vec(&packet[..length]).unwrap().into_response();
                 let query = message.queries[0].clone();
-                let mut records = addresses.iter().map(|address| RData::from(*address));
-                if let Some(data) = records.find(|data| data.record_type() == query.query_type()) {
-                    message.add_answer(Record::from_rdata(query.name().clone(), 60, data));
+                for data in records.iter().filter(|data| data.record_type() == query.query_type()) {
+                    message.add_answer(Record::from_rdata(query.name().clone(), 60, data.clone()));
+                }
+                if !message.answers.is_empty() && query.name().to_ascii() == name {
                     socket.send_to(&message.to_vec().unwrap(), client).await.unwrap();
                 }
             }
@@ -236,6 +265,28 @@ mod tests {
             let system = resolver(addresses.clone(), Duration::from_secs(attempt_seconds)).await;
             let found = tokio::time::timeout(Duration::from_secs(30), system.look_up("a.test")).await;
             assert_eq!(found.unwrap().unwrap(), addresses);
+        }
+    }
+
+    #[tokio::test]
+    async fn https_records_name_the_http3_port() {
+        let alpn = |id: &str| (Key::Alpn, Value::Alpn(Alpn(vec![id.to_owned()])));
+        let h3_at = |port| vec![alpn("h3"), (Key::Port, Value::Port(port))];
+        let needs_ech = (Key::Mandatory, Value::Mandatory(Mandatory(vec![Key::EchConfigList])));
+        for (name, port, records, expected) in [
+            ("a.test.", 443, vec![(1, ".", vec![alpn("h3")])], Some(443)),
+            ("_8443._https.a.test.", 8443, vec![(1, "a.test.", vec![alpn("h3")])], Some(8443)),
+            ("a.test.", 443, vec![(3, ".", h3_at(1)), (2, ".", h3_at(2)), (1, "b.test.", h3_at(3))], Some(2)),
+            ("a.test.", 443, vec![(1, ".", vec![alpn("h2")])], None),
+            ("a.test.", 443, vec![(1, ".", h3_at(1)), (0, "b.test.", vec![])], None),
+            ("a.test.", 443, vec![(1, ".", vec![needs_ech, alpn("h3")])], None),
+        ] {
+            let data = records.iter().cloned().map(|(priority, target, params)| {
+                RData::HTTPS(HTTPS(SVCB::new(priority, Name::from_ascii(target).unwrap(), params)))
+            });
+            let system = serving(name, data.collect(), Duration::from_secs(30)).await;
+            let found = system.http3_record("a.test", port).await;
+            assert_eq!(found.map(|record| record.port), expected, "{records:?}");
         }
     }
 

@@ -98,14 +98,32 @@ pub struct Fetched {
 }
 
 impl Fetched {
-    /// `http/1.0`, `http/1.1` or `h2`.
+    /// `http/1.0`, `http/1.1`, `h2` or `h3`.
     pub fn protocol(&self) -> &'static str {
         match self.version {
+            Version::HTTP_3 => "h3",
             Version::HTTP_2 => "h2",
             Version::HTTP_10 => "http/1.0",
             _ => "http/1.1",
         }
     }
+}
+
+/// A response up to its body, from either transport.
+pub(super) struct Head {
+    pub(super) parts: http::response::Parts,
+    /// The length of the body as received, if it is announced.
+    pub(super) length: Option<u64>,
+    pub(super) remote_addr: Option<SocketAddr>,
+    pub(super) tls: Option<TlsInfo>,
+    pub(super) timings: Timings,
+    /// When the total deadline began.
+    pub(super) started: tokio::time::Instant,
+}
+
+/// The scheme, host and port of a URL without user info.
+pub(super) fn origin(url: &Url) -> &str {
+    &url[..url::Position::BeforePath]
 }
 
 /// The fetcher's headers, those of the request over them, and the conditions.
@@ -168,20 +186,20 @@ pub(super) fn request_head(method: &Method, url: &Url, headers: &HeaderMap) -> B
 }
 
 /// The response head in HTTP/1.1 form.
-pub(super) fn response_head(response: &reqwest::Response) -> Bytes {
+pub(super) fn response_head(response: &http::response::Parts) -> Bytes {
     let mut head = BytesMut::with_capacity(1024);
-    let version = match response.version() {
+    let version = match response.version {
         Version::HTTP_10 => "HTTP/1.0",
         _ => "HTTP/1.1",
     };
-    let status = response.status();
+    let status = response.status;
     let _ = write!(head, "{version} {} ", status.as_u16());
-    match response.extensions().get::<hyper::ext::ReasonPhrase>() {
+    match response.extensions.get::<hyper::ext::ReasonPhrase>() {
         Some(reason) => head.put_slice(reason.as_bytes()),
         None => head.put_slice(status.canonical_reason().unwrap_or_default().as_bytes()),
     }
     head.put_slice(b"\r\n");
-    for (name, value) in response.headers() {
+    for (name, value) in &response.headers {
         let name = match name {
             &header::TRANSFER_ENCODING => "x-crawler-transfer-encoding",
             name => name.as_str(),

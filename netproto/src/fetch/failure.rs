@@ -196,12 +196,7 @@ pub(super) fn walk(error: &(dyn StdError + 'static), visit: &mut dyn FnMut(&(dyn
 
 fn kind_of(error: &(dyn StdError + 'static), phase: Phase) -> Option<FailureKind> {
     if let Some(error) = error.downcast_ref::<ResolveError>() {
-        return Some(match error.kind {
-            ResolveErrorKind::NoAddress => FailureKind::Dns,
-            ResolveErrorKind::Failed => FailureKind::DnsFailure,
-            ResolveErrorKind::Timeout => FailureKind::DnsTimeout,
-            ResolveErrorKind::Refused => FailureKind::RefusedAddress,
-        });
+        return Some(kind_of_lookup(error));
     }
     if error.downcast_ref::<rustls::Error>().is_some() {
         return Some(FailureKind::Tls);
@@ -235,6 +230,15 @@ fn kind_of(error: &(dyn StdError + 'static), phase: Phase) -> Option<FailureKind
     // hyper-util's tunnel keeps its error types private; only its words tell them.
     let text = error.to_string();
     (text.starts_with("tunnel error") || text.starts_with("proxy")).then_some(FailureKind::Proxy)
+}
+
+pub(super) fn kind_of_lookup(error: &ResolveError) -> FailureKind {
+    match error.kind {
+        ResolveErrorKind::NoAddress => FailureKind::Dns,
+        ResolveErrorKind::Failed => FailureKind::DnsFailure,
+        ResolveErrorKind::Timeout => FailureKind::DnsTimeout,
+        ResolveErrorKind::Refused => FailureKind::RefusedAddress,
+    }
 }
 
 fn kind_of_io(error: &io::Error, phase: Phase) -> Option<FailureKind> {

@@ -2,6 +2,7 @@
 //! (what to fetch, how often, what to do with a redirect) is the caller's.
 
 use std::net::IpAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,19 +10,20 @@ use bytes::Bytes;
 use http::header::{self, HeaderValue};
 use http::{HeaderMap, StatusCode};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until};
 use url::{Host, Url};
 
-use super::body::{Intake, Limits};
-use super::config::{ConfigError, Deadlines, FetcherConfig};
+use super::body::{Cut, Intake, Limits};
+use super::config::{ConfigError, Deadlines, FetcherConfig, TransportOptions};
 use super::dns::SystemResolver;
-use super::exchange::{self, Fetched, Request};
+use super::exchange::{self, Fetched, Head, Request};
 use super::failure::{FailureKind, FetchFailure, PROXY_AUTH_REQUIRED};
 use super::guard::AddressGuard;
+use super::http3::{Http3, Route};
 use super::intermediates::{self, Intermediates};
 use super::names::{Names, Resolve};
 use super::phase::{Phase, Progress};
-use super::read::{LARGE_BODIES, Room, read_body};
+use super::read::{Chunks, LARGE_BODIES, Room, read_body};
 use super::send::Sending;
 use super::timings::Timings;
 use super::transport::Transport;
@@ -30,7 +32,7 @@ use super::{redirect, tls};
 /// Redirects followed when downloading an intermediate certificate.
 const MAX_ISSUER_REDIRECTS: usize = 2;
 
-/// Fetches over HTTP/1.1 and HTTP/2. Keeps connections open between fetches. Cheap to clone.
+/// Fetches over HTTP/1.1, HTTP/2 and HTTP/3. Keeps connections open between fetches. Cheap to clone.
 ///
 /// All fetchers of a process share one budget of file descriptors, sized from the soft limit at first use. A request
 /// that finds it exhausted waits, which counts towards none of its deadlines and timings.
@@ -41,6 +43,7 @@ pub struct Fetcher {
 
 struct Shared {
     transport: Transport,
+    http3: Option<Arc<Http3>>,
     intermediates: Arc<Intermediates>,
     connect_bound: Duration,
     names: Names,
@@ -56,6 +59,14 @@ impl Fetcher {
     /// # Errors
     /// Names the part of the configuration that is not usable.
     pub fn new(config: FetcherConfig) -> Result<Self, ConfigError> {
+        Self::with_transport(config, &TransportOptions::default())
+    }
+
+    /// As [`Fetcher::new`], with settings for HTTP/3 and TLS.
+    ///
+    /// # Errors
+    /// Also if HTTP/3 is forced and the rest of the configuration rules it out.
+    pub fn with_transport(config: FetcherConfig, options: &TransportOptions) -> Result<Self, ConfigError> {
         let guard = AddressGuard::new(config.allow_nets.clone());
         let resolver: Arc<dyn Resolve> = match &config.resolver {
             Some(resolver) => Arc::clone(resolver),
@@ -65,8 +76,10 @@ impl Fetcher {
         let table = config.static_names.clone();
         let names = Names::new(table, resolver, guard.clone(), proxy_host, config.dns.concurrency);
         let intermediates = Arc::new(Intermediates::new());
-        let tls = tls::client_config(config.ca_pem.as_deref(), config.http, Arc::clone(&intermediates))?;
+        let tls =
+            tls::client_config(config.ca_pem.as_deref(), config.http, options, Arc::clone(&intermediates))?;
         let shared = Shared {
+            http3: Http3::new(&config, options, &tls, &names, &guard)?,
             transport: Transport::new(&config, names.clone(), tls)?,
             intermediates,
             connect_bound: config.connect_bound,
@@ -96,7 +109,7 @@ impl Fetcher {
 
     /// Makes one exchange: one hop, no redirect is followed, and no failed one is tried again, but for one case: if a
     /// kept connection turns out to be closed by the server before any answer, the request is sent once more, as RFC
-    /// 9112 9.3.1 lets idempotent requests be.
+    /// 9112 9.3.1 lets idempotent requests be. Likewise, TCP takes over a request that discovered HTTP/3 fails before any answer.
     ///
     /// Dropping the future ends the exchange. A user name and a password in the URL are not sent.
     ///
@@ -177,21 +190,75 @@ impl Fetcher {
         sent: &(dyn Fn() + Send + Sync),
         missing_issuer: &mut Option<Url>,
     ) -> Result<Fetched, FetchFailure> {
-        let Request { ref url, deadlines, limits, keep_wire, .. } = *request;
-        let Shared { ref transport, ref names, via_proxy, connect_bound, .. } = *self.shared;
+        let url = &request.url;
         if let Err(refused) = self.shared.guard.check_url(url) {
             return Err(fail(refused.kind(), refused.to_string(), Timings::default()));
         }
+        let http3 = self.shared.http3.as_ref().filter(|_| url.scheme() == "https");
+        let (mut spent, mut fetched) = (Duration::ZERO, None);
+        if let Some(http3) = http3 {
+            let since = Instant::now();
+            let route = http3.route(request).await;
+            spent = since.elapsed();
+            if let Some(route) = route {
+                fetched =
+                    Box::pin(self.over_quic(http3, route, request, sent, &mut spent, missing_issuer)).await?;
+            }
+        }
+        let fetched = match fetched {
+            Some(fetched) => fetched,
+            None => self.over_tcp(request, sent, spent, missing_issuer).await?,
+        };
+        if let Some(http3) = http3 {
+            http3.learn(url, fetched.status, &fetched.headers);
+        }
+        Ok(fetched)
+    }
+
+    /// `None` if TCP is to take over. `spent` is the part of the total deadline that is used up.
+    async fn over_quic(
+        &self,
+        http3: &Arc<Http3>,
+        route: Route,
+        request: &Request,
+        sent: &(dyn Fn() + Send + Sync),
+        spent: &mut Duration,
+        missing_issuer: &mut Option<Url>,
+    ) -> Result<Option<Fetched>, FetchFailure> {
+        let mut slot = self.shared.transport.quic_slot(&request.url, route.port).await;
+        let started = Instant::now() - *spent;
+        let Some((head, body)) = http3.send(request, sent, route, &mut slot, started, missing_issuer).await?
+        else {
+            *spent = started.elapsed();
+            return Ok(None);
+        };
+        let sleep = pin!(sleep_until(head.started + request.deadlines.total));
+        let fetched = self.receive(request, head, body, sleep).await;
+        let intact = |fetched: &Fetched| !matches!(fetched.truncated, Some(Cut::Incomplete | Cut::Framing));
+        http3.report(&request.url, fetched.as_ref().is_ok_and(intact));
+        fetched.map(Some)
+    }
+
+    async fn over_tcp(
+        &self,
+        request: &Request,
+        sent: &(dyn Fn() + Send + Sync),
+        spent: Duration,
+        missing_issuer: &mut Option<Url>,
+    ) -> Result<Fetched, FetchFailure> {
+        let Request { ref url, deadlines, .. } = *request;
+        let Shared { ref transport, ref names, via_proxy, .. } = *self.shared;
+        let connect_bound = self.shared.connect_bound.saturating_add(spent);
         let mut connection = transport
             .connection(url)
             .await
             .map_err(|error| fail(FailureKind::InvalidRequest, error.to_string(), Timings::default()))?;
 
-        let started = Instant::now();
+        let started = Instant::now() - spent;
         let client = &connection.client;
         let sending = Sending { request, client, names, via_proxy, connect_bound, started, sent };
-        let mut sleep = std::pin::pin!(sleep_until(started + deadlines.first_byte.min(deadlines.total)));
-        let mut progress = Progress::new(started);
+        let mut sleep = pin!(sleep_until(started + deadlines.first_byte.min(deadlines.total)));
+        let mut progress = Progress::new(started + spent);
         let mut head = sending.head(&progress, sleep.as_mut()).await;
         if matches!(head, Err((FailureKind::Reset, _)))
             && !progress.opened()
@@ -201,8 +268,8 @@ impl Fetcher {
             head = sending.head(&progress, sleep.as_mut()).await;
         }
         let mut timings = progress.timings(started);
-        let mut response = head.map_err(|(kind, message)| {
-            *missing_issuer = progress.take_missing_issuer();
+        let response = head.map_err(|(kind, message)| {
+            *missing_issuer = progress.missing_issuer();
             fail(kind, format!("{message} ({})", exchange::shown(url)), timings)
         })?;
         timings.first_byte = Some(progress.phase().1.elapsed());
@@ -223,15 +290,33 @@ impl Fetcher {
         if !via_proxy && let Some(Err(refused)) = remote_addr.map(|addr| self.shared.guard.check(addr.ip())) {
             return Err(fail(FailureKind::RefusedAddress, refused.to_string(), timings));
         }
-        connection.observe(&response);
-        let request_head = keep_wire.then(|| exchange::request_head(&request.method, url, &request.headers));
-        let response_head = keep_wire.then(|| exchange::response_head(&response));
-        let (status, version) = (response.status(), response.version());
-        let headers = std::mem::take(response.headers_mut());
+        connection.observe(&request.headers, &response);
         let length = response.content_length();
+        let (parts, body) = http::Response::<reqwest::Body>::from(response).into_parts();
+        let head = Head { parts, length, remote_addr, tls: progress.take_tls(), timings, started };
+        let fetched = self.receive(request, head, body, sleep).await?;
+        if fetched.truncated.is_none() {
+            transport.release(connection);
+        }
+        Ok(fetched)
+    }
+
+    /// Reads the body under its caps and deadlines, which are the same for all transports.
+    async fn receive(
+        &self,
+        request: &Request,
+        head: Head,
+        body: impl Chunks,
+        sleep: Pin<&mut Sleep>,
+    ) -> Result<Fetched, FetchFailure> {
+        let Request { ref url, deadlines, limits, keep_wire, .. } = *request;
+        let Head { parts, length, remote_addr, tls, mut timings, started } = head;
+        let request_head = keep_wire.then(|| exchange::request_head(&request.method, url, &request.headers));
+        let response_head = keep_wire.then(|| exchange::response_head(&parts));
+        let http::response::Parts { status, version, headers, .. } = parts;
         let mut intake = Intake::new(&headers, limits, keep_wire, length);
         let mut room = Room { places: &self.shared.large_bodies, taken: None };
-        let cut = read_body(response, &mut intake, &mut room, &deadlines, started, sleep.as_mut()).await;
+        let cut = read_body(body, &mut intake, &mut room, &deadlines, started, sleep).await;
         timings.total = started.elapsed();
         let cut = cut.map_err(|kind| {
             let message =
@@ -239,9 +324,6 @@ impl Fetcher {
             fail(kind, message, timings)
         })?;
         let taken = intake.finish(cut);
-        if taken.cut.is_none() {
-            transport.release(connection);
-        }
         Ok(Fetched {
             status,
             version,
@@ -254,7 +336,7 @@ impl Fetcher {
             truncated: taken.cut,
             timings,
             remote_addr,
-            tls: progress.take_tls(),
+            tls,
             request_head,
             response_head,
             room: room.taken.map(Arc::new),

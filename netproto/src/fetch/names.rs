@@ -27,11 +27,28 @@ const DEMOTION: Duration = Duration::from_secs(10 * 60);
 /// What [`Resolve::resolve`] returns.
 pub type Resolving = Pin<Box<dyn Future<Output = Result<Vec<IpAddr>, ResolveError>> + Send>>;
 
+/// What [`Resolve::http3_record`] returns.
+pub type Http3Lookup = Pin<Box<dyn Future<Output = Option<Http3Record>> + Send>>;
+
+/// An HTTPS record (RFC 9460) that offers HTTP/3 on the origin's own host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Http3Record {
+    /// The UDP port.
+    pub port: u16,
+    /// How long the record is valid.
+    pub ttl: Duration,
+}
+
 /// Finds the addresses of a name.
 pub trait Resolve: Send + Sync + 'static {
     /// The addresses of `name` (lower case, ASCII, without a trailing dot), best first. Must not take forever; the
     /// DNS deadline of the request that asks drops the future.
     fn resolve(&self, name: &str) -> Resolving;
+
+    /// Looks up the HTTPS records of the origin with this name and port. `None`, the default, skips the lookup.
+    fn http3_record(&self, _name: &str, _port: u16) -> Option<Http3Lookup> {
+        None
+    }
 }
 
 /// A name without usable addresses.
@@ -95,6 +112,19 @@ impl Names {
         self.shared.demoted().put(address, Instant::now());
     }
 
+    /// The order in which to dial `addresses`.
+    pub(super) fn order(&self, addresses: Vec<IpAddr>) -> Failover {
+        self.shared.order(addresses)
+    }
+
+    /// As [`Resolve::http3_record`]. Static names are never sent to a name server.
+    pub(super) fn http3_record(&self, name: &str, port: u16) -> Option<Http3Lookup> {
+        if self.shared.table.get(name).is_some() {
+            return None;
+        }
+        self.shared.resolver.http3_record(name.strip_suffix('.').unwrap_or(name), port)
+    }
+
     /// The permitted addresses of `name`.
     pub(super) async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, ResolveError> {
         self.shared.addresses(name).await
@@ -122,12 +152,16 @@ impl Shared {
         phase::enter(Phase::Dns);
         let addresses = self.addresses(name).await?;
         phase::enter(Phase::Connect);
-        let failed =
-            |address: &IpAddr| self.demoted().peek(address).is_some_and(|at| at.elapsed() < DEMOTION);
-        let order = Failover::new(addresses, failed);
+        let order = self.order(addresses);
         let first = order.current();
         phase::failover(|failover| *failover = order);
         Ok(first)
+    }
+
+    fn order(&self, addresses: Vec<IpAddr>) -> Failover {
+        Failover::new(addresses, |address| {
+            self.demoted().peek(address).is_some_and(|at| at.elapsed() < DEMOTION)
+        })
     }
 
     fn demoted(&self) -> MutexGuard<'_, LruCache<IpAddr, Instant>> {

@@ -55,6 +55,7 @@ struct State {
     queued: Option<Duration>,
     failover: Failover,
     missing_issuer: Option<Url>,
+    rejection: Option<String>,
     tls_info: Option<TlsInfo>,
 }
 
@@ -88,6 +89,7 @@ impl Progress {
             queued: None,
             failover: Failover::default(),
             missing_issuer: None,
+            rejection: None,
             tls_info: None,
         })))
     }
@@ -99,6 +101,23 @@ impl Progress {
     /// Polls something on behalf of this exchange.
     pub(super) fn poll<R>(self: &Arc<Self>, poll: impl FnOnce() -> R) -> R {
         CURRENT.sync_scope(Arc::clone(self), poll)
+    }
+
+    /// Runs a task on behalf of this exchange.
+    pub(super) fn scope<F: Future>(self: Arc<Self>, task: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self, task)
+    }
+
+    /// Marks that the connection for this exchange is open.
+    pub(super) fn connected(&self) {
+        let mut state = self.state();
+        state.enter(Phase::Waiting);
+        state.opened = true;
+    }
+
+    /// Why the server's certificate was rejected.
+    pub(super) fn take_rejection(&self) -> Option<String> {
+        self.state().rejection.take()
     }
 
     /// The phase and when it began.
@@ -123,8 +142,8 @@ impl Progress {
     }
 
     /// The URL of the certificate that the server's chain lacked.
-    pub(super) fn take_missing_issuer(&self) -> Option<Url> {
-        self.state().missing_issuer.take()
+    pub(super) fn missing_issuer(&self) -> Option<Url> {
+        self.state().missing_issuer.clone()
     }
 
     /// Whether this exchange opened its connection.
@@ -155,6 +174,16 @@ impl Progress {
         let mut state = self.state();
         if state.opened { state.tls_info.take() } else { None }
     }
+}
+
+/// The exchange that is being polled, if any.
+pub(super) fn current() -> Option<Arc<Progress>> {
+    CURRENT.try_with(Arc::clone).ok()
+}
+
+/// Records why the server's certificate was rejected. QUIC errors do not carry the details.
+pub(super) fn note_rejection(message: String) {
+    let _ = CURRENT.try_with(|progress| progress.state().rejection = Some(message));
 }
 
 /// Marks on the note of the exchange that is being polled, if any.
@@ -223,7 +252,7 @@ where
     }
 
     fn call(&mut self, target: R) -> Self::Future {
-        let progress = CURRENT.try_with(Arc::clone).ok();
+        let progress = current();
         let connecting = self.inner.call(target);
         Box::pin(async move {
             // Connections are closed and returned for reuse by their own tasks. Let those run before opening a socket.
@@ -241,9 +270,7 @@ where
             })
             .await?;
             if let Some(progress) = progress {
-                let mut state = progress.state();
-                state.enter(Phase::Waiting);
-                state.opened = true;
+                progress.connected();
             }
             Ok(connection)
         })

@@ -97,6 +97,13 @@ impl<K: Hash + Eq + Clone, C> State<K, C> {
         self.pooled -= self.origins.pop(key).map_or(0, |origin| origin.connections.len());
     }
 
+    fn put_shared(&mut self, key: &K, connection: C, limits: PoolLimits) {
+        self.remove(key);
+        self.origins.put(key.clone(), Origin { connections: [connection].into(), multiplexed: true });
+        self.pooled += 1;
+        self.evict(limits);
+    }
+
     fn evict(&mut self, limits: PoolLimits) {
         while self.pooled > limits.idle.min(limits.total.saturating_sub(self.active)) {
             let Some(key) = self.origins.peek_lru().map(|(key, _)| key.clone()) else { return };
@@ -126,12 +133,25 @@ impl<K: Hash + Eq + Clone, C: Clone> Slot<'_, K, C> {
         if let Some(origin) = state.origins.get(&self.key).filter(|origin| origin.multiplexed) {
             return origin.connections.front().cloned();
         }
-        state.remove(&self.key);
-        let origin = Origin { connections: [connection.clone()].into(), multiplexed: true };
-        state.origins.put(self.key.clone(), origin);
-        state.pooled += 1;
-        state.evict(self.pool.limits);
+        state.put_shared(&self.key, connection.clone(), self.pool.limits);
         None
+    }
+
+    /// What `usable` makes of the origin's multiplexed connection. Failing that, `open` makes one that replaces it.
+    pub(super) fn shared_or<T: Clone + Into<C>>(
+        &mut self,
+        usable: impl FnOnce(&C) -> Option<T>,
+        open: impl FnOnce() -> T,
+    ) -> T {
+        self.shared = true;
+        let mut state = self.pool.state();
+        let origin = state.origins.get(&self.key).filter(|origin| origin.multiplexed);
+        if let Some(connection) = origin.and_then(|origin| origin.connections.front()).and_then(usable) {
+            return connection;
+        }
+        let connection = open();
+        state.put_shared(&self.key, connection.clone().into(), self.pool.limits);
+        connection
     }
 
     /// Withdraws the shared connection, if this request used it: the origin no longer multiplexes.

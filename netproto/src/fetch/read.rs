@@ -4,6 +4,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use hyper::body::Body as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
@@ -34,9 +36,26 @@ impl Room<'_> {
     }
 }
 
+/// A response body from either transport.
+pub(super) trait Chunks {
+    /// The next bytes, or `None` at the proper end.
+    fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Cut>> + Send;
+}
+
+impl Chunks for reqwest::Body {
+    async fn next(&mut self) -> Result<Option<Bytes>, Cut> {
+        while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut *self).poll_frame(cx)).await {
+            if let Ok(data) = frame.map_err(|error| cut_of(&error))?.into_data() {
+                return Ok(Some(data));
+            }
+        }
+        Ok(None)
+    }
+}
+
 /// Reads the body to its end or to a cap. `Ok(Some)`: it ended too early or is broken.
 pub(super) async fn read_body(
-    mut response: reqwest::Response,
+    mut body: impl Chunks,
     intake: &mut Intake,
     room: &mut Room<'_>,
     deadlines: &Deadlines,
@@ -67,7 +86,7 @@ pub(super) async fn read_body(
             }
             Ok(next.min(window_end))
         };
-        let mut chunk = std::pin::pin!(response.chunk());
+        let mut chunk = std::pin::pin!(body.next());
         match within(sleep.as_mut(), due, |cx| chunk.as_mut().poll(cx)).await? {
             Ok(Some(bytes)) => {
                 if !intake.push(bytes) {
@@ -81,7 +100,7 @@ pub(super) async fn read_body(
                 }
             }
             Ok(None) => return Ok(None),
-            Err(error) => return Ok(Some(cut_of(&error))),
+            Err(cut) => return Ok(Some(cut)),
         }
         last = Instant::now();
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub struct Timings {
     /// Resolving the name.
     pub dns: Option<Duration>,
-    /// Opening the TCP connection (to the proxy, if there is one).
+    /// Opening the TCP connection (to the proxy, if there is one), or waiting for the first answer over QUIC.
     pub connect: Option<Duration>,
     /// The TLS handshake; with a proxy, from the first handshake to the end of the tunnel's.
     pub tls: Option<Duration>,

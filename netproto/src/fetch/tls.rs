@@ -11,10 +11,10 @@ use rustls::client::{
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, NamedGroup, SignatureScheme};
 
-use super::config::{ConfigError, HttpVersions};
+use super::config::{ConfigError, HttpVersions, TransportOptions};
 use super::intermediates::{self, Intermediates};
-use super::phase;
 use super::trust::{self, Trust};
+use super::{phase, tls_message};
 
 /// Servers whose sessions are remembered for resumption.
 const SESSIONS: usize = 4096;
@@ -34,28 +34,44 @@ pub struct TlsInfo {
 pub(super) fn client_config(
     ca_pem: Option<&[u8]>,
     http: HttpVersions,
+    options: &TransportOptions,
     downloaded: Arc<Intermediates>,
 ) -> Result<ClientConfig, ConfigError> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let provider = Arc::new(options.tls_profile.provider());
     let trust = Trust::new(ca_pem)?;
     let verifier =
         WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), Arc::clone(&provider))
             .build()
             .map_err(|error| ConfigError::Tls(error.to_string()))?;
     let mut config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(&options.tls_profile.versions())
         .map_err(|error| ConfigError::Tls(error.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier { verifier, trust, downloaded }))
         .with_no_client_auth();
-    config.resumption =
-        Resumption::store(Arc::new(Sessions { cache: ClientSessionMemoryCache::new(SESSIONS) }));
+    if let Some(identity) = &options.identity {
+        config.client_auth_cert_resolver = identity.resolver();
+    }
+    config.resumption = resumption();
     config.alpn_protocols = match http {
-        HttpVersions::Auto => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
+        HttpVersions::Auto => options.tls_profile.alpn.iter().map(|id| id.as_bytes().to_vec()).collect(),
         HttpVersions::Http1 => vec![b"http/1.1".to_vec()],
         HttpVersions::Http2 => vec![b"h2".to_vec()],
     };
     Ok(config)
+}
+
+/// The same configuration for QUIC, with a session store of its own: a ticket is valid for one transport only.
+pub(super) fn for_quic(tcp: &ClientConfig, early_data: bool) -> ClientConfig {
+    let mut config = tcp.clone();
+    config.resumption = resumption();
+    config.alpn_protocols = vec![b"h3".to_vec()];
+    config.enable_early_data = early_data;
+    config
+}
+
+fn resumption() -> Resumption {
+    Resumption::store(Arc::new(Sessions { cache: ClientSessionMemoryCache::new(SESSIONS) }))
 }
 
 /// A session store that also tells when a handshake begins: rustls asks for the hint when it builds a ClientHello.
@@ -80,6 +96,8 @@ impl ClientSessionStore for Sessions {
     }
 
     fn tls12_session(&self, server_name: &ServerName<'_>) -> Option<Tls12ClientSessionValue> {
+        // Without TLS 1.3, rustls asks for no hint.
+        phase::enter_tls();
         let session = self.cache.tls12_session(server_name);
         if session.is_some() {
             phase::note_tls(|tls| tls.version = Some("TLSv1.2"));
@@ -112,8 +130,8 @@ struct Verifier {
     downloaded: Arc<Intermediates>,
 }
 
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
+impl Verifier {
+    fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -154,6 +172,20 @@ impl ServerCertVerifier for Verifier {
             verdict = verify(&chain);
         }
         verdict
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        self.verify(end_entity, intermediates, server_name, ocsp_response, now)
+            .inspect_err(|error| phase::note_rejection(tls_message::explain(error)))
     }
 
     fn verify_tls12_signature(

@@ -28,6 +28,15 @@ pub(super) fn explain(error: &Error) -> String {
         Error::AlertReceived(Alert::CertificateRequired) => {
             "the server requires a client certificate".to_owned()
         }
+        Error::AlertReceived(
+            alert @ (Alert::BadCertificate
+            | Alert::UnknownCA
+            | Alert::CertificateExpired
+            | Alert::CertificateRevoked
+            | Alert::CertificateUnknown),
+        ) => {
+            format!("the server requires a valid client certificate ({alert:?})")
+        }
         Error::InvalidMessage(_) => {
             "the server's answer is not TLS; the port may serve plain http://".to_owned()
         }

@@ -1,4 +1,4 @@
-//! HTTP/1.1 and HTTP/2 connections for the process-wide [`Pool`].
+//! The process-wide [`Pool`], and its HTTP/1.1 and HTTP/2 connections.
 //!
 //! reqwest can neither bound its pool over all hosts nor close one connection. So each connection is a `Client` of its
 //! own, which serves one origin, keeps one socket, and closes it when dropped. Clients share their resolver and TLS state.
@@ -7,31 +7,62 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use http::{StatusCode, Version, header};
+use http::{HeaderMap, StatusCode, Version, header};
 use reqwest::{Client, Response};
-use url::{Position, Url};
+use url::Url;
 
 use super::budget::BUDGET;
 use super::config::{ConfigError, FetcherConfig, HttpVersions};
+use super::exchange::origin;
+use super::http3::Link;
 use super::names::Names;
 use super::phase::PhaseLayer;
 use super::pool::{Pool, Slot};
 
 /// Header fields of a response that are taken; more make the exchange fail.
 const MAX_HEADERS: usize = 256;
-/// Size of an HTTP/2 response head that is taken, decompressed, each field counted with 32 bytes more (RFC 9113 6.5.2).
-const MAX_HEADER_LIST: u32 = 64 * 1024;
+/// Size of an HTTP/2 or 3 response head, decompressed, each field counted with 32 bytes more (RFC 9113 6.5.2).
+pub(super) const MAX_HEADER_LIST: u32 = 64 * 1024;
 /// What an HTTP/2 server may send ahead of being read, per stream and per connection.
-const STREAM_WINDOW: u32 = 256 * 1024;
+pub(super) const STREAM_WINDOW: u32 = 256 * 1024;
 const CONNECTION_WINDOW: u32 = 1024 * 1024;
 /// A quiet HTTP/2 connection with requests on it is asked for a sign of life this often, and is given up after this long.
 const PING_EVERY: Duration = Duration::from_secs(20);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The transport's id and an origin. Fetchers differ in trust, guard and proxy, so they never share a connection.
-type Key = (u64, Box<str>);
+/// The transport's id, an origin and, for QUIC, the UDP port. Fetchers differ in trust, guard and proxy, so they
+/// never share a connection.
+type Key = (u64, Box<str>, Option<u16>);
 
-static POOL: LazyLock<Pool<Key, Client>> = LazyLock::new(|| Pool::new(BUDGET.pool));
+#[derive(Clone)]
+enum Pooled {
+    Tcp(Client),
+    Quic(Link),
+}
+
+impl Pooled {
+    fn tcp(self) -> Option<Client> {
+        match self {
+            Self::Tcp(client) => Some(client),
+            Self::Quic(_) => None,
+        }
+    }
+
+    fn usable_quic(&self) -> Option<Link> {
+        match self {
+            Self::Quic(link) if link.is_usable() => Some(link.clone()),
+            _ => None,
+        }
+    }
+}
+
+impl From<Link> for Pooled {
+    fn from(link: Link) -> Self {
+        Self::Quic(link)
+    }
+}
+
+static POOL: LazyLock<Pool<Key, Pooled>> = LazyLock::new(|| Pool::new(BUDGET.pool));
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// Makes the connections of one fetcher. Dropping it closes the idle ones.
@@ -67,18 +98,24 @@ impl Transport {
 
     /// Waits for a slot in the pool. A new connection is dialled by its first request.
     pub(super) async fn connection(&self, url: &Url) -> Result<Connection, ConfigError> {
-        let (mut slot, pooled) = POOL.acquire((self.id, url[..Position::BeforePath].into())).await;
-        let mut client = pooled.map_or_else(|| self.client(), Ok)?;
+        let (mut slot, pooled) = POOL.acquire((self.id, origin(url).into(), None)).await;
+        let mut client = pooled.and_then(Pooled::tcp).map_or_else(|| self.client(), Ok)?;
         if self.http == HttpVersions::Http2 {
-            client = slot.share(&client).unwrap_or(client);
+            client = slot.share(&Pooled::Tcp(client.clone())).and_then(Pooled::tcp).unwrap_or(client);
         }
         Ok(Connection { client, slot, reusable: false })
+    }
+
+    /// Waits for a slot in the pool, for HTTP/3 on the UDP port `port`.
+    pub(super) async fn quic_slot(&self, url: &Url, port: u16) -> QuicSlot {
+        let (slot, _) = POOL.acquire((self.id, origin(url).into(), Some(port))).await;
+        QuicSlot { slot, link: None }
     }
 
     /// Pools a connection whose response was read to its end.
     pub(super) fn release(&self, connection: Connection) {
         if connection.reusable {
-            connection.slot.keep(connection.client, self.idle_per_host);
+            connection.slot.keep(Pooled::Tcp(connection.client), self.idle_per_host);
         }
     }
 
@@ -118,40 +155,56 @@ impl Transport {
 
 impl Drop for Transport {
     fn drop(&mut self) {
-        POOL.close(|(id, _)| *id == self.id);
+        POOL.close(|(id, ..)| *id == self.id);
+    }
+}
+
+/// The pool slot of an HTTP/3 request. It keeps the request's connection open, even if the pool evicts it.
+pub(super) struct QuicSlot {
+    slot: Slot<'static, Key, Pooled>,
+    link: Option<Link>,
+}
+
+impl QuicSlot {
+    /// The origin's connection, or a new one from `dial` if none takes requests.
+    pub(super) fn link(&mut self, dial: impl FnOnce() -> Link) -> &Link {
+        self.link.insert(self.slot.shared_or(Pooled::usable_quic, dial))
     }
 }
 
 /// A connection in use by one request. Unless it is shared or released, dropping it closes it.
 pub(super) struct Connection {
     pub(super) client: Client,
-    slot: Slot<'static, Key, Client>,
+    slot: Slot<'static, Key, Pooled>,
     reusable: bool,
 }
 
 impl Connection {
     /// Learns from a response head whether the connection can be shared or reused.
-    pub(super) fn observe(&mut self, response: &Response) {
+    pub(super) fn observe(&mut self, request: &HeaderMap, response: &Response) {
         if response.version() == Version::HTTP_2 {
-            self.slot.share(&self.client);
+            self.slot.share(&Pooled::Tcp(self.client.clone()));
         } else {
             self.slot.unshare();
             let closes = response.headers().get(header::CONNECTION).is_some_and(|value| value == "close");
-            self.reusable = !may_have_stray_body(response) && !closes;
+            self.reusable = !may_have_stray_body(request, response) && !closes;
         }
     }
 }
 
 /// Whether the server may send a body although the status forbids one. It would be read as the next response.
-fn may_have_stray_body(response: &Response) -> bool {
+fn may_have_stray_body(request: &HeaderMap, response: &Response) -> bool {
     let headers = response.headers();
+    let announced = || {
+        headers.contains_key(header::TRANSFER_ENCODING)
+            || headers.get(header::CONTENT_LENGTH).is_some_and(|length| length != "0")
+    };
+    let conditional =
+        || request.contains_key(header::IF_NONE_MATCH) || request.contains_key(header::IF_MODIFIED_SINCE);
     match response.status() {
-        // Its framing headers describe the cached page, so they tell nothing.
-        StatusCode::NOT_MODIFIED => true,
-        StatusCode::NO_CONTENT => {
-            headers.contains_key(header::TRANSFER_ENCODING)
-                || headers.get(header::CONTENT_LENGTH).is_some_and(|length| length != "0")
-        }
+        // Only a broken server answers an unconditional request with 304.
+        StatusCode::NOT_MODIFIED => announced() || !conditional(),
+        StatusCode::NO_CONTENT => announced(),
         _ => false,
     }
 }
