@@ -50,7 +50,7 @@ pub(super) fn resolve(options: &NetworkOptions) -> anyhow::Result<TransportOptio
         Some(HttpChoice::Http1 | HttpChoice::Http2 | HttpChoice::Tcp) => Http3Mode::Off,
     };
     if transport.http3 == Http3Mode::Force {
-        let pool = options.middleware.iter().any(|step| step.get("proxies").is_some());
+        let pool = crate::middleware::spec::has_proxies(&options.middleware);
         ensure!(options.proxy.is_none() && !pool, "--http 3 cannot go through a proxy; use --http auto");
         ensure!(transport.tls_profile.allows_http3(), "--http 3 needs TLS 1.3; choose another --tls-profile");
     }
