@@ -7,10 +7,12 @@ pub(crate) mod host_pattern;
 pub mod options;
 pub(crate) mod redact;
 pub mod resolve;
+pub(crate) mod transport;
 pub(crate) mod units;
 
 pub use options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, PolitenessBy, Switch};
 pub use resolve::{CrawlConfig, JobSpec};
+pub use transport::SecretPem;
 
 /// An error in what the user wrote, as against one in carrying it out. The exit code is 2.
 #[derive(Debug, thiserror::Error)]

@@ -13,7 +13,7 @@ use crate::{rules::ContentFormat, url::scope::ScopeKind};
 /// Which HTTP versions to speak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum HttpChoice {
-    /// HTTP/2 where TLS negotiates it, else HTTP/1.1.
+    /// The newest version that the server offers.
     #[value(name = "auto")]
     #[serde(rename = "auto")]
     Auto,
@@ -25,6 +25,14 @@ pub enum HttpChoice {
     #[value(name = "2")]
     #[serde(rename = "2")]
     Http2,
+    /// HTTP/3 only, for https URLs.
+    #[value(name = "3")]
+    #[serde(rename = "3")]
+    Http3,
+    /// HTTP/2 where TLS negotiates it, else HTTP/1.1.
+    #[value(name = "tcp")]
+    #[serde(rename = "tcp")]
+    Tcp,
 }
 
 /// What shares one politeness budget.
@@ -167,6 +175,26 @@ options! {
     /// HTTP version [default: auto]
     #[arg(long, value_name = "VERSION", help_heading = "Network")]
     http: Option<HttpChoice>,
+    /// Send requests as 0-RTT data when resuming an HTTP/3 session; they can be replayed
+    #[arg(long, help_heading = "Network")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    early_data: bool,
+    /// TLS versions, cipher suites, groups and ALPN: default, modern, aes128, nist or legacy
+    #[arg(long, value_name = "NAME", help_heading = "Network")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls_profile: Option<String>,
+    /// Present the certificate in this PEM file to servers that ask for one
+    #[arg(long, value_name = "FILE", allow_hyphen_values = true, help_heading = "Network")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_cert: Option<PathBuf>,
+    /// The private key of --client-cert, if it is in a separate PEM file
+    #[arg(long, value_name = "FILE", allow_hyphen_values = true, help_heading = "Network")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_key: Option<PathBuf>,
+    /// The PEM text of a client certificate and key, for job files and the API; used if --client-cert is not given
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, help_heading = "Network")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_pem: Option<super::SecretPem>,
     /// Add a request header (repeatable); credentials, such as Authorization, Cookie or X-Api-Key, go only to the seeds' origins and --credentials-host
     #[arg(long, value_name = "NAME: VALUE", help_heading = "Network")]
     header: Vec<String>,

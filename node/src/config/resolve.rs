@@ -145,6 +145,8 @@ pub struct NetworkConfig {
     pub resolve: Vec<(String, IpAddr)>,
     /// HTTP versions.
     pub http: HttpChoice,
+    /// HTTP/3, TLS profile and client certificate.
+    pub transport: dolomedes_netproto::fetch::TransportOptions,
     /// Headers sent with each request.
     pub headers: Vec<(String, String)>,
     /// Hosts besides the seeds' origins that get Authorization and Cookie headers: `host`, `*.domain`, `host:port` or
@@ -385,6 +387,7 @@ pub fn network(options: &NetworkOptions) -> anyhow::Result<NetworkConfig> {
         proxy,
         resolve: options.resolve.iter().map(|name| (name.pattern.clone(), name.address)).collect(),
         http: options.http.unwrap_or(HttpChoice::Auto),
+        transport: super::transport::resolve(options)?,
         headers,
         credentials_hosts: options
             .credentials_host

@@ -102,7 +102,7 @@ impl Requester {
                 window: RATE_WINDOW,
             }),
         };
-        let fetchers = Fetchers::new(FetcherConfig {
+        let settings = FetcherConfig {
             user_agent: config.user_agent.clone(),
             headers,
             ca_pem,
@@ -110,17 +110,18 @@ impl Requester {
             allow_nets: config.allow_nets.clone(),
             static_names,
             http: match config.http {
-                HttpChoice::Auto => HttpVersions::Auto,
+                HttpChoice::Auto | HttpChoice::Http3 | HttpChoice::Tcp => HttpVersions::Auto,
                 HttpChoice::Http1 => HttpVersions::Http1,
                 HttpChoice::Http2 => HttpVersions::Http2,
             },
             connect_bound: config.dns_timeout + config.connect_timeout + config.tls_timeout,
             ..FetcherConfig::default()
-        })
-        .with_context(|| match &config.ca_file {
-            Some(path) => format!("cannot set up the network (--ca-file `{}`)", path.display()),
-            None => "cannot set up the network".to_owned(),
-        })?;
+        };
+        let fetchers =
+            Fetchers::new(settings, config.transport.clone()).with_context(|| match &config.ca_file {
+                Some(path) => format!("cannot set up the network (--ca-file `{}`)", path.display()),
+                None => "cannot set up the network".to_owned(),
+            })?;
         Ok(Self {
             fetchers,
             telemetry: Requests::new(config.send_traceparent),

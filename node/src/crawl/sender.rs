@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use dolomedes_netproto::fetch::{ConfigError, FailureKind, Fetcher, FetcherConfig};
+use dolomedes_netproto::fetch::{ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions};
 use http::header;
 use lru::LruCache;
 use url::Url;
@@ -20,14 +20,16 @@ const MAX_PROXIES: usize = 1_024;
 pub(super) struct Fetchers {
     pub default: Fetcher,
     config: FetcherConfig,
+    transport: TransportOptions,
     proxied: Mutex<LruCache<Url, Fetcher>>,
 }
 
 impl Fetchers {
-    pub(super) fn new(config: FetcherConfig) -> Result<Self, ConfigError> {
+    pub(super) fn new(config: FetcherConfig, transport: TransportOptions) -> Result<Self, ConfigError> {
         Ok(Self {
-            default: Fetcher::new(config.clone())?,
+            default: Fetcher::with_transport(config.clone(), &transport)?,
             config,
+            transport,
             proxied: Mutex::new(LruCache::unbounded()),
         })
     }
@@ -38,7 +40,12 @@ impl Fetchers {
         if proxied.len() > MAX_PROXIES {
             proxied.pop_lru();
         }
-        let create = || Fetcher::new(FetcherConfig { proxy: Some(proxy.clone()), ..self.config.clone() });
+        let create = || {
+            Fetcher::with_transport(
+                FetcherConfig { proxy: Some(proxy.clone()), ..self.config.clone() },
+                &self.transport,
+            )
+        };
         proxied.try_get_or_insert(proxy.clone(), create).cloned()
     }
 }

@@ -128,7 +128,7 @@ fn the_last_owners_clock_does_not_keep_others_waiting() {
     pace.on_result(ahead, FetchResult::Failed);
     let policy = RobotsPolicy { token: String::new(), forbidden_disallows: false, retry_min_ms: 30_000 };
     let verdict = RobotsVerdict::judge(RobotsAnswer::Unreachable, &policy, None, ahead);
-    let note = Some(HostNote::encode(Some(&verdict), &pace, &[2], 0).into());
+    let note = Some(HostNote::encode(Some(&verdict), &pace, &[2], 0, &Default::default()).into());
     let mut window = Window::new(WindowLimits { robots: true, poll_ms: Some(500), ..limits() });
     window.handle_grant(Grant { note, ..grant(&[("http://a.test/", 0)]) }, now, now);
     assert!(matches!(window.poll_start(now), Some(Start::Robots { .. })));
@@ -202,7 +202,7 @@ fn what_turns_others_away_as_well_costs_no_weight() {
     for (others, weight) in [(&[][..], 10), (&[1], 10), (&[7], 100), (&[1, 7], 100)] {
         let mut window = among_others(1);
         let pace = HostPace::new(PaceRules::default());
-        let note = Some(HostNote::encode(None, &pace, others, 0).into());
+        let note = Some(HostNote::encode(None, &pace, others, 0, &Default::default()).into());
         let lease = LeaseRef { key: Bytes::from_static(b"http://h1.test"), fence: 9 };
         let urls = ["http://h1.test/1", "http://h1.test/2", "http://h1.test/3"].map(|url| (url, 0));
         window.handle_grant(Grant { lease, note, ..grant(&urls) }, 1_000, 1_000);
@@ -221,7 +221,10 @@ fn who_does_badly_passes_on_what_turned_it_away_before() {
         while window.poll_return(1_000).is_some() {}
         let held = window.hosts();
         assert_eq!(window.claim_plan(8_500).unwrap().keys, 1);
-        let note = Some(HostNote::encode(None, &HostPace::new(PaceRules::default()), turned_away, 0).into());
+        let note = Some(
+            HostNote::encode(None, &HostPace::new(PaceRules::default()), turned_away, 0, &Default::default())
+                .into(),
+        );
         let lease = LeaseRef { key: Bytes::from_static(b"http://h30.test"), fence: 30 };
         let granted = Grant { lease, note, ..grant(&[("http://h30.test/", 0)]) };
         let again = Grant { lease: LeaseRef { fence: 31, ..granted.lease.clone() }, ..granted.clone() };

@@ -558,6 +558,7 @@ fn describe(record: &mut PageRecord, exchange: &Result<Fetched, FetchFailure>) {
         Ok(response) => {
             record.status = Some(response.status.as_u16());
             record.protocol = Some(Cow::Borrowed(match response.version {
+                Version::HTTP_3 => "HTTP/3",
                 Version::HTTP_2 => "HTTP/2",
                 Version::HTTP_10 => "HTTP/1.0",
                 _ => "HTTP/1.1",

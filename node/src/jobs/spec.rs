@@ -62,6 +62,10 @@ impl Spec {
             "rules names a file of the submitting machine; pass its text as `rules-text`"
         );
         crate::middleware::spec::refuse_files(&options.network.middleware)?;
+        ensure!(
+            options.network.client_cert.is_none() && options.network.client_key.is_none(),
+            "client-cert and client-key name files of the submitting machine; pass their text as `client-pem`"
+        );
         let seeds = resolve::seeds(seeds)?;
         let config = resolve::job(seeds.clone(), &options, "/".into(), "/".into())?;
         ensure!(
@@ -110,6 +114,7 @@ impl Spec {
         let network = &mut self.options.network;
         self.seeds.iter_mut().chain(&mut network.proxy).for_each(|url| *url = redact::url(url));
         network.middleware.iter_mut().for_each(crate::middleware::spec::redact);
+        network.client_pem.iter_mut().for_each(crate::config::SecretPem::redact);
         network.header.iter_mut().for_each(|line| *line = redact::header(line));
         self
     }
@@ -174,7 +179,7 @@ fn set_options(options: &JobOptions) -> anyhow::Result<Map<String, Value>> {
 
 /// The cluster version and name of the newest option that is set.
 pub(crate) fn newest_option(options: &JobOptions) -> anyhow::Result<Option<(u32, String)>> {
-    Ok(set_options(options)?.into_iter().filter_map(|(name, _)| Some((versions::of(&name)?, name))).max())
+    Ok(set_options(options)?.into_iter().filter_map(|(name, value)| versions::of_value(name, &value)).max())
 }
 
 /// Checks a job's name: it also names directories and files.
@@ -242,6 +247,9 @@ mod tests {
         let old = stored(r#"{"delay": "2s"}"#);
         assert_eq!((old["version"].as_u64(), old["options"]["delay"].as_u64()), (Some(1), Some(2_000)));
         assert!(old["options"].as_object().unwrap().keys().all(|key| versions::of(key) == Some(1)), "{old}");
+        for (http, version) in [("auto", 1), ("2", 1), ("3", 2), ("tcp", 2)] {
+            assert_eq!(stored(&format!(r#"{{"http": "{http}"}}"#))["version"], version, "{http}");
+        }
         for options in [r#"{"traps": false}"#, r#"{"politeness-by": "ip"}"#, r#"{"credentials-host": ["a"]}"#]
         {
             assert_eq!(stored(options)["version"], 2, "{options}");

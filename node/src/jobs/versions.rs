@@ -17,6 +17,7 @@ const OPTIONS: &[(u32, &[&str])] = &[
     (2, &["send-traceparent"]),
     (2, &["traps", "politeness-by", "credentials-host", "every"]),
     (2, &["middleware", "breaker-threshold", "breaker-cooldown", "breaker-probes"]),
+    (2, &["early-data", "tls-profile", "client-cert", "client-key", "client-pem"]),
     (2, &["rules", "rules-text", "content", "main-content"]),
 ];
 
@@ -26,6 +27,14 @@ pub(super) const LATEST: u32 = OPTIONS[OPTIONS.len() - 1].0;
 /// The version that introduced `option`, or `None` if this release does not know it.
 pub(super) fn of(option: &str) -> Option<u32> {
     OPTIONS.iter().find(|(_, names)| names.contains(&option)).map(|(version, _)| *version)
+}
+
+/// The version that introduced `option` with this `value`, and how to name it in a message.
+pub(super) fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, String)> {
+    match (option.as_str(), value.as_str()) {
+        ("http", Some(value @ ("3" | "tcp"))) => Some((2, format!("http {value}"))),
+        _ => Some((of(&option)?, option)),
+    }
 }
 
 #[cfg(test)]

@@ -81,6 +81,11 @@ pub(crate) fn refuse_files(steps: &[Value]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether any step sends requests through a proxy pool.
+pub(crate) fn has_proxies(steps: &[Value]) -> bool {
+    steps.iter().flat_map(Step::parse).any(|step| step.0.contains_key("proxies"))
+}
+
 /// Masks the credentials of a step.
 pub(crate) fn redact(step: &mut Value) {
     let mut map = Step::parse(step).map(|step| step.0).unwrap_or_default();

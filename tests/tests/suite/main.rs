@@ -14,6 +14,7 @@ mod content;
 mod extraction;
 mod hosts;
 mod http2;
+mod http3;
 mod job_input;
 mod jobs;
 mod kit;

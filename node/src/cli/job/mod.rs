@@ -194,6 +194,7 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Ending> {
     if let Some(path) = options.rules.take() {
         options.rules_text = Some(crate::items::RuleVersion::load(&path).map_err(Usage)?.text);
     }
+    crate::config::transport::embed_identity(&mut options.network).map_err(Usage)?;
     let ca = match options.network.ca_file.take() {
         None => String::new(),
         Some(path) => std::fs::read_to_string(&path)
