@@ -1,4 +1,4 @@
-//! Commands that run for as long as something is held.
+//! Child processes that may run only while a lock or lease is held.
 
 use std::{
     io,
@@ -13,17 +13,16 @@ use tokio::process::{Child, ChildStdin, Command};
 
 use super::signals::Signals;
 
-/// How long a command may take to end once it is told to; then it is killed.
-pub(super) const END_PATIENCE: Duration = Duration::from_secs(5);
-/// How long after the first signal this process ends, whatever it waits for.
-const LAST_PATIENCE: Duration = Duration::from_secs(10);
+/// The time between SIGTERM and SIGKILL.
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after the first signal this process exits regardless.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A running command. It has a process group of its own, so that what it starts is stopped with it; only one that reads from
-/// the terminal has to stay in the terminal's.
-pub(super) struct Held {
+/// A running command. It gets its own process group, so that its children stop with it, unless it reads from the terminal.
+pub(super) struct Supervised {
     child: Child,
     group: Option<Pid>,
-    /// Where its group is noted for [`insist`].
+    /// Publishes the process group to [`force_exit_on_signal`].
     noted: Running,
 }
 
@@ -34,7 +33,7 @@ fn note(running: &Running, group: Option<Pid>) {
     *running.lock().unwrap_or_else(PoisonError::into_inner) = group;
 }
 
-impl Held {
+impl Supervised {
     pub(super) fn start(command: &mut Command, on_terminal: bool, running: &Running) -> io::Result<Self> {
         if !on_terminal {
             command.process_group(0);
@@ -49,25 +48,25 @@ impl Held {
         self.child.stdin.take()
     }
 
-    /// May be dropped and called again.
+    /// Waits for the command to exit. Cancel-safe.
     pub(super) async fn wait(&mut self) -> anyhow::Result<ExitStatus> {
-        let ended = self.child.wait().await.context("the command cannot be waited for")?;
+        let ended = self.child.wait().await.context("cannot wait for the command")?;
         note(&self.noted, None);
         Ok(ended)
     }
 
-    /// Ends it with all that it started: politely, then not.
-    pub(super) async fn stop(&mut self, patience: Duration) -> anyhow::Result<ExitStatus> {
-        // What is gone already needs no signal.
+    /// Stops the command and its children with SIGTERM, then SIGKILL after `grace`.
+    pub(super) async fn stop(&mut self, grace: Duration) -> anyhow::Result<ExitStatus> {
+        // Signalling fails harmlessly if it has already exited.
         match (self.group, number(&self.child)) {
             (Some(group), _) => drop(kill_process_group(group, Signal::TERM)),
             (None, Some(child)) => drop(kill_process(child, Signal::TERM)),
             (None, None) => {}
         }
-        let ended = match tokio::time::timeout(patience, self.child.wait()).await {
+        let ended = match tokio::time::timeout(grace, self.child.wait()).await {
             Ok(ended) => ended,
             Err(_) => {
-                self.child.kill().await.context("the command cannot be killed")?;
+                self.child.kill().await.context("cannot kill the command")?;
                 self.child.wait().await
             }
         };
@@ -75,11 +74,11 @@ impl Held {
             let _ = kill_process_group(group, Signal::KILL);
         }
         note(&self.noted, None);
-        ended.context("the command cannot be waited for")
+        ended.context("cannot wait for the command")
     }
 }
 
-impl Drop for Held {
+impl Drop for Supervised {
     fn drop(&mut self) {
         if let Some(group) = self.group.filter(|_| self.child.id().is_some()) {
             let _ = kill_process_group(group, Signal::KILL);
@@ -87,23 +86,22 @@ impl Drop for Held {
     }
 }
 
-/// The number of a child that has not been waited for: it is still its own.
+/// The pid of a child that has not been reaped, so that it cannot have been reused.
 fn number(child: &Child) -> Option<Pid> {
     child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw)
 }
 
-/// Ends the process with a second signal, or some time after the first: others may wait for a cluster that does not answer, or
-/// for a reader that does not read.
-pub(super) async fn insist(mut signals: Signals, running: Running) {
+/// Exits on the second signal, or a timeout after the first, since shutdown can block on the cluster or on standard output.
+pub(super) async fn force_exit_on_signal(mut signals: Signals, running: Running) {
     let first = signals.next().await;
-    let _ = tokio::time::timeout(LAST_PATIENCE, signals.next()).await;
+    let _ = tokio::time::timeout(EXIT_TIMEOUT, signals.next()).await;
     if let Some(group) = *running.lock().unwrap_or_else(PoisonError::into_inner) {
         let _ = kill_process_group(group, Signal::KILL);
     }
     exit(128 + first);
 }
 
-/// As shells have it: 128 and the signal's number for a command that a signal ended.
+/// The exit code by shell convention: 128 plus the signal number if a signal ended the command.
 pub(super) fn code(ended: ExitStatus) -> u8 {
     use std::os::unix::process::ExitStatusExt as _;
     let code = ended.code().or_else(|| Some(128 + ended.signal()?)).unwrap_or(1);

@@ -1,4 +1,4 @@
-//! `dolomedes lock …`: a command that runs while a lock is held, and who holds one.
+//! `dolomedes lock`: runs a command under a lock, or shows a lock's holder.
 
 use std::{
     ffi::OsString,
@@ -14,13 +14,13 @@ use tokio::process::Command;
 
 use super::{
     Ending, Usage,
-    child::{END_PATIENCE, Held, Running, code},
+    child::{Running, STOP_TIMEOUT, Supervised, code},
     signals::Signals,
     to::To,
 };
 use crate::config::units;
 
-/// Holds the fence in the command's environment.
+/// The environment variable that holds the fencing token.
 const FENCE: &str = "DOLOMEDES_FENCE";
 
 #[derive(Args)]
@@ -63,18 +63,18 @@ enum LockCommand {
 
 /// Runs the command.
 pub(super) fn run(args: LockArgs) -> anyhow::Result<Ending> {
-    // Two threads: the session is kept alive whatever the other does.
+    // Two threads, so that blocking work cannot delay keepalives.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let ending = runtime.block_on(carry_out(args.command));
+    let ending = runtime.block_on(execute(args.command));
     runtime.shutdown_timeout(Duration::from_secs(1));
     ending
 }
 
-async fn carry_out(command: LockCommand) -> anyhow::Result<Ending> {
+async fn execute(command: LockCommand) -> anyhow::Result<Ending> {
     match command {
         LockCommand::Show { to, name, json } => {
             let lock = to.client()?.describe_lock(&name).await?;
@@ -89,7 +89,7 @@ async fn carry_out(command: LockCommand) -> anyhow::Result<Ending> {
                 .to_string(),
                 (false, true) => format!("{name} is free"),
                 (false, false) => format!(
-                    "{name} is held by session {} under fence {}; {} wait for it",
+                    "{name} is held by session {} with fencing token {}; {} waiting",
                     lock.holder, lock.fence, lock.waiters
                 ),
             };
@@ -97,14 +97,17 @@ async fn carry_out(command: LockCommand) -> anyhow::Result<Ending> {
             Ok(Ending::Done)
         }
         LockCommand::Run { to, wait, ttl, name, command } => {
-            ensure!((1..=86_400).contains(&ttl), Usage(anyhow::anyhow!("--ttl {ttl}: expected 1 to 86400")));
+            ensure!(
+                (1..=86_400).contains(&ttl),
+                Usage(anyhow::anyhow!("--ttl {ttl}: expected 1 to 86400 seconds"))
+            );
             let client = to.client()?;
             let session =
                 client.open_session(Duration::from_secs(ttl)).await.context("cannot open a session")?;
             let lock = session.acquire(&name, Duration::from_secs(wait)).await?;
-            let lock = lock.with_context(|| format!("`{name}` was not to be had within {wait} s"))?;
+            let lock = lock.with_context(|| format!("timed out after {wait} s waiting for lock `{name}`; raise --wait, or see its holder with `lock show`"))?;
             let ending = run_under(&lock, &name, &command).await;
-            // Whoever waits need not wait for the session's end. What is lost already is nobody's to give back.
+            // Release the lock unless it was lost, so that waiters need not wait for the TTL.
             if !matches!(ending, Ok(Ending::Failed)) {
                 let _ = lock.release().await;
                 let _ = client.close_session(session.number()).await;
@@ -115,20 +118,20 @@ async fn carry_out(command: LockCommand) -> anyhow::Result<Ending> {
 }
 
 async fn run_under(lock: &Lock, name: &str, words: &[OsString]) -> anyhow::Result<Ending> {
-    let (program, args) = words.split_first().context("there is no command")?;
+    let (program, args) = words.split_first().context("expected a command after `--`")?;
     let mut command = Command::new(program);
     command.args(args).env(FENCE, lock.fence().to_string());
     let mut signals = Signals::listen()?;
-    let child = Held::start(&mut command, stdin().is_terminal(), &Running::default());
+    let child = Supervised::start(&mut command, stdin().is_terminal(), &Running::default());
     let mut child = child.with_context(|| format!("cannot run `{}`", program.to_string_lossy()))?;
     let ended = tokio::select! {
         ended = child.wait() => ended?,
         () = lock.lost() => {
-            eprintln!("dolomedes: the lock `{name}` is lost; stopping the command");
-            child.stop(END_PATIENCE).await?;
+            eprintln!("dolomedes: lost the lock `{name}`; stopping the command (a longer --ttl tolerates longer outages)");
+            child.stop(STOP_TIMEOUT).await?;
             return Ok(Ending::Failed);
         }
-        _ = signals.next() => child.stop(END_PATIENCE).await?,
+        _ = signals.next() => child.stop(STOP_TIMEOUT).await?,
     };
     Ok(Ending::As(code(ended)))
 }

@@ -1,4 +1,4 @@
-//! `dolomedes registry …` and `dolomedes checkpoint …`: small consistent values of a cluster, for scripts.
+//! `dolomedes registry` and `dolomedes checkpoint`: linearizable keys and versioned checkpoints.
 
 use std::io::Write as _;
 
@@ -138,7 +138,7 @@ enum CheckpointCommand {
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Print a checkpoint's retained versions, as JSON Lines
+    /// Print a checkpoint's earlier versions, without the current one, as JSON Lines
     History {
         #[command(flatten)]
         to: To,
@@ -202,7 +202,7 @@ async fn registry(command: RegistryCommand) -> anyhow::Result<Ending> {
     match command {
         RegistryCommand::Get { to, key: name, json } => {
             let found = to.client()?.get_key(name.clone()).await?;
-            let found = found.with_context(|| format!("there is no key `{name}`"))?;
+            let found = found.with_context(|| format!("key `{name}` does not exist"))?;
             say(&if json { key(&found).to_string() } else { text(&found.value) })?;
         }
         RegistryCommand::Set { to, expect, guard, key, value } => {
@@ -213,7 +213,7 @@ async fn registry(command: RegistryCommand) -> anyhow::Result<Ending> {
         RegistryCommand::Delete { to, expect, guard, key } => {
             let delete = v1::DeleteKey { key: key.clone().into(), expect };
             if write(&to, guard, &key, Op::Delete(delete)).await? == 0 {
-                bail!("there is no key `{key}`");
+                bail!("key `{key}` does not exist");
             }
         }
         RegistryCommand::List { to, prefix, json } => {
@@ -260,12 +260,12 @@ async fn write(to: &To, guard: Guard, key: &str, operation: Op) -> anyhow::Resul
     match reply.revisions.first() {
         Some(revision) if reply.written => Ok(*revision),
         _ if reply.failed == 0 && guard.held.is_some() => {
-            // Conditions are counted first.
+            // Conditions are indexed before operations.
             let held = guard.held.unwrap_or_default();
-            bail!("lock `{}` is not held with fence {}", held.lock, held.fence)
+            bail!("--guard failed: lock `{}` is not held with fencing token {}", held.lock, held.fence)
         }
-        _ if reply.found == 0 => bail!("there is no key `{key}`"),
-        _ => bail!("`{key}` has revision {}", reply.found),
+        _ if reply.found == 0 => bail!("--expect failed: key `{key}` does not exist"),
+        _ => bail!("--expect failed: key `{key}` has revision {}", reply.found),
     }
 }
 
@@ -274,7 +274,7 @@ async fn checkpoint(command: CheckpointCommand) -> anyhow::Result<Ending> {
         CheckpointCommand::Get { to, name, json } => {
             let found = to.client()?.get_checkpoint(&name).await?;
             if found.version == 0 {
-                bail!("there is no checkpoint `{name}`");
+                bail!("checkpoint `{name}` does not exist");
             }
             let value = text(&found.value);
             say(&if json {
@@ -288,18 +288,18 @@ async fn checkpoint(command: CheckpointCommand) -> anyhow::Result<Ending> {
             let client = to.client()?;
             let reply = client.set_checkpoint(&name, Some(value.into()), expect, keep, guard.held).await?;
             if !reply.written {
-                bail!("`{name}` has version {}", reply.version);
+                bail!("--expect failed: checkpoint `{name}` has version {}", reply.version);
             }
             say(&reply.version.to_string())?;
         }
         CheckpointCommand::Delete { to, expect, guard, name } => {
             let client = to.client()?;
             if client.get_checkpoint(&name).await?.version == 0 {
-                bail!("there is no checkpoint `{name}`");
+                bail!("checkpoint `{name}` does not exist");
             }
             let reply = client.set_checkpoint(&name, None, expect, 0, guard.held).await?;
             if !reply.written {
-                bail!("`{name}` has version {}", reply.version);
+                bail!("--expect failed: checkpoint `{name}` has version {}", reply.version);
             }
         }
         CheckpointCommand::Watch { to, from, prefix } => {

@@ -1,4 +1,4 @@
-//! `dolomedes bench lock`: locks that are acquired and released, each client's own or shared ones.
+//! `dolomedes bench lock`: acquires and releases private or contended locks.
 
 use std::{
     sync::{
@@ -14,16 +14,16 @@ use dolomedes_netproto::wire::{Client, Session};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::{Seen, Telling, carry_out, for_each, latencies, number};
+use super::{Progress, Samples, for_each, latencies, number, run_benchmark};
 use crate::{
     cli::{Ending, to::To},
     config::units,
 };
 
-/// A bench that is killed leaves its locks and sessions to the cluster for so long.
-const TERM: Duration = Duration::from_secs(10);
-/// How long a client stands in line at most.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long the locks and sessions of a killed benchmark remain.
+const SESSION_TTL: Duration = Duration::from_secs(10);
+/// The longest wait for a lock.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub(super) struct LockBench {
@@ -43,7 +43,7 @@ pub(super) struct LockBench {
     json: bool,
 }
 
-/// A lock, and the greatest fence that anybody had it under.
+/// A lock and the highest fencing token seen for it.
 struct Target {
     name: String,
     fence: AtomicU64,
@@ -53,7 +53,7 @@ struct Target {
 pub(super) async fn run(bench: LockBench) -> anyhow::Result<Ending> {
     let client = bench.to.client()?;
     let opened = Arc::new(Mutex::new(Vec::new()));
-    let tidy = async {
+    let cleanup = async {
         let sessions = std::mem::take(&mut *opened.lock().unwrap_or_else(PoisonError::into_inner));
         let close = |session| {
             let client = client.clone();
@@ -61,7 +61,7 @@ pub(super) async fn run(bench: LockBench) -> anyhow::Result<Ending> {
         };
         for_each(sessions, close).await.map(drop)
     };
-    carry_out(measure(&bench, &client, &opened), tidy, bench.json, told).await
+    run_benchmark(measure(&bench, &client, &opened), cleanup, bench.json, summary).await
 }
 
 async fn measure(bench: &LockBench, client: &Client, opened: &Arc<Mutex<Vec<u64>>>) -> anyhow::Result<Value> {
@@ -72,7 +72,7 @@ async fn measure(bench: &LockBench, client: &Client, opened: &Arc<Mutex<Vec<u64>
     let sessions = for_each(0..bench.clients, |_| {
         let (client, opened) = (client.clone(), opened.clone());
         async move {
-            let session = client.open_session(TERM).await.context("cannot open a session")?;
+            let session = client.open_session(SESSION_TTL).await.context("cannot open a session")?;
             opened.lock().unwrap_or_else(PoisonError::into_inner).push(session.number());
             Ok(session)
         }
@@ -85,10 +85,10 @@ async fn measure(bench: &LockBench, client: &Client, opened: &Arc<Mutex<Vec<u64>
     for (session, target) in sessions.into_iter().zip(targets.iter().cycle()) {
         running.spawn(hold(session, target.clone(), end, released.clone()));
     }
-    let _telling = Telling::start(released, "locks");
-    let mut cycles = Seen::new()?;
-    while let Some(seen) = running.join_next().await {
-        cycles.add(&seen.context("a client failed")??)?;
+    let _progress = Progress::start(released, "locks");
+    let mut cycles = Samples::new()?;
+    while let Some(samples) = running.join_next().await {
+        cycles.add(&samples.context("a client failed")??)?;
     }
     let seconds = begun.elapsed().as_secs_f64();
     Ok(json!({
@@ -109,26 +109,28 @@ async fn hold(
     target: Arc<Target>,
     end: Instant,
     released: Arc<AtomicU64>,
-) -> anyhow::Result<Seen> {
-    let mut seen = Seen::new()?;
+) -> anyhow::Result<Samples> {
+    let mut samples = Samples::new()?;
     let name = &target.name;
     while Instant::now() < end {
         let since = Instant::now();
-        let lock = session.acquire(name, PATIENCE).await.context("cannot acquire a lock")?;
-        let lock = lock.with_context(|| format!("`{name}` was not to be had within {PATIENCE:?}"))?;
+        let lock = session.acquire(name, TIMEOUT).await.context("cannot acquire a lock")?;
+        let lock = lock.with_context(|| {
+            format!("timed out after {TIMEOUT:?} waiting for lock `{name}`; lower --clients or raise --locks")
+        })?;
         let (fence, before) = (lock.fence(), target.fence.fetch_max(lock.fence(), Relaxed));
-        ensure!(fence > before, "`{name}` was granted under fence {fence} after {before}");
+        ensure!(fence > before, "lock `{name}` was granted with fencing token {fence} after {before}");
         ensure!(
             lock.release().await.context("cannot release a lock")?,
-            "`{name}` was lost while it was held"
+            "lock `{name}` was lost before its release"
         );
-        seen.note(since);
+        samples.note(since);
         released.fetch_add(1, Relaxed);
     }
-    Ok(seen)
+    Ok(samples)
 }
 
-fn told(result: &Value) -> String {
+fn summary(result: &Value) -> String {
     format!(
         "{:.0} locks/s acquired and released ({} in {:.1} s); {}",
         number(result, "rate"),

@@ -22,10 +22,10 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::{Ending, signals::Signals};
 
-/// Latencies are kept up to this, in microseconds.
-const LONGEST_US: u64 = 60_000_000;
-/// Calls at once when many things are made or removed before and after the measurement.
-const AT_ONCE: usize = 64;
+/// The largest latency recorded, in microseconds.
+const MAX_LATENCY_US: u64 = 60_000_000;
+/// Concurrent calls during setup and cleanup.
+const CONCURRENCY: usize = 64;
 
 #[derive(Args)]
 pub(super) struct BenchArgs {
@@ -61,46 +61,46 @@ pub(super) fn run(args: BenchArgs) -> anyhow::Result<Ending> {
     ending
 }
 
-/// Runs `measure` until it is done or a signal comes, then removes with `tidy` what it has made, and prints the result:
-/// one JSON object, or what `told` makes of it. A second signal ends the tidying.
-async fn carry_out(
+/// Runs `measure` until it ends or a signal arrives, cleans up, and prints the result as JSON or with `summary`. A second
+/// signal aborts the cleanup.
+async fn run_benchmark(
     measure: impl Future<Output = anyhow::Result<Value>>,
-    tidy: impl Future<Output = anyhow::Result<()>>,
+    cleanup: impl Future<Output = anyhow::Result<()>>,
     json: bool,
-    told: fn(&Value) -> String,
+    summary: fn(&Value) -> String,
 ) -> anyhow::Result<Ending> {
     let mut signals = Signals::listen()?;
     let result = tokio::select! {
         result = measure => result,
         number = signals.next() => {
-            eprintln!("stopped; removing what was made for the measurement");
+            eprintln!("interrupted; removing the benchmark's data");
             tokio::select! {
-                tidied = tidy => tidied?,
+                cleaned = cleanup => cleaned?,
                 _ = signals.next() => {}
             }
             return Ok(Ending::Stopped(number));
         }
     };
-    let tidied = tokio::select! {
-        tidied = tidy => tidied,
+    let cleaned = tokio::select! {
+        cleaned = cleanup => cleaned,
         number = signals.next() => return Ok(Ending::Stopped(number)),
     };
     let result = result?;
-    tidied?;
-    let text = if json { result.to_string() } else { told(&result) };
+    cleaned?;
+    let text = if json { result.to_string() } else { summary(&result) };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
     Ok(Ending::Done)
 }
 
-/// What one task saw.
-struct Seen {
+/// The operation count and latencies of one task.
+struct Samples {
     latencies: Histogram<u32>,
     count: u64,
 }
 
-impl Seen {
+impl Samples {
     fn new() -> anyhow::Result<Self> {
-        Ok(Self { latencies: Histogram::new_with_bounds(1, LONGEST_US, 3)?, count: 0 })
+        Ok(Self { latencies: Histogram::new_with_bounds(1, MAX_LATENCY_US, 3)?, count: 0 })
     }
 
     fn note(&mut self, since: Instant) {
@@ -108,7 +108,7 @@ impl Seen {
     }
 
     fn note_for(&mut self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).clamp(1, LONGEST_US);
+        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).clamp(1, MAX_LATENCY_US);
         self.latencies.saturating_record(us);
         self.count += 1;
     }
@@ -124,22 +124,22 @@ impl Seen {
     }
 }
 
-/// Says on stderr every two seconds how far `count` has got, until it is dropped.
-struct Telling(JoinHandle<()>);
+/// Prints `count` and its rate to stderr every two seconds, until dropped.
+struct Progress(JoinHandle<()>);
 
-impl Telling {
+impl Progress {
     fn start(count: Arc<AtomicU64>, what: &'static str) -> Self {
-        Self(tokio::spawn(tell(count, what, Instant::now())))
+        Self(tokio::spawn(print_progress(count, what, Instant::now())))
     }
 }
 
-impl Drop for Telling {
+impl Drop for Progress {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-async fn tell(count: Arc<AtomicU64>, what: &'static str, begun: Instant) {
+async fn print_progress(count: Arc<AtomicU64>, what: &'static str, begun: Instant) {
     let mut every = tokio::time::interval(Duration::from_secs(2));
     every.tick().await;
     let mut before = 0;
@@ -151,7 +151,7 @@ async fn tell(count: Arc<AtomicU64>, what: &'static str, begun: Instant) {
     }
 }
 
-/// Does something for each of `items`, many at once; results in any order.
+/// Runs `work` for the items concurrently. The results are unordered.
 async fn for_each<I, T, F>(
     items: impl IntoIterator<Item = I>,
     mut work: impl FnMut(I) -> F,
@@ -163,7 +163,7 @@ where
     let mut items = items.into_iter();
     let (mut running, mut done) = (JoinSet::new(), Vec::new());
     loop {
-        while running.len() < AT_ONCE
+        while running.len() < CONCURRENCY
             && let Some(item) = items.next()
         {
             running.spawn(work(item));
@@ -173,12 +173,12 @@ where
     }
 }
 
-/// A number of a result.
+/// A numeric field of a result.
 fn number(result: &Value, key: &str) -> f64 {
     result[key].as_f64().unwrap_or(0.0)
 }
 
-/// The latencies of a result, for people.
+/// The latency percentiles of a result, as text.
 fn latencies(result: &Value) -> String {
     let [p50, p99, p999] = ["p50_ms", "p99_ms", "p999_ms"].map(|key| number(result, key));
     format!("p50 {p50:.1} ms, p99 {p99:.1} ms, p99.9 {p999:.1} ms")

@@ -1,4 +1,4 @@
-//! `dolomedes bench queue`: messages that are published, and worked off if that is wanted.
+//! `dolomedes bench queue`: publishes messages and optionally consumes them.
 
 use std::{
     sync::{
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tonic::Code;
 
-use super::{Seen, Telling, carry_out, latencies, number};
+use super::{Progress, Samples, latencies, number, run_benchmark};
 use crate::{
     cli::{Ending, to::To},
     config::units,
@@ -62,14 +62,14 @@ pub(super) struct QueueBench {
 
 /// Runs the bench.
 pub(super) async fn run(mut bench: QueueBench) -> anyhow::Result<Ending> {
-    // A consumer works on one queue, and each queue has to be worked off.
+    // A consumer serves one queue, and every queue needs one.
     let most = if bench.consumers > 0 { bench.consumers } else { u32::MAX };
     bench.queues = bench.queues.clamp(1, most);
     let bench = Arc::new(bench);
     let client = bench.to.client_of_all().await?;
     let run = std::process::id();
     let names: Vec<String> = (0..bench.queues).map(|n| format!("bench-{run}-{n}")).collect();
-    let tidy = async {
+    let cleanup = async {
         for name in &names {
             match client.drop_queue(name).await {
                 // It had not been created yet.
@@ -79,7 +79,7 @@ pub(super) async fn run(mut bench: QueueBench) -> anyhow::Result<Ending> {
         }
         Ok(())
     };
-    carry_out(measure(&bench, &client, run, &names), tidy, bench.json, told).await
+    run_benchmark(measure(&bench, &client, run, &names), cleanup, bench.json, summary).await
 }
 
 async fn measure(
@@ -115,27 +115,27 @@ async fn measure(
             consume(&client, &queue, u64::from(run) << 20 | u64::from(number), &stop).await
         });
     }
-    let _telling = Telling::start(published, "messages");
-    let mut puts = Seen::new()?;
-    while let Some(seen) = producing.join_next().await {
-        puts.add(&seen.context("a producer failed")??)?;
+    let _progress = Progress::start(published, "messages");
+    let mut puts = Samples::new()?;
+    while let Some(samples) = producing.join_next().await {
+        puts.add(&samples.context("a producer failed")??)?;
     }
     let publishing = begun.elapsed().as_secs_f64();
-    let mut done = Seen::new()?;
+    let mut done = Samples::new()?;
     if bench.consumers > 0 {
         tokio::select! {
             drained = drain(client, names) => drained?,
             Some(ended) = consuming.join_next() => {
-                // None of them ends before it is told to, unless it fails.
+                // A consumer exits early only if it fails.
                 done.add(&ended.context("a consumer failed")??)?;
-                bail!("a consumer ended before everything was worked off");
+                bail!("a consumer exited before the queues had drained");
             }
         }
     }
     let cycling = begun.elapsed().as_secs_f64();
     stop.store(true, Relaxed);
-    while let Some(seen) = consuming.join_next().await {
-        done.add(&seen.context("a consumer failed")??)?;
+    while let Some(samples) = consuming.join_next().await {
+        done.add(&samples.context("a consumer failed")??)?;
     }
     Ok(result(bench, &puts, publishing, &done, cycling))
 }
@@ -152,8 +152,8 @@ async fn produce(
     number: u32,
     end: Instant,
     published: &AtomicU64,
-) -> anyhow::Result<Seen> {
-    let mut seen = Seen::new()?;
+) -> anyhow::Result<Samples> {
+    let mut samples = Samples::new()?;
     // Polled by this task: a task for each message would cost more than sending it.
     let mut flights = FuturesUnordered::new();
     let payload = Bytes::from(vec![b'x'; bench.size as usize]);
@@ -175,20 +175,20 @@ async fn produce(
                 (since, status)
             });
         }
-        let Some((since, status)) = flights.next().await else { return Ok(seen) };
+        let Some((since, status)) = flights.next().await else { return Ok(samples) };
         match status {
             Ok(v1::PutStatus::Accepted) => {}
             Ok(status) => bail!("a message was not accepted: {}", status.as_str_name()),
-            Err(error) => bail!("a put failed: {error}"),
+            Err(error) => bail!("cannot publish a message: {error}"),
         }
-        seen.note(since);
+        samples.note(since);
         published.fetch_add(1, Relaxed);
     }
 }
 
-async fn consume(client: &Client, queue: &str, number: u64, stop: &AtomicBool) -> anyhow::Result<Seen> {
-    let mut seen = Seen::new()?;
-    let mut consumer = client.attach(queue, number).await.context("cannot attach")?;
+async fn consume(client: &Client, queue: &str, number: u64, stop: &AtomicBool) -> anyhow::Result<Samples> {
+    let mut samples = Samples::new()?;
+    let mut consumer = client.attach(queue, number).await.context("cannot attach a consumer")?;
     while !stop.load(Relaxed) {
         let claim = v1::ClaimRequest {
             queue: queue.to_owned(),
@@ -201,11 +201,11 @@ async fn consume(client: &Client, queue: &str, number: u64, stop: &AtomicBool) -
         let since = Instant::now();
         let claimed = match client.claim(claim).await {
             Err(ClientError::Unknown(_)) => {
-                // Nothing is in hand; what the claim may have brought is given back.
-                consumer = client.attach(queue, number).await.context("cannot attach")?;
+                // Attaching again releases whatever the claim may have leased.
+                consumer = client.attach(queue, number).await.context("cannot attach a consumer")?;
                 continue;
             }
-            claimed => claimed.context("cannot claim")?,
+            claimed => claimed.context("cannot lease messages")?,
         };
         let completions: Vec<v1::Completion> = claimed
             .grants
@@ -229,15 +229,15 @@ async fn consume(client: &Client, queue: &str, number: u64, stop: &AtomicBool) -
             continue;
         }
         let count: usize = completions.iter().map(|completion| completion.results.len()).sum();
-        client.complete(queue, consumer, completions).await.context("cannot complete")?;
+        client.complete(queue, consumer, completions).await.context("cannot acknowledge messages")?;
         for _ in 0..count {
-            seen.note(since);
+            samples.note(since);
         }
     }
-    Ok(seen)
+    Ok(samples)
 }
 
-/// Waits until everything is worked off.
+/// Waits until all messages are consumed.
 async fn drain(client: &Client, names: &[String]) -> anyhow::Result<()> {
     for name in names {
         loop {
@@ -251,7 +251,7 @@ async fn drain(client: &Client, names: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn result(bench: &QueueBench, puts: &Seen, publishing: f64, done: &Seen, cycling: f64) -> Value {
+fn result(bench: &QueueBench, puts: &Samples, publishing: f64, done: &Samples, cycling: f64) -> Value {
     let mut result = json!({
         "messages": puts.count,
         "seconds": publishing,
@@ -274,7 +274,7 @@ fn result(bench: &QueueBench, puts: &Seen, publishing: f64, done: &Seen, cycling
     result
 }
 
-fn told(result: &Value) -> String {
+fn summary(result: &Value) -> String {
     let mut text = format!(
         "{:.0} messages/s published ({} in {:.1} s); {}",
         number(result, "rate"),
@@ -284,7 +284,7 @@ fn told(result: &Value) -> String {
     );
     if result["cycle_rate"].is_number() {
         text.push_str(&format!(
-            "\n{:.0} messages/s put, claimed and completed ({} in {:.1} s)",
+            "\n{:.0} messages/s published, leased and acknowledged ({} in {:.1} s)",
             number(result, "cycle_rate"),
             result["completed"],
             number(result, "cycle_seconds"),

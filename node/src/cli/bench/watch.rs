@@ -1,4 +1,4 @@
-//! `dolomedes bench watch`: keys that are changed, and watches that have to tell every change, once and in order.
+//! `dolomedes bench watch`: writes keys and checks that each watcher receives every change once and in order.
 
 use std::{
     sync::{
@@ -15,16 +15,16 @@ use dolomedes_netproto::wire::{Client, Watch, v1};
 use serde_json::{Value, json};
 use tokio::{sync::OnceCell, task::JoinSet, time::timeout};
 
-use super::{Seen, Telling, carry_out, for_each, latencies, number};
+use super::{Progress, Samples, for_each, latencies, number, run_benchmark};
 use crate::{
     cli::{Ending, to::To},
     config::units,
 };
 
-/// The keys go with a session, so that a bench that is killed leaves none for longer than this.
-const TERM: Duration = Duration::from_secs(10);
-/// How long a watch may have nothing to tell.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The keys are ephemeral, so those of a killed benchmark expire after this long.
+const SESSION_TTL: Duration = Duration::from_secs(10);
+/// The longest wait for a change.
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes of a [`Stamp`].
 const STAMP_BYTES: usize = 21;
 
@@ -52,7 +52,7 @@ pub(super) struct WatchBench {
     json: bool,
 }
 
-/// What a value begins with.
+/// The header of each value.
 struct Stamp {
     writer: u32,
     /// Counted by each writer, from 0.
@@ -75,7 +75,7 @@ impl Stamp {
     }
 
     fn read(mut value: Bytes) -> anyhow::Result<Self> {
-        ensure!(value.len() >= STAMP_BYTES, "a watch told a value that nobody has written");
+        ensure!(value.len() >= STAMP_BYTES, "a watcher received a value that this benchmark did not write");
         Ok(Self {
             writer: value.get_u32(),
             number: value.get_u64(),
@@ -89,22 +89,22 @@ impl Stamp {
 pub(super) async fn run(bench: WatchBench) -> anyhow::Result<Ending> {
     let client = bench.to.client()?;
     let session = OnceCell::new();
-    let tidy = async {
+    let cleanup = async {
         match session.get() {
             Some(session) => client.close_session(*session).await.context("cannot remove the keys"),
             None => Ok(()),
         }
     };
-    carry_out(measure(&bench, &client, &session), tidy, bench.json, told).await
+    run_benchmark(measure(&bench, &client, &session), cleanup, bench.json, summary).await
 }
 
 async fn measure(bench: &WatchBench, client: &Client, opened: &OnceCell<u64>) -> anyhow::Result<Value> {
-    let session = client.open_session(TERM).await.context("cannot open a session")?;
+    let session = client.open_session(SESSION_TTL).await.context("cannot open a session")?;
     opened.set(session.number())?;
     let prefix = format!("bench/{}/", std::process::id());
     let watches = for_each(0..bench.watchers, |_| {
         let (client, prefix) = (client.clone(), prefix.clone());
-        async move { client.watch_keys(prefix, 0).await.context("cannot watch") }
+        async move { client.watch_keys(prefix, 0).await.context("cannot open a watch") }
     })
     .await?;
     let (begun, writers) = (Instant::now(), bench.writers);
@@ -127,25 +127,25 @@ async fn measure(bench: &WatchBench, client: &Client, opened: &OnceCell<u64>) ->
         };
         writing.spawn(write.run(begun, Duration::from_secs(bench.seconds)));
     }
-    let _telling = Telling::start(changed, "changes");
-    let (mut written, mut told) = (Seen::new()?, Seen::new()?);
-    while let Some(seen) = writing.join_next().await {
-        written.add(&seen.context("a writer failed")??)?;
+    let _progress = Progress::start(changed, "changes");
+    let (mut written, mut delivered) = (Samples::new()?, Samples::new()?);
+    while let Some(samples) = writing.join_next().await {
+        written.add(&samples.context("a writer failed")??)?;
     }
     let seconds = begun.elapsed().as_secs_f64();
-    while let Some(seen) = watching.join_next().await {
-        told.add(&seen.context("a watcher failed")??)?;
+    while let Some(samples) = watching.join_next().await {
+        delivered.add(&samples.context("a watcher failed")??)?;
     }
-    let telling = begun.elapsed().as_secs_f64();
+    let delivering = begun.elapsed().as_secs_f64();
     Ok(json!({
         "changes": written.count,
         "seconds": seconds,
         "rate": written.count as f64 / seconds.max(1e-9),
-        "deliveries": told.count,
-        "delivery_rate": told.count as f64 / telling.max(1e-9),
-        "p50_ms": told.ms(0.5),
-        "p99_ms": told.ms(0.99),
-        "p999_ms": told.ms(0.999),
+        "deliveries": delivered.count,
+        "delivery_rate": delivered.count as f64 / delivering.max(1e-9),
+        "p50_ms": delivered.ms(0.5),
+        "p99_ms": delivered.ms(0.99),
+        "p999_ms": delivered.ms(0.999),
         "write_p50_ms": written.ms(0.5),
         "write_p99_ms": written.ms(0.99),
         "watchers": bench.watchers,
@@ -155,7 +155,7 @@ async fn measure(bench: &WatchBench, client: &Client, opened: &OnceCell<u64>) ->
     }))
 }
 
-/// One that changes keys.
+/// One writer.
 struct Write {
     client: Client,
     session: u64,
@@ -168,8 +168,8 @@ struct Write {
 }
 
 impl Write {
-    async fn run(self, begun: Instant, during: Duration) -> anyhow::Result<Seen> {
-        let mut seen = Seen::new()?;
+    async fn run(self, begun: Instant, during: Duration) -> anyhow::Result<Samples> {
+        let mut samples = Samples::new()?;
         for number in 0_u64.. {
             let at = begun.elapsed();
             let last = at >= during;
@@ -183,48 +183,50 @@ impl Write {
             };
             let set = v1::Operation { operation: Some(v1::operation::Operation::Set(set)) };
             let reply = self.client.txn(Vec::new(), vec![set]).await.context("cannot change a key")?;
-            ensure!(reply.written, "a change without conditions was refused");
-            seen.note(begun + at);
+            ensure!(reply.written, "an unconditional write was rejected");
+            samples.note(begun + at);
             self.changed.fetch_add(1, Relaxed);
             if last {
                 break;
             }
         }
-        Ok(seen)
+        Ok(samples)
     }
 }
 
 /// Follows a watch until every writer's last change, and sees that none is missing, repeated or out of order.
-async fn follow(mut watch: Watch, writers: u32, begun: Instant) -> anyhow::Result<Seen> {
-    let mut seen = Seen::new()?;
+async fn follow(mut watch: Watch, writers: u32, begun: Instant) -> anyhow::Result<Samples> {
+    let mut samples = Samples::new()?;
     let mut next = vec![0; writers as usize];
     let (mut revision, mut open) = (0, writers);
     while open > 0 {
-        let changes = timeout(PATIENCE, watch.changes()).await;
-        let changes = changes.with_context(|| format!("a watch told nothing for {PATIENCE:?}"))?;
+        let changes = timeout(TIMEOUT, watch.changes()).await;
+        let changes = changes.with_context(|| format!("a watcher received no change for {TIMEOUT:?}"))?;
         let now = begun.elapsed();
-        for change in changes.context("a watch broke off")? {
-            let value = change.value.context("a key was removed by somebody else")?;
+        for change in changes.context("a watch failed")? {
+            let value = change.value.context("a benchmark key was deleted or has expired")?;
             let stamp = Stamp::read(value)?;
-            let next = next.get_mut(stamp.writer as usize).context("a watch told of an unknown writer")?;
+            let next = next
+                .get_mut(stamp.writer as usize)
+                .context("a watcher received a change from an unknown writer")?;
             ensure!(
                 stamp.number == *next && change.revision > revision,
-                "the watch has a gap: change {} of writer {} came at revision {} behind {revision}, when {next} was due",
+                "the watch has a gap: received change {} of writer {} at revision {}; expected change {next} after revision {revision}",
                 stamp.number,
                 stamp.writer,
                 change.revision,
             );
             (*next, revision) = (*next + 1, change.revision);
-            seen.note_for(now.saturating_sub(Duration::from_micros(stamp.at_us)));
+            samples.note_for(now.saturating_sub(Duration::from_micros(stamp.at_us)));
             open -= u32::from(stamp.last);
         }
     }
-    Ok(seen)
+    Ok(samples)
 }
 
-fn told(result: &Value) -> String {
+fn summary(result: &Value) -> String {
     format!(
-        "{:.0} changes/s ({} in {:.1} s), {:.0}/s told by {} watches; from write to watch {}; writes p50 {:.1} ms, p99 {:.1} ms",
+        "{:.0} changes/s ({} in {:.1} s), {:.0} deliveries/s to {} watchers; write to delivery {}; writes p50 {:.1} ms, p99 {:.1} ms",
         number(result, "rate"),
         result["changes"],
         number(result, "seconds"),

@@ -1,8 +1,8 @@
-//! `dolomedes queue …`: queues of a cluster from a shell. What a command prints is in [`tell`].
+//! The `dolomedes queue` commands. [`output`] formats their output.
 
+mod output;
 mod put;
 mod take;
-mod tell;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
@@ -14,10 +14,10 @@ use super::{
     time::{time, time_or_none},
     to::To,
 };
-use tell::{Form, say};
+use output::{Format, count, say};
 
-/// Messages of one step of a long operation.
-const STEP: u32 = 10_000;
+/// Messages per request of a redrive, replay or purge.
+const BATCH: u32 = 10_000;
 
 #[derive(Args)]
 pub(super) struct QueueArgs {
@@ -27,18 +27,18 @@ pub(super) struct QueueArgs {
 
 /// A queue of a cluster.
 #[derive(Args)]
-struct Of {
+struct Target {
     #[command(flatten)]
     to: To,
     /// Queue name
     queue: String,
 }
 
-/// One, and how to print what is found.
+/// A queue and an output format.
 #[derive(Args)]
-struct Shown {
+struct ShowArgs {
     #[command(flatten)]
-    of: Of,
+    target: Target,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -49,14 +49,14 @@ enum QueueCommand {
     /// Create a queue; an existing queue is left unchanged
     Create {
         #[command(flatten)]
-        of: Of,
+        target: Target,
         #[command(flatten)]
         rules: Rules,
     },
     /// Change a queue's settings; omitted settings keep their values
     Configure {
         #[command(flatten)]
-        of: Of,
+        target: Target,
         #[command(flatten)]
         rules: Rules,
     },
@@ -69,7 +69,7 @@ enum QueueCommand {
         json: bool,
     },
     /// Show a queue's state, settings and counters
-    Show(Shown),
+    Show(ShowArgs),
     /// Publish messages from the arguments or from standard input
     Put(put::PutArgs),
     /// Consume messages: print and acknowledge each one, or run a command for it
@@ -77,17 +77,17 @@ enum QueueCommand {
     /// List leased messages with idle time and remaining TTL
     Pending {
         #[command(flatten)]
-        shown: Shown,
+        shown: ShowArgs,
         /// Only messages leased to this consumer id
         #[arg(long, value_name = "NUMBER")]
         consumer: Option<u64>,
     },
     /// List dead letters with their reasons
-    Dead(Shown),
+    Dead(ShowArgs),
     /// Requeue dead letters and reset their attempt counts
     Redrive {
         #[command(flatten)]
-        of: Of,
+        target: Target,
         /// Only messages with this key
         #[arg(long)]
         key: Option<String>,
@@ -98,7 +98,7 @@ enum QueueCommand {
     /// Requeue retained completed messages (see create --keep)
     Replay {
         #[command(flatten)]
-        of: Of,
+        target: Target,
         /// Only messages completed within this period, such as 90s, 30m or 24h
         #[arg(long, value_name = "DURATION", value_parser = time)]
         since: Option<u64>,
@@ -112,7 +112,7 @@ enum QueueCommand {
     /// Delete messages
     Purge {
         #[command(flatten)]
-        of: Of,
+        target: Target,
         /// State of the messages to delete
         what: Purged,
         /// Only messages with this key
@@ -120,11 +120,11 @@ enum QueueCommand {
         key: Option<String>,
     },
     /// Pause delivery; publishing and acknowledging still work
-    Pause(Of),
+    Pause(Target),
     /// Resume delivery
-    Resume(Of),
+    Resume(Target),
     /// Delete a queue and all its messages
-    Drop(Of),
+    Drop(Target),
 }
 
 #[derive(Args)]
@@ -150,7 +150,7 @@ struct Rules {
 }
 
 impl Rules {
-    /// `rules` with what was named.
+    /// Overrides `rules` with the flags that were given.
     fn over(&self, rules: v1::QueueRules) -> v1::QueueRules {
         v1::QueueRules {
             max_attempts: self.max_attempts.unwrap_or(rules.max_attempts),
@@ -176,7 +176,7 @@ enum Purged {
 }
 
 fn message_id(text: &str) -> Result<v1::MessageId, String> {
-    let wrong = || format!("`{text}` is no message's id, such as 4711.0");
+    let wrong = || format!("expected a message id such as 4711.0, found `{text}`");
     let (index, ordinal) = text.split_once('.').ok_or_else(wrong)?;
     let (index, ordinal) = (index.parse().map_err(|_| wrong())?, ordinal.parse().map_err(|_| wrong())?);
     Ok(v1::MessageId { index, ordinal })
@@ -188,82 +188,84 @@ fn bytes(text: Option<String>) -> Option<Bytes> {
 
 /// Runs the command.
 pub(super) fn run(args: QueueArgs) -> anyhow::Result<Ending> {
-    // Two threads: leases are renewed whatever the other does.
+    // Two threads, so that blocking output cannot delay lease renewals.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let ending = runtime.block_on(carry_out(args.command));
+    let ending = runtime.block_on(execute(args.command));
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     ending
 }
 
-async fn carry_out(command: QueueCommand) -> anyhow::Result<Ending> {
+async fn execute(command: QueueCommand) -> anyhow::Result<Ending> {
     match command {
-        QueueCommand::Create { of: Of { to, queue }, rules } => {
+        QueueCommand::Create { target: Target { to, queue }, rules } => {
             let created = to.client()?.create_queue(&queue, rules.over(v1::QueueRules::default())).await?;
             say(&match created {
-                true => format!("`{queue}` is created"),
-                false => format!("`{queue}` was there; its rules are as they were"),
+                true => format!("created queue `{queue}`"),
+                false => {
+                    format!("queue `{queue}` already exists; use `queue configure` to change its settings")
+                }
             })?;
         }
-        QueueCommand::Configure { of: Of { to, queue }, rules } => {
+        QueueCommand::Configure { target: Target { to, queue }, rules } => {
             let client = to.client()?;
             let before = client.describe_queue(&queue).await?.rules.unwrap_or_default();
             client.configure_queue(&queue, rules.over(before)).await?;
         }
         QueueCommand::List { to, json } => {
             for queue in to.client()?.list_queues().await? {
-                say(&Form::of(json).queue_line(&queue))?;
+                say(&Format::of(json).queue_line(&queue))?;
             }
         }
-        QueueCommand::Show(Shown { of: Of { to, queue }, json }) => {
+        QueueCommand::Show(ShowArgs { target: Target { to, queue }, json }) => {
             let found = to.client()?.describe_queue(&queue).await?;
-            say(&Form::of(json).queue(&found))?;
+            say(&Format::of(json).queue(&found))?;
         }
         QueueCommand::Put(args) => return put::run(args).await,
         QueueCommand::Take(args) => return take::run(args).await,
-        QueueCommand::Pending { shown: Shown { of: Of { to, queue }, json }, consumer } => {
+        QueueCommand::Pending { shown: ShowArgs { target: Target { to, queue }, json }, consumer } => {
             let client = to.client()?;
             let mut last = None;
             loop {
                 let page = client.pending(&queue, consumer, last.take()).await?;
                 for message in &page {
-                    say(&Form::of(json).pending(message))?;
+                    say(&Format::of(json).pending(message))?;
                 }
                 let Some(message) = page.into_iter().next_back() else { break };
                 last = Some(message);
             }
         }
-        QueueCommand::Dead(Shown { of: Of { to, queue }, json }) => {
+        QueueCommand::Dead(ShowArgs { target: Target { to, queue }, json }) => {
             let client = to.client()?;
             let mut last = None;
             loop {
                 let page = client.dead_letters(&queue, last).await?;
                 for letter in &page {
-                    say(&Form::of(json).dead(letter))?;
+                    say(&Format::of(json).dead(letter))?;
                 }
                 let Some(letter) = page.last() else { break };
                 last = letter.id;
             }
         }
-        QueueCommand::Redrive { of: Of { to, queue }, key, reason } => {
+        QueueCommand::Redrive { target: Target { to, queue }, key, reason } => {
             let request = v1::RedriveRequest { queue, key: bytes(key), reason, ..Default::default() };
-            say(&format!("{} messages are ready again", redrive(&to.client()?, request).await?))?;
+            say(&format!("requeued {}", count(redrive(&to.client()?, request).await?, "message")))?;
         }
-        QueueCommand::Replay { of: Of { to, queue }, since, from, key } => {
+        QueueCommand::Replay { target: Target { to, queue }, since, from, key } => {
             let request = v1::ReplayRequest {
                 queue,
                 key: bytes(key),
                 from,
                 within_ms: since,
-                limit: STEP,
+                limit: BATCH,
                 ..Default::default()
             };
-            say(&format!("{} messages are ready again", replay(&to.client()?, request).await?))?;
+            say(&format!("requeued {}", count(replay(&to.client()?, request).await?, "message")))?;
         }
-        QueueCommand::Purge { of: Of { to, queue }, what, key } => {
+        QueueCommand::Purge { target: Target { to, queue }, what, key } => {
             let from = match what {
                 Purged::Ready => v1::PurgeFrom::Ready,
                 Purged::Delayed => v1::PurgeFrom::Delayed,
@@ -274,32 +276,39 @@ async fn carry_out(command: QueueCommand) -> anyhow::Result<Ending> {
                 queue,
                 from: from as i32,
                 key: bytes(key),
-                limit: STEP,
+                limit: BATCH,
                 ..Default::default()
             };
-            say(&format!("{} messages are thrown away", purge(&to.client()?, request).await?))?;
+            say(&format!("deleted {}", count(purge(&to.client()?, request).await?, "message")))?;
         }
-        QueueCommand::Pause(Of { to, queue }) => {
+        QueueCommand::Pause(Target { to, queue }) => {
             to.client()?.set_queue_state(&queue, v1::QueueState::Paused).await?;
         }
-        QueueCommand::Resume(Of { to, queue }) => {
+        QueueCommand::Resume(Target { to, queue }) => {
             to.client()?.set_queue_state(&queue, v1::QueueState::Running).await?;
         }
-        QueueCommand::Drop(Of { to, queue }) => to.client()?.drop_queue(&queue).await?,
+        QueueCommand::Drop(Target { to, queue }) => to.client()?.drop_queue(&queue).await?,
     }
     Ok(Ending::Done)
 }
 
-/// Goes on until as many were looked at as there were to begin with: some may be dead again meanwhile.
+fn full_after_requeue(queue: &str, moved: u64) -> String {
+    format!(
+        "queue `{queue}` is full after requeueing {}; repeat the command once there is room, or raise `queue configure --capacity`",
+        count(moved, "message")
+    )
+}
+
+/// Requeues at most as many dead letters as there were at the start, since they may fail again meanwhile.
 async fn redrive(client: &Client, request: v1::RedriveRequest) -> anyhow::Result<u64> {
     let counts = client.describe_queue(&request.queue).await?.counts.unwrap_or_default();
     let (mut left, mut moved) = (counts.dead, 0);
     while left > 0 {
-        let limit = u32::try_from(left).unwrap_or(STEP).min(STEP);
+        let limit = u32::try_from(left).unwrap_or(BATCH).min(BATCH);
         let step = client.redrive(v1::RedriveRequest { limit, ..request.clone() }).await?;
         moved += step;
         left = left.saturating_sub(step);
-        // A step may end early for the bytes that it has moved.
+        // A request can stop early at its byte limit, so only 0 means that nothing is left.
         if step == 0 {
             break;
         }
@@ -309,8 +318,7 @@ async fn redrive(client: &Client, request: v1::RedriveRequest) -> anyhow::Result
         let (rules, counts) = (found.rules.unwrap_or_default(), found.counts.unwrap_or_default());
         ensure!(
             counts.ready + counts.delayed + counts.leased < rules.capacity,
-            "`{}` is at its capacity: {moved} messages are ready again, and there may be more; repeat the command once there is room",
-            request.queue
+            full_after_requeue(&request.queue, moved)
         );
     }
     Ok(moved)
@@ -325,10 +333,7 @@ async fn replay(client: &Client, mut request: v1::ReplayRequest) -> anyhow::Resu
             return Ok(moved);
         }
         if reply.next == request.after {
-            bail!(
-                "`{}` is at its capacity: {moved} messages are ready again, and there are more; repeat the command once there is room",
-                request.queue
-            );
+            bail!(full_after_requeue(&request.queue, moved));
         }
         request.after = reply.next;
     }

@@ -15,20 +15,20 @@ use dolomedes_netproto::wire::{Client, v1};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::tell::say;
+use super::output::{count, say};
 use crate::cli::{Ending, Usage, time::time_or_none, to::To};
 
-/// Bytes of a message and of a key, as the cluster has it.
+/// The cluster's size limits for a message and a key.
 const MESSAGE_BYTES: usize = 64 << 10;
 const KEY_BYTES: usize = 512;
 const BOM: &[u8] = b"\xef\xbb\xbf";
-/// Bytes of the messages of one request, if there is more than one.
+/// The maximum payload bytes of a batch.
 const BATCH_BYTES: usize = 256 << 10;
-/// Lines that are read ahead, and so messages of one request.
-const AHEAD: usize = 1_000;
-/// First pause before a full queue is tried again; doubled up to the longest.
+/// Lines read ahead, which also limits the messages per batch.
+const READ_AHEAD: usize = 1_000;
+/// The initial and maximum backoff when the queue is full.
 const PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(super) struct PutArgs {
@@ -37,7 +37,7 @@ pub(super) struct PutArgs {
     /// Message key; one consumer at a time processes a key [default: a separate key per message]
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
-    /// Priority from 0 to 9; 9 is delivered first
+    /// Priority among messages with the same --key, from 0 to 9 (delivered first); no effect across keys
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(0..=9))]
     priority: u32,
     /// Delay delivery by this long, such as 90s, 30m or 24h
@@ -62,12 +62,12 @@ pub(super) struct PutArgs {
     messages: Vec<OsString>,
 }
 
-/// What became of the messages so far.
+/// The results so far.
 #[derive(Default)]
 struct Tally {
     put: u64,
     known: u64,
-    /// Whether it was said that the queue is full.
+    /// Whether the full-queue notice has been printed.
     said_full: bool,
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn run(args: PutArgs) -> anyhow::Result<Ending> {
     let key = args.key.as_deref().unwrap_or_default();
     ensure!(
         key.len() <= KEY_BYTES,
-        Usage(anyhow!("--key has {} bytes, at most {KEY_BYTES} are allowed", key.len()))
+        Usage(anyhow!("--key is {} bytes long; the limit is {KEY_BYTES}", key.len()))
     );
     let client = args.to.client()?;
     let mut lines = match args.messages.is_empty() {
@@ -84,9 +84,9 @@ pub(super) async fn run(args: PutArgs) -> anyhow::Result<Ending> {
         false => given(&args.messages),
     };
     let mut tally = Tally::default();
-    let (mut number, mut read) = (0_u64, Vec::with_capacity(AHEAD));
-    // What is there goes at once, so that a slow writer's lines do not wait for company.
-    while lines.recv_many(&mut read, AHEAD).await > 0 {
+    let (mut number, mut read) = (0_u64, Vec::with_capacity(READ_AHEAD));
+    // Send whatever is available, so that a slow writer's lines do not wait for a full batch.
+    while lines.recv_many(&mut read, READ_AHEAD).await > 0 {
         let (mut waiting, mut fault) = (VecDeque::new(), None);
         for payload in read.drain(..) {
             match payload.and_then(|payload| args.message(payload, number)) {
@@ -102,21 +102,25 @@ pub(super) async fn run(args: PutArgs) -> anyhow::Result<Ending> {
             args.put(&client, batch(&mut waiting), &mut tally).await?;
         }
         if let Some(error) = fault {
-            return Err(error.context(format!("{} messages were put", tally.put)));
+            return Err(error.context(format!("stopped after publishing {}", count(tally.put, "message"))));
         }
     }
     let Tally { put, known, .. } = tally;
     say(&match (args.json, known) {
         (true, _) => json!({"put": put, "known": known}).to_string(),
-        (false, 0) => format!("{put} put"),
-        (false, _) => format!("{put} put, {known} known already"),
+        (false, 0) => format!("published {}", count(put, "message")),
+        (false, _) => format!("published {}, skipped {}", count(put, "message"), count(known, "duplicate")),
     })?;
     Ok(Ending::Done)
 }
 
 impl PutArgs {
     fn message(&self, payload: Vec<u8>, number: u64) -> anyhow::Result<v1::NewMessage> {
-        ensure!(payload.len() <= MESSAGE_BYTES, "message {} has more than {MESSAGE_BYTES} bytes", number + 1);
+        ensure!(
+            payload.len() <= MESSAGE_BYTES,
+            "message {} exceeds the limit of {MESSAGE_BYTES} bytes",
+            number + 1
+        );
         let dedup_id = self.dedup_id.as_ref().map(|id| {
             let mut hasher = blake3::Hasher::new_derive_key("dolomedes queue put --dedup-id");
             hasher.update(id.as_bytes()).update(&number.to_be_bytes());
@@ -148,7 +152,7 @@ impl PutArgs {
                     v1::PutStatus::Duplicate => tally.known += 1,
                     v1::PutStatus::Full => left.push(message),
                     v1::PutStatus::Invalid | v1::PutStatus::Unspecified => {
-                        bail!("the cluster does not take a message of {} bytes", message.payload.len())
+                        bail!("the cluster rejected a message of {} bytes as invalid", message.payload.len())
                     }
                 }
             }
@@ -156,20 +160,24 @@ impl PutArgs {
                 return Ok(());
             }
             if self.no_wait {
-                bail!("`{}` is full; {} messages were put", self.queue, tally.put);
+                bail!(
+                    "queue `{}` is full after publishing {}; omit --no-wait, or raise `queue configure --capacity`",
+                    self.queue,
+                    count(tally.put, "message")
+                );
             }
             if !tally.said_full {
-                eprintln!("dolomedes: `{}` is full; waiting for room", self.queue);
+                eprintln!("dolomedes: queue `{}` is full; waiting for room", self.queue);
                 tally.said_full = true;
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_PAUSE);
             batch = left;
         }
     }
 }
 
-/// As many of the first as go together.
+/// Takes the longest prefix that fits in one request.
 fn batch(waiting: &mut VecDeque<v1::NewMessage>) -> Vec<v1::NewMessage> {
     let mut bytes = 0;
     let fits = waiting.iter().take_while(|message| {
@@ -189,9 +197,9 @@ fn given(messages: &[OsString]) -> mpsc::Receiver<anyhow::Result<Vec<u8>>> {
     receiver
 }
 
-/// Reads lines on a thread of their own, which ends with the process if nobody writes any more.
+/// Reads lines on a detached thread, since a read of standard input cannot be cancelled.
 fn standard_input(raw: bool) -> anyhow::Result<mpsc::Receiver<anyhow::Result<Vec<u8>>>> {
-    let (sender, receiver) = mpsc::channel(AHEAD);
+    let (sender, receiver) = mpsc::channel(READ_AHEAD);
     let read = move || {
         let mut input = std::io::stdin().lock();
         let mut first = true;
@@ -206,7 +214,7 @@ fn standard_input(raw: bool) -> anyhow::Result<mpsc::Receiver<anyhow::Result<Vec
     Ok(receiver)
 }
 
-/// The next line without its end; of one that is too long, as much as shows that.
+/// The next line without its terminator. An oversized line is cut just past the limit.
 fn line(input: &mut impl BufRead, raw: bool, first: bool) -> anyhow::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     let bound = (BOM.len() + MESSAGE_BYTES + 2) as u64;

@@ -20,28 +20,28 @@ use tokio::{
     time::{Instant, sleep_until, timeout, timeout_at},
 };
 
-use super::tell;
+use super::output;
 use crate::cli::{
     Ending, Usage,
-    child::{END_PATIENCE, Held, Running, insist},
+    child::{Running, STOP_TIMEOUT, Supervised, force_exit_on_signal},
     signals::Signals,
     time::{time, time_or_none},
     to::To,
 };
 
-/// The exit code by which a command gives a message up: that of `sysexits.h` for input that is wrong (EX_DATAERR).
-const GIVE_UP: i32 = 65;
-/// Keys of one claim, and messages of each, when they are printed: 6.4 MiB at most.
+/// The exit code that makes a message a dead letter: `EX_DATAERR` from `sysexits.h`.
+const DEAD_LETTER_CODE: i32 = 65;
+/// Keys per claim and messages per key when printing, which is at most 6.4 MiB.
 const KEYS: u64 = 10;
 const PER_KEY: u64 = 10;
-/// Longest wait of one claim; a longer one is made of several.
+/// The longest poll of one claim.
 const ONE_WAIT: Duration = Duration::from_secs(5);
-/// The shortest lease within which a command can be stopped in good order.
-const SHORTEST_LEASE_MS: u64 = 1_000;
-/// A lease is renewed so often in its term.
-const TIMES_PER_TERM: u32 = 3;
+/// The shortest lease that leaves time to stop a command gracefully.
+const MIN_LEASE_MS: u64 = 1_000;
+/// How many times a lease is renewed per TTL.
+const RENEWALS_PER_TTL: u32 = 3;
 /// How long the signal that ended a command may take to arrive here as well.
-const SIGNAL_PATIENCE: Duration = Duration::from_millis(100);
+const SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 #[command(after_help = "\
@@ -75,7 +75,7 @@ pub(super) struct TakeArgs {
     command: Vec<OsString>,
 }
 
-/// A consumer at work.
+/// A running consumer.
 struct Taker {
     args: TakeArgs,
     client: Client,
@@ -84,24 +84,21 @@ struct Taker {
     consumer: v1::Consumer,
     signals: Signals,
     running: Running,
-    /// Whether a result came too late.
+    /// Whether a lease was lost before its result was accepted.
     late: bool,
 }
 
 /// Runs the command.
 pub(super) async fn run(args: TakeArgs) -> anyhow::Result<Ending> {
-    ensure!(
-        args.lease >= SHORTEST_LEASE_MS,
-        Usage(anyhow!("--lease: at least {SHORTEST_LEASE_MS} ms are needed"))
-    );
+    ensure!(args.lease >= MIN_LEASE_MS, Usage(anyhow!("--lease must be at least {MIN_LEASE_MS}ms")));
     let (client, signals, running) = (args.to.client()?, Signals::listen()?, Running::default());
-    tokio::spawn(insist(Signals::listen()?, running.clone()));
+    tokio::spawn(force_exit_on_signal(Signals::listen()?, running.clone()));
     let number = consumer_number()?;
     let consumer = client.attach(&args.queue, number).await?;
     let mut taker = Taker { args, client, number, consumer, signals, running, late: false };
     let stopped = taker.take_all().await;
     if !matches!(stopped, Ok(None)) {
-        // A claim may have been granted that nobody looks at any more: others need not wait for the end of its lease.
+        // Attaching again releases any orphaned lease at once.
         let _ = taker.client.attach(&taker.args.queue, number).await;
     }
     Ok(match stopped? {
@@ -111,8 +108,8 @@ pub(super) async fn run(args: TakeArgs) -> anyhow::Result<Ending> {
     })
 }
 
-/// A number that no other process has at the same time, here or elsewhere, and that comes again when the process's does:
-/// the cluster remembers every consumer that it ever had.
+/// A consumer number derived from the machine and process id. It is unique among running processes but recurs, because a
+/// queue keeps state for every number it has seen.
 fn consumer_number() -> anyhow::Result<u64> {
     let boot = std::fs::read("/proc/sys/kernel/random/boot_id");
     let space = std::fs::read_link("/proc/self/ns/pid");
@@ -121,7 +118,7 @@ fn consumer_number() -> anyhow::Result<u64> {
         let mut drawn = [0; 8];
         std::fs::File::open("/dev/urandom")
             .and_then(|mut file| std::io::Read::read_exact(&mut file, &mut drawn))
-            .context("cannot draw a random number")?;
+            .context("cannot read /dev/urandom")?;
         return Ok(u64::from_be_bytes(drawn));
     };
     // Linux numbers processes with 22 bits at most.
@@ -130,7 +127,7 @@ fn consumer_number() -> anyhow::Result<u64> {
 }
 
 impl Taker {
-    /// Until there is nothing more to do, or a signal comes: its number.
+    /// Consumes until there is nothing left to do, or returns the signal that interrupted it.
     async fn take_all(&mut self) -> anyhow::Result<Option<i32>> {
         let mut left = self.args.limit.unwrap_or(u64::MAX);
         while left > 0 {
@@ -140,7 +137,7 @@ impl Taker {
             };
             let (since, claimed) = match claimed {
                 Err(ClientError::Unknown(_)) => {
-                    // Nothing is in hand, so this gives back no more than what the claim may have brought.
+                    // No message is being processed, so this releases only what the claim may have leased.
                     self.consumer = self.client.attach(&self.args.queue, self.number).await?;
                     continue;
                 }
@@ -151,7 +148,7 @@ impl Taker {
             }
             for grant in claimed {
                 let lease = grant.lease.clone().unwrap_or_default();
-                // Others have what is lost meanwhile.
+                // Skip leases that have expired meanwhile.
                 let Some(since) = self.fresh(&lease, since).await? else { continue };
                 left = left.saturating_sub(grant.messages.len() as u64);
                 let stopped = match self.args.command.is_empty() {
@@ -166,10 +163,9 @@ impl Taker {
         Ok(None)
     }
 
-    /// From when the term of a lease counts that was asked for at `since`; renews it unless that was a moment ago. `None`: it
-    /// is lost.
+    /// Renews a lease requested at `since`, unless that was recent. Returns the start of its TTL, or `None` if it is lost.
     async fn fresh(&self, lease: &v1::Lease, since: Instant) -> anyhow::Result<Option<Instant>> {
-        if since.elapsed() < Duration::from_millis(self.args.lease) / TIMES_PER_TERM {
+        if since.elapsed() < Duration::from_millis(self.args.lease) / RENEWALS_PER_TTL {
             return Ok(Some(since));
         }
         let asked = Instant::now();
@@ -184,7 +180,7 @@ impl Taker {
         let mut text = Vec::new();
         for message in &grant.messages {
             match self.args.json {
-                true => text.extend(tell::message(message, &lease.key).to_string().into_bytes()),
+                true => text.extend(output::message(message, &lease.key).to_string().into_bytes()),
                 false => text.extend_from_slice(&message.payload),
             }
             text.push(b'\n');
@@ -212,22 +208,22 @@ impl Taker {
                 return Err(error);
             }
         };
-        let term = Duration::from_millis(self.args.lease);
-        // So much of the lease is left to end the command in.
-        let patience = END_PATIENCE.min(term / 4);
+        let ttl = Duration::from_millis(self.args.lease);
+        // The part of the TTL reserved for stopping the command.
+        let grace = STOP_TIMEOUT.min(ttl / 4);
         let ended = tokio::select! {
             ended = child.wait() => ended?,
-            () = keep(&self.client, &self.args.queue, self.consumer, &lease, (since, term), patience) => {
-                eprintln!("dolomedes: message {} is lost; stopping the command", tell::id(message.id));
-                child.stop(patience).await?;
+            () = keep_alive(&self.client, &self.args.queue, self.consumer, &lease, (since, ttl), grace) => {
+                eprintln!("dolomedes: lost the lease on message {}; stopping the command (a longer --lease tolerates longer outages)", output::id(message.id));
+                child.stop(grace).await?;
                 self.late = true;
                 return Ok(None);
             }
             signal = self.signals.next() => {
-                let ended = child.stop(patience).await?;
-                // It may have come to its end all the same.
+                let ended = child.stop(grace).await?;
+                // The command may still have finished its work.
                 let outcome = match ended.code() {
-                    Some(0 | GIVE_UP) => outcome(ended),
+                    Some(0 | DEAD_LETTER_CODE) => outcome(ended),
                     _ => untried("stopped"),
                 };
                 self.complete(lease, &grant.messages, outcome).await?;
@@ -236,7 +232,7 @@ impl Taker {
         };
         // A terminal's signal goes to the command too, which may have been faster.
         if let Some(2 | 15) = ended.signal()
-            && let Ok(signal) = timeout(SIGNAL_PATIENCE, self.signals.next()).await
+            && let Ok(signal) = timeout(SIGNAL_TIMEOUT, self.signals.next()).await
         {
             self.complete(lease, &grant.messages, untried("stopped")).await?;
             return Ok(Some(signal));
@@ -245,12 +241,12 @@ impl Taker {
         Ok(None)
     }
 
-    fn start(&self, lease: &v1::Lease, message: &v1::Message) -> anyhow::Result<Held> {
-        let (program, words) = self.args.command.split_first().context("there is no command")?;
+    fn start(&self, lease: &v1::Lease, message: &v1::Message) -> anyhow::Result<Supervised> {
+        let (program, words) = self.args.command.split_first().context("expected a command after `--`")?;
         let mut command = Command::new(program);
         command
             .args(words)
-            .env("DOLOMEDES_MESSAGE", tell::id(message.id))
+            .env("DOLOMEDES_MESSAGE", output::id(message.id))
             .env("DOLOMEDES_ATTEMPT", message.attempt.to_string())
             .env("DOLOMEDES_FENCE", lease.fence.to_string())
             .stdin(Stdio::piped());
@@ -259,17 +255,17 @@ impl Taker {
             true => command.env_remove("DOLOMEDES_KEY"),
             false => command.env("DOLOMEDES_KEY", OsStr::from_bytes(&lease.key)),
         };
-        let child = Held::start(&mut command, false, &self.running);
+        let child = Supervised::start(&mut command, false, &self.running);
         let mut child = child.with_context(|| format!("cannot run `{}`", program.to_string_lossy()))?;
         if let Some(mut input) = child.input() {
             let payload = message.payload.clone();
-            // What a command does not read is its own affair.
+            // The command does not have to read its input.
             tokio::spawn(async move { input.write_all(&payload).await });
         }
         Ok(child)
     }
 
-    /// Hands in one outcome for all messages of a lease, and gives it back.
+    /// Reports one outcome for all messages of a lease, and releases it.
     async fn complete(
         &mut self,
         lease: v1::Lease,
@@ -286,10 +282,12 @@ impl Taker {
         let reply = self.client.complete(&self.args.queue, self.consumer, vec![completion]).await?;
         let verdicts = reply.verdicts.iter().flat_map(|verdict| verdict.accepted.iter().zip(&verdict.dead));
         for (message, (accepted, dead)) in messages.iter().zip(verdicts) {
-            let id = tell::id(message.id);
+            let id = output::id(message.id);
             match (accepted, dead, &outcome) {
                 (false, ..) => {
-                    eprintln!("dolomedes: message {id} was done too late: others may have had it meanwhile");
+                    eprintln!(
+                        "dolomedes: the lease on message {id} expired before its result arrived, so it may be redelivered; raise --lease"
+                    );
                     self.late = true;
                 }
                 (
@@ -298,8 +296,8 @@ impl Taker {
                     Outcome::Retry(v1::Retry { reason, .. }) | Outcome::Dead(v1::GiveUp { reason }),
                 ) => {
                     eprintln!(
-                        "dolomedes: message {id} is a dead letter after {} attempts: {reason}",
-                        message.attempt
+                        "dolomedes: message {id} is a dead letter after {}: {reason}",
+                        output::count(message.attempt.into(), "attempt")
                     );
                 }
                 _ => {}
@@ -309,7 +307,7 @@ impl Taker {
     }
 }
 
-/// The next messages, and since when their leases count; none if nothing came for as long as was to be waited.
+/// Returns the start of the leases' TTL and the next grants, which are empty if the wait timed out.
 async fn claim(
     client: &Client,
     args: &TakeArgs,
@@ -340,33 +338,33 @@ async fn claim(
     }
 }
 
-/// Keeps a lease. Returns when it is lost, or could be after `patience`: the cluster counts its term from a renewal's arrival,
-/// this end from its departure.
-async fn keep(
+/// Renews a lease until it is lost or could expire within `grace`. The TTL is counted from when a renewal is sent, so it ends
+/// here before it does in the cluster.
+async fn keep_alive(
     client: &Client,
     queue: &str,
     consumer: v1::Consumer,
     lease: &v1::Lease,
-    (since, term): (Instant, Duration),
-    patience: Duration,
+    (since, ttl): (Instant, Duration),
+    grace: Duration,
 ) {
-    let mut until = since + term;
-    let mut next = since + term / TIMES_PER_TERM;
+    let mut until = since + ttl;
+    let mut next = since + ttl / RENEWALS_PER_TTL;
     loop {
         sleep_until(next).await;
         let asked = Instant::now();
-        let renewing = client.renew(queue, consumer, vec![lease.clone()], term.as_millis() as u64);
-        match timeout_at(until - patience, renewing).await {
-            Ok(Ok(stands)) if stands == [true] => until = asked + term,
-            // Somebody else may be there in time.
+        let renewing = client.renew(queue, consumer, vec![lease.clone()], ttl.as_millis() as u64);
+        match timeout_at(until - grace, renewing).await {
+            Ok(Ok(stands)) if stands == [true] => until = asked + ttl,
+            // Another member may still answer in time.
             Ok(Err(ClientError::NoAnswer { .. })) => {}
             Ok(_) | Err(_) => return,
         }
-        next = asked + term / TIMES_PER_TERM;
+        next = asked + ttl / RENEWALS_PER_TTL;
     }
 }
 
-/// Given back as if it had not been granted.
+/// Releases a message without counting a failed attempt.
 fn untried(reason: &str) -> Outcome {
     Outcome::Retry(v1::Retry { after_ms: None, reason: reason.to_owned(), untried: true })
 }
@@ -379,7 +377,7 @@ fn outcome(ended: ExitStatus) -> Outcome {
         (None, None) => "ended".to_owned(),
     };
     match ended.code() {
-        Some(GIVE_UP) => Outcome::Dead(v1::GiveUp { reason }),
+        Some(DEAD_LETTER_CODE) => Outcome::Dead(v1::GiveUp { reason }),
         _ => Outcome::Retry(v1::Retry { after_ms: None, reason, untried: false }),
     }
 }

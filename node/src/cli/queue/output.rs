@@ -1,4 +1,4 @@
-//! Queues and messages as they are printed, for people and for scripts.
+//! Formats queues and messages as text or JSON.
 
 use std::io::Write as _;
 
@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use crate::cli::time::span;
 
-/// For whom something is printed.
+/// The output format.
 #[derive(Clone, Copy)]
-pub(super) enum Form {
+pub(super) enum Format {
     Text,
     Json,
 }
@@ -20,13 +20,18 @@ pub(super) fn say(text: &str) -> anyhow::Result<()> {
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")
 }
 
-/// As it is given to commands that ask for one.
+/// A number with its noun, such as `1 message` or `2 messages`.
+pub(super) fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// A message id in the form that `replay --from` accepts.
 pub(super) fn id(id: Option<v1::MessageId>) -> String {
     let v1::MessageId { index, ordinal } = id.unwrap_or_default();
     format!("{index}.{ordinal}")
 }
 
-/// Adds bytes as text, or if they are none, as `NAME_base64`.
+/// Adds bytes as a string, or as `NAME_base64` if they are not UTF-8.
 fn add(to: &mut Value, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => to[name] = text.into(),
@@ -34,7 +39,7 @@ fn add(to: &mut Value, name: &str, bytes: &[u8]) {
     }
 }
 
-/// A key for people; those that the cluster made up are not worth showing.
+/// A printable key, or `-` for a binary or generated one.
 fn key(key: &[u8]) -> &str {
     std::str::from_utf8(key).ok().filter(|key| !key.contains(char::is_control)).unwrap_or("-")
 }
@@ -52,17 +57,17 @@ fn state(queue: &v1::QueueDescription) -> &'static str {
 
 /// A message with its key, as `queue take --json` prints it.
 pub(super) fn message(message: &v1::Message, key: &[u8]) -> Value {
-    let mut told = json!({
+    let mut object = json!({
         "id": id(message.id),
         "attempt": message.attempt,
         "priority": message.priority,
     });
-    add(&mut told, "key", key);
-    add(&mut told, "payload", &message.payload);
-    told
+    add(&mut object, "key", key);
+    add(&mut object, "payload", &message.payload);
+    object
 }
 
-impl Form {
+impl Format {
     pub(super) fn of(json: bool) -> Self {
         if json { Self::Json } else { Self::Text }
     }
@@ -73,7 +78,7 @@ impl Form {
         }
         let counts = queue.counts.unwrap_or_default();
         format!(
-            "{:<24} {:<9} {} ready, {} delayed, {} in hand, {} done, {} dead",
+            "{:<24} {:<9} {} ready, {} delayed, {} leased, {} done, {} dead",
             queue.name,
             state(queue),
             counts.ready,
@@ -114,14 +119,14 @@ impl Form {
             ms if ms < 2_000 => format!("{ms} ms"),
             ms => span(ms),
         };
-        let of_key = match rules.key_concurrency {
-            0 => "as many as are asked for".to_owned(),
+        let concurrency = match rules.key_concurrency {
+            0 => "default".to_owned(),
             most => most.to_string(),
         };
         let lines = [
             format!("{} is {}", queue.name, state(queue)),
             format!(
-                "  {} accepted: {} ready, {} delayed, {} in hand, {} done, {} dead, {} purged; {} more were known already",
+                "  {} accepted: {} ready, {} delayed, {} leased, {} done, {} dead, {} purged; duplicates skipped: {}",
                 counts.accepted,
                 counts.ready,
                 counts.delayed,
@@ -132,13 +137,13 @@ impl Form {
                 counts.duplicates
             ),
             format!(
-                "  {} attempts, first retry after {}; room for {}",
+                "  max attempts: {}; first retry delay: {}; capacity: {}",
                 rules.max_attempts,
                 time(rules.retry_ms),
                 rules.capacity
             ),
-            format!("  of one key in hand at once: {of_key}; its rest: {}", time(rules.key_delay_ms)),
-            format!("  what is done is kept: {}", time(rules.retention_ms)),
+            format!("  key concurrency: {concurrency}; key delay: {}", time(rules.key_delay_ms)),
+            format!("  retention of completed messages: {}", time(rules.retention_ms)),
         ];
         lines.join("\n")
     }
@@ -147,7 +152,7 @@ impl Form {
         let consumer = message.consumer.unwrap_or_default().number;
         match self {
             Self::Json => {
-                let mut told = json!({
+                let mut object = json!({
                     "id": id(message.id),
                     "consumer": consumer,
                     "fence": message.fence,
@@ -156,8 +161,8 @@ impl Form {
                     "attempt": message.attempts,
                     "priority": message.priority,
                 });
-                add(&mut told, "key", &message.key);
-                told.to_string()
+                add(&mut object, "key", &message.key);
+                object.to_string()
             }
             Self::Text => format!(
                 "{:<12} {:<24} consumer {consumer}, attempt {}, idle for {} s, {} s left",
@@ -173,18 +178,18 @@ impl Form {
     pub(super) fn dead(self, letter: &v1::DeadLetter) -> String {
         match self {
             Self::Json => {
-                let mut told =
+                let mut object =
                     json!({"id": id(letter.id), "reason": letter.reason, "attempts": letter.attempts});
-                add(&mut told, "key", &letter.key);
-                add(&mut told, "payload", &letter.payload);
-                told.to_string()
+                add(&mut object, "key", &letter.key);
+                add(&mut object, "payload", &letter.payload);
+                object.to_string()
             }
             Self::Text => format!(
-                "{:<12} {:<24} {} after {} attempts: {}",
+                "{:<12} {:<24} {} after {}: {}",
                 id(letter.id),
                 key(&letter.key),
                 letter.reason,
-                letter.attempts,
+                count(letter.attempts.into(), "attempt"),
                 String::from_utf8_lossy(&letter.payload)
             ),
         }
