@@ -61,6 +61,7 @@ async fn call(end: End) -> Result<(), ClientError> {
     answer.map(drop)
 }
 
+/// gRPC reports some stream resets as INTERNAL, so transport errors are recognised by their source and not by their code.
 #[tokio::test]
 async fn a_connection_that_fails_is_not_the_clusters_refusal() {
     // All that a process may say on its way out, or a proxy for it (RFC 9113, section 7).

@@ -75,7 +75,7 @@ impl ClusterNode {
         }
     }
 
-    /// The token with this hash, unless its time is over.
+    /// The token with this hash, unless it has expired. The leader decides, because a node outside the group lacks its log time.
     pub async fn token(&self, hash: TokenHash) -> Result<Option<TokenInfo>, SubmitError> {
         match self.ask_leader(META, Question::Token(hash)).await? {
             Told::Token(found) => Ok(found),

@@ -75,6 +75,7 @@ impl Lab {
         })
     }
 
+    /// Exports once, without retrying: an export right after `job wait` must already be complete.
     #[track_caller]
     pub(crate) fn export(&self, name: &str) -> (Records, PathBuf) {
         let out = self.dir.path().join(format!("out-{name}"));

@@ -138,6 +138,7 @@ fn a_watch_tells_every_change_once_and_in_order_while_leaders_die() {
     assert_eq!(seen, written);
 }
 
+/// Arithmetic on a caller's revision must not overflow: the retried call would crash one leader after another.
 #[test]
 fn a_watch_from_beyond_all_revisions_waits_and_harms_nobody() {
     let mut cluster = Cluster::start(1);
@@ -233,8 +234,8 @@ fn a_shell_writes_under_a_lock_and_not_after_it() {
         let got = cluster.command(&[what, "get", "place"]).expect_code(0);
         assert_eq!(got.stdout.trim(), "in time");
         cluster.command(&[what, "delete", "place"]).expect_code(0);
-        cluster.command(&[what, "get", "place"]).expect_code(1).says(&["no"]);
-        cluster.command(&[what, "delete", "place"]).expect_code(1).says(&["no"]);
+        cluster.command(&[what, "get", "place"]).expect_code(1).says(&["does not exist"]);
+        cluster.command(&[what, "delete", "place"]).expect_code(1).says(&["does not exist"]);
     }
 }
 
@@ -255,8 +256,8 @@ fn a_command_runs_under_a_lock_and_is_stopped_when_the_lock_is_lost() {
         if holding.stdout().contains("up") { Ok(()) } else { Err(holding.stderr()) }
     });
     let busy = cluster.command(&["lock", "run", "--wait", "1", "job", "--", "true"]);
-    busy.expect_code(1).says(&["not to be had"]);
+    busy.expect_code(1).says(&["timed out", "--wait"]);
     // Without the cluster nobody knows whether the lock still stands, once its term is over.
     cluster.kill(0);
-    holding.wait(PATIENCE).expect_code(1).says(&["is lost"]);
+    holding.wait(PATIENCE).expect_code(1).says(&["lost the lock"]);
 }

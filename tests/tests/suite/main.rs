@@ -33,5 +33,6 @@ mod smoke;
 mod snapshots;
 mod telemetry;
 mod upgrade;
+mod walkthroughs;
 mod web;
 mod zoo;

@@ -45,8 +45,11 @@ fn fed(mut command: Command, input: &str) -> (Option<i32>, String, String) {
 fn messages_go_in_and_out_of_a_shell() {
     let cluster = Cluster::start(1);
     said(&cluster, &["queue", "create", "mail", "--keep", "1h"]);
-    assert!(said(&cluster, &["queue", "create", "mail"]).contains("was there"));
-    assert_eq!(said(&cluster, &["queue", "put", "mail", "--key", "a", "one", "two"]), "2 put\n");
+    assert!(said(&cluster, &["queue", "create", "mail"]).contains("already exists"));
+    assert_eq!(
+        said(&cluster, &["queue", "put", "mail", "--key", "a", "one", "two"]),
+        "published 2 messages\n"
+    );
     let put = ["queue", "put", "mail", "--priority", "9", "--dedup-id", "import", "--json"];
     for (put_now, known) in [(3, 0), (0, 3)] {
         let (code, stdout, stderr) = fed(cluster.prepared(&put), "three\n\nfünf");
@@ -54,7 +57,7 @@ fn messages_go_in_and_out_of_a_shell() {
         let told: Value = serde_json::from_str(&stdout).unwrap();
         assert_eq!((&told["put"], &told["known"]), (&put_now.into(), &known.into()));
     }
-    assert_eq!(said(&cluster, &["queue", "put", "mail", "--delay", "1h", "later"]), "1 put\n");
+    assert_eq!(said(&cluster, &["queue", "put", "mail", "--delay", "1h", "later"]), "published 1 message\n");
     let counts = show(&cluster, "mail");
     assert_eq!(
         (&counts["ready"], &counts["delayed"], &counts["duplicates"]),
@@ -73,17 +76,21 @@ fn messages_go_in_and_out_of_a_shell() {
 
     // What is done is kept, and comes again.
     let replay = said(&cluster, &["queue", "replay", "mail", "--key", "a", "--since", "10m"]);
-    assert_eq!(replay, "2 messages are ready again\n");
+    assert_eq!(replay, "requeued 2 messages\n");
     said(&cluster, &["queue", "pause", "mail"]);
     assert_eq!(said(&cluster, &["queue", "take", "mail"]), "");
     said(&cluster, &["queue", "resume", "mail"]);
     assert_eq!(said(&cluster, &["queue", "take", "mail"]), "one\ntwo\n");
     let id = first["id"].as_str().unwrap();
-    assert_eq!(said(&cluster, &["queue", "replay", "mail", "--from", id]), "5 messages are ready again\n");
+    assert_eq!(said(&cluster, &["queue", "replay", "mail", "--from", id]), "requeued 5 messages\n");
 
     for (what, count) in [("ready", 5), ("delayed", 1), ("done", 0), ("dead", 0)] {
         let purged = said(&cluster, &["queue", "purge", "mail", what]);
-        assert_eq!(purged, format!("{count} messages are thrown away\n"), "{what}");
+        assert_eq!(
+            purged,
+            format!("deleted {count} message{}\n", if count == 1 { "" } else { "s" }),
+            "{what}"
+        );
     }
     let counts = show(&cluster, "mail");
     assert_eq!((&counts["accepted"], &counts["purged"]), (&6.into(), &6.into()), "{counts}");
@@ -95,7 +102,7 @@ fn messages_go_in_and_out_of_a_shell() {
     cluster.command(&["queue", "put", "mail", "--priority", "10", "x"]).expect_code(2).says(&["priority"]);
     let long = "x".repeat((64 << 10) + 1);
     let (code, _, stderr) = fed(cluster.prepared(&["queue", "put", "mail"]), &long);
-    assert!(code == Some(1) && stderr.contains("message 1 has more than 65536 bytes"), "{stderr}");
+    assert!(code == Some(1) && stderr.contains("message 1 exceeds the limit of 65536 bytes"), "{stderr}");
 }
 
 #[test]
@@ -103,14 +110,14 @@ fn a_full_queue_makes_the_putting_wait() {
     let cluster = Cluster::start(1);
     said(&cluster, &["queue", "create", "small", "--capacity", "2"]);
     let full = cluster.command(&["queue", "put", "small", "--no-wait", "1", "2", "3"]);
-    full.expect_code(1).says(&["full", "2 messages were put"]);
+    full.expect_code(1).says(&["full", "publishing 2 messages", "--no-wait"]);
     let waiting = Process::start(cluster.prepared(&["queue", "put", "small", "4"]));
     eventually("it says that it waits", PATIENCE, || {
         let said = waiting.stderr();
         if said.contains("waiting for room") { Ok(()) } else { Err(said) }
     });
     assert_eq!(said(&cluster, &["queue", "take", "small", "--limit", "1"]), "1\n");
-    assert_eq!(waiting.wait(PATIENCE).expect_code(0).stdout, "1 put\n");
+    assert_eq!(waiting.wait(PATIENCE).expect_code(0).stdout, "published 1 message\n");
     assert_eq!(said(&cluster, &["queue", "take", "small"]), "2\n4\n");
 }
 
@@ -143,7 +150,7 @@ fn a_command_works_off_messages_and_its_exit_code_decides() {
         ]
     );
     let redriven = said(&cluster, &["queue", "redrive", "work", "--reason", "exit 65"]);
-    assert_eq!(redriven, "1 messages are ready again\n");
+    assert_eq!(redriven, "requeued 1 message\n");
     let missing = cluster.command(&["queue", "take", "work", "--", "/nonexistent/program"]);
     missing.expect_code(1).says(&["cannot run"]);
     // Given back as if nobody had tried it.
@@ -213,7 +220,7 @@ fn a_command_keeps_its_message_for_as_long_as_it_runs_and_is_stopped_without_it(
         if lost.stdout().contains("up") { Ok(()) } else { Err(lost.stderr()) }
     });
     cluster.kill(0);
-    lost.wait(PATIENCE).expect_code(1).says(&["is lost"]);
+    lost.wait(PATIENCE).expect_code(1).says(&["lost the lease"]);
 }
 
 #[test]
@@ -242,7 +249,7 @@ fn what_was_kept_for_long_enough_goes_without_anybody_asking() {
     eventually("something is written that nobody asked for", PATIENCE, || {
         if applied() > before { Ok(()) } else { Err(before) }
     });
-    assert_eq!(said(&cluster, &["queue", "replay", "kept"]), "0 messages are ready again\n");
+    assert_eq!(said(&cluster, &["queue", "replay", "kept"]), "requeued 0 messages\n");
 }
 
 #[test]
@@ -308,7 +315,7 @@ fn messages_of_any_size_can_be_taken_in_any_number() {
     // Dead letters come in pages that fit, and go back in steps.
     let (code, dead, _) = fed(cluster.prepared(&["queue", "dead", "large", "--json"]), "");
     assert_eq!((code, dead.lines().count()), (Some(0), 300));
-    assert_eq!(said(&cluster, &["queue", "redrive", "large"]), "300 messages are ready again\n");
+    assert_eq!(said(&cluster, &["queue", "redrive", "large"]), "requeued 300 messages\n");
 }
 
 #[test]
@@ -477,6 +484,7 @@ fn streams_lose_and_double_nothing_while_leaders_die() {
     assert_eq!(seen, (0..BATCHES * BATCH).collect::<Vec<_>>());
 }
 
+/// Consumer numbers are scoped to a queue, because users cannot see which queues share a Raft group.
 #[test]
 fn consumers_of_different_queues_do_not_know_of_each_other() {
     let cluster = Cluster::start(1);
@@ -617,7 +625,7 @@ fn put_drops_bom_and_cr_unless_raw() {
     said(&cluster, &["queue", "create", "lines"]);
     for (flags, expected) in [(&[][..], ["a", "b\rc"]), (&["--raw"], ["\u{feff}a\r", "b\rc\r"])] {
         let put = cluster.prepared(&[&["queue", "put", "lines", "--key", "k"], flags].concat());
-        assert_eq!(fed(put, "\u{feff}a\r\nb\rc\r\n").1, "2 put\n");
+        assert_eq!(fed(put, "\u{feff}a\r\nb\rc\r\n").1, "published 2 messages\n");
         let taken = lines(&cluster, &["queue", "take", "lines", "--json"]);
         assert_eq!(taken.iter().map(|it| it["payload"].clone()).collect::<Vec<_>>(), expected);
     }
