@@ -111,7 +111,7 @@ impl Quic {
                         Step::Send(bytes) => drop(stream.write_all(&bytes).await),
                         Step::Flood(bytes) => while stream.write_all(&bytes).await.is_ok() {},
                         Step::Control(bytes) => drop(control.lock().await.write_all(&bytes).await),
-                        Step::Meet(barrier) => drop(barrier.wait().await),
+                        Step::Meet(barrier) => _ = barrier.wait().await,
                         Step::Reset(code) => stream.reset(code.into()).unwrap(),
                         Step::Close(code) => connection.close(code.into(), b""),
                         Step::Stall => std::future::pending().await,

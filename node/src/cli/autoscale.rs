@@ -10,7 +10,7 @@ use tokio::process::Command;
 
 use super::{
     Ending,
-    child::{Held, Running},
+    child::{Running, Supervised},
     outdated,
     signals::Signals,
     time::time,
@@ -94,17 +94,17 @@ async fn control(args: &AutoscaleArgs) -> anyhow::Result<Ending> {
     }
 }
 
-fn start(words: &[String], workers: u32) -> anyhow::Result<Option<Held>> {
+fn start(words: &[String], workers: u32) -> anyhow::Result<Option<Supervised>> {
     let Some((program, arguments)) = words.split_first() else { return Ok(None) };
     let workers = workers.to_string();
     let mut command = Command::new(program);
     command.args(arguments.iter().map(|argument| argument.replace("{}", &workers)));
     command.env("DOLOMEDES_WORKERS", workers).stdin(Stdio::null()).stdout(std::io::stderr());
-    let started = Held::start(&mut command, false, &Running::default());
+    let started = Supervised::start(&mut command, false, &Running::default());
     started.map(Some).with_context(|| format!("cannot run `{program}`; check the command after `--`"))
 }
 
-async fn finish(command: Option<Held>, timeout_ms: u64) -> anyhow::Result<()> {
+async fn finish(command: Option<Supervised>, timeout_ms: u64) -> anyhow::Result<()> {
     let Some(mut command) = command else { return Ok(()) };
     let ended = tokio::time::timeout(Duration::from_millis(timeout_ms), command.wait()).await;
     let status = ended.ok().context("the command exceeded --command-timeout")??;

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{Ending, carry_out};
+use super::{Ending, run_benchmark};
 use crate::{
     config::{JobOptions, Usage},
     sink::{SinkConfig, bench::measure},
@@ -36,5 +36,5 @@ pub(super) async fn run(SinkBench { sink, rows, json }: SinkBench) -> anyhow::Re
         async { std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove `{}`", dir.display())) };
     let describe =
         |result: &Value| format!("{} rows, {} per second", result["rows"], result["rows_per_second"]);
-    carry_out(measured, tidy, json, describe).await
+    run_benchmark(measured, tidy, json, describe).await
 }
