@@ -194,7 +194,21 @@ async fn give_away(client: &Client, node: u64) -> anyhow::Result<Vec<String>> {
              `dolomedes cluster drain {node} --undo` keeps it in service; to remove it anyway, stop it first"
         );
     }
+    if lives(&status) {
+        // Removal fences the node, and a batch that it delivers after that would also be fetched again.
+        let _ = tokio::time::timeout(HAND_OVER, crawls_stopped(client, node)).await;
+    }
     Ok(others)
+}
+
+/// Waits until a draining node has stopped its crawls and flushed their sinks, or no longer answers.
+async fn crawls_stopped(client: &Client, node: u64) -> anyhow::Result<()> {
+    for job in client.list_jobs().await? {
+        while client.job_on_node(&job.name, node, 0).await?.working {
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+    Ok(())
 }
 
 /// Waits until no group changes its members, for a while; returns those that still do, or `None` if nobody says.

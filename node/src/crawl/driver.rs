@@ -168,6 +168,9 @@ impl Run {
     async fn until_end(&mut self) -> anyhow::Result<End> {
         let mut housekeeping = tokio::time::interval(HOUSEKEEPING);
         housekeeping.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        if self.driver.stop.is_cancelled() {
+            self.begin_stop();
+        }
         loop {
             self.advance()?;
             if let Some(end) = self.end() {

@@ -185,7 +185,7 @@ impl Finisher {
     ) -> anyhow::Result<()> {
         while let Some((finished, grew)) = batches.blocking_recv() {
             // A stopping crawl exceeds the limit by what is in flight, so that a sink that is down cannot hold it up.
-            while spool.is_full() && !self.stop.is_cancelled() {
+            while spool.is_full() && !self.stop.is_cancelled() && !next.is_closed() {
                 self.delivery.progress.flush();
                 // The sinks are behind; if they have failed, waiting is in vain.
                 if let Some(failure) = self.delivery.failure() {

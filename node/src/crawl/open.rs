@@ -207,7 +207,8 @@ pub(crate) fn queue_rules(config: &CrawlConfig, retention_ms: u64) -> QueueConfi
         capacity: CAPACITY,
         key_delay_ms: run.delay_ms,
         key_concurrency: 0,
-        retention_ms,
+        // Otherwise the loss of a node would requeue every past round of a recrawl.
+        retention_ms: retention_ms.min(run.every_ms.unwrap_or(u64::MAX)),
         unit_budget: run.max_pages,
         byte_budget: run.max_bytes,
         key_unit_budget: run.max_pages_per_host,

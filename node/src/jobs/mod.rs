@@ -182,14 +182,19 @@ impl Jobs {
             }
             return;
         }
-        let wanted = info.state == QueueState::Running || !entry.rested;
-        let may = at_work < MOST_AT_ONCE && !self.stopping.is_cancelled() && !self.node.is_draining();
+        let draining = self.node.is_draining();
+        let wanted = info.state == QueueState::Running && !draining || !entry.rested;
+        let may = at_work < MOST_AT_ONCE && !self.stopping.is_cancelled();
         if !wanted || !may || Instant::now() < entry.not_before {
             return;
         }
         let watch = Arc::new(Watch::new(entry.log.clone()).continuing(&entry.watch));
         entry.watch = watch.clone();
         let stop = self.stopping.child_token();
+        if draining {
+            // This run only delivers the spool.
+            stop.cancel();
+        }
         let run = runner::Run {
             frontier: self.frontier(group, info.name.clone()),
             job: name.to_owned(),

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, bail};
 use dolomedes_raft::{
     cluster::Restore,
-    command::{Command, QueueId, RecallFrom, Reply},
+    command::{Command, QueueId, QueueState, RecallFrom, Reply},
 };
 
 use super::{Jobs, spec, worker};
@@ -18,7 +18,8 @@ pub(crate) async fn recall(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
     for group in jobs.node.queue_groups() {
         let found = jobs.node.queues(group, spec::PREFIX).await;
         let found = found.with_context(|| format!("the jobs of group {group} cannot be listed"))?;
-        for info in found {
+        // A cancelled job fetches nothing more. Its counters stay, so that an export can tell what is missing.
+        for info in found.iter().filter(|info| info.state != QueueState::Cancelled) {
             recalled += recall_job(jobs, group, &info.name, info.id, node).await?;
         }
     }
@@ -58,7 +59,7 @@ pub(crate) fn recall_restored(restored: &mut Restore) -> anyhow::Result<u64> {
     let mut recalled = 0;
     for group in restored.queue_groups() {
         for info in restored.read(group, |state| state.queues_named(spec::PREFIX, usize::MAX))? {
-            for &node in &nodes {
+            for &node in nodes.iter().filter(|_| info.state != QueueState::Cancelled) {
                 let worker = worker(node, (group, info.id));
                 let known = restored.read(group, |state| state.consumer(worker))?;
                 if known.is_none_or(|known| known.judged_upto == 0) {

@@ -173,7 +173,9 @@ fn load_offsets(specs: &[Spec], marks: &Marks, start: u64) -> anyhow::Result<Vec
     let mut offsets = Vec::new();
     for spec in specs {
         let path = Offset::path(marks.dir(), spec);
-        offsets.push(match stored.iter().position(|offset| offset.path == path) {
+        // The path changes when a second server with the same database is added.
+        let by_name = stored.iter().position(|offset| offset.state.name == spec.name);
+        offsets.push(match by_name.or_else(|| stored.iter().position(|offset| offset.path == path)) {
             Some(at) => stored.swap_remove(at),
             None => Offset {
                 path,

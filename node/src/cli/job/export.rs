@@ -34,9 +34,11 @@ impl Gathered {
         matches!(self.job.state(), v1::JobState::Finished | v1::JobState::Cancelled)
     }
 
-    /// A lower bound on the records that are on missing nodes, or that removed nodes left only in remote sinks.
+    /// A lower bound on the records that are on missing nodes, or that removed nodes took with them.
     fn missing_records(&self) -> u64 {
-        let expected = !self.missing.is_empty() || (self.has_ended() && has_sinks(&self.job));
+        let expected = !self.missing.is_empty()
+            || self.job.state() == v1::JobState::Cancelled
+            || (self.has_ended() && has_sinks(&self.job));
         self.job.counts.filter(|_| expected).map_or(0, |counts| counts.done.saturating_sub(self.records))
     }
 
@@ -52,10 +54,10 @@ impl Gathered {
             self.missing.iter().map(|(node, why)| format!("missing: the records of node {node}: {why}")),
         );
         if let count @ 1.. = self.missing_records() {
-            let hint = if self.missing.is_empty() {
-                "; removed nodes delivered them to the remote sinks"
-            } else {
-                ""
+            let hint = match (self.missing.is_empty(), has_sinks(&self.job)) {
+                (true, true) => "; they were on removed nodes, so look in the remote sinks",
+                (true, false) => "; they were on removed nodes",
+                (false, _) => "",
             };
             lines.push(format!("at least {} records are not in this export{hint}", HumanCount(count)));
         }
@@ -109,6 +111,10 @@ pub(super) async fn gather(
             missing.push((id, why));
         }
     }
+    ensure!(
+        missing.is_empty() || !out.join(PAGES).exists(),
+        "the earlier export may be the only copy of a missing node's records; name another --out"
+    );
     let (records, bytes) = files.complete()?;
     if replace {
         files.remove_stale(name)?;

@@ -90,6 +90,7 @@ async fn try_leave(node: &ClusterNode, jobs: &Jobs) -> anyhow::Result<()> {
     let mut others = node.members();
     others.remove(&id);
     let client = Client::new(&others.into_values().collect::<Vec<_>>(), options)?;
-    client.remove_node(id, false).await.context("its removal was not confirmed")?;
+    // Everything is delivered, so the cluster need not search for pages to requeue.
+    client.remove_node(id, true).await.context("its removal was not confirmed")?;
     Ok(file::replace(&dir.join(LEFT), b"the next start joins as a new node\n")?)
 }

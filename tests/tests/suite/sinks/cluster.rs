@@ -61,6 +61,9 @@ fn removing_a_lost_node_fetches_only_its_undelivered_pages_needs_servers() {
         .summary();
     assert!(partial["complete"] == false && partial["missing"][0]["node"] == id, "{partial}");
     assert_eq!(partial["missing_records"], shop.pages - Records::read(&out).unwrap().checked().len());
+    lab.job(&["export", "shop", "--partial", "--replace", "--out", out.to_str().unwrap()])
+        .expect_code(1)
+        .says(&["only copy"]);
 
     let fetches = || lab.site.log().all().iter().filter(|seen| !seen.is_robots()).count() as u64;
     let fetched = fetches();
@@ -103,4 +106,35 @@ fn a_redriven_url_is_exported_once_with_its_last_result() {
         );
         lab.cluster.command(&["queue", "redrive", "job/shop"]).expect_code(0);
     }
+}
+
+#[test]
+fn removing_a_live_node_delivers_no_row_twice_needs_servers() {
+    let (lab, server, shop) = (Lab::new(4), ClickHouse::start(), Shop { pages: 600, items: 1 });
+    lab.cluster.wait_for_voters(3);
+    let sink = format!("clickhouse://crawler:hunter2%40%2Fx@127.0.0.1:{}/shop?interval=1m", server.port);
+    submit(&lab, &shop.install(&lab.site), &["--sink", &sink, "--delay", "200"]).expect_code(0);
+    until("the spare node has pages", || nodes(&lab)[3]["pages"].as_u64() > Some(0));
+    lab.cluster.command(&["cluster", "remove", &lab.cluster.nodes[3].address]).expect_code(0);
+    lab.job(&["wait", "shop"]).expect_code(0);
+    assert_eq!(shop.differences(&server, "shop"), [""; 0]);
+}
+
+#[test]
+fn a_cancelled_job_exports_from_a_drained_node_and_reports_a_removed_one() {
+    let (mut lab, shop) = (Lab::new(2), Shop { pages: 600, items: 1 });
+    submit(&lab, &shop.install(&lab.site), &["--delay", "500"]).expect_code(0);
+    until("the second node has pages", || nodes(&lab)[1]["pages"].as_u64() > Some(3));
+    let node = lab.cluster.nodes[1].id.to_string();
+    lab.cluster.command(&["cluster", "drain", &node]).expect_code(0);
+    until("it has stopped", || nodes(&lab)[1]["delivered"] == true);
+    lab.job(&["cancel", "shop"]).expect_code(0);
+    lab.cluster.kill(1);
+    lab.cluster.restart(1);
+    assert!(!lab.export("shop").0.is_empty());
+    lab.cluster.command(&["cluster", "remove", &node]).expect_code(0);
+    let out = lab.dir.path().join("rest");
+    let rest =
+        lab.job(&["export", "shop", "--json", "--out", out.to_str().unwrap()]).expect_code(0).summary();
+    assert!(rest["complete"] == false && rest["missing_records"].as_u64() > Some(3), "{rest}");
 }
