@@ -36,7 +36,7 @@ pub(super) struct Place<'a> {
 
 /// What somebody who waits for a lock hears.
 pub(super) enum News {
-    /// The session holds the lock.
+    /// The session was granted the lock, perhaps before this wait began.
     Granted(Fence),
     /// The feed can say no more, and one has to look.
     Unknown,
@@ -204,7 +204,7 @@ impl Feeds {
         // Not on a thread for blocking work: what was written a moment ago is in memory, and the way there and back would
         // take longer than the look.
         let read = group.view(|reader, generation| {
-            State::new(reader, META, generation).events(from, &Feed::All, AT_ONCE)
+            State::new(reader, group.number(), generation).events(from, &Feed::All, AT_ONCE)
         });
         match read {
             Ok(Events::Events { events, next, .. }) => {
@@ -240,4 +240,45 @@ async fn revision(group: &Group) -> Option<u64> {
         group.view(|reader, generation| State::new(reader, META, generation).revision())
     });
     read.await.ok()?.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use dolomedes_netproto::wire::v1::AcquireRequest;
+    use dolomedes_raft::{
+        command::{Command, Reply},
+        embedded::{Embedded, EmbeddedOptions},
+    };
+
+    use super::*;
+    use crate::api::locks::acquire;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_lagging_feed_does_not_repeat_a_released_grant() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = EmbeddedOptions {
+            clock: Arc::new(|| 1_000),
+            group: Default::default(),
+            engine: Default::default(),
+        };
+        let node = Embedded::open(dir.path(), options).await.unwrap();
+        let (group, feeds) = (node.group(), Feeds::new());
+        let open = async || match group.submit(Command::OpenSession { ttl_ms: 60_000 }).await.unwrap() {
+            Reply::Session(session) => session,
+            other => panic!("{other:?}"),
+        };
+        let fence = async |session| {
+            let request = AcquireRequest { lock: "l".into(), session, wait: true, wait_ms: 200 };
+            acquire(&group, request, &feeds).await.unwrap().fence
+        };
+        let (first, second) = (open().await, open().await);
+        let released = fence(first).await;
+        group.submit(Command::Release { lock: "l".into(), session: first, fence: None }).await.unwrap();
+        assert!(fence(second).await > released);
+
+        let (granted, (events, _)) = tokio::join!(biased; fence(first), feeds.read_on(&group, 1));
+        assert_eq!((granted, events), (0, 3));
+        drop(group);
+        node.close().await.unwrap();
+    }
 }

@@ -7,6 +7,7 @@ use dolomedes_raft::{
     cluster::META,
     command::{Acquired, Command, Reply},
     group::Group,
+    machine::read::State,
 };
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -110,7 +111,7 @@ impl Locks for LockService {
     }
 }
 
-async fn acquire(
+pub(super) async fn acquire(
     group: &Group,
     request: v1::AcquireRequest,
     feeds: &Feeds,
@@ -140,7 +141,14 @@ async fn acquire(
             () = tokio::time::sleep_until(end) => News::Unknown,
         };
         match news {
-            News::Granted(fence) => return Ok(v1::AcquireReply { fence, holder: session, in_line: false }),
+            News::Granted(fence) => {
+                // A lagging feed may report an earlier grant, which the session has released since.
+                let current = group
+                    .view(|reader, generation| State::new(reader, group.number(), generation).lock(&lock));
+                if matches!(current, Ok(Some(held)) if (held.session, held.fence) == (session, fence)) {
+                    return Ok(v1::AcquireReply { fence, holder: session, in_line: false });
+                }
+            }
             News::Replaced => {
                 return Err(Status::failed_precondition(format!(
                     "another call of session {session} waits for lock `{lock}` now"

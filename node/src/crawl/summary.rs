@@ -95,7 +95,7 @@ impl fmt::Display for Summary {
         if !self.changes.is_empty() {
             let changes: Vec<String> =
                 self.changes.iter().map(|(change, count)| format!("{count} {change}")).collect();
-            writeln!(f, "  this round: {}", changes.join(", "))?;
+            writeln!(f, "  this round: {} (the totals above count all rounds)", changes.join(", "))?;
         }
         if !self.errors.is_empty() {
             let errors: Vec<String> =

@@ -54,7 +54,7 @@ fn parse_line(line: &str, changed: SystemTime) -> anyhow::Result<SavedCookie> {
         .filter(|(_, port)| port.parse::<u16>().is_ok())
         .map_or(*domain, |(host, _)| host);
     let domain = Host::parse(domain.trim_start_matches('.')).ok().context("field 1 must be a host name")?;
-    let expires = match expires.split('.').next().unwrap_or_default() {
+    let expires = match expires.rsplit_once('.').map_or(*expires, |(whole, _)| whole) {
         "" | "0" | "-1" => None,
         seconds => {
             Some(seconds.parse().ok().context("field 5 must be a Unix time, or 0 for a session cookie")?)

@@ -208,6 +208,7 @@ fn mistakes_are_named_without_their_values() {
         ("adaptive-delay: NaN", "a factor"),
         ("random-delay: 9999d", "at most 24h"),
         ("cookies-text: a=secret", "line 1: expected seven fields"),
+        ("cookies-text: a TRUE / TRUE 1.900.000.000 n secret", "Unix time"),
         ("cookies-text: '[secret]'", "Netscape format"),
     ] {
         let error = format!("{:#}", spec::build(&[step.into()]).unwrap_err());
