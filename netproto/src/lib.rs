@@ -3,6 +3,7 @@
 //! queues, storage or crawling policy: which URL to fetch, how often and whether it may be fetched at all is decided
 //! elsewhere.
 
+pub mod backoff;
 pub mod fetch;
 pub mod peer;
 pub mod wire;

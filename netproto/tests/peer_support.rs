@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 pub(crate) const CLUSTER: u128 = 0xC1;
 
 /// The longest that anything in these tests may take.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A deadline that nothing is meant to reach.
 pub(crate) const AMPLE: Duration = Duration::from_secs(60);
@@ -32,9 +32,9 @@ pub(crate) fn member(node: NodeNumber) -> Member {
 
 /// What `future` gives, which must not take long.
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
+    match tokio::time::timeout(TIMEOUT, future).await {
         Ok(value) => value,
-        Err(_) => panic!("{what}: not within {PATIENCE:?}"),
+        Err(_) => panic!("{what}: not within {TIMEOUT:?}"),
     }
 }
 

@@ -18,11 +18,11 @@ use dolomedes_netproto::{
     },
     wire::{NodeAccess, Token, TokenKind},
 };
-use dolomedes_raft::cluster::SecretKeeper;
+use dolomedes_raft::cluster::SecretStore;
 use dolomedes_storage::file;
 
 /// Bytes of one of these files at most.
-const MOST_BYTES: u64 = 64 << 10;
+const MAX_BYTES: u64 = 64 << 10;
 
 /// The places of a data directory that are for security.
 #[derive(Clone, Debug)]
@@ -173,7 +173,7 @@ pub(crate) fn random() -> anyhow::Result<u128> {
 fn read(path: &Path) -> anyhow::Result<Option<String>> {
     match fs::metadata(path) {
         Ok(found) => {
-            ensure!(found.len() <= MOST_BYTES, "`{}` is too long to be what it should be", path.display());
+            ensure!(found.len() <= MAX_BYTES, "`{}` is too long to be what it should be", path.display());
         }
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error).with_context(|| format!("cannot read `{}`", path.display())),
@@ -202,7 +202,7 @@ impl Authority {
     }
 }
 
-impl SecretKeeper for Authority {
+impl SecretStore for Authority {
     fn secret(&self) -> Option<Bytes> {
         self.ca().map(|ca| Bytes::copy_from_slice(ca.key().as_bytes()))
     }

@@ -14,9 +14,9 @@ use dolomedes_storage::{
     Error, Result,
     directory::{DataDir, Identity},
     engine::Engine,
-    floor::Floor,
     log::LogSync,
     rocks::{RocksEngine, RocksOptions},
+    watermark::Watermark,
 };
 use tokio::runtime::{Builder, Runtime};
 
@@ -31,7 +31,7 @@ const THREADS: usize = 2;
 /// Threads for what blocks beside: a checkpoint, an installation, the filling of a filter, the floor.
 const BLOCKING_THREADS: usize = 4;
 /// How long closing waits for the runtime's threads.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What an embedded node needs to know.
 #[derive(Clone)]
@@ -137,21 +137,21 @@ impl Drop for Embedded {
 
 /// Waits for the runtime's threads, so that nothing of it holds the engine any more.
 async fn stop(runtime: Runtime) {
-    let _ = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(CLOSE_PATIENCE)).await;
+    let _ = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(CLOSE_TIMEOUT)).await;
 }
 
-fn open_storage(path: PathBuf, bounds: RocksOptions) -> Result<(DataDir, Floor, Arc<dyn Engine>)> {
+fn open_storage(path: PathBuf, bounds: RocksOptions) -> Result<(DataDir, Watermark, Arc<dyn Engine>)> {
     let mut dir = DataDir::open(path)?;
     let identity = match dir.identity() {
         Some(identity) => identity,
         None => {
             let identity = Identity::new(random()?, random()?, NODE);
-            Floor::create(dir.floor(), identity.node_id)?;
+            Watermark::create(dir.floor(), identity.node_id)?;
             dir.set_identity(identity)?;
             identity
         }
     };
-    let floor = Floor::open(dir.floor(), identity.node_id)?;
+    let floor = Watermark::open(dir.floor(), identity.node_id)?;
     let engine = Arc::new(RocksEngine::open(dir.db(), bounds)?);
     Ok((dir, floor, engine))
 }

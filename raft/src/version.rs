@@ -6,7 +6,7 @@
 
 pub use dolomedes_netproto::peer::MAX_CLUSTER_VERSION;
 
-const _: () = assert!(MAX_CLUSTER_VERSION == dolomedes_storage::floor::MAX_FORMAT);
+const _: () = assert!(MAX_CLUSTER_VERSION == dolomedes_storage::watermark::MAX_FORMAT);
 
 /// The cluster version of the first release, whose label has no suffix.
 pub const FIRST_CLUSTER_VERSION: u32 = 1;

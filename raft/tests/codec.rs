@@ -5,9 +5,9 @@ use dolomedes_raft::{
     codec::{decode_entry, decode_reply, encode_entry, encode_reply},
     command::{
         Acquired, Attached, Bootstrapped, Claimed, Command, Compare, Completion, CompletionVerdict, Consumer,
-        Enrolled, Entry, FirstNode, Grant, Guard, LeaseRef, Life, Message, MessageId, MessageResult, MoreOf,
-        NewMessage, NodeWish, Outcome, Pace, PurgeFrom, PutStatus, QueueConfig, QueueState, RecallFrom,
-        Refusal, RegistryOp, Reply, Retention, TokenKind, TxnReply,
+        DesiredState, Enrolled, Entry, FirstNode, Grant, Guard, Incarnation, LeaseRef, LeaseRefill, Message,
+        MessageId, MessageResult, NewMessage, Outcome, Pace, PurgeFrom, PutStatus, QueueConfig, QueueState,
+        Refusal, RegistryOp, Reply, RequeueFrom, Retention, TokenKind, TxnReply,
     },
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
@@ -98,7 +98,7 @@ fn command() -> impl Strategy<Value = Command> {
             payload,
         },
     );
-    let more = (lease(), any::<u32>()).prop_map(|(lease, messages)| MoreOf { lease, messages });
+    let more = (lease(), any::<u32>()).prop_map(|(lease, messages)| LeaseRefill { lease, messages });
     prop_oneof![
         (text(), queue_config(), bytes()).prop_map(|(name, config, spec)| Command::CreateQueue {
             name,
@@ -145,10 +145,10 @@ fn guard() -> impl Strategy<Value = Guard> {
     (text(), any::<u64>()).prop_map(|(lock, fence)| Guard { lock, fence })
 }
 
-fn recall_from() -> impl Strategy<Value = RecallFrom> {
+fn recall_from() -> impl Strategy<Value = RequeueFrom> {
     any::<(Option<u64>, u64, u32)>().prop_map(|(at, index, ordinal)| {
         let id = MessageId { index, ordinal };
-        at.map_or(RecallFrom::Dead { id }, |at| RecallFrom::Done { at, id })
+        at.map_or(RequeueFrom::Dead { id }, |at| RequeueFrom::Done { at, id })
     })
 }
 
@@ -202,7 +202,7 @@ fn coordination() -> impl Strategy<Value = Command> {
 
 fn of_cluster() -> impl Strategy<Value = Command> {
     let hash = || any::<[u8; 32]>();
-    let wish = select(vec![NodeWish::Any, NodeWish::Drain, NodeWish::Leave]);
+    let wish = select(vec![DesiredState::Any, DesiredState::Drain, DesiredState::Leave]);
     prop_oneof![
         (any::<(u128, u32, u64, u128)>(), text(), text(), option::of(hash())).prop_map(
             |((cluster, groups, node, uuid), address, version, access)| Command::Bootstrap {
@@ -223,7 +223,7 @@ fn of_cluster() -> impl Strategy<Value = Command> {
             option::of(any::<(u64, u64)>())
         )
             .prop_map(|(node, address, version, wish, life)| {
-                let life = life.map(|(starts, mark)| Life { starts, mark });
+                let life = life.map(|(starts, mark)| Incarnation { starts, mark });
                 Command::SetNode { node, address, version, wish, life }
             }),
         any::<u64>().prop_map(|node| Command::RemoveNode { node }),

@@ -25,7 +25,7 @@ fn options() -> GroupOptions {
 }
 
 #[derive(Clone, Debug)]
-struct Life {
+struct Incarnation {
     /// Counters that are counted, in this order.
     counts: Vec<u8>,
     /// How many of the counts are waited for; the rest may be anywhere.
@@ -34,9 +34,9 @@ struct Life {
     kept: prop::sample::Index,
 }
 
-fn life() -> impl Strategy<Value = Life> {
+fn life() -> impl Strategy<Value = Incarnation> {
     (vec(0u8..4, 1..80), any::<prop::sample::Index>(), any::<prop::sample::Index>())
-        .prop_map(|(counts, awaited, kept)| Life { counts, awaited, kept })
+        .prop_map(|(counts, awaited, kept)| Incarnation { counts, awaited, kept })
 }
 
 #[derive(Default)]
@@ -66,7 +66,7 @@ fn check_log(engine: &MemoryEngine) {
     assert!(indexes.iter().copied().eq(first..first + indexes.len() as u64), "{indexes:?}");
 }
 
-async fn live(lives: Vec<Life>) {
+async fn live(lives: Vec<Incarnation>) {
     let dir = TempDir::new().unwrap();
     let mut engine = MemoryEngine::new();
     let mut known = Known::default();

@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, path::Path, process::Command as Process, sync::
 
 use dolomedes_netproto::peer::Security;
 use dolomedes_raft::{
-    cluster::{ClusterNode, ClusterOptions, ClusterStart, FIRST_NODE, META, Seat, plan::PlanRules},
+    cluster::{ClusterNode, ClusterOptions, ClusterStart, FIRST_NODE, META, NodeConfig, plan::PlanRules},
     command::{Command, Reply},
     group::GroupOptions,
     version::MAX_CLUSTER_VERSION,
 };
-use dolomedes_storage::{directory::DataDir, floor::Floor, rocks::RocksOptions};
+use dolomedes_storage::{directory::DataDir, rocks::RocksOptions, watermark::Watermark};
 
-async fn open(dir: &Path, seat: Seat, start: ClusterStart) -> ClusterNode {
+async fn open(dir: &Path, seat: NodeConfig, start: ClusterStart) -> ClusterNode {
     let options = ClusterOptions {
         clock: Arc::new(|| 1),
         group: GroupOptions::default(),
@@ -28,13 +28,13 @@ async fn open(dir: &Path, seat: Seat, start: ClusterStart) -> ClusterNode {
 /// Closes the node and returns the cluster version that its directory requires.
 async fn close(node: ClusterNode) -> u32 {
     node.close().await.unwrap();
-    Floor::open(node.dir().floor(), FIRST_NODE).unwrap().cluster_version()
+    Watermark::open(node.dir().floor(), FIRST_NODE).unwrap().cluster_version()
 }
 
 #[tokio::test]
 async fn a_new_cluster_starts_at_the_newest_version() {
     let dir = tempfile::tempdir().unwrap();
-    let seat = Seat {
+    let seat = NodeConfig {
         uuid: 1,
         listen: "127.0.0.1:0".to_owned(),
         advertise: "127.0.0.1:0".to_owned(),
@@ -57,7 +57,7 @@ async fn a_feature_is_refused_until_the_last_old_member_is_gone() {
     let archive = "../tests/fixtures/version-1/node.tar.gz";
     assert!(Process::new("tar").args(["-xmf", archive, "-C"]).arg(root.path()).status().unwrap().success());
     let dir = root.path().join("node");
-    let reopen = || open(&dir, Seat::load(&dir).unwrap().unwrap(), ClusterStart::Again);
+    let reopen = || open(&dir, NodeConfig::load(&dir).unwrap().unwrap(), ClusterStart::Again);
 
     let node = reopen().await;
     let (old, address) = node.members().pop_last().unwrap();

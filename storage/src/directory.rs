@@ -1,6 +1,6 @@
 //! The data directory: who may use it, whose it is, and where things lie in it. Not what the files mean.
 //!
-//! Layout: `LOCK` (held by the running process, holds its pid) · `IDENTITY` · `FLOOR` ([`crate::floor`]) · `db` ·
+//! Layout: `LOCK` (held by the running process, holds its pid) · `IDENTITY` · `FLOOR` ([`crate::watermark`]) · `db` ·
 //! `snapshots` · `spool` · `sinks`; while a snapshot is being restored also `UNFINISHED`.
 
 use std::{
@@ -198,10 +198,10 @@ impl DataDir {
         self.identity
     }
 
-    /// Makes a new directory the given node's. Durable on return. To be called after [`Floor::create`] and before the
+    /// Makes a new directory the given node's. Durable on return. To be called after [`Watermark::create`] and before the
     /// engine is first opened: from then on a missing identity is damage.
     ///
-    /// [`Floor::create`]: crate::floor::Floor::create
+    /// [`Watermark::create`]: crate::watermark::Floor::create
     pub fn set_identity(&mut self, identity: Identity) -> Result<()> {
         if let Some(own) = self.identity.filter(|own| *own != identity) {
             return Err(taken(&self.path, own));
@@ -236,7 +236,7 @@ impl DataDir {
         self.path.join("sinks")
     }
 
-    /// The file for [`crate::floor::Floor`].
+    /// The file for [`crate::watermark::Watermark`].
     pub fn floor(&self) -> PathBuf {
         self.path.join("FLOOR")
     }

@@ -7,11 +7,15 @@ pub mod directory;
 pub mod engine;
 mod error;
 pub mod file;
-pub mod floor;
 pub mod log;
 pub mod memory;
 pub mod private;
 pub mod rocks;
 pub mod spool;
+pub mod watermark;
 
 pub use error::{Error, Result};
+
+/// The former name of [`watermark`].
+#[deprecated(note = "renamed to `watermark`")]
+pub use self::watermark as floor;

@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use crate::{cluster::PATIENCE, process::Process, wait::eventually};
+use crate::{cluster::TIMEOUT, process::Process, wait::eventually};
 
 /// The password of the user `crawler`. The user `default` has none.
 pub const PASSWORD: &str = "hunter2@/x";
@@ -77,7 +77,7 @@ impl ClickHouse {
             Process::start(command)
         };
         let mut process = launch();
-        eventually("ClickHouse answers", PATIENCE, || {
+        eventually("ClickHouse answers", TIMEOUT, || {
             // An outgoing connection may have taken a port for the moment.
             if !process.is_running() {
                 return Err(std::mem::replace(&mut process, launch()).stderr());

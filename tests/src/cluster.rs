@@ -13,7 +13,7 @@ use crate::say;
 use crate::wait::eventually;
 
 /// How long a cluster may take for what it is asked.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One node: a directory, and the process if it runs.
 #[derive(Debug)]
@@ -203,7 +203,7 @@ impl Cluster {
     /// Runs a command of the binary that speaks to the cluster.
     #[track_caller]
     pub fn command(&self, args: &[&str]) -> Finished {
-        Process::start(self.prepared(args)).wait(PATIENCE)
+        Process::start(self.prepared(args)).wait(TIMEOUT)
     }
 
     /// That command, to be started.
@@ -249,7 +249,7 @@ impl Cluster {
     /// have a learner.
     #[track_caller]
     pub fn wait_for_voters(&self, voters: usize) {
-        eventually("the groups have their voters", PATIENCE, || {
+        eventually("the groups have their voters", TIMEOUT, || {
             let status = self.status()?;
             let groups = status["groups"].as_array().cloned().unwrap_or_default();
             let settled = |group: &Value| {
@@ -275,7 +275,7 @@ impl Cluster {
     /// The place in `nodes` of the one that leads a group.
     #[track_caller]
     pub fn leader(&self, group: u64) -> usize {
-        eventually("a leader", PATIENCE, || {
+        eventually("a leader", TIMEOUT, || {
             let found = self.group(group)?;
             let leader = found["leader"].as_u64();
             let place = self.nodes.iter().position(|node| Some(node.id) == leader && node.runs());
@@ -286,7 +286,7 @@ impl Cluster {
     /// The numbers of the nodes that vote in a group.
     #[track_caller]
     pub fn voters(&self, group: u64) -> Vec<u64> {
-        eventually("voters", PATIENCE, || {
+        eventually("voters", TIMEOUT, || {
             let found = self.group(group)?;
             let members = found["members"].as_array().into_iter().flatten();
             let voters = members.filter(|member| member["votes"] == true);
@@ -312,7 +312,7 @@ impl Cluster {
     pub fn stop(&mut self, place: usize) -> Finished {
         let process = self.nodes[place].process.take().unwrap();
         process.signal("TERM");
-        process.wait(PATIENCE)
+        process.wait(TIMEOUT)
     }
 
     /// Starts a node again that was killed or stopped, with nothing but its directory.
@@ -420,7 +420,7 @@ pub fn node_command(dir: &Path) -> Command {
 /// Waits until a node says that it is up; returns its number and address.
 #[track_caller]
 pub fn up(process: &Process) -> (u64, String) {
-    eventually("the node is up", PATIENCE, || {
+    eventually("the node is up", TIMEOUT, || {
         let said = process.stderr();
         // Whole lines only: the last one may still be on its way.
         let mut lines = said.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
@@ -430,3 +430,7 @@ pub fn up(process: &Process) -> (u64, String) {
         Ok::<_, String>((id, address))
     })
 }
+
+/// The former name of [`TIMEOUT`].
+#[deprecated(note = "renamed to `TIMEOUT`")]
+pub const PATIENCE: Duration = TIMEOUT;

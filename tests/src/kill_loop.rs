@@ -19,7 +19,7 @@ use crate::site::{Random, Site};
 use crate::warc;
 
 /// How often the server is looked at while a kill is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// What the server saw: moments and URLs (or paths), robots.txt left out, in order.
 pub trait Server {
@@ -66,7 +66,7 @@ impl AccessLog {
                         line.clear();
                     }
                     // The end, or the beginning of a line that goes on: what was read stays in `line`.
-                    Ok(_) => sleep(LOOK_EVERY),
+                    Ok(_) => sleep(CHECK_INTERVAL),
                     Err(_) => return,
                 }
             }
@@ -229,7 +229,7 @@ fn disturb(
         let patience = Instant::now() + plan.deadline;
         while !by_time && distinct.len() < goal && process.is_running() {
             ensure!(Instant::now() < patience, "no progress before kill {n}: {}", process.stderr());
-            sleep(LOOK_EVERY);
+            sleep(CHECK_INTERVAL);
             let news = server.seen(looked);
             looked += news.len();
             distinct.extend(news.into_iter().map(|(_, url)| url));

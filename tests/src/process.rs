@@ -20,7 +20,7 @@ use crate::wait::{eventually, pause};
 /// Bytes of each output that are kept.
 const OUTPUT_LIMIT: usize = 8 << 20;
 /// How often a child is looked at while it is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// How long it may take until a child stands still: its system calls have to come to their end.
 const HALTS: Duration = Duration::from_secs(20);
 
@@ -393,7 +393,7 @@ impl Process {
                 let finished = self.kill();
                 panic!("it had not ended by itself after {deadline:?}; {}", finished.story());
             }
-            pause(LOOK_EVERY);
+            pause(CHECK_INTERVAL);
         }
     }
 

@@ -7,7 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// How long a condition is left alone between two looks at it.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
@@ -36,7 +36,7 @@ pub fn pause(time: Duration) {
     let until = Instant::now() + time;
     while Instant::now() < until {
         unless_interrupted();
-        sleep(LOOK_EVERY.min(until.saturating_duration_since(Instant::now())));
+        sleep(CHECK_INTERVAL.min(until.saturating_duration_since(Instant::now())));
     }
 }
 
@@ -66,7 +66,7 @@ pub fn within<T, S>(deadline: Duration, mut look: impl FnMut() -> Result<T, S>) 
     let until = Instant::now() + deadline;
     loop {
         match look() {
-            Err(_) if Instant::now() < until => pause(LOOK_EVERY),
+            Err(_) if Instant::now() < until => pause(CHECK_INTERVAL),
             found => return found,
         }
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dolomedes::{
-    crawl::{HostId, Start, Task, Window, Work},
+    crawl::{HostId, HostScheduler, LeasedTask, Start, Task},
     politeness::FetchResult,
     robots::{RobotsAnswer, RobotsPolicy, RobotsVerdict},
     totals::Class,
@@ -112,9 +112,9 @@ pub(crate) enum Event {
     /// A robots.txt request has ended.
     Robots { host: HostId, key: Bytes, previous: Option<Arc<RobotsVerdict>>, answer: Answer },
     /// A page request has ended.
-    Fetched { host: HostId, lease: LeaseRef, work: Work, answer: Answer },
+    Fetched { host: HostId, lease: LeaseRef, work: LeasedTask, answer: Answer },
     /// A URL is done without a request.
-    Settled { host: HostId, lease: LeaseRef, work: Work, reason: &'static str },
+    Settled { host: HostId, lease: LeaseRef, work: LeasedTask, reason: &'static str },
 }
 
 /// How a crawler's work on a job ends.
@@ -130,7 +130,7 @@ pub(crate) enum End {
 pub(crate) struct Crawler {
     queue: QueueId,
     consumer: Consumer,
-    scheduler: Window,
+    scheduler: HostScheduler,
     finisher: Finisher,
     /// Results handed to the finisher and not settled yet.
     outstanding: usize,
@@ -147,7 +147,12 @@ pub(crate) struct Crawler {
 
 impl Crawler {
     /// Creates a crawler from the receipt it got when it attached.
-    pub(crate) fn new(context: &Context<'_>, queue: QueueId, attached: &Attached, scheduler: Window) -> Self {
+    pub(crate) fn new(
+        context: &Context<'_>,
+        queue: QueueId,
+        attached: &Attached,
+        scheduler: HostScheduler,
+    ) -> Self {
         let consumer = attached.consumer;
         Self {
             queue,
@@ -340,7 +345,7 @@ impl Crawler {
         context: &mut Context<'_>,
         host: HostId,
         lease: LeaseRef,
-        work: Work,
+        work: LeasedTask,
         answer: Answer,
     ) {
         let url = &work.task.url;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use dolomedes_tests::{
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     outcome::{Records, differences},
     process::Process,
     say,
@@ -18,7 +18,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use super::{
     Stop,
     plan::BroadCrawl,
-    rig::{Rig, What},
+    rig::{EventKind, Rig},
 };
 use crate::invariant::violation;
 
@@ -57,16 +57,19 @@ impl Rig {
         // The site holds the other end of every node's connections.
         let limit = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
-            .map_err(|error| Stop::NotHere(format!("cannot raise the limit on open files: {error}")))?;
+            .map_err(|error| Stop::Unavailable(format!("cannot raise the limit on open files: {error}")))?;
         let site = Site::start();
         site.hosts_under(DOMAIN, move |request: &Request| serve(shape, request));
         let (name, seed) = (format!("broad-{:08x}", fastrand::u32(..)), site.url(&host(0), "/"));
         let mut submit = vec!["job", "submit", "--name", &name, "--seed", &seed, "--scope", "any"];
         submit.extend(["--resolve", "*.test=127.0.0.1", "--allow-net", "127.0.0.0/8"]);
-        self.note(What::Fault, format!("a job crawls {} hosts of {} pages", shape.hosts, shape.pages));
+        self.note(EventKind::Fault, format!("a job crawls {} hosts of {} pages", shape.hosts, shape.pages));
         self.machines.cluster.command(&submit).expect_code(0);
         let peak = self.watch_job(&name, &site)?;
-        self.note(What::Mended, format!("the job has finished; the largest node took {} MiB", peak >> 20));
+        self.note(
+            EventKind::Healed,
+            format!("the job has finished; the largest node took {} MiB", peak >> 20),
+        );
 
         let out = self.machines.cluster.next_dir().with_file_name(&name);
         let export =
@@ -107,7 +110,7 @@ impl Rig {
             }
             if site.log().len() > requests {
                 (requests, advanced) = (site.log().len(), Instant::now());
-            } else if advanced.elapsed() > PATIENCE {
+            } else if advanced.elapsed() > TIMEOUT {
                 return Err(Stop::Broken(format!("the broad crawl stalled after {requests} requests")));
             }
             if reported.elapsed() > PROGRESS_INTERVAL {
@@ -116,7 +119,7 @@ impl Rig {
             }
             pause(POLL_INTERVAL);
         }
-        waiting.wait(PATIENCE).expect_code(0);
+        waiting.wait(TIMEOUT).expect_code(0);
         Ok(peak)
     }
 }

@@ -6,7 +6,7 @@ use super::{
     load::Kind,
     page::{escape, put},
     report::Report,
-    rig::What,
+    rig::EventKind,
 };
 
 /// The edges of the plot area, in SVG units.
@@ -25,12 +25,12 @@ const SERIES: [(Kind, &str, &str); 2] = [
     (Kind::Key, "Registry writes", "stroke='#d58b2a' stroke-width='1.5'"),
 ];
 /// The label and line style of each kind of event. Later ones are drawn on top.
-const MARKERS: [(What, &str, &str); 5] = [
-    (What::Seen, "Other event", "stroke='#999' stroke-dasharray='1 3'"),
-    (What::Election, "Election", "stroke='#9dbbe8'"),
-    (What::Leader, "New leader", "stroke='#3b6fc4' stroke-dasharray='3 3'"),
-    (What::Mended, "Fault ended", "stroke='#176b2c' stroke-width='1.5' stroke-dasharray='8 4'"),
-    (What::Fault, "Fault injected", "stroke='#b3161b' stroke-width='1.5'"),
+const MARKERS: [(EventKind, &str, &str); 5] = [
+    (EventKind::Seen, "Other event", "stroke='#999' stroke-dasharray='1 3'"),
+    (EventKind::Election, "Election", "stroke='#9dbbe8'"),
+    (EventKind::Leader, "New leader", "stroke='#3b6fc4' stroke-dasharray='3 3'"),
+    (EventKind::Healed, "Fault ended", "stroke='#176b2c' stroke-width='1.5' stroke-dasharray='8 4'"),
+    (EventKind::Fault, "Fault injected", "stroke='#b3161b' stroke-width='1.5'"),
 ];
 
 /// Maps seconds and writes per second to the plot area.

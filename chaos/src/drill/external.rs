@@ -83,22 +83,23 @@ impl ExternalCluster {
     pub(super) fn cluster(&self, plan: &Plan) -> Result<Cluster, Stop> {
         let needed = plan.hooks().ok_or_else(|| {
             let why = "hooks cannot perform all of its steps; omit `--on` (or `on:`) to use a local cluster";
-            Stop::NotHere(format!("this drill cannot run on an existing cluster: {why}"))
+            Stop::Unavailable(format!("this drill cannot run on an existing cluster: {why}"))
         })?;
         let missing: Vec<&str> =
             needed.into_iter().filter(|hook| !self.hooks.contains_key(hook)).map(Hook::name).collect();
         if !missing.is_empty() {
-            return Err(Stop::NotHere(format!("this drill needs more hooks: {}", missing.join(", "))));
+            return Err(Stop::Unavailable(format!("this drill needs more hooks: {}", missing.join(", "))));
         }
         let token = match &self.token_file {
-            Some(path) => Some(read_text(path).map_err(Stop::NotHere)?),
+            Some(path) => Some(read_text(path).map_err(Stop::Unavailable)?),
             None => std::env::var(TOKEN).ok(),
         };
         let cluster = Cluster::elsewhere(&self.to, token.map(|token| token.trim().to_owned()));
-        let cluster = cluster.map_err(|error| Stop::NotHere(format!("cannot reach the cluster: {error}")))?;
+        let cluster =
+            cluster.map_err(|error| Stop::Unavailable(format!("cannot reach the cluster: {error}")))?;
         match cluster.nodes.iter().find(|node| !answers(&node.address)) {
             None => Ok(cluster),
-            Some(node) => Err(Stop::NotHere(format!(
+            Some(node) => Err(Stop::Unavailable(format!(
                 "cannot reach node {} at {}; every node must be up and reachable before a drill",
                 node.id, node.address
             ))),
@@ -183,7 +184,7 @@ impl Hooks {
 
     fn command(&self, hook: Hook, target: &Target) -> Result<(), Stop> {
         let Some(text) = self.commands.get(&hook) else {
-            return Err(Stop::NotHere(format!("the hook `{}` is not defined", hook.name())));
+            return Err(Stop::Unavailable(format!("the hook `{}` is not defined", hook.name())));
         };
         let mut command = Command::new("timeout");
         command.args(["--kill-after", GRACE, HOOK_TIMEOUT, "sh", "-c", text]);
@@ -204,14 +205,14 @@ impl Hooks {
             }
         }
         let ended =
-            command.status().map_err(|error| Stop::NotHere(format!("cannot run `timeout`: {error}")))?;
+            command.status().map_err(|error| Stop::Unavailable(format!("cannot run `timeout`: {error}")))?;
         match (ended.code(), target) {
             (Some(0), Target::Node(node)) => wait_for_effect(hook, node),
             (Some(0), Target::Link(..)) => Ok(()),
-            (Some(124 | 137), _) => Err(Stop::NotHere(format!(
+            (Some(124 | 137), _) => Err(Stop::Unavailable(format!(
                 "`{text}` timed out after {HOOK_TIMEOUT} s; start long-running processes in the background"
             ))),
-            _ => Err(Stop::NotHere(format!("`{text}` failed: {ended}"))),
+            _ => Err(Stop::Unavailable(format!("`{text}` failed: {ended}"))),
         }
     }
 }
@@ -224,7 +225,9 @@ fn wait_for_effect(hook: Hook, (number, address): &Node) -> Result<(), Stop> {
         if Instant::now() > until {
             let how = if wanted { "does not answer" } else { "still answers" };
             let name = hook.name();
-            return Err(Stop::NotHere(format!("after the hook `{name}`, node {number} {how} at {address}")));
+            return Err(Stop::Unavailable(format!(
+                "after the hook `{name}`, node {number} {how} at {address}"
+            )));
         }
         std::thread::sleep(PROBE_TIMEOUT / 10);
     }
@@ -234,7 +237,7 @@ fn wait_for_effect(hook: Hook, (number, address): &Node) -> Result<(), Stop> {
 impl Drop for Hooks {
     fn drop(&mut self) {
         for (hook, target) in std::mem::take(&mut self.open) {
-            if let Err(Stop::NotHere(error) | Stop::Broken(error)) = self.command(hook, &target) {
+            if let Err(Stop::Unavailable(error) | Stop::Broken(error)) = self.command(hook, &target) {
                 say(format_args!("dolomedes-chaos: cannot undo the fault on {target:?}: {error}"));
             }
         }

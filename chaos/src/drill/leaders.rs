@@ -12,7 +12,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::rig::{Event, Events, What};
+use super::rig::{Event, EventKind, Events};
 
 /// How often each member is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -85,7 +85,7 @@ fn note(status: &v1::StatusReply, begun: Instant, groups: &Groups, events: &Even
 
 impl GroupView {
     /// Merges one member's view and returns the resulting events.
-    fn merge(&mut self, seen: &v1::Group) -> [Option<(What, String)>; 2] {
+    fn merge(&mut self, seen: &v1::Group) -> [Option<(EventKind, String)>; 2] {
         let v1::Group { group, term, leader, .. } = *seen;
         if self.term == 0 {
             *self = Self { term, leader, led: leader != 0 };
@@ -101,8 +101,8 @@ impl GroupView {
             (self.leader, self.led) = (leader, true);
         }
         [
-            newer.then(|| (What::Election, format!("group {group} starts an election"))),
-            another.then(|| (What::Leader, format!("node {leader} leads group {group}"))),
+            newer.then(|| (EventKind::Election, format!("group {group} starts an election"))),
+            another.then(|| (EventKind::Leader, format!("node {leader} leads group {group}"))),
         ]
     }
 }

@@ -21,7 +21,7 @@ use dolomedes_netproto::wire::{
 pub(super) use storm::Storm;
 use tokio::task::JoinSet;
 
-use super::rig::{Event, Events, What};
+use super::rig::{Event, EventKind, Events};
 use crate::{
     history::{
         Micros, Span,
@@ -109,7 +109,7 @@ impl Shared {
     fn is_indeterminate(&self, error: &ClientError) -> bool {
         if let ClientError::NoAnswer { last, .. } = error {
             let text = format!("a client timed out; last error: {last}");
-            let event = Event { at: self.now(), what: What::Seen, text };
+            let event = Event { at: self.now(), what: EventKind::Seen, text };
             self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);
         }
         matches!(error, ClientError::NoAnswer { .. } | ClientError::Unknown(_))

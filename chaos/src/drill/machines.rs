@@ -13,7 +13,7 @@ use std::{
 };
 
 use dolomedes_tests::{
-    cluster::{Cluster, PATIENCE, node_command},
+    cluster::{Cluster, TIMEOUT, node_command},
     process::{Finished, Process},
     say,
     wait::within,
@@ -54,7 +54,7 @@ pub(super) struct Machines {
 }
 
 fn unsupported(error: impl ToString) -> Stop {
-    Stop::NotHere(error.to_string())
+    Stop::Unavailable(error.to_string())
 }
 
 impl Machines {
@@ -137,7 +137,7 @@ impl Machines {
         self.stop_injectors(node);
         // A frozen node must resume to learn of its removal.
         process.signal("CONT");
-        let ended = process.wait(PATIENCE);
+        let ended = process.wait(TIMEOUT);
         match ended.code == Some(1) && ended.stderr.contains(REMOVED) {
             true => Ok(()),
             false => Err(Stop::Broken(format!(
@@ -262,7 +262,7 @@ impl Machines {
     pub(super) fn ended(&mut self, node: u64) -> Result<(), Stop> {
         self.process(node)?;
         let place = self.place(node)?;
-        let finished = self.cluster.take(place).wait(PATIENCE);
+        let finished = self.cluster.take(place).wait(TIMEOUT);
         self.stop_injectors(node);
         let has_no_memory = OUT_OF_MEMORY.iter().any(|said| finished.stderr.contains(said));
         match finished.code == Some(1) || finished.signal == Some(ABORTED) && has_no_memory {
@@ -273,7 +273,7 @@ impl Machines {
 
     /// Starts a node that must exit with an error, and returns its output.
     pub(super) fn refused(&mut self, node: u64) -> Result<Finished, Stop> {
-        let finished = Process::start(node_command(&self.dir(node)?)).wait(PATIENCE);
+        let finished = Process::start(node_command(&self.dir(node)?)).wait(TIMEOUT);
         if finished.code == Some(1) { Ok(finished) } else { Err(Stop::Broken(finished.story())) }
     }
 }
@@ -365,7 +365,7 @@ impl Machines {
         let links = self.links()?;
         let before = links.affected();
         links.change(change);
-        let affected = within(PATIENCE, || if links.affected() > before { Ok(()) } else { Err(()) });
+        let affected = within(TIMEOUT, || if links.affected() > before { Ok(()) } else { Err(()) });
         affected.map_err(|()| unsupported("the network fault affected no traffic"))
     }
 
@@ -374,7 +374,7 @@ impl Machines {
         let links = self.links()?;
         let wanted = links.affected() + chunks;
         links.flip(chunks);
-        let flipped = within(PATIENCE, || {
+        let flipped = within(TIMEOUT, || {
             wanted.checked_sub(links.affected()).filter(|left| *left > 0).map_or(Ok(()), Err)
         });
         flipped.map_err(|left| {

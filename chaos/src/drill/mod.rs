@@ -52,7 +52,7 @@ const MOUNTS: &str = "DOLOMEDES_CHAOS_MOUNTS";
 #[derive(Debug)]
 enum Stop {
     /// A step is not possible on this machine or cluster. The verdict is `unknown`.
-    NotHere(String),
+    Unavailable(String),
     /// The cluster misbehaved. The verdict is `broken`.
     Broken(String),
 }
@@ -76,7 +76,7 @@ impl Plan {
             }
             // No fault was injected yet, so the failure says nothing about recovery.
             Err(Stop::Broken(text)) if on.is_some() => {
-                Report::new(self, rounds, Err(Stop::NotHere(text)), Timeline::default())
+                Report::new(self, rounds, Err(Stop::Unavailable(text)), Timeline::default())
             }
             Err(stop) => Report::new(self, rounds, Err(stop), Timeline::default()),
         }
@@ -88,7 +88,7 @@ fn caught<T>(work: impl FnOnce() -> Result<T, Stop>) -> Result<T, Stop> {
     let ended = catch_unwind(AssertUnwindSafe(work))
         .unwrap_or_else(|panic| Err(Stop::Broken(text_of_panic(&*panic))));
     match ended {
-        Err(_) if is_interrupted() => Err(Stop::NotHere("interrupted".to_owned())),
+        Err(_) if is_interrupted() => Err(Stop::Unavailable("interrupted".to_owned())),
         ended => ended,
     }
 }

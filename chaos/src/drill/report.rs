@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{
     Plan, Stop,
     load::Kind,
-    rig::{Event, Outcome, Timeline, What},
+    rig::{Event, EventKind, Outcome, Timeline},
     totals::Count,
 };
 use crate::{
@@ -102,7 +102,7 @@ impl Report {
         };
         let undecided = match ended {
             Ok(outcome) => report.check(outcome),
-            Err(Stop::NotHere(reason)) => {
+            Err(Stop::Unavailable(reason)) => {
                 report.verdict = Verdict::Unknown(reason);
                 CHECKED.iter().map(|(number, _)| *number).collect()
             }
@@ -246,7 +246,7 @@ impl Report {
 /// Measures recovery in the interval from each fault to the next.
 fn gaps(events: &[Event], acknowledged: &[(Micros, Kind)], ended: Micros) -> Vec<Gap> {
     let faults: Vec<Micros> =
-        events.iter().filter(|event| event.what == What::Fault).map(|event| event.at).collect();
+        events.iter().filter(|event| event.what == EventKind::Fault).map(|event| event.at).collect();
     let gap = |(number, &from): (usize, &Micros)| {
         let until = faults.get(number + 1).copied().unwrap_or(ended);
         let longest = |kind| {
@@ -258,7 +258,7 @@ fn gaps(events: &[Event], acknowledged: &[(Micros, Kind)], ended: Micros) -> Vec
             let times = events.iter().filter(|event| event.what == what).map(|event| event.at);
             times.filter(|at| (from..until).contains(at)).min().map(|at| at - from)
         };
-        let (noticed, elected) = (first(What::Election), first(What::Leader));
+        let (noticed, elected) = (first(EventKind::Election), first(EventKind::Leader));
         Gap { noticed, elected, message: longest(Kind::Message), key: longest(Kind::Key) }
     };
     faults.iter().enumerate().map(gap).collect()
@@ -298,7 +298,7 @@ mod tests {
         plan.name = "a<b".to_owned();
         let violations = vec![Violation { promise: "5: late workers change nothing", text: "x".to_owned() }];
         let outcome = Outcome { seen: Default::default(), crawled: None, violations };
-        let events = vec![Event { at: 1_000, what: What::Fault, text: String::new() }];
+        let events = vec![Event { at: 1_000, what: EventKind::Fault, text: String::new() }];
         let report =
             Report::new(&plan, 1, Ok(outcome), Timeline { events, acknowledged: Vec::new(), ended: 9_000 });
 
@@ -320,8 +320,8 @@ mod tests {
     #[test]
     fn a_gap_is_the_longest_silence_after_its_fault() {
         let event = |at, what| Event { at, what, text: String::new() };
-        let (noticed, led) = (event(170, What::Election), event(180, What::Leader));
-        let events = [event(100, What::Fault), noticed, led, event(500, What::Fault)];
+        let (noticed, led) = (event(170, EventKind::Election), event(180, EventKind::Leader));
+        let events = [event(100, EventKind::Fault), noticed, led, event(500, EventKind::Fault)];
         let writes = [90, 110, 300, 310, 600, 620].map(|at| (at, Kind::Message));
         let found = gaps(&events, &writes, 650);
         assert_eq!((found[0].noticed, found[1].noticed), (Some(70), None));

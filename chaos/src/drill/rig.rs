@@ -8,7 +8,7 @@ use std::{
 
 use dolomedes_raft::cluster::group_of;
 use dolomedes_tests::{
-    cluster::{Cluster, Node, PATIENCE},
+    cluster::{Cluster, Node, TIMEOUT},
     say,
     wait::{eventually, is_interrupted, pause},
 };
@@ -37,11 +37,11 @@ pub(super) const QUIET: Duration = Duration::from_secs(2);
 
 /// The kind of a timeline event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum EventKind {
     /// A fault was injected.
     Fault,
     /// A fault ended.
-    Mended,
+    Healed,
     /// A group started an election.
     Election,
     /// A group has a new leader.
@@ -54,7 +54,7 @@ pub(super) enum What {
 #[derive(Clone, Debug)]
 pub(super) struct Event {
     pub(super) at: Micros,
-    pub(super) what: What,
+    pub(super) what: EventKind,
     pub(super) text: String,
 }
 
@@ -100,7 +100,7 @@ pub(super) struct Timeline {
 impl Rig {
     pub(super) fn start(plan: &Plan, seed: u64, external: Option<&ExternalCluster>) -> Result<Self, Stop> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime = runtime.map_err(|error| Stop::NotHere(error.to_string()))?;
+        let runtime = runtime.map_err(|error| Stop::Unavailable(error.to_string()))?;
         let machines = Machines::new(plan, external, runtime.handle())?;
         let cluster = &machines.cluster;
         let voters = external.map(|_| members(cluster));
@@ -135,7 +135,7 @@ impl Rig {
         })
     }
 
-    pub(super) fn note(&self, what: What, text: impl Into<String>) {
+    pub(super) fn note(&self, what: EventKind, text: impl Into<String>) {
         let event = Event { at: self.load.now(), what, text: text.into() };
         say(format_args!("{:>8.2} s  {}", event.at as f64 / 1e6, event.text));
         self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);
@@ -144,7 +144,7 @@ impl Rig {
     /// The time of the last fault.
     pub(super) fn last_fault(&self) -> Micros {
         let events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
-        events.iter().filter(|event| event.what == What::Fault).map(|event| event.at).max().unwrap_or(0)
+        events.iter().filter(|event| event.what == EventKind::Fault).map(|event| event.at).max().unwrap_or(0)
     }
 
     /// Blocks on a future until it completes or the drill is interrupted.
@@ -155,7 +155,7 @@ impl Rig {
     /// Writes `megabytes` MiB, which must succeed unless a disk or resource fault is active.
     pub(super) fn flood(&self, megabytes: u64) -> Result<(), Stop> {
         let written = self.wait_for(self.load.flood(megabytes));
-        self.note(What::Seen, format!("wrote {written} MiB of messages"));
+        self.note(EventKind::Seen, format!("wrote {written} MiB of messages"));
         match written >= megabytes || self.machines.may_fail_writes() {
             true => Ok(()),
             false => Err(Stop::Broken(format!("only {written} of {megabytes} MiB could be written"))),
@@ -177,7 +177,7 @@ impl Rig {
     /// Waits until a new write of each kind is acknowledged.
     pub(super) fn serves(&self) {
         let since = self.load.now();
-        eventually("writes are acknowledged again", PATIENCE, || {
+        eventually("writes are acknowledged again", TIMEOUT, || {
             let acknowledged = self.load.acknowledged();
             let again = |kind| {
                 acknowledged.iter().rev().take_while(|(at, _)| *at > since).any(|(_, one)| *one == kind)
@@ -210,7 +210,7 @@ impl Rig {
     /// The index of the node that leads the busiest queue's group.
     pub(super) fn queue_leader(&self) -> usize {
         let cluster = &self.machines.cluster;
-        let groups = eventually("the cluster answers", PATIENCE, || {
+        let groups = eventually("the cluster answers", TIMEOUT, || {
             let groups = cluster.status()?["groups"].as_array().map(Vec::len);
             groups.ok_or_else(|| "the status lists no groups".to_owned())
         });
@@ -253,7 +253,7 @@ impl Rig {
             say(self.machines.cluster.stories());
             return;
         }
-        if let Err(Stop::NotHere(error) | Stop::Broken(error)) = self.machines.undo_faults() {
+        if let Err(Stop::Unavailable(error) | Stop::Broken(error)) = self.machines.undo_faults() {
             say(format_args!("dolomedes-chaos: cannot undo all faults: {error}"));
         }
         if let Err(left) = self.runtime.block_on(self.load.give_up()) {
@@ -281,7 +281,7 @@ fn voters_of(cluster: &Cluster) -> usize {
 
 /// Members of group 0.
 fn members(cluster: &Cluster) -> usize {
-    eventually("the cluster answers", PATIENCE, || {
+    eventually("the cluster answers", TIMEOUT, || {
         let status = cluster.status()?;
         let group =
             status["groups"].as_array().and_then(|groups| groups.iter().find(|group| group["group"] == 0));

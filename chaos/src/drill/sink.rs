@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dolomedes_tests::{
     clickhouse::ClickHouse,
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     process::Process,
     shop::{OPTIONS, Shop},
     site::Site,
@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::{
     Stop,
-    rig::{Rig, What},
+    rig::{EventKind, Rig},
 };
 use crate::invariant::violation;
 
@@ -37,7 +37,9 @@ pub(super) struct SinkCrawl {
 impl Rig {
     pub(super) fn sink_crawl(&mut self, SinkCrawl { pages, items, kills }: SinkCrawl) -> Result<(), Stop> {
         if ClickHouse::program().is_none() || !self.machines.are_local() {
-            return Err(Stop::NotHere("needs clickhouse-server and a cluster on this machine".to_owned()));
+            return Err(Stop::Unavailable(
+                "needs clickhouse-server and a cluster on this machine".to_owned(),
+            ));
         }
         let (mut server, site) = (ClickHouse::start(), Site::start());
         let shop = Shop { pages, items: items.into() };
@@ -56,13 +58,13 @@ impl Rig {
         }
         wait_for_requests(&site, pages);
         Process::start(self.machines.cluster.prepared(&["job", "wait", &name]))
-            .wait(2 * PATIENCE)
+            .wait(2 * TIMEOUT)
             .expect_code(0);
 
         let differences = shop.differences(&server, "drill");
         if differences.is_empty() {
             self.note(
-                What::Seen,
+                EventKind::Seen,
                 format!("ClickHouse has {pages} pages and {} items, each once", pages * shop.items),
             );
         }
@@ -80,11 +82,11 @@ impl Rig {
             self.machines.cluster.nodes.iter().filter(|node| node.runs()).map(|node| node.id).collect();
         let node = fastrand::choice(running).filter(|_| of_node);
         if let Some(server) = &mut server {
-            self.note(What::Fault, format!("ClickHouse is killed after {requests} requests"));
+            self.note(EventKind::Fault, format!("ClickHouse is killed after {requests} requests"));
             server.kill();
         }
         if let Some(node) = node {
-            self.note(What::Fault, format!("node {node} is killed after {requests} requests"));
+            self.note(EventKind::Fault, format!("node {node} is killed after {requests} requests"));
             self.machines.kill(node)?;
         }
         pause(Duration::from_millis(fastrand::u64(..MAX_OUTAGE_MS)));
@@ -92,7 +94,7 @@ impl Rig {
         if let Some(server) = server {
             server.restart();
         }
-        self.note(What::Mended, "everything runs again");
+        self.note(EventKind::Healed, "everything runs again");
         Ok(())
     }
 }
@@ -101,7 +103,7 @@ impl Rig {
 fn wait_for_requests(site: &Site, wanted: usize) {
     let mut seen = site.log().len();
     while seen < wanted {
-        seen = eventually("the crawl goes on", PATIENCE, || {
+        seen = eventually("the crawl goes on", TIMEOUT, || {
             Some(site.log().len()).filter(|now| *now > seen).ok_or(seen)
         });
     }

@@ -9,7 +9,7 @@ use super::{
     disk::Disk,
     machines::{Limit, Machines},
     plan::{CLIENTS, Expected, Selector, Step, Storm, StormKind},
-    rig::{Rig, What},
+    rig::{EventKind, Rig},
 };
 
 /// (Source, destination) pairs. `None` stands for clients.
@@ -35,8 +35,9 @@ impl Rig {
                     let free =
                         |node: &&Node| node.runs() && voters.contains(&node.id) && !found.contains(&node.id);
                     let follower = behind.into_iter().find(free);
-                    found
-                        .push(follower.ok_or_else(|| Stop::NotHere("no follower is running".to_owned()))?.id);
+                    found.push(
+                        follower.ok_or_else(|| Stop::Unavailable("no follower is running".to_owned()))?.id,
+                    );
                 }
                 "any" => {
                     let up: Vec<u64> = nodes.iter().filter(|node| node.runs()).map(|node| node.id).collect();
@@ -52,7 +53,7 @@ impl Rig {
             }
         }
         if found.is_empty() {
-            return Err(Stop::NotHere(format!("`{}` matches no node", who.words().join(", "))));
+            return Err(Stop::Unavailable(format!("`{}` matches no node", who.words().join(", "))));
         }
         self.it.clone_from(&found);
         Ok(found)
@@ -62,18 +63,18 @@ impl Rig {
     fn each(
         &mut self,
         who: &Selector,
-        what: What,
+        what: EventKind,
         text: &str,
         act: fn(&mut Machines, u64) -> Result<(), Stop>,
     ) -> Result<(), Stop> {
         let nodes = self.who(who)?;
         let names: Vec<String> = nodes.iter().map(u64::to_string).collect();
         let text = format!("node {} {text}", names.join(", "));
-        if what == What::Fault {
+        if what == EventKind::Fault {
             self.note(what, &text);
         }
         nodes.into_iter().try_for_each(|node| act(&mut self.machines, node))?;
-        if what != What::Fault {
+        if what != EventKind::Fault {
             self.note(what, &text);
         }
         Ok(())
@@ -107,7 +108,7 @@ impl Rig {
         let told: Vec<String> =
             pairs.iter().map(|(from, to)| format!("{} {arrow} {}", name(*from), name(*to))).collect();
         let between = if back { "between" } else { "from" };
-        self.note(What::Fault, format!("traffic is blocked {between} {}", told.join(", ")));
+        self.note(EventKind::Fault, format!("traffic is blocked {between} {}", told.join(", ")));
         let contrary = pairs.iter().filter(|_| back).map(|(from, to)| (*to, *from));
         let all: Pairs = pairs.iter().copied().chain(contrary).collect();
         self.machines.cut(&all)
@@ -120,7 +121,7 @@ impl Rig {
             StormKind::DeadLetters => "dead letters are redriven",
             StormKind::Abandoned => "leased messages are abandoned",
         };
-        self.note(What::Fault, format!("{} {text}", storm.messages));
+        self.note(EventKind::Fault, format!("{} {text}", storm.messages));
         let unthrottled = prepared.unthrottled.clone();
         let passing = self.runtime.spawn(prepared.pass());
         self.follow(&storm.meanwhile)?;
@@ -133,15 +134,15 @@ impl Rig {
                 "all {} messages were consumed before the last fault; raise `messages`",
                 storm.messages
             );
-            return Err(Stop::NotHere(too_few));
+            return Err(Stop::Unavailable(too_few));
         }
         self.found.extend(found);
-        self.note(What::Mended, "the storm's queue has drained");
+        self.note(EventKind::Healed, "the storm's queue has drained");
         Ok(())
     }
 
     fn step(&mut self, step: &Step) -> Result<(), Stop> {
-        use What::{Fault, Mended};
+        use EventKind::{Fault, Healed};
         match step {
             Step::Call(names) => {
                 for (name, who) in names {
@@ -154,7 +155,7 @@ impl Rig {
             Step::LateConsumers(time) => {
                 self.note(Fault, "consumers overrun their leases");
                 self.late(time.0);
-                self.note(Mended, "consumers finish within their leases again");
+                self.note(Healed, "consumers finish within their leases again");
             }
             Step::Flood(megabytes) => self.flood(*megabytes)?,
             Step::Repeat(repeat) => (0..repeat.times).try_for_each(|_| self.follow(&repeat.steps))?,
@@ -167,7 +168,7 @@ impl Rig {
             Step::Expect(Expected::Snapshot) => {
                 for node in self.it.clone() {
                     self.machines.wait_for_snapshot(node)?;
-                    self.note(What::Seen, format!("node {node} has installed a snapshot"));
+                    self.note(EventKind::Seen, format!("node {node} has installed a snapshot"));
                 }
             }
             Step::Expect(Expected::AnotherLeader) => {
@@ -177,11 +178,11 @@ impl Rig {
                     return Err(Stop::Broken(format!("node {leader} is still the leader")));
                 }
             }
-            Step::Ended(who) => self.each(who, What::Seen, "has exited", Machines::ended)?,
+            Step::Ended(who) => self.each(who, EventKind::Seen, "has exited", Machines::ended)?,
             Step::Refused(refused) => {
                 for node in self.who(&refused.node)? {
                     let finished = self.machines.refused(node)?;
-                    self.note(What::Seen, format!("node {node} refuses to start"));
+                    self.note(EventKind::Seen, format!("node {node} refuses to start"));
                     if !finished.stderr.contains(&refused.saying) {
                         let text =
                             format!("the node's error lacks `{}`: {}", refused.saying, finished.story());
@@ -192,12 +193,12 @@ impl Rig {
 
             Step::Kill(who) => self.each(who, Fault, "is killed", Machines::kill)?,
             Step::Stop(who) => self.each(who, Fault, "is stopped with SIGTERM", Machines::stop)?,
-            Step::Start(who) => self.each(who, Mended, "is up again", Machines::start)?,
+            Step::Start(who) => self.each(who, Healed, "is up again", Machines::start)?,
             Step::Upgrade(who) => self.each(who, Fault, "restarts with the new binary", Machines::upgrade)?,
             Step::Freeze(who) => self.each(who, Fault, "is frozen", Machines::freeze)?,
-            Step::Thaw(who) => self.each(who, Mended, "resumes", Machines::thaw)?,
+            Step::Thaw(who) => self.each(who, Healed, "resumes", Machines::thaw)?,
             Step::Starve(who) => self.each(who, Fault, "is throttled to 5% CPU", Machines::starve)?,
-            Step::Feed(who) => self.each(who, Mended, "is no longer throttled", Machines::feed)?,
+            Step::Feed(who) => self.each(who, Healed, "is no longer throttled", Machines::feed)?,
             Step::NoDescriptors(who) => {
                 let act = |machines: &mut Machines, node| machines.limit(node, Limit::Descriptors);
                 self.each(who, Fault, "runs out of file descriptors", act)?;
@@ -211,7 +212,7 @@ impl Rig {
                     self.machines.set_clock(node, clock.off_by.0)?;
                     let text =
                         format!("node {node} will restart with a clock offset of {} s", clock.off_by.0);
-                    self.note(What::Seen, text);
+                    self.note(EventKind::Seen, text);
                 }
             }
 
@@ -237,7 +238,7 @@ impl Rig {
             }
             Step::Heal(()) => {
                 self.machines.heal()?;
-                self.note(Mended, "the network is healed");
+                self.note(Healed, "the network is healed");
             }
 
             Step::CutPower(who) => {
@@ -273,7 +274,7 @@ impl Rig {
                 self.each(who, Fault, "has a stalled disk", act)?;
             }
             Step::MendDisk(who) => {
-                self.each(who, Mended, "has a healthy disk again", Machines::repair_disk)?
+                self.each(who, Healed, "has a healthy disk again", Machines::repair_disk)?
             }
             Step::LoseDisk(who) => {
                 self.each(who, Fault, "has lost its disk", |machines, node| machines.lose_data(node))?;
@@ -295,7 +296,7 @@ impl Rig {
             Step::Join(count) => {
                 for _ in 0..*count {
                     let node = self.machines.join()?;
-                    self.note(Mended, format!("node {node} has joined"));
+                    self.note(Healed, format!("node {node} has joined"));
                 }
             }
             Step::Remove(who) => self.each(who, Fault, "is removed", Machines::remove)?,
@@ -303,7 +304,7 @@ impl Rig {
                 for node in self.who(who)? {
                     let new = self.machines.join()?;
                     self.machines.remove(node)?;
-                    self.note(Mended, format!("node {node} is replaced by {new}"));
+                    self.note(Healed, format!("node {node} is replaced by {new}"));
                 }
             }
         }

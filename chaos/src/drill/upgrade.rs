@@ -1,7 +1,7 @@
 //! What must hold during and after a rolling upgrade.
 
 use dolomedes_tests::{
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     outcome::Records,
     process::Process,
     site::{Reply, Request, Site},
@@ -10,13 +10,13 @@ use dolomedes_tests::{
 
 use super::{
     Stop,
-    rig::{Rig, What},
+    rig::{EventKind, Rig},
 };
 
 impl Rig {
     /// Waits until the cluster version is the newest that every node supports.
     pub(super) fn upgraded(&self) {
-        let version = eventually("the cluster version rises", PATIENCE, || {
+        let version = eventually("the cluster version rises", TIMEOUT, || {
             let status = self.machines.cluster.status()?;
             let nodes = || status["nodes"].as_array().into_iter().flatten();
             let version = status["cluster_version"].as_u64();
@@ -24,7 +24,7 @@ impl Rig {
                 .filter(|version| nodes().all(|node| node["max_cluster_version"] == *version))
                 .ok_or_else(|| format!("{status:#}"))
         });
-        self.note(What::Seen, format!("the cluster version is {version}"));
+        self.note(EventKind::Seen, format!("the cluster version is {version}"));
     }
 
     /// Uses queues, registry, checkpoints, locks and jobs through the old release's command line.
@@ -49,7 +49,7 @@ impl Rig {
             (&["job", "export", name, "--out", &out.display().to_string()], ""),
         ];
         for (args, expected) in commands {
-            let finished = Process::start(self.machines.original_client(args)).wait(PATIENCE);
+            let finished = Process::start(self.machines.original_client(args)).wait(TIMEOUT);
             if finished.code != Some(0) || !finished.stdout.contains(expected) {
                 return Err(Stop::Broken(format!(
                     "the old `{}` failed: {}",
@@ -62,7 +62,7 @@ impl Rig {
         if !pages.iter().eq(&urls) {
             return Err(Stop::Broken(format!("the old client exported {pages:?} instead of {urls:?}")));
         }
-        self.note(What::Seen, "the old command line works");
+        self.note(EventKind::Seen, "the old command line works");
         Ok(())
     }
 }

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use dolomedes::{
-    crawl::{LEASE_TTL_MS, Window, WindowLimits},
-    politeness::PaceRules,
+    crawl::{HostScheduler, LEASE_TTL_MS, SchedulerLimits},
+    politeness::PolitenessRules,
 };
 use dolomedes_raft::command::{Attached, Command, QueueConfig, QueueId, QueueState, Reply};
 
@@ -42,7 +42,7 @@ impl Node {
         let finished = QueueState::Finished;
         let already_finished = before == Some(finished) && state == Some(finished);
         world.opening = false;
-        let scheduler = Window::new(limits(world));
+        let scheduler = HostScheduler::new(limits(world));
         let crawler = Crawler::new(&world.context(), queue, &attached, scheduler);
         Ok(Self::new(log, crawler, already_finished))
     }
@@ -117,18 +117,18 @@ fn recover(world: &mut World, log: &mut Log<Option<Waiter>>) -> Result<Attached,
     Ok(attached)
 }
 
-fn limits(world: &World) -> WindowLimits {
+fn limits(world: &World) -> SchedulerLimits {
     let Plan { delay_ms, per_host, concurrency, .. } = world.plan;
-    WindowLimits {
+    SchedulerLimits {
         concurrency,
         robots: true,
         max_crawl_delay_ms: 60_000,
-        pace: PaceRules {
+        pace: PolitenessRules {
             delay_ms,
             per_host,
             breaker_failures: MAX_ATTEMPTS,
             breaker_min_ms: 10_000,
-            ..PaceRules::default()
+            ..PolitenessRules::default()
         },
         give_up_probes: PROBES,
         give_up_robots: MAX_ATTEMPTS,

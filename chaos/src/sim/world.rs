@@ -18,7 +18,7 @@ use crate::{
 /// What clocks show at the start of the world: a day in 2027.
 const EPOCH_MS: u64 = 1_800_000_000_000;
 /// The longest outage.
-const LONGEST_OUTAGE_MS: u64 = 20_000;
+const MAX_OUTAGE_MS: u64 = 20_000;
 /// The longest time that a sync of the crawler's files takes.
 const SYNC_FILES_MS: u64 = 8;
 /// The largest forward clock jump during an outage.
@@ -128,7 +128,7 @@ impl World {
         self.coverage.lost.spooled += lost.spooled;
         self.coverage.lost.delivered += lost.delivered;
         self.trace(&format!("power cut: {lost:?}"));
-        self.now += self.environment.rng.u64(1..=LONGEST_OUTAGE_MS);
+        self.now += self.environment.rng.u64(1..=MAX_OUTAGE_MS);
         let jump = match self.environment.rng.u8(..8) {
             0 => {
                 let forward = self.environment.rng.u64(1..=FORWARD_MS);

@@ -72,7 +72,7 @@ impl Cut {
 /// Undoes the content codings of a stored body, within the same limits as a fetch. Also returns why the result is
 /// incomplete, if it is.
 pub fn decode_body(headers: &HeaderMap, wire: Bytes, limits: Limits) -> (Bytes, Option<Cut>) {
-    let mut intake = Intake::new(headers, limits, false, Some(wire.len() as u64));
+    let mut intake = BodyReceiver::new(headers, limits, false, Some(wire.len() as u64));
     intake.push(wire);
     let taken = intake.finish(None);
     (taken.body, taken.cut)
@@ -80,7 +80,7 @@ pub fn decode_body(headers: &HeaderMap, wire: Bytes, limits: Limits) -> (Bytes, 
 
 /// A body taken in.
 #[derive(Debug)]
-pub(super) struct Taken {
+pub(super) struct ReceivedBody {
     pub(super) body: Bytes,
     pub(super) wire: Option<Bytes>,
     pub(super) wire_bytes: u64,
@@ -89,14 +89,14 @@ pub(super) struct Taken {
 }
 
 /// A body being taken in.
-pub(super) struct Intake {
+pub(super) struct BodyReceiver {
     limits: Limits,
     /// In the order in which they are undone: last applied first.
     decoders: Vec<Decoder>,
     codings: Vec<Coding>,
     out: Vec<u8>,
     /// The bytes as received: the body itself if there is no coding, the copy for archives if it is wanted.
-    wire: Gathered,
+    wire: ChunkBuffer,
     keep_wire: bool,
     wire_bytes: u64,
     /// Bytes that were between two codings.
@@ -108,40 +108,40 @@ pub(super) struct Intake {
 
 /// Chunks put together, without copying if there is but one.
 #[derive(Default)]
-enum Gathered {
+enum ChunkBuffer {
     #[default]
     None,
     One(Bytes),
     Many(BytesMut),
 }
 
-impl Gathered {
+impl ChunkBuffer {
     fn push(&mut self, chunk: Bytes, hint: usize) {
         *self = match std::mem::take(self) {
-            Gathered::None => Gathered::One(chunk),
-            Gathered::One(first) => {
+            ChunkBuffer::None => ChunkBuffer::One(chunk),
+            ChunkBuffer::One(first) => {
                 let mut all = BytesMut::with_capacity(hint.max(first.len() + chunk.len()));
                 all.extend_from_slice(&first);
                 all.extend_from_slice(&chunk);
-                Gathered::Many(all)
+                ChunkBuffer::Many(all)
             }
-            Gathered::Many(mut all) => {
+            ChunkBuffer::Many(mut all) => {
                 all.extend_from_slice(&chunk);
-                Gathered::Many(all)
+                ChunkBuffer::Many(all)
             }
         };
     }
 
     fn into_bytes(self) -> Bytes {
         match self {
-            Gathered::None => Bytes::new(),
-            Gathered::One(bytes) => bytes,
-            Gathered::Many(bytes) => bytes.freeze(),
+            ChunkBuffer::None => Bytes::new(),
+            ChunkBuffer::One(bytes) => bytes,
+            ChunkBuffer::Many(bytes) => bytes.freeze(),
         }
     }
 }
 
-impl Intake {
+impl BodyReceiver {
     /// For a response with these headers; `length` is the length of the body as received, if it is known.
     pub(super) fn new(headers: &HeaderMap, limits: Limits, keep_wire: bool, length: Option<u64>) -> Self {
         let (codings, cut) = match codings(headers) {
@@ -155,7 +155,7 @@ impl Intake {
             decoders: codings.iter().rev().map(|coding| Decoder::new(*coding)).collect(),
             codings,
             out: Vec::new(),
-            wire: Gathered::None,
+            wire: ChunkBuffer::None,
             keep_wire,
             wire_bytes: 0,
             between: 0,
@@ -245,7 +245,7 @@ impl Intake {
     }
 
     /// The body is at its end; `cut` says if that came too early.
-    pub(super) fn finish(mut self, cut: Option<Cut>) -> Taken {
+    pub(super) fn finish(mut self, cut: Option<Cut>) -> ReceivedBody {
         self.cut = self.cut.or(cut);
         if self.cut.is_none() && self.wire_bytes > 0 {
             self.cut = self.flush().err();
@@ -257,7 +257,7 @@ impl Intake {
             (false, true) => (Bytes::from(self.out), Some(wire)),
             (false, false) => (Bytes::from(self.out), None),
         };
-        Taken { body, wire, wire_bytes: self.wire_bytes, codings: self.codings, cut: self.cut }
+        ReceivedBody { body, wire, wire_bytes: self.wire_bytes, codings: self.codings, cut: self.cut }
     }
 
     fn flush(&mut self) -> Result<(), Cut> {

@@ -220,8 +220,8 @@ fn put_field(head: &mut BytesMut, name: &str, value: &[u8]) {
 
 /// A URL for messages: not longer than a line or two.
 pub(super) fn shown(url: &Url) -> std::borrow::Cow<'_, str> {
-    const LONGEST: usize = 200;
-    match url.as_str().char_indices().nth(LONGEST) {
+    const MAX_CHARS: usize = 200;
+    match url.as_str().char_indices().nth(MAX_CHARS) {
         None => url.as_str().into(),
         Some((at, _)) => format!("{}…", &url.as_str()[..at]).into(),
     }

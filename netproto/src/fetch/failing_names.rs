@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// For how long the first failure of a name is remembered.
 const FIRST: Duration = Duration::from_secs(5);
 /// For how long a failure is remembered at most.
-const LONGEST: Duration = Duration::from_secs(5 * 60);
+const MAX_TTL: Duration = Duration::from_secs(5 * 60);
 /// Names remembered; when there are more, the ones that run out first go.
 const CAPACITY: usize = 8192;
 
@@ -35,7 +35,7 @@ impl FailingNames {
     /// Takes down a failure: twice as long as the one before.
     pub(super) fn failed(&mut self, name: &str, message: &str, now: Instant) {
         let term = match self.names.get(name) {
-            Some(failing) => (failing.term * 2).min(LONGEST),
+            Some(failing) => (failing.term * 2).min(MAX_TTL),
             None => FIRST,
         };
         if self.names.len() >= CAPACITY && !self.names.contains_key(name) {
@@ -52,7 +52,7 @@ impl FailingNames {
 
     fn make_room(&mut self, now: Instant) {
         // A name that ran out keeps its term for one more LONGEST, so that doubling goes on at the next failure.
-        self.names.retain(|_, failing| failing.until + LONGEST > now);
+        self.names.retain(|_, failing| failing.until + MAX_TTL > now);
         if self.names.len() < CAPACITY {
             return;
         }

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, Sleep, sleep_until};
 use url::{Host, Url};
 
-use super::body::{Cut, Intake, Limits};
+use super::body::{BodyReceiver, Cut, Limits};
 use super::config::{ConfigError, Deadlines, FetcherConfig, TransportOptions};
 use super::dns::SystemResolver;
 use super::exchange::{self, Fetched, Head, Request};
@@ -314,7 +314,7 @@ impl Fetcher {
         let request_head = keep_wire.then(|| exchange::request_head(&request.method, url, &request.headers));
         let response_head = keep_wire.then(|| exchange::response_head(&parts));
         let http::response::Parts { status, version, headers, .. } = parts;
-        let mut intake = Intake::new(&headers, limits, keep_wire, length);
+        let mut intake = BodyReceiver::new(&headers, limits, keep_wire, length);
         let mut room = Room { places: &self.shared.large_bodies, taken: None };
         let cut = read_body(body, &mut intake, &mut room, &deadlines, started, sleep).await;
         timings.total = started.elapsed();

@@ -9,7 +9,7 @@ use hyper::body::Body as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
-use super::body::{Cut, Intake};
+use super::body::{BodyReceiver, Cut};
 use super::config::Deadlines;
 use super::deadline::{earliest, within};
 use super::failure::{FailureKind, walk};
@@ -56,7 +56,7 @@ impl Chunks for reqwest::Body {
 /// Reads the body to its end or to a cap. `Ok(Some)`: it ended too early or is broken.
 pub(super) async fn read_body(
     mut body: impl Chunks,
-    intake: &mut Intake,
+    intake: &mut BodyReceiver,
     room: &mut Room<'_>,
     deadlines: &Deadlines,
     started: Instant,

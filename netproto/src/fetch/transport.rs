@@ -27,7 +27,7 @@ pub(super) const MAX_HEADER_LIST: u32 = 64 * 1024;
 pub(super) const STREAM_WINDOW: u32 = 256 * 1024;
 const CONNECTION_WINDOW: u32 = 1024 * 1024;
 /// A quiet HTTP/2 connection with requests on it is asked for a sign of life this often, and is given up after this long.
-const PING_EVERY: Duration = Duration::from_secs(20);
+const PING_INTERVAL: Duration = Duration::from_secs(20);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The transport's id, an origin and, for QUIC, the UDP port. Fetchers differ in trust, guard and proxy, so they
@@ -139,7 +139,7 @@ impl Transport {
             .http2_max_header_list_size(MAX_HEADER_LIST)
             .http2_initial_stream_window_size(STREAM_WINDOW)
             .http2_initial_connection_window_size(CONNECTION_WINDOW)
-            .http2_keep_alive_interval(PING_EVERY)
+            .http2_keep_alive_interval(PING_INTERVAL)
             .http2_keep_alive_timeout(PING_TIMEOUT);
         builder = match self.http {
             HttpVersions::Auto => builder,

@@ -6,7 +6,7 @@ use std::time::Duration;
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 
 /// The longest wait: a peer that has come back is found within it.
-const LONGEST_WAIT: Duration = Duration::from_millis(800);
+const MAX_WAIT: Duration = Duration::from_millis(800);
 
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
@@ -21,7 +21,7 @@ impl Backoff {
 
     pub(super) fn failed(&mut self, now: Duration) {
         let doubled = FIRST_WAIT.saturating_mul(1 << self.failures.min(16));
-        self.until = now.saturating_add(doubled.min(LONGEST_WAIT));
+        self.until = now.saturating_add(doubled.min(MAX_WAIT));
         self.failures = self.failures.saturating_add(1);
     }
 

@@ -13,11 +13,11 @@ use tokio::sync::mpsc;
 use tonic::Request;
 
 use super::bounds::{FRAME_OVERHEAD, MAX_FRAME, PROTOCOL_VERSION};
+use super::connection::Line;
 use super::hello::{self, Member};
-use super::line::Line;
 use super::link::{Link, SendError};
 use super::rate::Bucket;
-use super::stream::{self, End, Fate, Outgoing, Requests};
+use super::stream::{self, End, Outgoing, Requests, StreamEnd};
 use super::wire::Frame;
 use super::wire::peer_client::PeerClient as Stub;
 use super::{
@@ -249,7 +249,7 @@ impl Inner {
         let exchange = async {
             let link = line.link().await.map_err(|error| unreachable(to, &error))?;
             sent = true;
-            let fate = Fate::default();
+            let fate = StreamEnd::default();
             let (sender, outgoing) = Outgoing::new(to, Some(opening), &fate);
             let (inbox, frames) = mpsc::channel(STREAM_DEPTH);
             let metadata = line.metadata(self.cluster_version.load(SeqCst));

@@ -163,9 +163,9 @@ pub fn node_uuid(public: &[u8]) -> u128 {
 }
 
 /// A public key that somebody else has the private one of.
-struct Foreign<'a>(&'a [u8]);
+struct RemotePublicKey<'a>(&'a [u8]);
 
-impl PublicKeyData for Foreign<'_> {
+impl PublicKeyData for RemotePublicKey<'_> {
     fn der_bytes(&self) -> &[u8] {
         self.0
     }
@@ -273,7 +273,7 @@ impl ClusterCa {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        Ok(params.signed_by(&Foreign(public), &self.issuer).map_err(making)?.pem())
+        Ok(params.signed_by(&RemotePublicKey(public), &self.issuer).map_err(making)?.pem())
     }
 }
 

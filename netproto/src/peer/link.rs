@@ -81,7 +81,7 @@ impl Link {
                     let connector = TlsConnector::from(Arc::clone(&tls.client));
                     let stream =
                         connector.connect(name, tcp).await.map_err(|error| tls_error(address, &error))?;
-                    let stream = Listening { inner: stream, refusal: refusal.clone() };
+                    let stream = AlertWatcher { inner: stream, refusal: refusal.clone() };
                     Self::handshake(stream, refusal, runtime).await
                 }
             }
@@ -201,12 +201,12 @@ struct Refusal(Arc<OnceLock<String>>);
 
 /// A TLS stream that notes it when the other end says that it does not take this node's certificate. In TLS 1.3 that comes
 /// after the handshake, and HTTP/2 above keeps no more of it than a text.
-struct Listening<S> {
+struct AlertWatcher<S> {
     inner: S,
     refusal: Refusal,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Listening<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for AlertWatcher<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -224,7 +224,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Listening<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Listening<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for AlertWatcher<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.inner).poll_write(cx, buf)
     }

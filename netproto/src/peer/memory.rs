@@ -136,7 +136,7 @@ impl Net {
     /// The network as `node` sees it, until it leaves.
     pub fn transport(&self, node: u64) -> Arc<dyn Transport> {
         let life = self.lock().lives.get(&node).copied().unwrap_or_default();
-        Arc::new(Side { net: self.clone(), node, life })
+        Arc::new(NodeTransport { net: self.clone(), node, life })
     }
 
     fn passes(&self, from: u64, to: u64) -> bool {
@@ -199,13 +199,13 @@ type Frames = mpsc::Sender<Result<Bytes, PeerError>>;
 
 /// The network as one node sees it.
 #[derive(Clone)]
-struct Side {
+struct NodeTransport {
     net: Net,
     node: u64,
     life: u64,
 }
 
-impl Side {
+impl NodeTransport {
     /// Whether the node that this was made for is still there.
     fn is_there(&self) -> Result<(), PeerError> {
         let state = self.net.lock();
@@ -218,13 +218,13 @@ impl Side {
     }
 }
 
-impl fmt::Debug for Side {
+impl fmt::Debug for NodeTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the network of node {}", self.node)
     }
 }
 
-impl Transport for Side {
+impl Transport for NodeTransport {
     fn call(
         &self,
         to: NodeNumber,

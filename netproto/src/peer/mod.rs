@@ -4,14 +4,14 @@
 //! [`PeerClient`] sends, [`service`] answers behind [`serve`] or whatever else accepts connections, and [`identity`] makes the
 //! certificates with which both know each other. [`memory`] is a network without sockets. The protocol is `proto/dolomedes/peer/v1/peer.proto`.
 
+mod admission;
 mod backoff;
 mod bounds;
 mod client;
+mod connection;
 mod frame;
-mod gate;
 mod hello;
 pub mod identity;
-mod line;
 pub(crate) mod link;
 pub mod memory;
 pub(crate) mod pinned;
@@ -29,13 +29,13 @@ mod wire {
     tonic::include_proto!("dolomedes.peer.v1");
 }
 
+pub use admission::{Gate, Membership, PeerConnection};
 pub use bounds::{MAX_CLUSTER_VERSION, MAX_FRAME, PROTOCOL_VERSION};
 pub use client::{PeerClient, SNAPSHOT_RATE};
-pub use gate::{Gate, Membership, PeerConnection};
 pub use hello::Member;
 pub use security::{MutualTls, Security, SecurityError};
 pub use server::serve;
-pub use service::{Answering, Answers, PeerService, service};
+pub use service::{PeerEndpoint, PeerService, ResponseStream, service};
 pub use version::VersionMismatch;
 
 use std::{fmt, future::Future, pin::Pin, time::Duration};
@@ -132,3 +132,11 @@ pub trait Handler: Send + Sync + 'static {
     /// Takes a stream that a peer has opened; must return at once.
     fn accept(&self, from: NodeNumber, opening: Bytes, stream: PeerStream) -> Result<(), String>;
 }
+
+/// The former name of [`PeerEndpoint`].
+#[deprecated(note = "renamed to `PeerEndpoint`")]
+pub type Answering = PeerEndpoint;
+
+/// The former name of [`ResponseStream`].
+#[deprecated(note = "renamed to `ResponseStream`")]
+pub type Answers = ResponseStream;

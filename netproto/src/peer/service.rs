@@ -11,10 +11,10 @@ use tokio::sync::mpsc;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::admission::{Admitted, Gate, Membership};
 use super::bounds::{FRAME_OVERHEAD, MAX_FRAME};
-use super::gate::{Admitted, Gate, Membership};
 use super::hello::{Line, Member};
-use super::stream::{self, End, Fate, Outgoing};
+use super::stream::{self, End, Outgoing, StreamEnd};
 use super::wire::Frame;
 use super::wire::peer_server::{Peer, PeerServer};
 use super::{Handler, Lane, PeerStream, STREAM_DEPTH, Security, frame, verdict};
@@ -23,7 +23,7 @@ use super::{Handler, Lane, PeerStream, STREAM_DEPTH, Security, frame, verdict};
 const OPENING_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The gRPC service `dolomedes.peer.v1.Peer`; goes into [`tonic::service::Routes`] beside others.
-pub type PeerService = InterceptedService<PeerServer<Answering>, Gate>;
+pub type PeerService = InterceptedService<PeerServer<PeerEndpoint>, Gate>;
 
 /// Makes the service that lets `handler` answer the peers of `local`.
 ///
@@ -35,24 +35,25 @@ pub fn service(
     membership: Arc<dyn Membership>,
     handler: Arc<dyn Handler>,
 ) -> PeerService {
-    let server = PeerServer::new(Answering { handler }).max_decoding_message_size(MAX_FRAME + FRAME_OVERHEAD);
+    let server =
+        PeerServer::new(PeerEndpoint { handler }).max_decoding_message_size(MAX_FRAME + FRAME_OVERHEAD);
     InterceptedService::new(server, Gate::new(local, security, membership))
 }
 
 /// The service behind the [`Gate`].
-pub struct Answering {
+pub struct PeerEndpoint {
     handler: Arc<dyn Handler>,
 }
 
-impl fmt::Debug for Answering {
+impl fmt::Debug for PeerEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Answering").finish_non_exhaustive()
     }
 }
 
 #[tonic::async_trait]
-impl Peer for Answering {
-    type StreamStream = Answers;
+impl Peer for PeerEndpoint {
+    type StreamStream = ResponseStream;
 
     async fn call(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let admitted = admitted(&request)?;
@@ -69,7 +70,7 @@ impl Peer for Answering {
         Ok(Response::new(answer))
     }
 
-    async fn stream(&self, request: Request<Streaming<Frame>>) -> Result<Response<Answers>, Status> {
+    async fn stream(&self, request: Request<Streaming<Frame>>) -> Result<Response<ResponseStream>, Status> {
         let admitted = admitted(&request)?;
         if admitted.line != Line::Append {
             return Err(verdict::refused("streams are for the append lane only"));
@@ -82,30 +83,30 @@ impl Peer for Answering {
             opening.ok_or_else(|| verdict::refused("the stream has ended before its first frame"))?;
         let opening = frame::open(opening).map_err(verdict::unusable)?;
 
-        let fate = Fate::default();
+        let fate = StreamEnd::default();
         let (sender, outgoing) = Outgoing::new(admitted.from, None, &fate);
         let (inbox, frames) = mpsc::channel(STREAM_DEPTH);
         let stream = PeerStream { sender, frames };
         self.handler.accept(admitted.from, opening, stream).map_err(|reason| verdict::refused(&reason))?;
         let held = admitted.clone();
         tokio::spawn(stream::pump(incoming, inbox, admitted.from, fate, End::Accepter, held));
-        Ok(Response::new(Answers { outgoing, _admitted: admitted }))
+        Ok(Response::new(ResponseStream { outgoing, _admitted: admitted }))
     }
 }
 
 /// What goes back on a stream; the stream counts for its peer until this has ended, too.
-pub struct Answers {
+pub struct ResponseStream {
     outgoing: Outgoing,
     _admitted: Admitted,
 }
 
-impl fmt::Debug for Answers {
+impl fmt::Debug for ResponseStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Answers").finish_non_exhaustive()
     }
 }
 
-impl Stream for Answers {
+impl Stream for ResponseStream {
     type Item = Result<Frame, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

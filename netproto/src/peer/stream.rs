@@ -20,12 +20,12 @@ const FAREWELL: Duration = Duration::from_secs(1);
 
 /// Who ends a stream tells the other direction here.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Fate {
+pub(super) struct StreamEnd {
     ended: CancellationToken,
     reason: Arc<OnceLock<PeerError>>,
 }
 
-impl Fate {
+impl StreamEnd {
     /// Ends both directions. The first reason counts.
     fn end(&self, reason: Option<PeerError>) {
         if let Some(reason) = reason {
@@ -43,13 +43,17 @@ pub(super) struct Outgoing {
     first: Option<Frame>,
     over: bool,
     queue: mpsc::Receiver<Bytes>,
-    fate: Fate,
+    fate: StreamEnd,
     ended: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
 impl Outgoing {
     /// The stream, and the end that its owner gets.
-    pub(super) fn new(peer: NodeNumber, first: Option<Frame>, fate: &Fate) -> (mpsc::Sender<Bytes>, Self) {
+    pub(super) fn new(
+        peer: NodeNumber,
+        first: Option<Frame>,
+        fate: &StreamEnd,
+    ) -> (mpsc::Sender<Bytes>, Self) {
         let (sender, queue) = mpsc::channel(STREAM_DEPTH);
         let ended = Box::pin(fate.ended.clone().cancelled_owned());
         (sender, Self { peer, first, over: false, queue, fate: fate.clone(), ended })
@@ -121,7 +125,7 @@ pub(super) async fn pump<H: Send>(
     mut incoming: Streaming<Frame>,
     inbox: mpsc::Sender<Result<Bytes, PeerError>>,
     peer: NodeNumber,
-    fate: Fate,
+    fate: StreamEnd,
     end: End,
     held: H,
 ) {

@@ -17,7 +17,7 @@ use tonic::{Code, Response, Status, service::interceptor::InterceptedService, tr
 use super::{
     access::{Access, Credentials},
     dial::{self, DialError},
-    members::{ASK_EVERY, Member, Members},
+    members::{Member, Members, POLL_INTERVAL},
     operations::{Operation, Operations},
     v1::{self, queues_client::QueuesClient},
 };
@@ -32,7 +32,7 @@ const ELECTION_PAUSE: Duration = Duration::from_millis(40);
 /// For so long a member may say nothing, and still be the first to be asked the next time.
 const SILENCE: Duration = Duration::from_millis(250);
 /// Longest pause between two rounds.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// With an answer that was passed on: the address of the member that gave it.
 pub const LEADER: &str = "dolomedes-leader";
 /// Bytes of a message, either way.
@@ -219,8 +219,14 @@ impl Client {
             let mut distrusted = Vec::new();
             for at in members.order(first, all.len()) {
                 let Member { address, connection, far } = &all[at];
-                let mut asked =
-                    Asked { favourite, held, at, all: all.len(), since: Instant::now(), answered: false };
+                let mut asked = CurrentMember {
+                    favourite,
+                    held,
+                    at,
+                    all: all.len(),
+                    since: Instant::now(),
+                    answered: false,
+                };
                 // It would take a second again, in which the others have elected a leader.
                 if electing && failed && all.len() > 1 && far.load(Ordering::Relaxed) {
                     continue;
@@ -263,7 +269,7 @@ impl Client {
                 return Err(self.no_answer(explained.map_or(last, |(_, reason)| reason)));
             }
             sleep(pause).await;
-            pause = (pause * 2).min(if electing { ELECTION_PAUSE } else { LONGEST_PAUSE });
+            pause = (pause * 2).min(if electing { ELECTION_PAUSE } else { MAX_PAUSE });
         }
     }
 
@@ -273,7 +279,7 @@ impl Client {
         let mut coming = std::pin::pin!(coming);
         loop {
             self.keep_in_touch();
-            if let Ok(came) = timeout_at(Instant::now() + ASK_EVERY, coming.as_mut()).await {
+            if let Ok(came) = timeout_at(Instant::now() + POLL_INTERVAL, coming.as_mut()).await {
                 return came;
             }
         }
@@ -311,7 +317,7 @@ impl Client {
         ClientError::NoAnswer { members: members.join(", "), deadline: self.deadline(), last }
     }
 
-    pub(super) async fn queues<Q: OfQueue, T, F>(
+    pub(super) async fn queues<Q: QueueScoped, T, F>(
         &self,
         request: Q,
         call: impl Fn(QueuesClient<Connection>, Q) -> F,
@@ -325,7 +331,7 @@ impl Client {
 }
 
 /// Who is asked at present.
-struct Asked<'a> {
+struct CurrentMember<'a> {
     favourite: &'a AtomicUsize,
     /// What stood there at the beginning.
     held: usize,
@@ -337,7 +343,7 @@ struct Asked<'a> {
 }
 
 /// Also when the caller has waited for long enough: the next call does not have to begin with a member that says nothing.
-impl Drop for Asked<'_> {
+impl Drop for CurrentMember<'_> {
     fn drop(&mut self) {
         if !self.answered && self.since.elapsed() >= SILENCE {
             // Somebody else may have found a better one.
@@ -360,14 +366,14 @@ pub(super) fn is_broken(status: &Status) -> bool {
 }
 
 /// A request about one queue, whose group's leader answers it best.
-pub(super) trait OfQueue: Clone {
+pub(super) trait QueueScoped: Clone {
     /// The queue's name; empty if it is about all.
     fn queue(&self) -> &str;
 }
 
 macro_rules! of_queue {
     ($($request:ident: $field:ident),* $(,)?) => {
-        $(impl OfQueue for v1::$request {
+        $(impl QueueScoped for v1::$request {
             fn queue(&self) -> &str {
                 &self.$field
             }
@@ -393,7 +399,7 @@ of_queue! {
     PurgeRequest: queue,
 }
 
-impl OfQueue for v1::ListQueuesRequest {
+impl QueueScoped for v1::ListQueuesRequest {
     fn queue(&self) -> &str {
         ""
     }

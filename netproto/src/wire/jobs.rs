@@ -16,7 +16,7 @@ use super::{
 /// Bytes of a message: a listing of some thousand jobs, or a piece of a file.
 const MESSAGE_BYTES: usize = 8 << 20;
 /// How long one node may take to say what it does for a job.
-const NODE_PATIENCE: Duration = Duration::from_secs(3);
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Client {
     async fn jobs<Q: Clone, T, F>(
@@ -105,11 +105,11 @@ impl Client {
         let request = JobOnNodeRequest { name: name.to_owned(), node, lines };
         let call = |mut client: JobsClient<Connection>, request| async move {
             let mut request = Request::new(request);
-            request.set_timeout(NODE_PATIENCE);
+            request.set_timeout(NODE_TIMEOUT);
             client.job_on_node(request).await
         };
         // Somebody who is down does not answer a second time either.
-        match tokio::time::timeout(NODE_PATIENCE, self.jobs(request, call)).await {
+        match tokio::time::timeout(NODE_TIMEOUT, self.jobs(request, call)).await {
             Ok(reply) => reply,
             Err(_) => Err(ClientError::Refused(Status::unavailable(format!("node {node} does not answer")))),
         }

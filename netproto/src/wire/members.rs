@@ -17,13 +17,13 @@ use super::{
 };
 
 /// How often a client asks who belongs to the cluster …
-pub(super) const ASK_EVERY: Duration = Duration::from_secs(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// … and at least so long after the last time if somebody did not answer.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the answer may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Members that are known at most.
-const MOST: usize = 64;
+const MAX_MEMBERS: usize = 64;
 
 /// One of them.
 #[derive(Clone, Debug)]
@@ -87,7 +87,7 @@ impl Members {
     /// Whether it is time to ask who belongs to the cluster: that was not asked for long, or somebody did not answer.
     pub(super) fn is_due(&self, failed: bool) -> bool {
         let mut asked = self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        let due = asked.elapsed() >= if failed { ASK_AGAIN } else { ASK_EVERY };
+        let due = asked.elapsed() >= if failed { RETRY_INTERVAL } else { POLL_INTERVAL };
         if due {
             *asked = Instant::now();
         }
@@ -103,7 +103,7 @@ impl Members {
         tokio::spawn(async move {
             // Whoever does not answer is asked again soon enough.
             if let Ok(Ok(status)) =
-                tokio::time::timeout(PATIENCE, cluster.status(StatusRequest::default())).await
+                tokio::time::timeout(TIMEOUT, cluster.status(StatusRequest::default())).await
             {
                 members.learn(status.into_inner());
             }
@@ -119,7 +119,7 @@ impl Members {
         let before = self.all();
         let mut all: Vec<Member> = before.iter().take(self.shared.given).cloned().collect();
         for address in told {
-            if all.len() >= MOST || all.iter().any(|member| member.address == address) {
+            if all.len() >= MAX_MEMBERS || all.iter().any(|member| member.address == address) {
                 continue;
             }
             let known = before.iter().find(|member| member.address == address).cloned();
@@ -163,7 +163,7 @@ mod tests {
     #[tokio::test]
     async fn members_come_and_go_but_for_those_that_were_given() {
         let given = ["a:1".to_owned(), "b:1".to_owned()];
-        let members = Members::new(&given, &Access::Insecure, PATIENCE).unwrap();
+        let members = Members::new(&given, &Access::Insecure, TIMEOUT).unwrap();
         let addresses =
             || members.all().iter().map(|member| member.address.clone()).collect::<Vec<_>>().join(" ");
         members.replace(["b:1", "c:1", "d:1"].map(str::to_owned).into_iter());

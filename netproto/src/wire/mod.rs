@@ -25,7 +25,7 @@ pub use dial::{may_have_happened, node_channel};
 pub use operations::Operation;
 pub use producer::{Producer, ProducerOptions};
 pub use put_stream::PutStream;
-pub use registry::{Told, Watch};
+pub use registry::{Watch, WatchBatch};
 pub use session::{Lock, Session};
 pub use token::{Token, TokenError, TokenKind};
 
@@ -37,3 +37,7 @@ pub mod v1 {
 
 /// All proto files of the API with what they import, for reflection.
 pub const DESCRIPTORS: &[u8] = tonic::include_file_descriptor_set!("dolomedes_v1");
+
+/// The former name of [`WatchBatch`].
+#[deprecated(note = "renamed to `WatchBatch`")]
+pub use self::WatchBatch as Told;

@@ -19,7 +19,7 @@ use super::{
 const MESSAGE_BYTES: usize = 8 << 20;
 
 /// What a watch is told at a time.
-pub trait Told: Sized {
+pub trait WatchBatch: Sized {
     /// One change.
     type Change;
 
@@ -34,7 +34,7 @@ pub trait Told: Sized {
     fn take(self) -> (Vec<Self::Change>, u64);
 }
 
-impl Told for WatchReply {
+impl WatchBatch for WatchReply {
     type Change = Change;
 
     async fn listen(client: &Client, prefix: Bytes, from: u64) -> Result<Streaming<Self>, ClientError> {
@@ -47,7 +47,7 @@ impl Told for WatchReply {
     }
 }
 
-impl Told for WatchCheckpointsReply {
+impl WatchBatch for WatchCheckpointsReply {
     type Change = CheckpointChange;
 
     async fn listen(client: &Client, prefix: Bytes, from: u64) -> Result<Streaming<Self>, ClientError> {
@@ -72,7 +72,7 @@ pub struct Watch<T = WatchReply> {
     stream: Option<Streaming<T>>,
 }
 
-impl<T: Told> Watch<T> {
+impl<T: WatchBatch> Watch<T> {
     /// The next changes. They are told once, however often the watch has to begin anew.
     ///
     /// # Errors

@@ -19,7 +19,7 @@ const FINGERPRINT: usize = 32;
 const CHECKSUM: usize = 4;
 
 /// The longest string that is looked at, in bytes: some more than a token has.
-const LONGEST: usize = 256;
+const MAX_TOKEN_BYTES: usize = 256;
 
 /// What a token is good for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -118,7 +118,7 @@ impl FromStr for Token {
         let found =
             TokenKind::ALL.into_iter().find_map(|kind| Some((kind, text.strip_prefix(kind.prefix())?)));
         let (kind, rest) = found.ok_or(TokenError::Kind)?;
-        if rest.len() > LONGEST || rest.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        if rest.len() > MAX_TOKEN_BYTES || rest.bytes().any(|byte| byte.is_ascii_uppercase()) {
             return Err(TokenError::Damaged);
         }
         let bytes = BASE32_NOPAD.decode(rest.to_ascii_uppercase().as_bytes());

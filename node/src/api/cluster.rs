@@ -12,7 +12,7 @@ use dolomedes_raft::{
         plan::GroupState,
         worker::{self, is_worker},
     },
-    command::{Command, Enrolled, NodeWish, Reply},
+    command::{Command, DesiredState, Enrolled, Reply},
     group::Group,
     machine::read::NodeInfo,
     version,
@@ -20,7 +20,7 @@ use dolomedes_raft::{
 use tonic::{Request, Response, Status};
 
 use super::{Api, Role, read, roles, submit, tokens, unexpected};
-use crate::jobs::{Jobs, recall};
+use crate::jobs::{Jobs, requeue};
 
 pub(super) struct ClusterService {
     pub(super) api: Api,
@@ -156,7 +156,7 @@ impl Cluster for ClusterService {
             if request.exported {
                 return Ok(v1::RemoveNodeReply { recalled: 0 });
             }
-            let recalled = recall(&jobs, request.node).await.map_err(|error| {
+            let recalled = requeue(&jobs, request.node).await.map_err(|error| {
                 Status::unavailable(format!(
                     "node {} is removed, but not all pages that it had are queued again; repeat the call: {error:#}",
                     request.node
@@ -173,11 +173,11 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::DrainNodeReply>, Status> {
         let here = |group: Group, request: v1::DrainNodeRequest| async move {
             let wish = match (request.undo, request.for_good) {
-                (true, _) => NodeWish::Any,
-                (false, false) => NodeWish::Drain,
-                (false, true) => NodeWish::Leave,
+                (true, _) => DesiredState::Any,
+                (false, false) => DesiredState::Drain,
+                (false, true) => DesiredState::Leave,
             };
-            if wish == NodeWish::Leave {
+            if wish == DesiredState::Leave {
                 check_removable(&group, request.node).await?;
             }
             let command = Command::SetNode {
@@ -249,7 +249,7 @@ fn describe_node(info: &NodeInfo, picture: &BTreeMap<u32, GroupState>, silent_ms
         role: role(info.node, picture) as i32,
         version: info.version.clone(),
         silent_ms,
-        draining: info.wish != NodeWish::Any,
+        draining: info.wish != DesiredState::Any,
     }
 }
 

@@ -24,22 +24,22 @@ const HANGS: &str = "the disk of this node does not answer; ask another member";
 
 /// See the module.
 #[derive(Clone)]
-pub(super) struct WhileItAnswers {
+pub(super) struct DiskGuardLayer {
     /// Whether the disk hangs.
     pub(super) hangs: watch::Receiver<bool>,
 }
 
-impl<S> tower::Layer<S> for WhileItAnswers {
-    type Service = Served<S>;
+impl<S> tower::Layer<S> for DiskGuardLayer {
+    type Service = DiskGuard<S>;
 
-    fn layer(&self, inner: S) -> Served<S> {
-        Served { inner, hangs: self.hangs.clone() }
+    fn layer(&self, inner: S) -> DiskGuard<S> {
+        DiskGuard { inner, hangs: self.hangs.clone() }
     }
 }
 
 /// A service on such a disk.
 #[derive(Clone)]
-pub(super) struct Served<S> {
+pub(super) struct DiskGuard<S> {
     inner: S,
     hangs: watch::Receiver<bool>,
 }
@@ -54,7 +54,7 @@ async fn hung(mut hangs: watch::Receiver<bool>) {
     }
 }
 
-impl<S, B, R> tower::Service<http::Request<B>> for Served<S>
+impl<S, B, R> tower::Service<http::Request<B>> for DiskGuard<S>
 where
     S: tower::Service<http::Request<B>, Response = http::Response<R>> + Clone + Send + 'static,
     S::Future: Send,
@@ -84,7 +84,7 @@ where
         Box::pin(async move {
             tokio::select! {
                 biased;
-                answer = inner.call(request) => Ok(answer?.map(|body| Body::new(Answer { body, hung: Some(hung) }))),
+                answer = inner.call(request) => Ok(answer?.map(|body| Body::new(GuardedBody { body, hung: Some(hung) }))),
                 // Nobody knows what comes of it.
                 () = &mut hung => Ok(Status::unknown(HANGS).into_http()),
             }
@@ -93,13 +93,13 @@ where
 }
 
 /// An answer, which may be a stream that lasts for weeks. It ends when the disk hangs.
-struct Answer<R> {
+struct GuardedBody<R> {
     body: R,
     /// `None`: it has ended so.
     hung: Option<Hung>,
 }
 
-impl<R> HttpBody for Answer<R>
+impl<R> HttpBody for GuardedBody<R>
 where
     R: HttpBody<Data = Bytes> + Unpin,
     R::Error: Into<StdError>,
@@ -150,7 +150,7 @@ mod tests {
     #[tokio::test]
     async fn a_stream_ends_with_a_status_that_lets_its_reader_go_on_elsewhere() {
         let (tell, hangs) = watch::channel(false);
-        let mut answer = Answer { body: silent(), hung: Some(Box::pin(hung(hangs))) };
+        let mut answer = GuardedBody { body: silent(), hung: Some(Box::pin(hung(hangs))) };
         assert_eq!(answer.frame().await.unwrap().unwrap().into_data().unwrap(), "first");
         tell.send_replace(true);
         let trailers = answer.frame().await.unwrap().unwrap().into_trailers().unwrap();

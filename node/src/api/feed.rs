@@ -28,14 +28,14 @@ const TAIL_BYTES: usize = 4 << 20;
 type Waiting = HashMap<(SessionId, String), oneshot::Sender<Option<Fence>>>;
 
 /// Somebody's place among those who wait; dropped, it is given up.
-pub(super) struct Place<'a> {
+pub(super) struct Waiter<'a> {
     feeds: &'a Feeds,
     key: (SessionId, String),
     granted: oneshot::Receiver<Option<Fence>>,
 }
 
 /// What somebody who waits for a lock hears.
-pub(super) enum News {
+pub(super) enum LockEvent {
     /// The session was granted the lock, perhaps before this wait began.
     Granted(Fence),
     /// The feed can say no more, and one has to look.
@@ -44,18 +44,18 @@ pub(super) enum News {
     Replaced,
 }
 
-impl Place<'_> {
+impl Waiter<'_> {
     /// What happens first.
-    pub(super) async fn news(&mut self) -> News {
+    pub(super) async fn news(&mut self) -> LockEvent {
         match (&mut self.granted).await {
-            Ok(Some(fence)) => News::Granted(fence),
-            Ok(None) => News::Unknown,
-            Err(_) => News::Replaced,
+            Ok(Some(fence)) => LockEvent::Granted(fence),
+            Ok(None) => LockEvent::Unknown,
+            Err(_) => LockEvent::Replaced,
         }
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         self.granted.close();
         let mut waiting = self.feeds.waiting();
@@ -142,11 +142,11 @@ impl Feeds {
     }
 
     /// Waits for a session's grant of a lock.
-    pub(super) fn grant_of(&self, session: SessionId, lock: &str) -> Place<'_> {
+    pub(super) fn grant_of(&self, session: SessionId, lock: &str) -> Waiter<'_> {
         let (sender, granted) = oneshot::channel();
         let key = (session, lock.to_owned());
         self.waiting().insert(key.clone(), sender);
-        Place { feeds: self, key, granted }
+        Waiter { feeds: self, key, granted }
     }
 
     /// Tells of new revisions.

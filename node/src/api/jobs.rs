@@ -37,9 +37,9 @@ const CHUNK: usize = 256 << 10;
 /// Chunks of an export that wait to be sent.
 const CHUNKS_AHEAD: usize = 4;
 /// How long another node may take to say how it stands with a job.
-const NODE_PATIENCE: Duration = Duration::from_secs(1);
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Lines of a log in one answer at most.
-const MOST_LINES: u32 = 500;
+const MAX_LINES: u32 = 500;
 
 pub(super) struct JobService {
     pub(super) api: Api,
@@ -88,7 +88,7 @@ impl JobService {
         let asked = others.map(|node| async move {
             let request = v1::JobOnNodeRequest { name: job.to_owned(), node, lines: 0 };
             let asking = self.job_on_node(Request::new(request));
-            match tokio::time::timeout(NODE_PATIENCE, asking).await {
+            match tokio::time::timeout(NODE_TIMEOUT, asking).await {
                 Ok(Ok(reply)) => reply.get_ref().stuck,
                 Ok(Err(_)) | Err(_) => true,
             }
@@ -148,7 +148,8 @@ impl JobsApi for JobService {
         let here = |group: Group, request: v1::ShowJobRequest| async move {
             let (info, spec) = find(&group, &request.name).await?;
             let queue = info.id;
-            let blocked = read(&group, move |state| crate::crawl::blocked::stored(state, queue, 0)).await?;
+            let blocked =
+                read(&group, move |state| crate::crawl::status::blocked::stored(state, queue, 0)).await?;
             let breakers = blocked.into_iter().map(|it| v1::OpenBreaker {
                 host: it.host,
                 reason: it.reason,
@@ -209,7 +210,7 @@ impl JobsApi for JobService {
     ) -> Result<Response<v1::JobOnNodeReply>, Status> {
         let jobs = self.jobs.clone();
         let here = |request: v1::JobOnNodeRequest| async move {
-            let found = jobs.on_node(&request.name, request.lines.min(MOST_LINES) as usize);
+            let found = jobs.on_node(&request.name, request.lines.min(MAX_LINES) as usize);
             Ok(v1::JobOnNodeReply {
                 working: found.working,
                 in_flight: found.in_flight,

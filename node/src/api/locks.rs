@@ -14,13 +14,13 @@ use tonic::{Request, Response, Status};
 
 use super::{
     Api,
-    feed::{Feeds, News},
+    feed::{Feeds, LockEvent},
     read, submit, unexpected,
 };
 
 const DEFAULT_TTL_MS: u64 = 10_000;
 /// Longest wait of one Acquire.
-const LONGEST_WAIT: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 
 pub(super) struct LockService {
     pub(super) api: Api,
@@ -117,7 +117,7 @@ pub(super) async fn acquire(
     feeds: &Feeds,
 ) -> Result<v1::AcquireReply, Status> {
     let v1::AcquireRequest { lock, session, wait, wait_ms } = request;
-    let end = Instant::now() + Duration::from_millis(wait_ms).min(LONGEST_WAIT);
+    let end = Instant::now() + Duration::from_millis(wait_ms).min(MAX_WAIT);
     let command = Command::Acquire { lock: lock.clone(), session, wait };
     loop {
         // Known as waiting before the command, so that no grant comes between.
@@ -138,10 +138,10 @@ pub(super) async fn acquire(
             _ = status.wait_for(|status| !status.leads) => {
                 return Err(Status::unavailable("this node leads no more; ask again to go on waiting"));
             }
-            () = tokio::time::sleep_until(end) => News::Unknown,
+            () = tokio::time::sleep_until(end) => LockEvent::Unknown,
         };
         match news {
-            News::Granted(fence) => {
+            LockEvent::Granted(fence) => {
                 // A lagging feed may report an earlier grant, which the session has released since.
                 let current = group
                     .view(|reader, generation| State::new(reader, group.number(), generation).lock(&lock));
@@ -149,13 +149,13 @@ pub(super) async fn acquire(
                     return Ok(v1::AcquireReply { fence, holder: session, in_line: false });
                 }
             }
-            News::Replaced => {
+            LockEvent::Replaced => {
                 return Err(Status::failed_precondition(format!(
                     "another call of session {session} waits for lock `{lock}` now"
                 )));
             }
-            News::Unknown if Instant::now() < end => {}
-            News::Unknown => return Ok(v1::AcquireReply { fence: 0, holder: 0, in_line: true }),
+            LockEvent::Unknown if Instant::now() < end => {}
+            LockEvent::Unknown => return Ok(v1::AcquireReply { fence: 0, holder: 0, in_line: true }),
         }
     }
 }

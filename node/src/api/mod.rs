@@ -1,10 +1,10 @@
 //! The public API over gRPC: what `netproto/proto` describes, carried out by the node that leads the group concerned. A
 //! node that does not lead passes the call on as it is, once.
 
+mod auth;
 mod cluster;
 mod disk;
 mod feed;
-mod gate;
 mod jobs;
 mod locks;
 mod monitor;
@@ -48,19 +48,19 @@ use crate::{
     health::{Monitor, explain_outage},
     jobs::Jobs,
     keys::Authority,
-    snapshot::Taker,
+    snapshot::Snapshotter,
 };
 
 /// Bytes of a message, either way: a put or a grant of 1 MiB, with room for what frames it.
 const MESSAGE_BYTES: usize = 8 << 20;
 /// Marks a call that was passed on: it is not passed on again.
-const PASSED_ON: &str = "dolomedes-passed-on";
+const FORWARDED: &str = "dolomedes-passed-on";
 /// How long a call waits for a leader to be known.
-const LEADER_PATIENCE: Duration = Duration::from_secs(3);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long connecting to the leader may take.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it takes at most until every node has heard of a new one.
-const NEWS_PATIENCE: Duration = Duration::from_secs(1);
+const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the services share.
 #[derive(Clone)]
@@ -80,14 +80,15 @@ pub(crate) struct Api {
 /// If the descriptions of the services cannot be read.
 pub(crate) async fn services(
     node: Arc<ClusterNode>,
-    (jobs, taker, monitor): (Arc<Jobs>, Taker, Monitor),
+    (jobs, taker, monitor): (Arc<Jobs>, Snapshotter, Monitor),
     process: u128,
     security: Security,
     authority: Option<Arc<Authority>>,
     policy: crate::scaling::Policy,
 ) -> anyhow::Result<Routes> {
-    let gate = authority.as_ref().map(|own| Arc::new(gate::Gate::new(node.clone(), *own.fingerprint())));
-    let answering = disk::WhileItAnswers { hangs: node.disk_hangs() };
+    let gate =
+        authority.as_ref().map(|own| Arc::new(auth::Authenticator::new(node.clone(), *own.fingerprint())));
+    let answering = disk::DiskGuardLayer { hangs: node.disk_hangs() };
     let peers = node.peer_service();
     let wakes = Arc::new(queues::Wakes::new(process));
     let api = Api { node, wakes, channels: Arc::default(), security, authority };
@@ -149,7 +150,7 @@ pub(crate) async fn services(
     let routes = routes.add_service(peers);
     let routes = routes.into_axum_router().layer(axum::middleware::from_fn(crate::telemetry::trace_call));
     let routes = match gate {
-        Some(gate) => routes.layer(gate::Gated(gate)),
+        Some(gate) => routes.layer(auth::AuthLayer(gate)),
         None => routes,
     };
     Ok(routes.layer(explaining).layer(answering).into())
@@ -176,14 +177,14 @@ impl Api {
         L: Future<Output = Result<T, Status>>,
         P: Future<Output = Result<Response<T>, Status>>,
     {
-        let leader = tokio::time::timeout(LEADER_PATIENCE, self.node.known_leader(group))
+        let leader = tokio::time::timeout(LEADER_TIMEOUT, self.node.known_leader(group))
             .await
             .map_err(|_| Status::unavailable(format!("group {group} has no leader at present")))?;
         if leader == self.node.number() {
             let own = self.node.group(group).ok_or_else(|| Status::unavailable("this node is stopping"))?;
             return here(own, request.into_inner()).await.map(Response::new);
         }
-        if request.metadata().contains_key(PASSED_ON) {
+        if request.metadata().contains_key(FORWARDED) {
             return Err(Status::unavailable(format!(
                 "node {} does not lead group {group}",
                 self.node.number()
@@ -228,7 +229,7 @@ impl Api {
         }
         let address = self.address_of(node).await;
         let address = address.ok_or_else(|| Status::not_found(format!("there is no node {node}")))?;
-        if request.metadata().contains_key(PASSED_ON) {
+        if request.metadata().contains_key(FORWARDED) {
             return Err(Status::unavailable(format!("this is node {}, not {node}", self.node.number())));
         }
         let (mut metadata, extensions, message) = request.into_parts();
@@ -240,19 +241,19 @@ impl Api {
 
     /// Where a node is reached. One that has just joined is known to the leader first, and here a moment later.
     async fn address_of(&self, node: u64) -> Option<String> {
-        let deadline = Instant::now() + NEWS_PATIENCE;
+        let deadline = Instant::now() + NEWS_TIMEOUT;
         loop {
             let address = self.node.address(node);
             if address.is_some() || Instant::now() > deadline {
                 return address;
             }
-            tokio::time::sleep(NEWS_PATIENCE / 20).await;
+            tokio::time::sleep(NEWS_TIMEOUT / 20).await;
         }
     }
 
     /// Marks a call that is passed on: the caller was let in here, and the other node takes this one's word for it.
     fn vouch(&self, metadata: &mut MetadataMap) {
-        metadata.insert(PASSED_ON, MetadataValue::from(self.node.number()));
+        metadata.insert(FORWARDED, MetadataValue::from(self.node.number()));
         metadata.insert(CALLING_NODE, MetadataValue::from(self.node.number()));
     }
 
@@ -263,7 +264,7 @@ impl Api {
             return Ok(channel.clone());
         }
         let to = Member { cluster: self.node.cluster(), node };
-        let channel = node_channel(address, to, &self.security, CONNECT_PATIENCE)
+        let channel = node_channel(address, to, &self.security, CONNECT_TIMEOUT)
             .ok_or_else(|| Status::internal(format!("`{address}` of node {node} is not an address")))?;
         // As many as there are members.
         channels.insert(node, (address.to_owned(), channel.clone()));

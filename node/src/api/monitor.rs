@@ -6,7 +6,7 @@ use dolomedes_netproto::wire::v1::{self, monitor_client::MonitorClient, monitor_
 use tonic::{Request, Response, Status};
 
 use super::{Api, Role};
-use crate::{crawl::activity, health::Monitor, jobs::Jobs};
+use crate::{crawl::status::activity, health::Monitor, jobs::Jobs};
 
 pub(super) struct MonitorService {
     pub(super) api: Api,

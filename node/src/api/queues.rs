@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 pub(super) use self::wakes::Wakes;
 use self::{
     names::{own_queue, queue_id},
-    rows::MOST_ROWS,
+    rows::MAX_ROWS,
 };
 use super::{Api, MESSAGE_BYTES, read, submit, unexpected};
 
@@ -182,7 +182,7 @@ impl Queues for QueueService {
         let wakes = self.0.wakes.clone();
         let here = |group: Group, request: v1::RedriveRequest| async move {
             let queue = queue_id(&group, &request.queue).await?;
-            let limit = or(request.limit.into(), u64::from(MOST_ROWS)) as u32;
+            let limit = or(request.limit.into(), u64::from(MAX_ROWS)) as u32;
             let command = Command::Redrive { queue, key: request.key, reason: request.reason, limit };
             let reply = submit(&group, command, request.operation).await?;
             let Reply::Redriven(redriven) = reply else { return Err(unexpected(&reply)) };

@@ -20,9 +20,9 @@ use tonic::{Request, Response, Status};
 use super::{Api, feed::Feeds, page, read, submit, unexpected};
 
 /// Keys of one page at most.
-const MOST_KEYS: u32 = 1_000;
+const MAX_KEYS: u32 = 1_000;
 /// Versions of one page at most: each may have 64 KiB and more.
-const MOST_VERSIONS: u32 = 100;
+const MAX_VERSIONS: u32 = 100;
 /// Changes in one message of a watch at most. With values of 64 KiB, they still fit into 4 MiB.
 const CHANGES: usize = 60;
 /// A watch is told how far it has got after so many changes that are not its own.
@@ -58,7 +58,7 @@ impl Registry for RegistryService {
 
     async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListReply>, Status> {
         let here = |group: Group, request: v1::ListRequest| async move {
-            let limit = if request.limit == 0 { MOST_KEYS } else { request.limit.min(MOST_KEYS) };
+            let limit = if request.limit == 0 { MAX_KEYS } else { request.limit.min(MAX_KEYS) };
             read(&group, move |state| {
                 let page = page::fill(limit as usize, |last: Option<&v1::Key>, count| {
                     let after = last.map_or(&request.after, |last| &last.key);
@@ -271,7 +271,7 @@ impl Checkpoints for CheckpointService {
         request: Request<v1::CheckpointHistoryRequest>,
     ) -> Result<Response<v1::CheckpointHistoryReply>, Status> {
         let here = |group: Group, request: v1::CheckpointHistoryRequest| async move {
-            let limit = if request.limit == 0 { MOST_VERSIONS } else { request.limit.min(MOST_VERSIONS) };
+            let limit = if request.limit == 0 { MAX_VERSIONS } else { request.limit.min(MAX_VERSIONS) };
             let page = read(&group, move |state| {
                 page::fill(limit as usize, |last: Option<&v1::CheckpointVersion>, count| {
                     let after = last.map_or(request.after, |last| last.version);

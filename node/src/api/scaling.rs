@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use dolomedes_netproto::wire::v1::{self, scaling_client::ScalingClient, scaling_server::Scaling};
 use dolomedes_raft::{
     cluster::{META, worker::is_worker},
-    command::{NodeWish, QueueState},
+    command::{DesiredState, QueueState},
     group::Group,
     machine::read::QueueInfo,
 };
@@ -76,7 +76,7 @@ impl ScalingService {
 
     async fn measure(&self, meta: Group) -> Result<v1::Demand, Status> {
         let mut nodes = read(&meta, |state| state.nodes()).await?;
-        nodes.retain(|node| node.wish == NodeWish::Any && self.api.node.silent(node.node) < MAX_SILENCE);
+        nodes.retain(|node| node.wish == DesiredState::Any && self.api.node.silent(node.node) < MAX_SILENCE);
         let mut jobs = self.running_jobs().await?;
         if !jobs.is_empty() {
             let asked: Vec<_> = nodes.iter().map(|node| self.load_of(node.node)).collect();

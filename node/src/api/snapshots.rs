@@ -6,14 +6,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::{Api, MESSAGE_BYTES, pass_stream_on};
-use crate::snapshot::{Source, Taker};
+use crate::snapshot::{Snapshotter, Source};
 
 /// Pieces on their way through a node that passes them on.
-const PIECES_AHEAD: usize = 2;
+const CHUNKS_AHEAD: usize = 2;
 
 pub(super) struct SnapshotService {
     pub(super) api: Api,
-    pub(super) taker: Taker,
+    pub(super) taker: Snapshotter,
 }
 
 #[tonic::async_trait]
@@ -26,7 +26,7 @@ impl Snapshots for SnapshotService {
         let there = |channel, request| async move {
             let mut client = SnapshotsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
             let stream = client.take(request).await?.into_inner();
-            Ok(Response::new(pass_stream_on(stream, PIECES_AHEAD)))
+            Ok(Response::new(pass_stream_on(stream, CHUNKS_AHEAD)))
         };
         self.api.serve(META, request, here, there).await
     }

@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::process::Command;
 
 use super::{
-    Ending,
+    Exit,
     child::{Running, Supervised},
     outdated,
     signals::Signals,
@@ -41,7 +41,7 @@ pub(super) struct AutoscaleArgs {
     policy: Policy,
 }
 
-pub(super) fn run(args: &AutoscaleArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: &AutoscaleArgs) -> anyhow::Result<Exit> {
     args.policy.check()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -51,13 +51,13 @@ pub(super) fn run(args: &AutoscaleArgs) -> anyhow::Result<Ending> {
         let mut signals = Signals::listen()?;
         tokio::select! {
             failed = control(args) => failed,
-            signal = signals.next() => Ok(Ending::Stopped(signal)),
+            signal = signals.next() => Ok(Exit::Stopped(signal)),
         }
     })
 }
 
 /// Returns only with an error that retrying cannot fix.
-async fn control(args: &AutoscaleArgs) -> anyhow::Result<Ending> {
+async fn control(args: &AutoscaleArgs) -> anyhow::Result<Exit> {
     let (client, clock) = (args.to.client()?, Clock::start());
     let mut demand = client.demand().await.map_err(outdated::explain("autoscale"))?;
     let (mut stabilizer, mut applied, mut pause) = (Stabilizer::new(args.policy), None, INTERVAL);

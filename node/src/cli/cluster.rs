@@ -19,7 +19,7 @@ use self::{
     status::{Report, node_as_json, node_as_text},
 };
 use super::{
-    Ending,
+    Exit,
     to::To,
     token::{self, TokenCommand},
 };
@@ -97,15 +97,15 @@ enum ClusterCommand {
 }
 
 /// Runs the command.
-pub(super) fn run(args: ClusterArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: ClusterArgs) -> anyhow::Result<Exit> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    runtime.block_on(carry_out(args.command))
+    runtime.block_on(execute(args.command))
 }
 
-async fn carry_out(command: ClusterCommand) -> anyhow::Result<Ending> {
+async fn execute(command: ClusterCommand) -> anyhow::Result<Exit> {
     let said = match command {
         ClusterCommand::Status { to, json, local } => {
             let report = Report::fetch(&to.client()?, local).await?;
@@ -153,10 +153,10 @@ async fn carry_out(command: ClusterCommand) -> anyhow::Result<Ending> {
             client.transfer_leader(group, node).await?;
             format!("node {node} leads group {group}")
         }
-        ClusterCommand::Token(command) => token::carry_out(command).await?,
+        ClusterCommand::Token(command) => token::execute(command).await?,
     };
     writeln!(std::io::stdout(), "{said}").context("cannot write to standard output")?;
-    Ok(Ending::Done)
+    Ok(Exit::Done)
 }
 
 /// Has a node that is about to go give its votes and leaderships away, so that no group is without a leader meanwhile. Returns

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use super::{Ending, Usage, progress};
+use super::{Exit, Usage, progress};
 use crate::{
     config::{self, CrawlConfig, CrawlOptions},
     crawl::{self, End, Summary, Watch},
@@ -22,7 +22,7 @@ pub(super) struct CrawlArgs {
 }
 
 /// Runs the command.
-pub(super) fn run(CrawlArgs { options, http }: CrawlArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(CrawlArgs { options, http }: CrawlArgs) -> anyhow::Result<Exit> {
     let config = config::resolve::resolve(options).map_err(Usage)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("crawl")
@@ -35,7 +35,7 @@ pub(super) fn run(CrawlArgs { options, http }: CrawlArgs) -> anyhow::Result<Endi
     ending
 }
 
-async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Result<Ending> {
+async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Result<Exit> {
     let watch = Arc::new(Watch::default());
     let stop = CancellationToken::new();
     let signalled = tokio::spawn(signals(stop.clone(), watch.clone())?);
@@ -58,10 +58,10 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
     let summary = result?;
     print(&summary, output.json, stdout_is_sink)?;
     Ok(match (summary.end, signal) {
-        (End::Stopped, Some(number)) => Ending::Stopped(number),
-        (End::Stopped, None) => Ending::Failed,
-        _ if summary.no_seed_reached() => Ending::Failed,
-        _ => Ending::Done,
+        (End::Stopped, Some(number)) => Exit::Stopped(number),
+        (End::Stopped, None) => Exit::Failed,
+        _ if summary.no_seed_reached() => Exit::Failed,
+        _ => Exit::Done,
     })
 }
 

@@ -14,7 +14,7 @@ use clap::Args;
 use dolomedes_netproto::fetch::{Limits, decode_body};
 use url::Url;
 
-use super::{Ending, Usage};
+use super::{Exit, Usage};
 use crate::{
     archive::{Capture, MAX_BODY, Reader},
     extract::ContentType,
@@ -26,7 +26,7 @@ const MAX_PENDING: usize = 256;
 const MAX_PENDING_BYTES: usize = 32 << 20;
 /// Revisit records that wait for one further pass over the files.
 const MAX_REVISITS: usize = 50_000;
-const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 pub(super) struct ExtractArgs {
@@ -42,7 +42,7 @@ pub(super) struct ExtractArgs {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Exit> {
     let version = Arc::new(RuleVersion::load(&args.rules).map_err(Usage)?);
     let mut health = Health::default();
     health.set_rules(version.rules.names());
@@ -50,7 +50,7 @@ pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Ending> {
     let mut run = Run { version, health, out, pending: VecDeque::new(), pages: 0, reported: Instant::now() };
     let complete = match run.all(&args.files) {
         // The reader has seen enough, as with `| head`.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Ending::Done),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Exit::Done),
         other => other.context("cannot write to standard output")?,
     };
     run.health.review().iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -62,7 +62,7 @@ pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Ending> {
     } else {
         run.health.counts().iter().for_each(|(name, counts)| eprintln!("{}", items::describe(name, counts)));
     }
-    Ok(if complete { Ending::Done } else { Ending::Failed })
+    Ok(if complete { Exit::Done } else { Exit::Failed })
 }
 
 struct Run {
@@ -161,7 +161,7 @@ impl Run {
             output.rest.notes.iter().for_each(|note| eprintln!("warning: {url}: {note}"));
             self.health.count(&output.rest.counts).iter().for_each(|warning| eprintln!("warning: {warning}"));
             self.pages += 1;
-            if self.reported.elapsed() >= PROGRESS_EVERY {
+            if self.reported.elapsed() >= PROGRESS_INTERVAL {
                 self.reported = Instant::now();
                 eprintln!("{} pages", self.pages);
             }

@@ -8,11 +8,11 @@ use dolomedes_netproto::fetch::{FetchFailure, Fetched, Timings};
 use serde_json::{Value, json};
 use url::Url;
 
-use super::{Ending, Usage};
+use super::{Exit, Usage};
 use crate::{
     clock::Clock,
     config::{self, NetworkOptions, resolve::NetworkConfig},
-    crawl::{Hsts, MAX_HOPS, Meaning, Requester, meaning},
+    crawl::{Hsts, MAX_HOPS, Requester, ResponseClass, classify},
     record::{blake3_digest, millis},
     robots::VerdictKind,
     url::host_key::host_key,
@@ -33,7 +33,7 @@ pub(super) struct FetchArgs {
 }
 
 /// Runs the command.
-pub(super) fn run(args: FetchArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: FetchArgs) -> anyhow::Result<Exit> {
     let url = config::resolve::seed(&args.url).map_err(Usage)?;
     let network = config::resolve::network(&args.network).map_err(Usage)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -42,7 +42,7 @@ pub(super) fn run(args: FetchArgs) -> anyhow::Result<Ending> {
         hop.note.is_none() && hop.exchange.as_ref().is_ok_and(|response| !response.status.is_server_error())
     });
     print(&hops, &args).context("cannot write to standard output")?;
-    Ok(if good { Ending::Done } else { Ending::Failed })
+    Ok(if good { Exit::Done } else { Exit::Failed })
 }
 
 /// The successful response at the end of a URL's redirects, with its own URL.
@@ -98,10 +98,13 @@ async fn fetch(mut url: Url, network: &NetworkConfig, with_robots: bool) -> anyh
         if let Ok(response) = &exchange {
             hsts.learn(&url, &response.headers, clock.now_ms());
         }
-        let next = match meaning(&url, &exchange) {
-            Meaning::Redirect(target) => Ok(Some(hsts.upgrade(target, clock.now_ms()))),
-            Meaning::BrokenRedirect(word) => Err(word),
-            Meaning::Page | Meaning::Incomplete | Meaning::Retry(_) | Meaning::Failed(_) => Ok(None),
+        let next = match classify(&url, &exchange) {
+            ResponseClass::Redirect(target) => Ok(Some(hsts.upgrade(target, clock.now_ms()))),
+            ResponseClass::BrokenRedirect(word) => Err(word),
+            ResponseClass::Page
+            | ResponseClass::Incomplete
+            | ResponseClass::Retry(_)
+            | ResponseClass::Failed(_) => Ok(None),
         };
         hops.push(Hop { url: url.clone(), robots, exchange, note: None });
         let end = match next {

@@ -5,7 +5,7 @@ use std::{io::Write as _, path::PathBuf};
 use anyhow::Context as _;
 use clap::{CommandFactory as _, Subcommand};
 
-use super::{Cli, Ending};
+use super::{Cli, Exit};
 
 #[derive(Subcommand)]
 pub(super) enum Generate {
@@ -21,7 +21,7 @@ pub(super) enum Generate {
     },
 }
 
-pub(super) fn run(what: Generate) -> anyhow::Result<Ending> {
+pub(super) fn run(what: Generate) -> anyhow::Result<Exit> {
     match what {
         Generate::Completions { shell } => {
             // The generator panics if its writer fails.
@@ -33,5 +33,5 @@ pub(super) fn run(what: Generate) -> anyhow::Result<Ending> {
             .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
             .with_context(|| format!("cannot write man pages to `{}`", dir.display()))?,
     }
-    Ok(Ending::Done)
+    Ok(Exit::Done)
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::process::Command;
 
 use super::{
-    Ending, Usage,
+    Exit, Usage,
     child::{Running, STOP_TIMEOUT, Supervised, code},
     signals::Signals,
     to::To,
@@ -62,7 +62,7 @@ enum LockCommand {
 }
 
 /// Runs the command.
-pub(super) fn run(args: LockArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: LockArgs) -> anyhow::Result<Exit> {
     // Two threads, so that blocking work cannot delay keepalives.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -74,7 +74,7 @@ pub(super) fn run(args: LockArgs) -> anyhow::Result<Ending> {
     ending
 }
 
-async fn execute(command: LockCommand) -> anyhow::Result<Ending> {
+async fn execute(command: LockCommand) -> anyhow::Result<Exit> {
     match command {
         LockCommand::Show { to, name, json } => {
             let lock = to.client()?.describe_lock(&name).await?;
@@ -94,7 +94,7 @@ async fn execute(command: LockCommand) -> anyhow::Result<Ending> {
                 ),
             };
             writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
-            Ok(Ending::Done)
+            Ok(Exit::Done)
         }
         LockCommand::Run { to, wait, ttl, name, command } => {
             ensure!(
@@ -108,7 +108,7 @@ async fn execute(command: LockCommand) -> anyhow::Result<Ending> {
             let lock = lock.with_context(|| format!("timed out after {wait} s waiting for lock `{name}`; raise --wait, or see its holder with `lock show`"))?;
             let ending = run_under(&lock, &name, &command).await;
             // Release the lock unless it was lost, so that waiters need not wait for the TTL.
-            if !matches!(ending, Ok(Ending::Failed)) {
+            if !matches!(ending, Ok(Exit::Failed)) {
                 let _ = lock.release().await;
                 let _ = client.close_session(session.number()).await;
             }
@@ -117,7 +117,7 @@ async fn execute(command: LockCommand) -> anyhow::Result<Ending> {
     }
 }
 
-async fn run_under(lock: &Lock, name: &str, words: &[OsString]) -> anyhow::Result<Ending> {
+async fn run_under(lock: &Lock, name: &str, words: &[OsString]) -> anyhow::Result<Exit> {
     let (program, args) = words.split_first().context("expected a command after `--`")?;
     let mut command = Command::new(program);
     command.args(args).env(FENCE, lock.fence().to_string());
@@ -129,9 +129,9 @@ async fn run_under(lock: &Lock, name: &str, words: &[OsString]) -> anyhow::Resul
         () = lock.lost() => {
             eprintln!("dolomedes: lost the lock `{name}`; stopping the command (a longer --ttl tolerates longer outages)");
             child.stop(STOP_TIMEOUT).await?;
-            return Ok(Ending::Failed);
+            return Ok(Exit::Failed);
         }
         _ = signals.next() => child.stop(STOP_TIMEOUT).await?,
     };
-    Ok(Ending::As(code(ended)))
+    Ok(Exit::As(code(ended)))
 }

@@ -98,7 +98,7 @@ enum Command {
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum Exit {
     /// As asked.
     Done,
     /// What was asked for did not come about; said on stderr already.
@@ -148,10 +148,10 @@ pub fn main() -> ExitCode {
         Command::Generate(what) => generate::run(what),
     };
     match result {
-        Ok(Ending::Done) => ExitCode::SUCCESS,
-        Ok(Ending::Failed) => ExitCode::from(1),
-        Ok(Ending::As(code)) => ExitCode::from(code),
-        Ok(Ending::Stopped(signal)) => ExitCode::from(u8::try_from(128 + signal).unwrap_or(1)),
+        Ok(Exit::Done) => ExitCode::SUCCESS,
+        Ok(Exit::Failed) => ExitCode::from(1),
+        Ok(Exit::As(code)) => ExitCode::from(code),
+        Ok(Exit::Stopped(signal)) => ExitCode::from(u8::try_from(128 + signal).unwrap_or(1)),
         Err(error) => {
             telemetry::announce(tracing::Level::ERROR, format_args!("dolomedes: {}", describe(&error)));
             ExitCode::from(if error.is::<Usage>() { 2 } else { 1 })

@@ -1,8 +1,8 @@
 //! `dolomedes node`: one member of a cluster, from its data directory to its last word. Who it is and how it comes to be
 //! a member is in `seat`.
 
+mod bootstrap;
 mod config;
-mod seat;
 mod worker;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -11,16 +11,16 @@ use anyhow::Context as _;
 use clap::Args;
 use dolomedes_netproto::peer;
 use dolomedes_raft::{
-    cluster::{ClusterNode, ClusterOptions, SecretKeeper, plan::PlanRules},
+    cluster::{ClusterNode, ClusterOptions, SecretStore, plan::PlanRules},
     group::GroupOptions,
 };
 use dolomedes_storage::rocks::RocksOptions;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use self::bootstrap::{StartupConfig, is_address, prepare};
 pub(super) use self::config::arguments;
-use self::seat::{Taken, is_address, take_seat};
-use super::{Ending, Usage, time::time};
+use super::{Exit, Usage, time::time};
 use crate::{
     api,
     clock::Clock,
@@ -28,12 +28,12 @@ use crate::{
     jobs::Jobs,
     keys::random,
     scaling,
-    snapshot::{Place, Taker, schedule},
+    snapshot::{SnapshotStore, Snapshotter, schedule},
     web,
 };
 
 /// Most groups beside group 0: each costs timers and threads' time on every node.
-const MOST_GROUPS: u32 = 64;
+const MAX_GROUPS: u32 = 64;
 /// How far all other threads stand back behind those of consensus, as `nice` counts: with every processor busy, everybody waits
 /// for what they do.
 const STAND_BACK: i32 = 10;
@@ -99,12 +99,12 @@ impl NodeArgs {
 }
 
 /// Runs the command.
-pub(super) fn run(args: NodeArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
     if let Some(voters) = args.voters.filter(|voters| !matches!(voters, 1 | 3 | 5)) {
         return Err(Usage(anyhow::anyhow!("--voters {voters}: expected 1, 3 or 5")).into());
     }
-    if let Some(groups) = args.groups.filter(|groups| !(1..=MOST_GROUPS).contains(groups)) {
-        return Err(Usage(anyhow::anyhow!("--groups {groups}: expected 1 to {MOST_GROUPS}")).into());
+    if let Some(groups) = args.groups.filter(|groups| !(1..=MAX_GROUPS).contains(groups)) {
+        return Err(Usage(anyhow::anyhow!("--groups {groups}: expected 1 to {MAX_GROUPS}")).into());
     }
     for (flag, address) in [("--listen", &args.listen), ("--advertise", &args.advertise)] {
         if let Some(address) = address.as_ref().filter(|address| !is_address(address)) {
@@ -132,13 +132,14 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Ending> {
     ending
 }
 
-async fn serve(mut args: NodeArgs) -> anyhow::Result<Ending> {
+async fn serve(mut args: NodeArgs) -> anyhow::Result<Exit> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
-    let place = args.snapshots.as_deref().map(|place| Place::open(place, true)).transpose()?;
+    let place = args.snapshots.as_deref().map(|place| SnapshotStore::open(place, true)).transpose()?;
     let http = web::Server::start(&args.http).await?;
     let dir = worker::open_directory(&mut args)?;
-    let Taken { seat, listener, start, security, authority, first_access } = take_seat(&args, &dir).await?;
+    let StartupConfig { seat, listener, start, security, authority, first_access } =
+        prepare(&args, &dir).await?;
     let clock = Clock::start();
     if seat.starts == 0 {
         crate::jobs::keep_leftovers(dir.path(), clock.now_ms())
@@ -149,7 +150,7 @@ async fn serve(mut args: NodeArgs) -> anyhow::Result<Ending> {
         group: GroupOptions::default(),
         engine: RocksOptions { niceness: STAND_BACK, ..RocksOptions::default() },
         security: security.clone(),
-        secret: authority.clone().map(|authority| authority as Arc<dyn SecretKeeper>),
+        secret: authority.clone().map(|authority| authority as Arc<dyn SecretStore>),
         first_access,
         plan: PlanRules { voters: seat.voters, ..PlanRules::default() },
         version: args.release(),
@@ -157,7 +158,7 @@ async fn serve(mut args: NodeArgs) -> anyhow::Result<Ending> {
     let advertise = seat.advertise.clone();
     let node = Arc::new(ClusterNode::open(dir, seat, start, options).await?);
     let jobs = Jobs::new(node.clone(), clock);
-    let taker = Taker::new(node.clone());
+    let taker = Snapshotter::new(node.clone());
     let monitor = Monitor::start(node.clone(), security.clone());
     let observers = crate::telemetry::observe_node(&node, monitor.clone());
     let routes = api::services(
@@ -187,11 +188,11 @@ async fn serve(mut args: NodeArgs) -> anyhow::Result<Ending> {
         tokio::spawn(scaling::evict_workers(node.clone(), jobs.clone(), Duration::from_millis(ms)))
     });
     let ending = tokio::select! {
-        _ = interrupt.recv() => Ok(Ending::Stopped(libc::SIGINT)),
-        _ = terminate.recv() => Ok(Ending::Stopped(libc::SIGTERM)),
+        _ = interrupt.recv() => Ok(Exit::Stopped(libc::SIGINT)),
+        _ = terminate.recv() => Ok(Exit::Stopped(libc::SIGTERM)),
         reason = node.failed() => Err(anyhow::anyhow!(reason)),
     };
-    if let Ok(Ending::Stopped(_)) = ending {
+    if let Ok(Exit::Stopped(_)) = ending {
         crate::telemetry::notice!(
             "stopping: finishing pages and transferring leaderships; signal again to stop immediately"
         );

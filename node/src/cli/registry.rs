@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use dolomedes_netproto::wire::v1::{self, condition::Condition::Held, operation::Operation as Op};
 use serde_json::{Value, json};
 
-use super::{Ending, to::To};
+use super::{Exit, to::To};
 
 /// Keys of one page.
 const PAGE: u32 = 100;
@@ -179,12 +179,12 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Runs `dolomedes registry`.
-pub(super) fn run(args: RegistryArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: RegistryArgs) -> anyhow::Result<Exit> {
     block_on(registry(args.command))
 }
 
 /// Runs `dolomedes checkpoint`.
-pub(super) fn run_checkpoint(args: CheckpointArgs) -> anyhow::Result<Ending> {
+pub(super) fn run_checkpoint(args: CheckpointArgs) -> anyhow::Result<Exit> {
     block_on(checkpoint(args.command))
 }
 
@@ -198,7 +198,7 @@ fn key(key: &v1::Key) -> Value {
     })
 }
 
-async fn registry(command: RegistryCommand) -> anyhow::Result<Ending> {
+async fn registry(command: RegistryCommand) -> anyhow::Result<Exit> {
     match command {
         RegistryCommand::Get { to, key: name, json } => {
             let found = to.client()?.get_key(name.clone()).await?;
@@ -249,7 +249,7 @@ async fn registry(command: RegistryCommand) -> anyhow::Result<Ending> {
             }
         }
     }
-    Ok(Ending::Done)
+    Ok(Exit::Done)
 }
 
 /// Makes one change; returns its revision.
@@ -269,7 +269,7 @@ async fn write(to: &To, guard: Guard, key: &str, operation: Op) -> anyhow::Resul
     }
 }
 
-async fn checkpoint(command: CheckpointCommand) -> anyhow::Result<Ending> {
+async fn checkpoint(command: CheckpointCommand) -> anyhow::Result<Exit> {
     match command {
         CheckpointCommand::Get { to, name, json } => {
             let found = to.client()?.get_checkpoint(&name).await?;
@@ -331,5 +331,5 @@ async fn checkpoint(command: CheckpointCommand) -> anyhow::Result<Ending> {
             }
         }
     }
-    Ok(Ending::Done)
+    Ok(Exit::Done)
 }

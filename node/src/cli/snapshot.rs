@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::{Ending, to::To};
+use super::{Exit, to::To};
 use crate::{
     record::rfc3339_ms,
-    snapshot::{Manifest, Place, RestoreOptions, restore, save},
+    snapshot::{Manifest, RestoreOptions, SnapshotStore, restore, save},
 };
 
 #[derive(Args)]
@@ -71,22 +71,22 @@ pub(super) fn keep(text: &str) -> Result<usize, String> {
 }
 
 /// Runs the command.
-pub(super) fn run(args: SnapshotArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: SnapshotArgs) -> anyhow::Result<Exit> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let (said, ending) = runtime.block_on(carry_out(args.command))?;
+    let (said, ending) = runtime.block_on(execute(args.command))?;
     writeln!(std::io::stdout(), "{said}").context("cannot write to standard output")?;
     Ok(ending)
 }
 
-async fn carry_out(command: SnapshotCommand) -> anyhow::Result<(String, Ending)> {
+async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
     Ok(match command {
         SnapshotCommand::Save { to, into, keep, local, json } => {
             let client = to.client()?;
-            let place = Place::open(&into, true)?;
+            let place = SnapshotStore::open(&into, true)?;
             let parts =
                 if local { client.take_local_snapshot().await? } else { client.take_snapshot().await? };
             let saved = save(&place, parts, keep).await?;
@@ -102,10 +102,10 @@ async fn carry_out(command: SnapshotCommand) -> anyhow::Result<(String, Ending)>
                 );
                 saved.name
             };
-            (said, Ending::Done)
+            (said, Exit::Done)
         }
         SnapshotCommand::Restore { name, from, data_dir, options, json } => {
-            let place = Place::open(&from, false)?;
+            let place = SnapshotStore::open(&from, false)?;
             let (name, manifest) = place.choose(&name).await?;
             let restored = restore(&place, name.clone(), manifest, &data_dir, options).await?;
             let (cluster, node) = (format!("{:032x}", restored.cluster), restored.node);
@@ -134,14 +134,14 @@ async fn carry_out(command: SnapshotCommand) -> anyhow::Result<(String, Ending)>
                 let flag = if options.insecure { " --insecure" } else { "" };
                 said + &format!("\nstart it with: dolomedes node --data-dir {dir} --listen HOST:PORT{flag}")
             };
-            (said, Ending::Done)
+            (said, Exit::Done)
         }
-        SnapshotCommand::List { from, json } => list(&Place::open(&from, false)?, json).await?,
+        SnapshotCommand::List { from, json } => list(&SnapshotStore::open(&from, false)?, json).await?,
     })
 }
 
-async fn list(place: &Place, json: bool) -> anyhow::Result<(String, Ending)> {
-    let (mut whole, mut ending) = (Vec::new(), Ending::Done);
+async fn list(place: &SnapshotStore, json: bool) -> anyhow::Result<(String, Exit)> {
+    let (mut whole, mut ending) = (Vec::new(), Exit::Done);
     for found in place.find().await? {
         match found.manifest {
             Some(Ok(manifest)) => whole.push((found.name, manifest)),
@@ -149,7 +149,7 @@ async fn list(place: &Place, json: bool) -> anyhow::Result<(String, Ending)> {
                 eprintln!("dolomedes: {error:#}");
                 // Archived S3 objects answer 403, and are not damaged.
                 if !matches!(error.downcast_ref(), Some(object_store::Error::PermissionDenied { .. })) {
-                    ending = Ending::Failed;
+                    ending = Exit::Failed;
                 }
             }
             None => {}

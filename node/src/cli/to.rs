@@ -11,7 +11,7 @@ use dolomedes_netproto::{
     },
     wire::{Access, Client, ClientOptions, NodeAccess, Token, TokenKind},
 };
-use dolomedes_raft::cluster::Seat;
+use dolomedes_raft::cluster::NodeConfig;
 use dolomedes_storage::directory::DataDir;
 
 use super::Usage;
@@ -78,7 +78,7 @@ impl To {
     pub(super) fn members(&self) -> anyhow::Result<String> {
         match &self.data_dir {
             Some(dir) if self.to.is_empty() => {
-                let seat = Seat::load(dir)?.context("the directory has no node any more")?;
+                let seat = NodeConfig::load(dir)?.context("the directory has no node any more")?;
                 Ok(seat.advertise)
             }
             _ => Ok(self.addresses()?.join(",")),
@@ -121,7 +121,7 @@ impl To {
 
 /// Where the node of a directory on this machine is reached, and what it knows of itself; `None` if it is insecure.
 fn local(dir: &Path) -> anyhow::Result<(String, Option<NodeAccess>)> {
-    let seat = Seat::load(dir)?;
+    let seat = NodeConfig::load(dir)?;
     let (Some(seat), Some(identity)) = (seat, DataDir::look(dir)?) else {
         return Err(Usage(anyhow!("--data-dir `{}`: no node of a cluster has it", dir.display())).into());
     };

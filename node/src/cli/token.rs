@@ -61,7 +61,7 @@ pub(super) enum TokenCommand {
 }
 
 /// Carries a command out; returns what is to be printed.
-pub(super) async fn carry_out(command: TokenCommand) -> anyhow::Result<String> {
+pub(super) async fn execute(command: TokenCommand) -> anyhow::Result<String> {
     match command {
         TokenCommand::Create { to, join, role, ttl, uses, label } => {
             create(&to, join, role, ttl, uses, label).await

@@ -80,7 +80,7 @@ fn known_keys(of: clap::Command) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::options::{JobOptions, OrElseFrom as _};
+    use crate::config::options::{JobOptions, MergeDefaults as _};
 
     #[test]
     fn reads_the_names_of_the_flags() {

@@ -122,7 +122,7 @@ macro_rules! options {
             $($(#[$attr])* pub $name: $type,)*
         }
 
-        impl OrElseFrom for $group {
+        impl MergeDefaults for $group {
             fn or_else_from(self, other: Self) -> Self {
                 Self { $($name: self.$name.or_else_from(other.$name),)* }
             }
@@ -131,24 +131,24 @@ macro_rules! options {
 }
 
 /// How a missing value is recognised and filled in. Lists and switches that are set replace the other ones.
-pub trait OrElseFrom {
+pub trait MergeDefaults {
     /// This value, or `other` where this one is missing.
     fn or_else_from(self, other: Self) -> Self;
 }
 
-impl<T> OrElseFrom for Option<T> {
+impl<T> MergeDefaults for Option<T> {
     fn or_else_from(self, other: Self) -> Self {
         self.or(other)
     }
 }
 
-impl<T> OrElseFrom for Vec<T> {
+impl<T> MergeDefaults for Vec<T> {
     fn or_else_from(self, other: Self) -> Self {
         if self.is_empty() { other } else { self }
     }
 }
 
-impl OrElseFrom for bool {
+impl MergeDefaults for bool {
     fn or_else_from(self, other: Self) -> Self {
         self || other
     }
@@ -433,3 +433,7 @@ options! {
     config: Option<PathBuf>,
     }
 }
+
+/// The former name of [`MergeDefaults`].
+#[deprecated(note = "renamed to `MergeDefaults`")]
+pub use self::MergeDefaults as OrElseFrom;

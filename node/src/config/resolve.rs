@@ -14,7 +14,9 @@ use url::Url;
 
 use super::{
     host_pattern,
-    options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, OrElseFrom as _, PolitenessBy, Switch},
+    options::{
+        CrawlOptions, HttpChoice, JobOptions, MergeDefaults as _, NetworkOptions, PolitenessBy, Switch,
+    },
     redact,
 };
 use crate::url::scope::ScopeKind;

@@ -1,4 +1,4 @@
-//! The crawl loop: the shell around [`super::window`]. One task owns the window and does nothing that takes long; claims,
+//! The crawl loop: the shell around [`super::schedule::scheduler`]. One task owns the window and does nothing that takes long; claims,
 //! renewals and visits run beside it and report back through one bounded channel.
 
 use std::{
@@ -24,18 +24,19 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    finish::{Finished, Settled},
+    commit::finisher::{CommittedBatch, Finished},
+    fetch::{
+        request::RobotsFetched,
+        visit::{Visited, Visitor},
+    },
     frontier::Frontier,
-    request::RobotsFetched,
-    summary::End,
-    visit::{Visited, Visitor},
-    watch::Watch,
-    window::{HostId, Returned, Start, Window},
+    schedule::scheduler::{HostId, HostScheduler, Returned, Start},
+    status::{summary::End, watch::Watch},
 };
 use crate::clock::Clock;
 
 /// How long running requests may go on after a stop was asked for.
-const STOP_PATIENCE_MS: u64 = 3_000;
+const STOP_TIMEOUT_MS: u64 = 3_000;
 /// How often counters are read for watchers, and leases looked through for renewal.
 const HOUSEKEEPING: Duration = Duration::from_millis(500);
 /// Bytes of results that are not finished, from which on nothing more is started.
@@ -51,11 +52,11 @@ enum Event {
     Robots { host: HostId, key: Bytes, fetched: RobotsFetched, sitemaps: Vec<NewMessage> },
     Grouped { host: HostId, group: String },
     RobotsGivenUp { host: HostId },
-    Visited { host: HostId, lease: LeaseRef, work: WorkRef, visited: Box<Visited> },
+    Visited { host: HostId, lease: LeaseRef, work: TaskRef, visited: Box<Visited> },
 }
 
-/// What is left of a [`Work`] once it has been visited.
-struct WorkRef {
+/// What is left of a [`LeasedTask`] once it has been visited.
+struct TaskRef {
     id: dolomedes_raft::command::MessageId,
     attempt: u32,
     /// What was requested for it, if anything.
@@ -91,13 +92,13 @@ impl Sent {
 
 /// Drives one job until it ends or is stopped.
 pub(super) struct Driver {
-    pub window: Window,
+    pub scheduler: HostScheduler,
     pub visitor: Arc<Visitor>,
     pub frontier: Frontier,
     pub queue: QueueId,
     pub consumer: Consumer,
     pub finisher: mpsc::Sender<Finished>,
-    pub settled: mpsc::UnboundedReceiver<anyhow::Result<Settled>>,
+    pub settled: mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>,
     pub watch: Arc<Watch>,
     pub clock: Clock,
     pub stop: CancellationToken,
@@ -160,7 +161,7 @@ impl Driver {
 
 impl Run {
     /// Runs to the end and lets go of everything but what the stages still have to say.
-    async fn run(mut self) -> (anyhow::Result<End>, mpsc::UnboundedReceiver<anyhow::Result<Settled>>) {
+    async fn run(mut self) -> (anyhow::Result<End>, mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>) {
         let ended = self.until_end().await;
         (ended, self.driver.settled)
     }
@@ -198,7 +199,7 @@ impl Run {
 
     fn begin_stop(&mut self) {
         self.stopping_since = Some(self.driver.clock.now_ms());
-        self.driver.window.stop();
+        self.driver.scheduler.stop();
         self.robots.cancel();
     }
 
@@ -214,10 +215,10 @@ impl Run {
                 break;
             }
         }
-        while let Some(returned) = self.driver.window.poll_return(now) {
+        while let Some(returned) = self.driver.scheduler.poll_return(now) {
             self.give_back(returned)?;
         }
-        while let Some((host, key)) = self.driver.window.poll_ungrouped() {
+        while let Some((host, key)) = self.driver.scheduler.poll_ungrouped() {
             let (visitor, events) = (self.driver.visitor.clone(), self.events_in.clone());
             tokio::spawn(async move {
                 let group = visitor.group(&String::from_utf8_lossy(&key)).await;
@@ -225,34 +226,34 @@ impl Run {
             });
         }
         if self.may_start() && !self.driver.watch.control().is_paused() {
-            while let Some(start) = self.driver.window.poll_start(now) {
+            while let Some(start) = self.driver.scheduler.poll_start(now) {
                 self.start(start);
             }
             // A start may have found that a lease is running out.
-            while let Some(returned) = self.driver.window.poll_return(now) {
+            while let Some(returned) = self.driver.scheduler.poll_return(now) {
                 self.give_back(returned)?;
             }
         }
-        if let Some(plan) = self.driver.window.claim_plan(now) {
+        if let Some(plan) = self.driver.scheduler.claim_plan(now) {
             let command = Command::Claim {
                 queue: self.driver.queue,
                 consumer: self.driver.consumer,
                 keys: plan.keys,
                 per_key: plan.per_key,
                 more: plan.more,
-                ttl_ms: self.driver.window.lease_ms(),
+                ttl_ms: self.driver.scheduler.lease_ms(),
             };
             self.ask(command, move |answer| Event::Claimed { answer, asked_at: now });
         }
-        if self.stopping_since.is_some_and(|since| now >= since + STOP_PATIENCE_MS) {
+        if self.stopping_since.is_some_and(|since| now >= since + STOP_TIMEOUT_MS) {
             self.visits.cancel();
         }
         let stats = &self.driver.watch.stats;
-        stats.in_flight.store(self.driver.window.in_flight() as u64, Relaxed);
-        stats.hosts.store(self.driver.window.hosts() as u64, Relaxed);
-        stats.limit.store(self.driver.window.slots() as u64, Relaxed);
-        stats.weight.store(self.driver.window.weight().into(), Relaxed);
-        if let Some(news) = self.driver.window.take_news() {
+        stats.in_flight.store(self.driver.scheduler.in_flight() as u64, Relaxed);
+        stats.hosts.store(self.driver.scheduler.hosts() as u64, Relaxed);
+        stats.limit.store(self.driver.scheduler.slots() as u64, Relaxed);
+        stats.weight.store(self.driver.scheduler.weight().into(), Relaxed);
+        if let Some(news) = self.driver.scheduler.take_change() {
             self.driver.watch.say(&self.driver.visitor.job, now, news.to_string());
         }
         Ok(())
@@ -290,7 +291,7 @@ impl Run {
         let (visits, stopped) = (self.visits.clone(), self.robots.clone());
         match start {
             Start::Robots { host, key, previous, pause_ms } => {
-                let next = self.driver.window.next_work(host).cloned();
+                let next = self.driver.scheduler.next_work(host).cloned();
                 tokio::spawn(async move {
                     let name = String::from_utf8_lossy(&key).into_owned();
                     let pause = Duration::from_millis(pause_ms);
@@ -307,8 +308,8 @@ impl Run {
                 });
             }
             Start::Settle { host, lease, work, reason } => {
-                let revisit = self.driver.window.take_revisit(host, work.id);
-                let left = WorkRef { id: work.id, attempt: work.attempt, url: None, is_probe: false };
+                let revisit = self.driver.scheduler.take_revisit(host, work.id);
+                let left = TaskRef { id: work.id, attempt: work.attempt, url: None, is_probe: false };
                 tokio::spawn(async move {
                     let visited = visitor.settle_unvisited(work, revisit, reason);
                     let _ = events
@@ -317,8 +318,8 @@ impl Run {
                 });
             }
             Start::Fetch { host, lease, work, paced } => {
-                let revisit = self.driver.window.take_revisit(host, work.id);
-                let probe = self.driver.window.probe_url(host, &work.url);
+                let revisit = self.driver.scheduler.take_revisit(host, work.id);
+                let probe = self.driver.scheduler.probe_url(host, &work.url);
                 tokio::spawn(async move {
                     let sent = paced.then(|| Sent::new(host, &events));
                     let tell = || {
@@ -336,7 +337,7 @@ impl Run {
                         visited = visit => visited,
                         () = visits.cancelled() => Visited::given_back(),
                     };
-                    let left = WorkRef {
+                    let left = TaskRef {
                         id: work.id,
                         attempt: work.attempt,
                         is_probe: probe.is_some(),
@@ -362,7 +363,7 @@ impl Run {
                     // There may be leases now that nobody here knows of. Attaching anew ends them; what is in hand is
                     // finished first.
                     tracing::info!("the outcome of a claim is unknown; beginning anew");
-                    self.driver.window.handle_claimed(false, None, now);
+                    self.driver.scheduler.handle_claimed(false, None, now);
                     if self.stopping_since.is_none() {
                         self.begin_stop();
                     }
@@ -380,19 +381,19 @@ impl Run {
                     if let Some(note) = &grant.note {
                         self.driver.visitor.requester.restore_cookies(note);
                     }
-                    let unreadable = self.driver.window.handle_grant(grant, asked_at, now);
+                    let unreadable = self.driver.scheduler.handle_grant(grant, asked_at, now);
                     for id in unreadable {
                         self.finish(Finished::dead(lease.clone(), Some(id), "unreadable"))?;
                     }
                 }
-                self.driver.window.handle_claimed(got, claimed.next_due_ms, now);
+                self.driver.scheduler.handle_claimed(got, claimed.next_due_ms, now);
             }
             Event::Looked { info } => {
                 self.looking = false;
                 if let Some(info) = info {
                     self.driver.watch.set_counters(info.counters);
                     let hosts = info.waiting_keys + info.leased_keys;
-                    self.driver.window.rebalance(hosts, self.driver.frontier.crawlers(), now);
+                    self.driver.scheduler.rebalance(hosts, self.driver.frontier.crawlers(), now);
                 }
             }
             Event::Renewed { answer, leases, asked_at } => {
@@ -404,16 +405,16 @@ impl Run {
                     other => bail!("cannot renew leases: unexpected answer {other:?}"),
                 };
                 for (lease, stands) in leases.iter().zip(stand) {
-                    self.driver.window.handle_renewed(lease, stands, asked_at, now);
+                    self.driver.scheduler.handle_renewed(lease, stands, asked_at, now);
                 }
             }
-            Event::Sent { host } => self.driver.window.handle_sent(host, now),
-            Event::Grouped { host, group } => self.driver.window.handle_group(host, group, now),
+            Event::Sent { host } => self.driver.scheduler.handle_sent(host, now),
+            Event::Grouped { host, group } => self.driver.scheduler.handle_group(host, group, now),
             Event::Robots { host, key, fetched, sitemaps } => {
                 if !sitemaps.is_empty() {
                     self.sitemaps.insert(key, sitemaps);
                 }
-                self.driver.window.handle_robots(
+                self.driver.scheduler.handle_robots(
                     host,
                     fetched.verdict,
                     fetched.result,
@@ -421,19 +422,19 @@ impl Run {
                     now,
                 );
             }
-            Event::RobotsGivenUp { host } => self.driver.window.handle_robots_given_up(host, now),
+            Event::RobotsGivenUp { host } => self.driver.scheduler.handle_robots_given_up(host, now),
             Event::Visited { host, lease, work, visited } => {
-                let Driver { window, watch, visitor, .. } = &mut self.driver;
+                let Driver { scheduler, watch, visitor, .. } = &mut self.driver;
                 if let Some(feedback) = visited.feedback {
-                    window.handle_feedback(host, feedback);
+                    scheduler.handle_feedback(host, feedback);
                 }
                 if let Some((url, result)) = work.url.zip(visited.host)
                     && let Some((transition, blocked)) =
-                        window.handle_status(host, url.as_str(), result, work.is_probe, now)
+                        scheduler.handle_status(host, url.as_str(), result, work.is_probe, now)
                 {
                     watch.on_breaker(&visitor.job, transition, blocked, now);
                 }
-                let after = window.handle_result(host, visited.host, now);
+                let after = scheduler.handle_result(host, visited.host, now);
                 self.finish(Finished {
                     lease,
                     id: Some(work.id),
@@ -488,17 +489,17 @@ impl Run {
         }
     }
 
-    fn settle(&mut self, settled: Settled) {
+    fn settle(&mut self, settled: CommittedBatch) {
         let now = self.driver.clock.now_ms();
         self.outstanding -= settled.results;
         self.outstanding_bytes = self.outstanding_bytes.saturating_sub(settled.bytes);
         let mut freed = false;
         for (lease, stands, ready_left) in &settled.leases {
-            self.driver.window.handle_verdict(lease, *stands, *ready_left, now);
+            self.driver.scheduler.handle_verdict(lease, *stands, *ready_left, now);
             freed |= !stands && *ready_left > 0;
         }
         if settled.grew || freed || self.outstanding == 0 {
-            self.driver.window.want_claim(now);
+            self.driver.scheduler.want_claim(now);
         }
     }
 
@@ -506,27 +507,27 @@ impl Run {
     fn keep_house(&mut self, due: Instant) {
         let now = self.driver.clock.now_ms();
         let lag_ms = u64::try_from(due.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let before = self.driver.window.slots();
-        self.driver.window.review(lag_ms, now);
-        let slots = self.driver.window.slots();
+        let before = self.driver.scheduler.slots();
+        self.driver.scheduler.review(lag_ms, now);
+        let slots = self.driver.scheduler.slots();
         if slots != before {
             tracing::debug!(slots, before, lag_ms, "another number of requests at once");
         }
         self.refresh_watch(now);
         if self.driver.watch.control().take_requeued() {
-            self.driver.window.want_claim(now);
+            self.driver.scheduler.want_claim(now);
         }
         if self.renewing || self.stopping_since.is_some() {
             return;
         }
-        let leases = self.driver.window.renew_plan(now);
+        let leases = self.driver.scheduler.renew_plan(now);
         if !leases.is_empty() {
             self.renewing = true;
             let command = Command::Renew {
                 queue: self.driver.queue,
                 consumer: self.driver.consumer,
                 leases: leases.clone(),
-                ttl_ms: self.driver.window.lease_ms(),
+                ttl_ms: self.driver.scheduler.lease_ms(),
             };
             self.ask(command, move |answer| Event::Renewed { answer, leases, asked_at: now });
         }
@@ -545,19 +546,19 @@ impl Run {
             });
         }
         self.driver.watch.expire_blocked(now);
-        self.driver.watch.set_hosts(self.driver.window.describe(now, HOSTS_DESCRIBED));
+        self.driver.watch.set_hosts(self.driver.scheduler.describe(now, HOSTS_DESCRIBED));
     }
 
     fn wake_at(&self) -> Instant {
         let now = self.driver.clock.now_ms();
         // Without any timer, housekeeping wakes the loop.
-        let timer = self.driver.window.next_timeout().filter(|_| !self.driver.watch.control().is_paused());
+        let timer = self.driver.scheduler.next_timeout().filter(|_| !self.driver.watch.control().is_paused());
         let mut at = timer.unwrap_or(now + 60_000);
         if !self.may_start() {
             at = at.max(now + 1);
         }
         if let Some(since) = self.stopping_since {
-            at = at.min(since + STOP_PATIENCE_MS).max(now + 1);
+            at = at.min(since + STOP_TIMEOUT_MS).max(now + 1);
         }
         Instant::from_std(self.driver.clock.instant(at))
     }
@@ -568,9 +569,9 @@ impl Run {
             return None;
         }
         if self.stopping_since.is_some() {
-            return self.driver.window.holds_nothing().then_some(End::Stopped);
+            return self.driver.scheduler.holds_nothing().then_some(End::Stopped);
         }
-        if !self.driver.window.is_empty() {
+        if !self.driver.scheduler.is_empty() {
             return None;
         }
         match self.state? {

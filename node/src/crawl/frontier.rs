@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 /// First pause before a cluster is asked again, and the longest.
 const PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 /// See the module. Cheap to clone.
 #[derive(Clone)]
@@ -128,7 +128,7 @@ impl Shared {
                 () = tokio::time::sleep(pause) => {}
                 () = self.closing.cancelled() => return Err(SubmitError::Closed),
             }
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_PAUSE);
         }
     }
 }

@@ -1,44 +1,18 @@
 //! A crawl of one job on one node: opens the node and the job, takes up what an earlier run left, drives it to its end.
 //! The walk of a URL through these files is in ARCHITECTURE.md.
 
-pub(crate) mod activity;
-pub(crate) mod blocked;
-mod cause;
+mod commit;
 mod control;
-mod credentials;
-mod deliver;
 mod driver;
-mod extractor;
-mod finish;
+mod fetch;
 mod frontier;
-mod gate;
-mod harvest;
-mod host;
-mod hsts;
-mod judge;
-mod known;
-mod large_sitemaps;
-mod limit;
-mod log;
-mod note;
 mod open;
-mod redirect;
+mod parse;
 mod refresh;
-mod request;
-mod revisit;
-mod rules;
+mod schedule;
 mod seeding;
-mod sender;
-mod share;
-mod stats;
-mod summary;
+pub(crate) mod status;
 mod task;
-#[cfg(test)]
-mod tests;
-mod visit;
-mod watch;
-mod weight;
-mod window;
 
 use std::{
     sync::Arc,
@@ -49,29 +23,38 @@ use anyhow::{Context as _, anyhow};
 use dolomedes_raft::{command::QueueState, embedded::Embedded};
 use tokio_util::sync::CancellationToken;
 
-pub use self::{
-    blocked::BlockedHost,
-    stats::Stats,
-    summary::{End, Summary},
-    task::{Task, TaskKind},
-    watch::Watch,
-    weight::WeightNews,
-    window::{AfterResult, ClaimPlan, HostId, LEASE_TTL_MS, Returned, Start, Window, WindowLimits, Work},
-};
-use self::{driver::Driver, finish::Finisher, visit::Visitor};
+use self::{commit::finisher::Finisher, driver::Driver, fetch::visit::Visitor};
 pub(crate) use self::{
+    fetch::{
+        classify::{ResponseClass, classify},
+        hsts::Hsts,
+        request::Requester,
+    },
     frontier::{Frontier, Shared},
-    hsts::Hsts,
-    judge::{Meaning, meaning},
-    log::JobLog,
-    open::{Place, Taken, queue_rules, random_seed},
-    request::Requester,
+    open::{AttachedJob, JobDirs, queue_rules, random_seed},
+    status::log::JobLog,
     task::MAX_HOPS,
+};
+pub use self::{
+    schedule::{
+        scheduler::{
+            ClaimPlan, HostId, HostScheduler, LEASE_TTL_MS, LeaseUpdate, LeasedTask, Returned,
+            SchedulerLimits, Start,
+        },
+        weight::WeightChange,
+    },
+    status::{
+        blocked::BlockedHost,
+        stats::Stats,
+        summary::{End, Summary},
+        watch::Watch,
+    },
+    task::{Task, TaskKind},
 };
 use crate::{
     clock::Clock,
     config::{CrawlConfig, PolitenessBy},
-    politeness::PaceRules,
+    politeness::PolitenessRules,
     sink::WarcOptions,
     totals::Totals,
 };
@@ -112,7 +95,7 @@ pub async fn run(
     let node = open::embedded(&config, clock).await?;
     let failed = node.failed();
     let frontier = Frontier::Embedded(node.group());
-    let place = Place {
+    let place = JobDirs {
         job: open::JOB.to_owned(),
         worker: open::WORKER,
         spool: node.dir().spool(),
@@ -123,7 +106,7 @@ pub async fn run(
         let _metrics = crate::telemetry::observe_storage(vec![node.group()], node.dir().path());
         let taken = open::take_job(&node.group(), &config).await?;
         let queue = taken.queue;
-        blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
+        status::blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
         let _attached = watch.control().attach(node.group(), queue);
         if !Box::pin(start_refresh(&frontier, &place, &taken, &config, &watch, clock, &stop)).await? {
             seeding::retry_failed(&frontier, &taken, config.retry_failed, &watch).await?;
@@ -160,8 +143,8 @@ pub async fn run(
 /// Starts a round of `--refresh` if one is due, or completes an interrupted start. Returns whether it did.
 async fn start_refresh(
     frontier: &Frontier,
-    place: &Place,
-    taken: &Taken,
+    place: &JobDirs,
+    taken: &AttachedJob,
     config: &CrawlConfig,
     watch: &Watch,
     clock: Clock,
@@ -214,23 +197,24 @@ pub(crate) fn check(config: &CrawlConfig) -> anyhow::Result<()> {
 #[expect(clippy::too_many_arguments, reason = "each is another part of the job's surroundings")]
 pub(crate) async fn work(
     frontier: &Frontier,
-    place: &Place,
-    taken: Taken,
+    place: &JobDirs,
+    taken: AttachedJob,
     config: &CrawlConfig,
-    limits: WindowLimits,
+    limits: SchedulerLimits,
     requester: Requester,
     watch: Arc<Watch>,
     clock: Clock,
     stop: CancellationToken,
-) -> anyhow::Result<Worked> {
+) -> anyhow::Result<RunResult> {
     let queue = taken.queue;
     let mut requester = requester.with_seeds(&config.job.seeds, &taken.spec.seeds).for_job(&place.job);
     let _metrics = crate::telemetry::observe_job(&place.job, watch.clone());
     let (listener, job) = (watch.clone(), place.job.clone());
     requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
     let embedded = matches!(frontier, Frontier::Embedded(_));
-    let extractor =
-        Arc::new(extractor::Extractor::open(&config.extract, frontier, place, watch.clone(), clock).await?);
+    let extractor = Arc::new(
+        parse::extractor::Extractor::open(&config.extract, frontier, place, watch.clone(), clock).await?,
+    );
     let open::Job { consumer, spool, mut supervisor, rules, already_finished } =
         open::open(frontier, place, taken, config, &watch, clock).await?;
     let delivery = supervisor.outputs.clone();
@@ -249,8 +233,8 @@ pub(crate) async fn work(
             politeness_by: config.run.politeness_by,
             recrawls: config.refresh || config.run.every_ms.is_some(),
             every_ms: config.run.every_ms,
-            causes: gate::Causes::new(),
-            large_sitemaps: large_sitemaps::LargeSitemaps::new(config.network.max_body),
+            causes: fetch::preflight::Causes::new(),
+            large_sitemaps: fetch::large_sitemaps::LargeSitemaps::new(config.network.max_body),
             nothing_reached: (embedded && config.seed_file.is_none() && watch.counters().units == 0).into(),
         };
         let frontier = frontier.clone();
@@ -264,18 +248,18 @@ pub(crate) async fn work(
         };
         let depth = RESULTS_PER_REQUEST * config.run.concurrency as usize;
         let (finisher, settled) = finisher.start(spool, depth);
-        let mut window = Window::new(limits);
-        window.set_rejection_rules(config.run.breaker);
+        let mut scheduler = HostScheduler::new(limits);
+        scheduler.set_rejection_rules(config.run.breaker);
         if embedded {
-            window.set_run(consumer.epoch);
+            scheduler.set_run(consumer.epoch);
         }
         if config.run.politeness_by != PolitenessBy::Host {
-            window.enable_groups();
+            scheduler.enable_groups();
         }
         let visitor = Arc::new(visitor);
         let stop = stop.clone();
         let driver =
-            Driver { window, visitor, frontier, queue, consumer, finisher, settled, watch, clock, stop };
+            Driver { scheduler, visitor, frontier, queue, consumer, finisher, settled, watch, clock, stop };
         let end = tokio::select! {
             end = driver.run() => end,
             never = extractor.reload() => match never {},
@@ -289,7 +273,7 @@ pub(crate) async fn work(
     match end {
         Ok(end) => {
             delivered?;
-            Ok(Worked { end, already_finished, totals: delivery.totals() })
+            Ok(RunResult { end, already_finished, totals: delivery.totals() })
         }
         // The sinks' own failure explains more than that the crawl could not go on without them.
         Err(error) => Err(match delivery.failure() {
@@ -300,7 +284,7 @@ pub(crate) async fn work(
 }
 
 /// What working on a job came to.
-pub(crate) struct Worked {
+pub(crate) struct RunResult {
     /// Why it ended.
     pub end: End,
     /// Whether the job was finished before.
@@ -311,7 +295,7 @@ pub(crate) struct Worked {
 
 /// How a run ended.
 struct Ended {
-    worked: Worked,
+    worked: RunResult,
     started: Instant,
 }
 
@@ -319,27 +303,27 @@ struct Ended {
 /// after a failure of the storage that may not come about, so there is an end to waiting.
 async fn close_after_failure(node: Embedded) {
     /// Longest wait.
-    const PATIENCE: Duration = Duration::from_secs(5);
-    match tokio::time::timeout(PATIENCE, node.close()).await {
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    match tokio::time::timeout(TIMEOUT, node.close()).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "the data directory was not closed in order"),
         Err(_) => tracing::warn!("the data directory could not be closed in time"),
     }
 }
 
-pub(crate) fn limits(config: &CrawlConfig) -> WindowLimits {
+pub(crate) fn limits(config: &CrawlConfig) -> SchedulerLimits {
     let run = &config.run;
     let breaker_failures = run.max_attempts;
-    WindowLimits {
+    SchedulerLimits {
         concurrency: run.concurrency as usize,
         robots: !config.job.ignore_robots,
         max_crawl_delay_ms: run.max_crawl_delay_ms,
-        pace: PaceRules {
+        pace: PolitenessRules {
             delay_ms: run.delay_ms,
             per_host: run.per_host,
             breaker_failures,
             breaker_min_ms: run.retry_delay_ms.saturating_mul(5).max(1),
-            ..PaceRules::default()
+            ..PolitenessRules::default()
         },
         give_up_probes: PROBES,
         give_up_robots: run.max_attempts,
@@ -349,3 +333,23 @@ pub(crate) fn limits(config: &CrawlConfig) -> WindowLimits {
         worker: open::WORKER,
     }
 }
+
+/// The former name of [`LeaseUpdate`].
+#[deprecated(note = "renamed to `LeaseUpdate`")]
+pub type AfterResult = LeaseUpdate;
+
+/// The former name of [`WeightChange`].
+#[deprecated(note = "renamed to `WeightChange`")]
+pub use self::WeightChange as WeightNews;
+
+/// The former name of [`HostScheduler`].
+#[deprecated(note = "renamed to `HostScheduler`")]
+pub type Window = HostScheduler;
+
+/// The former name of [`SchedulerLimits`].
+#[deprecated(note = "renamed to `SchedulerLimits`")]
+pub type WindowLimits = SchedulerLimits;
+
+/// The former name of [`LeasedTask`].
+#[deprecated(note = "renamed to `LeasedTask`")]
+pub type Work = LeasedTask;

@@ -18,17 +18,19 @@ use dolomedes_storage::{
 };
 
 use super::{
-    Ended, Stats, Summary, Watch, Worked,
-    deliver::{Replica, Supervisor},
-    finish::{commands, enqueue},
+    Ended, RunResult, Stats, Summary, Watch,
+    commit::{
+        deliver::{Replica, Supervisor},
+        finisher::{commands, enqueue},
+    },
     frontier::Frontier,
-    rules::Rules,
+    parse::link_rules::LinkRules,
 };
 use crate::{
     clock::Clock,
     config::{CrawlConfig, JobSpec},
     record::Envelope,
-    sink::{Items, JsonLines, Marks, Origin, Outputs, Sink, Warc, WarcOptions},
+    sink::{CommittedOffsets, Items, JsonLines, Origin, Outputs, Sink, Warc, WarcOptions},
     totals::Class,
 };
 
@@ -41,13 +43,13 @@ const CAPACITY: u64 = 1 << 40;
 /// Bytes of seeds in a job's stored description, which has 1 MiB at most. Further seeds carry their own scope.
 const MAX_STORED_SEED_BYTES: usize = 768 << 10;
 /// Records handed in again by one command at most.
-const TAKE_UP_RECORDS: usize = 512;
+const RECOVERY_RECORDS: usize = 512;
 /// Bytes of the spool that are read at once when it is taken up.
-const TAKE_UP_BYTES: usize = 4 << 20;
+const RECOVERY_BYTES: usize = 4 << 20;
 
 /// Where a node works on a job.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct JobDirs {
     /// The job's name.
     pub job: String,
     /// The node as a worker on the job.
@@ -62,7 +64,7 @@ pub(crate) struct Place {
 
 /// A job as the state machine has it.
 #[derive(Clone, Debug)]
-pub(crate) struct Taken {
+pub(crate) struct AttachedJob {
     /// Its queue.
     pub queue: QueueId,
     /// Its description, with all seeds that it ever had and the key of its fingerprints.
@@ -76,13 +78,13 @@ pub(super) struct Job {
     pub consumer: Consumer,
     pub spool: Spool,
     pub supervisor: Supervisor,
-    pub rules: Arc<Rules>,
+    pub rules: Arc<LinkRules>,
     pub already_finished: bool,
 }
 
 /// Checks patterns and start URLs.
 pub(super) fn check(config: &CrawlConfig, clock: Clock) -> anyhow::Result<()> {
-    let rules = Rules::new(config, 0, year(clock))?;
+    let rules = LinkRules::new(config, 0, year(clock))?;
     config.job.seeds.iter().try_for_each(|seed| rules.seed(seed).map(drop))?;
     Ok(())
 }
@@ -93,7 +95,7 @@ pub(super) async fn embedded(config: &CrawlConfig, clock: Clock) -> anyhow::Resu
     check(config, clock).map_err(crate::config::Usage)?;
     if config.fresh {
         DataDir::clear(&config.data_dir, |sinks| {
-            Marks::discard(sinks, &config.job.out).map_err(|error| match error {
+            CommittedOffsets::discard(sinks, &config.job.out).map_err(|error| match error {
                 crate::sink::SinkError::Storage(error) => error,
                 other => dolomedes_storage::Error::io(
                     "clear",
@@ -114,19 +116,19 @@ pub(super) async fn embedded(config: &CrawlConfig, clock: Clock) -> anyhow::Resu
 /// Opens the job `taken` at `place`, where `config` says how to work on it.
 pub(super) async fn open(
     frontier: &Frontier,
-    place: &Place,
-    taken: Taken,
+    place: &JobDirs,
+    taken: AttachedJob,
     config: &CrawlConfig,
     watch: &Arc<Watch>,
     clock: Clock,
 ) -> anyhow::Result<Job> {
-    let Taken { queue, spec, before } = taken;
+    let AttachedJob { queue, spec, before } = taken;
     // The scope is that of all seeds that the job ever had.
     let whole =
         CrawlConfig { job: JobSpec { seeds: spec.seeds.clone(), ..config.job.clone() }, ..config.clone() };
-    let rules = Arc::new(Rules::new(&whole, spec.hash_seed, year(clock))?);
+    let rules = Arc::new(LinkRules::new(&whole, spec.hash_seed, year(clock))?);
 
-    let marks = Marks::open(&place.sinks)?;
+    let marks = CommittedOffsets::open(&place.sinks)?;
     let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&config.job.out, &marks)?)];
     let had_rules = Items::was_used(&marks)?;
     if config.extract.rules.is_some() {
@@ -218,7 +220,7 @@ pub(crate) fn queue_rules(config: &CrawlConfig, retention_ms: u64) -> QueueConfi
 }
 
 /// Creates the job, or checks that the stored one can go on under `config` and gives it the new limits.
-pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Result<Taken> {
+pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Result<AttachedJob> {
     let rules = queue_rules(config, 0);
     let number = group.number();
     let stored = group.view(|reader, generation| {
@@ -236,7 +238,7 @@ pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Res
         };
         let reply = group.submit(create).await.context("cannot create the job")?;
         let Reply::Queue { queue, .. } = reply else { bail!("cannot create the job: {reply:?}") };
-        return Ok(Taken { queue, spec, before: None });
+        return Ok(AttachedJob { queue, spec, before: None });
     };
     let mut spec: JobSpec = serde_json::from_slice(&spec)
         .context("the data directory's job has a description that this release cannot read")?;
@@ -246,7 +248,7 @@ pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Res
         Command::ConfigureQueue { queue, config: rules, spec: Some(Bytes::from(serde_json::to_vec(&spec)?)) };
     let reply = group.submit(configure).await.context("cannot go on with the job")?;
     ensure!(reply == Reply::Done, "cannot go on with the job: {reply:?}");
-    Ok(Taken { queue, spec, before: Some(info.state) })
+    Ok(AttachedJob { queue, spec, before: Some(info.state) })
 }
 
 /// Adds new seeds to the description as long as they fit.
@@ -275,7 +277,7 @@ pub(crate) fn random_seed() -> anyhow::Result<u64> {
 /// Hands in the completions that an earlier run had spooled and that were never judged, under their own fences.
 async fn hand_in_again(
     frontier: &Frontier,
-    place: &Place,
+    place: &JobDirs,
     mut reader: SpoolReader,
     last_seq: u64,
 ) -> anyhow::Result<()> {
@@ -288,7 +290,7 @@ async fn hand_in_again(
     );
     let mut next = judged_upto + 1;
     while next <= last_seq {
-        let entries = reader.read(next, last_seq, TAKE_UP_BYTES)?;
+        let entries = reader.read(next, last_seq, RECOVERY_BYTES)?;
         let Some(last) = entries.last() else { break };
         next = last.seq + 1;
         let mut envelopes = Vec::with_capacity(entries.len());
@@ -298,7 +300,7 @@ async fn hand_in_again(
         // Those of one worker go in together: one sync each would be felt at every start after a crash.
         let alike =
             |a: &(u64, Envelope), b: &(u64, Envelope)| (a.1.queue, a.1.consumer) == (b.1.queue, b.1.consumer);
-        for together in envelopes.chunk_by(alike).flat_map(|run| run.chunks(TAKE_UP_RECORDS)) {
+        for together in envelopes.chunk_by(alike).flat_map(|run| run.chunks(RECOVERY_RECORDS)) {
             let Some((_, first)) = together.first() else { continue };
             for completions in
                 commands(together.iter().map(|(seq, envelope)| envelope.completion(*seq)).collect())
@@ -321,7 +323,7 @@ async fn hand_in_again(
 /// Begins a new incarnation, whose receipt says which undelivered records of the spool are real.
 async fn attach(
     frontier: &Frontier,
-    place: &Place,
+    place: &JobDirs,
     last_seq: u64,
     outputs: &Outputs,
 ) -> anyhow::Result<Consumer> {
@@ -349,7 +351,7 @@ pub(super) async fn summarize(
     let counters: Counters = frontier.info(queue).await?.counters;
     let stats = &watch.stats;
     let pages_now = Stats::get(&stats.pages);
-    let Ended { worked: Worked { end, already_finished, totals }, started } = ended;
+    let Ended { worked: RunResult { end, already_finished, totals }, started } = ended;
     let seconds = started.elapsed().as_secs_f64();
     let failed_records = totals.of(Class::ErrorStatus) + totals.of(Class::Failed) + totals.of(Class::Refused);
     // A retried URL has more than one record, and only the last one counts.

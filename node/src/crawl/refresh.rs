@@ -10,10 +10,10 @@ use dolomedes_raft::command::{Command, NewMessage, QueueState, Reply};
 use url::Url;
 
 use super::{
-    Frontier, Taken, Task, TaskKind, Watch,
-    finish::enqueue,
-    revisit::{Revisit, Version},
-    rules::Rules,
+    AttachedJob, Frontier, Task, TaskKind, Watch,
+    commit::finisher::enqueue,
+    fetch::revisit::{Revisit, Version},
+    parse::link_rules::LinkRules,
 };
 use crate::{config::CrawlConfig, record::PageRecord};
 
@@ -21,7 +21,7 @@ const CHUNK_BYTES: u64 = 2 << 20;
 
 pub(super) async fn queue_revisits(
     frontier: &Frontier,
-    taken: &Taken,
+    taken: &AttachedJob,
     config: &CrawlConfig,
     watch: &Watch,
 ) -> anyhow::Result<()> {
@@ -33,7 +33,7 @@ pub(super) async fn queue_revisits(
     let round = file.metadata().with_context(unreadable)?.len();
     // No trap is checked here, so the year does not matter.
     let rules =
-        Rules::new(&CrawlConfig { job: taken.spec.clone(), ..config.clone() }, taken.spec.hash_seed, 0)?;
+        LinkRules::new(&CrawlConfig { job: taken.spec.clone(), ..config.clone() }, taken.spec.hash_seed, 0)?;
     set_state(frontier, taken, QueueState::Paused).await?;
     let mut queued = 0;
     // Failures go second, so that they do not hide the version before them.
@@ -64,13 +64,13 @@ pub(super) async fn queue_revisits(
     Ok(())
 }
 
-async fn set_state(frontier: &Frontier, taken: &Taken, state: QueueState) -> anyhow::Result<()> {
+async fn set_state(frontier: &Frontier, taken: &AttachedJob, state: QueueState) -> anyhow::Result<()> {
     let reply = frontier.submit(Command::SetQueueState { queue: taken.queue, state }).await?;
     ensure!(reply == Reply::Done, "cannot start the refresh: {reply:?}");
     Ok(())
 }
 
-fn revisit(rules: &Rules, record: PageRecord, round: u64, last: Version) -> anyhow::Result<NewMessage> {
+fn revisit(rules: &LinkRules, record: PageRecord, round: u64, last: Version) -> anyhow::Result<NewMessage> {
     let url = Url::parse(&record.url)?;
     let mut task = Task::page(record.url, record.depth);
     let mut referrer = record.referrer;

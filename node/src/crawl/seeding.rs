@@ -5,7 +5,7 @@ use anyhow::{Context as _, bail};
 use dolomedes_raft::command::{Command, NewMessage, QueueState, Reply};
 use tokio::sync::mpsc;
 
-use super::{Frontier, Taken, Watch, finish::enqueue};
+use super::{AttachedJob, Frontier, Watch, commit::finisher::enqueue};
 use crate::{
     config::CrawlConfig,
     seeds::{SeedLine, SeedReader},
@@ -32,7 +32,7 @@ pub(super) async fn open_file(config: &mut CrawlConfig) -> anyhow::Result<Option
 /// Queues all seeds. Safe to interrupt and repeat: seeds are deduplicated like links.
 pub(super) async fn add_seeds(
     frontier: &Frontier,
-    taken: &Taken,
+    taken: &AttachedJob,
     config: &CrawlConfig,
     file: Option<SeedReader>,
     watch: &Watch,
@@ -99,7 +99,7 @@ fn read_ahead(mut file: SeedReader) -> anyhow::Result<mpsc::Receiver<anyhow::Res
 /// Requeues the URLs that were given up: on request, or when the last run ended without a single page.
 pub(super) async fn retry_failed(
     frontier: &Frontier,
-    taken: &Taken,
+    taken: &AttachedJob,
     requested: bool,
     watch: &Watch,
 ) -> anyhow::Result<()> {

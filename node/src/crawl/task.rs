@@ -88,7 +88,7 @@ impl Task {
 
     /// Reads a message payload.
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
-        let revisit = super::revisit::Revisit::from_payload(payload);
+        let revisit = super::fetch::revisit::Revisit::from_payload(payload);
         let mut input = Decoder::new("crawl task", revisit.as_ref().map_or(payload, |revisit| &revisit.task));
         if input.u8()? != 1 {
             return Err(input.error("unknown format; a newer release wrote it"));

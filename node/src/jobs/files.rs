@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::Context as _;
 
-use crate::sink::{Marks, finished_files};
+use crate::sink::{CommittedOffsets, finished_files};
 
 /// A file below the job's OUT.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) fn deliverables(dir: &Path) -> anyhow::Result<Vec<Deliverable>> {
         return Ok(Vec::new());
     }
     // Of files that are being written, what the marks say; others are complete.
-    let marked = Marks::open(&sinks)?.lengths()?;
+    let marked = CommittedOffsets::open(&sinks)?.lengths()?;
     let out = dir.join("out");
     let mut found = Vec::new();
     for below in ["", "warc"] {

@@ -6,7 +6,7 @@ mod cleanup;
 mod departure;
 pub(crate) mod files;
 mod load;
-mod recall;
+mod requeue;
 mod runner;
 pub(crate) mod spec;
 mod updates;
@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::{
     cleanup::{keep_leftovers, remove_directories},
-    recall::{recall, recall_restored},
+    requeue::{requeue, requeue_restored},
     spec::{PREFIX, Spec},
 };
 use crate::{
@@ -40,17 +40,17 @@ use crate::{
 /// How often jobs are looked up.
 const EVERY: Duration = Duration::from_millis(500);
 /// Jobs that a node works on at once; further ones wait for one of them to end.
-const MOST_AT_ONCE: usize = 64;
+const MAX_AT_ONCE: usize = 64;
 /// Jobs of which a node remembers what it said.
-const MOST_REMEMBERED: usize = 1_024;
+const MAX_REMEMBERED: usize = 1_024;
 /// How long a job rests here after trouble.
 const REST: Duration = Duration::from_secs(5);
 /// Failures in a row, without a URL settled by anybody in between, after which a job counts as stuck here.
 const STUCK: u32 = 3;
 /// How long an export waits for a node's last records.
-const WRITING_PATIENCE: Duration = Duration::from_secs(10);
+const WRITING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long closing waits for crawls to give back what they hold.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(8);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A job, by the group of its queue and the queue. Neither is ever given to another one.
 pub(crate) type JobId = (u32, QueueId);
@@ -73,7 +73,7 @@ struct Entry {
     name: String,
     log: Arc<JobLog>,
     watch: Arc<Watch>,
-    working: Option<Working>,
+    working: Option<RunningJob>,
     /// After an end without trouble: there is nothing to do here unless the job runs.
     rested: bool,
     trouble: String,
@@ -84,14 +84,14 @@ struct Entry {
     not_before: Instant,
 }
 
-struct Working {
+struct RunningJob {
     stop: CancellationToken,
     task: tokio::task::JoinHandle<anyhow::Result<()>>,
 }
 
 /// How a job stands on this node.
 #[derive(Debug, Default)]
-pub(crate) struct OnNode {
+pub(crate) struct LocalStatus {
     pub working: bool,
     pub in_flight: u64,
     /// Requests that may be under way at once.
@@ -150,7 +150,7 @@ impl Jobs {
         let id = (group, info.id);
         let mut table = self.table();
         let at_work = table.values().filter(|entry| entry.working.is_some()).count();
-        if !table.contains_key(&id) && table.len() >= MOST_REMEMBERED {
+        if !table.contains_key(&id) && table.len() >= MAX_REMEMBERED {
             table.retain(|_, entry| entry.working.is_some() || !entry.rested);
         }
         let entry = table.entry(id).or_insert_with(|| Entry {
@@ -184,7 +184,7 @@ impl Jobs {
         }
         let draining = self.node.is_draining();
         let wanted = info.state == QueueState::Running && !draining || !entry.rested;
-        let may = at_work < MOST_AT_ONCE && !self.stopping.is_cancelled();
+        let may = at_work < MAX_AT_ONCE && !self.stopping.is_cancelled();
         if !wanted || !may || Instant::now() < entry.not_before {
             return;
         }
@@ -205,11 +205,12 @@ impl Jobs {
             watch,
             stop: stop.clone(),
         };
-        entry.working = Some(Working { stop, task: tokio::spawn(updates::work_until_updated(run, info.id)) });
+        entry.working =
+            Some(RunningJob { stop, task: tokio::spawn(updates::work_until_updated(run, info.id)) });
     }
 
     /// Takes in how the work on a job ended.
-    fn conclude(&self, entry: &mut Entry, working: Working) {
+    fn conclude(&self, entry: &mut Entry, working: RunningJob) {
         use futures_util::FutureExt as _;
         let ended = match working.task.now_or_never() {
             Some(Ok(ended)) => ended,
@@ -240,13 +241,15 @@ impl Jobs {
     }
 
     /// How a job stands here.
-    pub(crate) fn on_node(&self, name: &str, lines: usize) -> OnNode {
+    pub(crate) fn on_node(&self, name: &str, lines: usize) -> LocalStatus {
         let table = self.table();
         // Of several jobs that had this name, the newest.
-        let Some(entry) = table.values().rfind(|entry| entry.name == name) else { return OnNode::default() };
+        let Some(entry) = table.values().rfind(|entry| entry.name == name) else {
+            return LocalStatus::default();
+        };
         let working = entry.working.as_ref().is_some_and(|working| !working.task.is_finished());
         let stats = &entry.watch.stats;
-        OnNode {
+        LocalStatus {
             working,
             in_flight: if working { Stats::get(&stats.in_flight) } else { 0 },
             limit: if working { Stats::get(&stats.limit) } else { 0 },
@@ -267,7 +270,7 @@ impl Jobs {
     /// # Errors
     /// What keeps it from that, if it takes long.
     pub(crate) async fn written_down(&self, name: &str, id: JobId) -> Result<(), String> {
-        let deadline = Instant::now() + WRITING_PATIENCE;
+        let deadline = Instant::now() + WRITING_TIMEOUT;
         loop {
             let left = match self.table().get(&id) {
                 Some(entry) if entry.working.is_none() && entry.rested => return Ok(()),
@@ -286,10 +289,10 @@ impl Jobs {
     /// Lets all crawls give back what they hold, and waits for that a while.
     pub(crate) async fn stop(&self) {
         self.stopping.cancel();
-        let working: Vec<Working> =
+        let working: Vec<RunningJob> =
             self.table().values_mut().filter_map(|entry| entry.working.take()).collect();
         let mut ending = futures_util::future::join_all(working.into_iter().map(|working| working.task));
-        if tokio::time::timeout(CLOSE_PATIENCE, &mut ending).await.is_err() {
+        if tokio::time::timeout(CLOSE_TIMEOUT, &mut ending).await.is_err() {
             tracing::info!("crawls are broken off: what they hold is free once their leases run out");
         }
         self.closing.cancel();

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::Spec;
 use crate::{
     clock::Clock,
-    crawl::{self, End, Frontier, Place, Requester, Taken, Watch, WindowLimits, Worked},
+    crawl::{self, AttachedJob, End, Frontier, JobDirs, Requester, RunResult, SchedulerLimits, Watch},
 };
 
 /// So long a host that a dead node held is kept from the others.
@@ -39,25 +39,25 @@ impl Run {
         let config = spec.config(&dir)?;
         let requester =
             Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, self.clock)?;
-        let place = Place {
+        let place = JobDirs {
             job: self.job.clone(),
             worker: self.worker,
             spool: dir.join("spool"),
             sinks: dir.join("sinks"),
             warc_name: format!("{}-n{}", self.job, self.node),
         };
-        let limits = WindowLimits {
+        let limits = SchedulerLimits {
             lease_ms: LEASE_MS,
             poll_ms: Some(POLL_MS),
             worker: self.worker,
             ..crawl::limits(&config)
         };
-        let taken = Taken { queue, spec: config.job.clone(), before: Some(info.state) };
+        let taken = AttachedJob { queue, spec: config.job.clone(), before: Some(info.state) };
         self.say(format!("begins: {} URLs known, {} done", info.counters.accepted, info.counters.done));
         let (watch, stop) = (self.watch.clone(), self.stop.clone());
         let worked =
             crawl::work(&self.frontier, &place, taken, &config, limits, requester, watch, self.clock, stop);
-        let Worked { end, totals, .. } = worked.await?;
+        let RunResult { end, totals, .. } = worked.await?;
         let why = match end {
             End::Finished => "the job is finished",
             End::BudgetReached => "a budget of the job is used up",

@@ -17,7 +17,7 @@ use crate::{
 /// What the names of jobs' queues begin with.
 pub(crate) const PREFIX: &str = "job/";
 /// Bytes of the certificates that come with a job.
-const MOST_CA_BYTES: usize = 256 << 10;
+const MAX_CA_BYTES: usize = 256 << 10;
 /// The options that can change after a job is submitted.
 pub(crate) const UPDATABLE: [&str; 7] = [
     "delay",
@@ -53,8 +53,8 @@ impl Spec {
             "ca-file names a file of the submitting machine; pass the certificates themselves as `ca`"
         );
         ensure!(
-            ca.len() <= MOST_CA_BYTES,
-            "the certificates have {} bytes; at most {MOST_CA_BYTES} are taken",
+            ca.len() <= MAX_CA_BYTES,
+            "the certificates have {} bytes; at most {MAX_CA_BYTES} are taken",
             ca.len()
         );
         ensure!(

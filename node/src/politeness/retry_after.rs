@@ -1,4 +1,4 @@
-//! The `Retry-After` header (RFC 9110 section 10.2.3), both forms. What is done with it: [`super::pace`].
+//! The `Retry-After` header (RFC 9110 section 10.2.3), both forms. What is done with it: [`super::throttle`].
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -187,7 +187,7 @@ impl RobotsVerdict {
     }
 
     /// Forgets since when a file cannot be reached and until when it is not asked for again, for an owner of the host whose clock
-    /// is another one; see [`HostPace::forget_waits`](crate::politeness::HostPace::forget_waits).
+    /// is another one; see [`HostThrottle::forget_waits`](crate::politeness::HostThrottle::forget_waits).
     pub fn forget_times(&mut self, now_ms: u64) {
         if self.kind == VerdictKind::Unreachable {
             (self.since_ms, self.expires_ms) = (now_ms, 0);

@@ -11,7 +11,7 @@ use dolomedes_raft::{
 use tokio::time::Instant;
 
 use super::INTERVAL;
-use crate::jobs::{Jobs, recall};
+use crate::jobs::{Jobs, requeue};
 
 /// Runs on every node, and acts while the node leads group 0.
 pub(crate) async fn evict_workers(node: Arc<ClusterNode>, jobs: Arc<Jobs>, after: Duration) {
@@ -48,7 +48,7 @@ async fn workers(meta: &Group) -> anyhow::Result<Vec<u64>> {
 
 /// Requeues before the removal, after which a new leader would not retry, and again in case the worker came back meanwhile.
 async fn evict(meta: &Group, jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
-    let requeued = recall(jobs, node).await?;
+    let requeued = requeue(jobs, node).await?;
     meta.submit(Command::RemoveNode { node }).await?;
-    Ok(requeued + recall(jobs, node).await?)
+    Ok(requeued + requeue(jobs, node).await?)
 }

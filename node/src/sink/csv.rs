@@ -8,8 +8,8 @@ use std::{
 use super::{
     Result,
     batch::{Batch, Rejection, Stream},
+    committed::{Committed, CommittedFile},
     destination::Destination,
-    mark::{Mark, MarkedFile},
     offset::Offset,
     output::{Output, create_parents, refuse_foreign, sync_dir},
     table::{Cell, Table},
@@ -54,9 +54,9 @@ impl CsvFile {
         Output::resume(out, &file, &mark)
     }
 
-    fn marked(&self, out: &Path, seq: u64) -> (MarkedFile, Mark) {
-        let file = MarkedFile { name: self.name.clone(), bytes: self.bytes, tail_crc: self.tail_crc };
-        (file, Mark { seq, out: out.display().to_string(), ..Mark::default() })
+    fn marked(&self, out: &Path, seq: u64) -> (CommittedFile, Committed) {
+        let file = CommittedFile { name: self.name.clone(), bytes: self.bytes, tail_crc: self.tail_crc };
+        (file, Committed { seq, out: out.display().to_string(), ..Committed::default() })
     }
 }
 

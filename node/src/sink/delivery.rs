@@ -14,11 +14,11 @@ use std::{
 
 use dolomedes_storage::{Error, spool::SpoolReader};
 
-use super::{Marks, Result, Sink, SinkError};
+use super::{CommittedOffsets, Result, Sink, SinkError};
 use crate::{record::Envelope, totals::Totals};
 
 /// Verdicts may run so far ahead of the oldest record without one. More than a full spool can hold of small records.
-const MOST_AHEAD: u64 = 8 << 20;
+const MAX_AHEAD: u64 = 8 << 20;
 /// Bytes of records read from the spool at once.
 const READ_BYTES: usize = 1 << 20;
 
@@ -71,7 +71,7 @@ impl Delivery {
     pub fn new(
         reader: SpoolReader,
         sinks: Vec<Box<dyn Sink>>,
-        marks: &Marks,
+        marks: &CommittedOffsets,
         options: DeliveryOptions,
     ) -> Result<Self> {
         for sink in &sinks {
@@ -120,7 +120,7 @@ impl Delivery {
     /// up those behind it. A verdict on a record that was delivered already changes nothing.
     pub fn judge(&mut self, seq: u64, accepted: bool) -> Result<()> {
         let Some(at) = seq.checked_sub(self.next) else { return Ok(()) };
-        if at >= MOST_AHEAD {
+        if at >= MAX_AHEAD {
             return Err(SinkError::Gap { waiting: self.next, ahead: seq });
         }
         let at = at as usize;
@@ -227,14 +227,14 @@ struct Inbox {
 }
 
 #[derive(Debug, Default)]
-struct Desk {
+struct Mailbox {
     inbox: Mutex<Inbox>,
     to_thread: Condvar,
     to_callers: Condvar,
     released: Arc<AtomicU64>,
 }
 
-impl Desk {
+impl Mailbox {
     fn inbox(&self) -> MutexGuard<'_, Inbox> {
         self.inbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -244,7 +244,7 @@ impl Desk {
 /// [`close`](Self::close) ends it in order.
 #[derive(Debug)]
 pub struct DeliveryHandle {
-    desk: Arc<Desk>,
+    desk: Arc<Mailbox>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -253,7 +253,7 @@ impl DeliveryHandle {
     pub fn spawn(delivery: Delivery) -> Result<Self> {
         let inbox = Mutex::new(Inbox { totals: delivery.totals(), ..Inbox::default() });
         let desk =
-            Arc::new(Desk { inbox, released: Arc::new(delivery.released().into()), ..Desk::default() });
+            Arc::new(Mailbox { inbox, released: Arc::new(delivery.released().into()), ..Mailbox::default() });
         let thread = {
             let desk = Arc::clone(&desk);
             std::thread::Builder::new()
@@ -362,24 +362,24 @@ fn check(inbox: &Inbox) -> Result<(), Arc<SinkError>> {
 }
 
 /// Marks the thread as ended even if it panics, so that nobody waits for it.
-struct Ending<'a>(&'a Desk);
+struct ExitGuard<'a>(&'a Mailbox);
 
-impl Drop for Ending<'_> {
+impl Drop for ExitGuard<'_> {
     fn drop(&mut self) {
         self.0.inbox().ended = true;
         self.0.to_callers.notify_all();
     }
 }
 
-fn run(mut delivery: Delivery, desk: &Desk) {
-    let _ending = Ending(desk);
+fn run(mut delivery: Delivery, desk: &Mailbox) {
+    let _ending = ExitGuard(desk);
     if let Err(error) = serve(&mut delivery, desk) {
         tracing::error!(%error, "records cannot be delivered");
         desk.inbox().failure = Some(Arc::new(error));
     }
 }
 
-fn serve(delivery: &mut Delivery, desk: &Desk) -> Result<()> {
+fn serve(delivery: &mut Delivery, desk: &Mailbox) -> Result<()> {
     let started = Instant::now();
     let mut wait = None;
     loop {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::{
     Result, Sink,
-    mark::{Mark, Marks},
+    committed::{Committed, CommittedOffsets},
     output::{Output, open_out, sync_dir},
 };
 use crate::{items::FILE, record::Envelope};
@@ -15,19 +15,19 @@ pub(super) const NAME: &str = "items";
 #[derive(Debug)]
 pub(crate) struct Items {
     out: PathBuf,
-    marks: Marks,
+    marks: CommittedOffsets,
     file: Output,
     delivered: u64,
 }
 
 impl Items {
     /// Whether an earlier run of this crawl wrote items.
-    pub(crate) fn was_used(marks: &Marks) -> Result<bool> {
+    pub(crate) fn was_used(marks: &CommittedOffsets) -> Result<bool> {
         Ok(marks.load(NAME)?.is_some())
     }
 
     /// Creates the file, or truncates it to its committed offset.
-    pub(crate) fn open(out: &Path, marks: &Marks) -> Result<Self> {
+    pub(crate) fn open(out: &Path, marks: &CommittedOffsets) -> Result<Self> {
         let out = open_out(out)?;
         let (file, delivered) = match marks.load(NAME)? {
             Some(mark) if !mark.files.is_empty() => (Output::resume(&out, &mark.files[0], &mark)?, mark.seq),
@@ -61,8 +61,10 @@ impl Sink for Items {
     fn sync(&mut self, upto: u64) -> Result<()> {
         self.file.sync()?;
         let (seq, files) = (upto.max(self.delivered), vec![self.file.marked(FILE.to_owned())?]);
-        self.marks
-            .store(NAME, &Mark { seq, out: self.out.display().to_string(), files, ..Mark::default() })?;
+        self.marks.store(
+            NAME,
+            &Committed { seq, out: self.out.display().to_string(), files, ..Committed::default() },
+        )?;
         self.delivered = seq;
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{
     OutDir, Result, Sink,
-    mark::{Mark, Marks},
+    committed::{Committed, CommittedOffsets},
     output::{Output, sync_dir},
 };
 use crate::{record::Envelope, totals::Totals};
@@ -16,7 +16,7 @@ pub(super) const FILE: &str = "pages.jsonl";
 #[derive(Debug)]
 pub struct JsonLines {
     out: OutDir,
-    marks: Marks,
+    marks: CommittedOffsets,
     file: Output,
     delivered: u64,
     totals: Totals,
@@ -28,7 +28,7 @@ impl JsonLines {
     /// # Errors
     /// [`Foreign`](super::SinkError::Foreign) if there is one already and no mark; otherwise if it is not as the mark says,
     /// or if OUT has another owner or writer.
-    pub fn open(out: &Path, marks: &Marks) -> Result<Self> {
+    pub fn open(out: &Path, marks: &CommittedOffsets) -> Result<Self> {
         let out = OutDir::lock(out)?;
         out.check_crawl(marks)?;
         let (file, delivered, totals) = match marks.load(NAME)? {
@@ -68,8 +68,13 @@ impl Sink for JsonLines {
         self.file.sync()?;
         let seq = upto.max(self.delivered);
         let files = vec![self.file.marked(FILE.to_owned())?];
-        let mark =
-            Mark { seq, out: self.out.path().display().to_string(), number: 1, files, totals: self.totals };
+        let mark = Committed {
+            seq,
+            out: self.out.path().display().to_string(),
+            number: 1,
+            files,
+            totals: self.totals,
+        };
         self.marks.store(NAME, &mark)?;
         self.delivered = seq;
         Ok(())

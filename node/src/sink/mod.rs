@@ -11,13 +11,13 @@ mod batch;
 pub(crate) mod bench;
 mod catalog;
 mod clickhouse;
+mod committed;
 mod csv;
 mod delivery;
 mod destination;
 mod head;
 mod items;
 mod jsonl;
-mod mark;
 mod offset;
 mod output;
 mod outputs;
@@ -36,12 +36,12 @@ mod warc;
 use std::path::PathBuf;
 
 pub(crate) use catalog::Catalog;
+pub use committed::CommittedOffsets;
 pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
 pub(crate) use destination::{check_crawl, check_job};
 pub use head::{request_head, response_head};
 pub(crate) use items::Items;
 pub use jsonl::JsonLines;
-pub use mark::Marks;
 pub(crate) use offset::finished_files;
 pub(crate) use output::files_below;
 pub(crate) use outputs::{Origin, Outputs};
@@ -149,3 +149,7 @@ impl SinkError {
         Self::Storage(dolomedes_storage::Error::io(action, path, source))
     }
 }
+
+/// The former name of [`CommittedOffsets`].
+#[deprecated(note = "renamed to `CommittedOffsets`")]
+pub type Marks = CommittedOffsets;

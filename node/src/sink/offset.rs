@@ -13,8 +13,8 @@ use prost::Message as _;
 use super::{
     Result, SinkError,
     batch::stream_tag,
+    committed::remove,
     csv::CsvFile,
-    mark::remove,
     output::{files_below, replace},
     spec::Spec,
 };

@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     Result, SinkError,
-    mark::{Mark, MarkedFile},
+    committed::{Committed, CommittedFile},
 };
 
 /// Bytes collected before they are written.
@@ -35,7 +35,7 @@ impl Output {
     }
 
     /// Opens a file that `mark` tells of, below `out`, and cuts it back to what the mark says.
-    pub(super) fn resume(out: &Path, marked: &MarkedFile, mark: &Mark) -> Result<Self> {
+    pub(super) fn resume(out: &Path, marked: &CommittedFile, mark: &Committed) -> Result<Self> {
         // A mark of a new file is made before the file.
         let (output, found) = Self::check(out, marked, mark, marked.bytes == 0)?;
         if found > marked.bytes {
@@ -47,11 +47,11 @@ impl Output {
     }
 
     /// Whether the file below `out` is the one that `mark` tells of.
-    pub(super) fn matches(out: &Path, marked: &MarkedFile, mark: &Mark) -> bool {
+    pub(super) fn matches(out: &Path, marked: &CommittedFile, mark: &Committed) -> bool {
         Self::check(out, marked, mark, false).is_ok()
     }
 
-    fn check(out: &Path, marked: &MarkedFile, mark: &Mark, create: bool) -> Result<(Self, u64)> {
+    fn check(out: &Path, marked: &CommittedFile, mark: &Committed, create: bool) -> Result<(Self, u64)> {
         let path = out.join(&marked.name);
         let file = match open(&path, create) {
             Err(SinkError::Storage(dolomedes_storage::Error::Io { source, .. }))
@@ -107,8 +107,8 @@ impl Output {
     }
 
     /// What a mark made now has to say; call after [`sync`](Self::sync).
-    pub(super) fn marked(&self, name: String) -> Result<MarkedFile> {
-        Ok(MarkedFile { name, bytes: self.bytes, tail_crc: self.tail_crc()? })
+    pub(super) fn marked(&self, name: String) -> Result<CommittedFile> {
+        Ok(CommittedFile { name, bytes: self.bytes, tail_crc: self.tail_crc()? })
     }
 
     fn flush(&mut self) -> Result<()> {

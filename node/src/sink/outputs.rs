@@ -11,9 +11,9 @@ use dolomedes_storage::spool::{Spool, SpoolOptions};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Catalog, Delivery, DeliveryHandle, DeliveryOptions, Marks, Progress, Sink,
+    Catalog, CommittedOffsets, Delivery, DeliveryHandle, DeliveryOptions, Progress, Sink,
     batch::Stream,
-    destination, mark,
+    committed, destination,
     offset::{Offset, State},
     owner,
     pipeline::Pipeline,
@@ -46,7 +46,7 @@ impl Outputs {
     pub(crate) fn open(
         config: &CrawlConfig,
         origin: Origin,
-        marks: &Marks,
+        marks: &CommittedOffsets,
         files: Vec<Box<dyn Sink>>,
     ) -> anyhow::Result<(Self, Spool)> {
         let defaults = SpoolOptions::default();
@@ -168,7 +168,7 @@ impl Drop for Outputs {
 }
 
 /// The offset of each spec. A new sink starts after record `start` and has no name yet.
-fn load_offsets(specs: &[Spec], marks: &Marks, start: u64) -> anyhow::Result<Vec<Offset>> {
+fn load_offsets(specs: &[Spec], marks: &CommittedOffsets, start: u64) -> anyhow::Result<Vec<Offset>> {
     let mut stored = Offset::load_all(marks.dir())?;
     let mut offsets = Vec::new();
     for spec in specs {
@@ -190,7 +190,7 @@ fn load_offsets(specs: &[Spec], marks: &Marks, start: u64) -> anyhow::Result<Vec
             state.name,
             path.display()
         );
-        mark::remove(&path)?;
+        committed::remove(&path)?;
     }
     Ok(offsets)
 }

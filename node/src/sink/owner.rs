@@ -15,8 +15,9 @@ use dolomedes_storage::spool::{Spool, SpoolOptions};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Marks, Result, SinkError, jsonl,
-    mark::{Mark, remove},
+    CommittedOffsets, Result, SinkError,
+    committed::{Committed, remove},
+    jsonl,
     output::{Output, open_out, replace},
     warc,
 };
@@ -76,7 +77,7 @@ impl OutDir {
 
     /// Refuses a directory that belongs to anyone but the crawl of `marks`. Returns whether the directory is known to be
     /// this crawl's; if not, it has no owner, and any records in it are foreign.
-    pub(super) fn check_crawl(&self, marks: &Marks) -> Result<bool> {
+    pub(super) fn check_crawl(&self, marks: &CommittedOffsets) -> Result<bool> {
         let id = read(&marks.dir().join(ID_FILE))?;
         let owned = self.owner.as_ref().is_some_and(|owner| Some(&owner.id) == id.as_ref());
         let mark = marks.load(jsonl::NAME)?.unwrap_or_default();
@@ -97,7 +98,7 @@ impl OutDir {
 
     /// Before its first commit a crawl has no checksum to recognize its file by, but every record that it wrote is still
     /// in its spool. `None` if the spool cannot be read.
-    fn wrote_uncommitted(&self, marks: &Marks, mark: &Mark) -> Result<Option<bool>> {
+    fn wrote_uncommitted(&self, marks: &CommittedOffsets, mark: &Committed) -> Result<Option<bool>> {
         let line = self.first_line()?;
         // After a power failure, unsynced data can read as zeros.
         let start = line.split(|byte| matches!(byte, 0 | b'\n')).next().unwrap_or_default();
@@ -108,20 +109,20 @@ impl OutDir {
     }
 
     /// Updates the marks after the directory was moved: a file with no committed bytes is only recognized by its path.
-    fn follow_move(&self, marks: &Marks, pages: &Mark) -> Result<()> {
+    fn follow_move(&self, marks: &CommittedOffsets, pages: &Committed) -> Result<()> {
         let out = self.path.display().to_string();
         for name in [super::items::NAME, warc::NAME, jsonl::NAME] {
             if let Some(mark) =
                 marks.load_active(name)?.filter(|mark| mark.out == pages.out && mark.out != out)
             {
-                marks.store(name, &Mark { out: out.clone(), ..mark })?;
+                marks.store(name, &Committed { out: out.clone(), ..mark })?;
             }
         }
         Ok(())
     }
 
     /// Records the crawl of `marks` as the owner.
-    pub(super) fn claim_for_crawl(&self, marks: &Marks) -> Result<()> {
+    pub(super) fn claim_for_crawl(&self, marks: &CommittedOffsets) -> Result<()> {
         let id_file = marks.dir().join(ID_FILE);
         let id = match read(&id_file)? {
             Some(id) => id,
@@ -160,7 +161,7 @@ impl OutDir {
     }
 
     /// Ends the ownership of the crawl of `marks`.
-    pub(super) fn release(self, marks: &Marks) -> Result<()> {
+    pub(super) fn release(self, marks: &CommittedOffsets) -> Result<()> {
         remove(&self.path.join(OWNER_FILE))?;
         remove(&marks.dir().join(ID_FILE))
     }
@@ -205,7 +206,7 @@ fn spool_has(dir: &Path, start: &[u8]) -> Option<bool> {
 }
 
 /// Identifies the spool of the crawl of `marks`. Has 48 bits, which any JSON reader keeps exact.
-pub(super) fn stream_id(marks: &Marks) -> Result<i64> {
+pub(super) fn stream_id(marks: &CommittedOffsets) -> Result<i64> {
     let path = marks.dir().join(ID_FILE);
     let id = fs::read(&path).map_err(|source| SinkError::io("read", &path, source))?;
     Ok((xxhash_rust::xxh3::xxh3_64(&id) >> 16).cast_signed())

@@ -7,7 +7,7 @@ use bytes::{Buf as _, Bytes};
 /// Fast, and still a third to a fifth of the rows.
 const LEVEL: i32 = 1;
 /// A piece ends soon after 1 MiB, and a row is not larger than a command.
-const PIECE_BYTES: usize = 16 << 20;
+const CHUNK_BYTES: usize = 16 << 20;
 const HEAD: usize = 4;
 
 /// Compresses a piece.
@@ -28,7 +28,7 @@ pub(super) fn take_first(file: &mut Bytes) -> anyhow::Result<Bytes> {
     ensure!(file.len() >= HEAD, "a file of the snapshot ends within a piece");
     let length = file.get_u32_le() as usize;
     ensure!(file.len() >= length, "a file of the snapshot ends within a piece");
-    let piece = zstd::bulk::decompress(&file.split_to(length), PIECE_BYTES);
+    let piece = zstd::bulk::decompress(&file.split_to(length), CHUNK_BYTES);
     Ok(piece.context("a piece of the snapshot cannot be unpacked")?.into())
 }
 

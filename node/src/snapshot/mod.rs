@@ -6,17 +6,17 @@
 
 mod file;
 mod manifest;
-mod place;
 mod restore;
 mod retention;
 mod save;
 pub(crate) mod schedule;
+mod store;
 mod take;
 
 pub(crate) use self::{
     manifest::Manifest,
-    place::Place,
     restore::{RestoreOptions, restore},
     save::save,
-    take::{Source, Taker},
+    store::SnapshotStore,
+    take::{Snapshotter, Source},
 };

@@ -15,11 +15,11 @@ use tokio::sync::mpsc;
 use super::{
     file,
     manifest::{FileInfo, Manifest},
-    place::Place,
+    store::SnapshotStore,
 };
 use crate::{
     clock::Clock,
-    jobs::{PREFIX, recall_restored},
+    jobs::{PREFIX, requeue_restored},
     keys::{Keys, random},
 };
 
@@ -55,7 +55,7 @@ pub(crate) struct Restored {
 
 /// Makes the data directory `dir`, which must hold no node, of the snapshot `name`.
 pub(crate) async fn restore(
-    place: &Place,
+    place: &SnapshotStore,
     name: String,
     manifest: Manifest,
     dir: &Path,
@@ -79,7 +79,7 @@ pub(crate) async fn restore(
     built.context("restoring broke off")?
 }
 
-async fn fetch(place: &Place, name: &str, file: &FileInfo) -> anyhow::Result<Bytes> {
+async fn fetch(place: &SnapshotStore, name: &str, file: &FileInfo) -> anyhow::Result<Bytes> {
     let bytes = place.get(name, &file.name).await?;
     ensure!(
         bytes.len() as u64 == file.bytes && blake3::hash(&bytes).to_hex().as_str() == file.blake3,
@@ -108,7 +108,7 @@ fn build(
     for group in &manifest.groups {
         let cut = GroupCut { group: group.group, term: group.term, index: group.index };
         let mut pieces =
-            Pieces { files: &mut files, left: group.files.len(), file: Bytes::new(), trouble: None };
+            Chunks { files: &mut files, left: group.files.len(), file: Bytes::new(), trouble: None };
         let installed = restore.install(cut, &mut pieces);
         if let Some(trouble) = pieces.trouble {
             return Err(trouble);
@@ -116,7 +116,7 @@ fn build(
         installed?;
     }
     restore.end_claims()?;
-    let recalled = if exported { 0 } else { recall_restored(&mut restore)? };
+    let recalled = if exported { 0 } else { requeue_restored(&mut restore)? };
     let paused = if paused { pause_jobs(&mut restore)? } else { 0 };
     let (cluster, node) = (random()?, restore.next_node()?);
     let (mut uuid, mut access, mut token) = (random()?, None, None);
@@ -147,7 +147,7 @@ fn pause_jobs(restore: &mut Restore) -> anyhow::Result<u64> {
 }
 
 /// The pieces of one group.
-struct Pieces<'a> {
+struct Chunks<'a> {
     files: &'a mut Files,
     /// Files of the group that have not come yet.
     left: usize,
@@ -157,7 +157,7 @@ struct Pieces<'a> {
     trouble: Option<anyhow::Error>,
 }
 
-impl Pieces<'_> {
+impl Chunks<'_> {
     fn piece(&mut self) -> anyhow::Result<Option<Bytes>> {
         while self.file.is_empty() {
             if self.left == 0 {
@@ -170,7 +170,7 @@ impl Pieces<'_> {
     }
 }
 
-impl Iterator for Pieces<'_> {
+impl Iterator for Chunks<'_> {
     type Item = dolomedes_storage::Result<Bytes>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -8,8 +8,8 @@ use tonic::Status;
 use super::{
     file,
     manifest::{FileInfo, GroupFiles, Manifest, name_at},
-    place::{Found, MANIFEST, Place},
     retention::{CLOCKS_DIFFER_MS, Kind, UNFINISHED_MS, obsolete},
+    store::{Found, MANIFEST, SnapshotStore},
 };
 
 /// A file ends with the piece that reaches so many bytes. It is in memory until it is written.
@@ -25,14 +25,14 @@ pub(crate) struct Saved {
 
 /// Writes a snapshot down and returns when it is whole and durable; then removes all but the newest `keep` of this cluster.
 pub(crate) async fn save(
-    place: &Place,
+    place: &SnapshotStore,
     mut parts: impl Stream<Item = Result<SnapshotPart, Status>> + Unpin,
     keep: Option<usize>,
 ) -> anyhow::Result<Saved> {
     let Some(Part::Head(head)) = next(&mut parts).await? else {
         bail!("the cluster's answer makes no sense: a snapshot has to begin with its head");
     };
-    let mut writing = Writing::begin(place, &head).await?;
+    let mut writing = SnapshotWriter::begin(place, &head).await?;
     if let Err(error) = write(&mut writing, &mut parts).await {
         // What is there of it would be in the way of the next try, where there is little room.
         if let Err(also) = place.remove(&writing.name).await {
@@ -40,7 +40,7 @@ pub(crate) async fn save(
         }
         return Err(error);
     }
-    let Writing { name, manifest, .. } = writing;
+    let SnapshotWriter { name, manifest, .. } = writing;
     let removed = match keep {
         Some(keep) => retain(place, &name, &manifest, keep)
             .await
@@ -51,7 +51,7 @@ pub(crate) async fn save(
 }
 
 async fn write(
-    writing: &mut Writing<'_>,
+    writing: &mut SnapshotWriter<'_>,
     parts: &mut (impl Stream<Item = Result<SnapshotPart, Status>> + Unpin),
 ) -> anyhow::Result<()> {
     loop {
@@ -76,8 +76,8 @@ async fn next(
     }
 }
 
-struct Writing<'a> {
-    place: &'a Place,
+struct SnapshotWriter<'a> {
+    place: &'a SnapshotStore,
     name: String,
     manifest: Manifest,
     /// The group in `manifest` that is being written, and its file.
@@ -85,8 +85,8 @@ struct Writing<'a> {
     file: Vec<u8>,
 }
 
-impl<'a> Writing<'a> {
-    async fn begin(place: &'a Place, head: &SnapshotHead) -> anyhow::Result<Self> {
+impl<'a> SnapshotWriter<'a> {
+    async fn begin(place: &'a SnapshotStore, head: &SnapshotHead) -> anyhow::Result<Self> {
         let groups = head.groups.iter();
         let groups = groups.map(|cut| GroupFiles {
             group: cut.group,
@@ -132,7 +132,7 @@ impl<'a> Writing<'a> {
     }
 }
 
-async fn retain(place: &Place, saved: &str, newest: &Manifest, keep: usize) -> anyhow::Result<usize> {
+async fn retain(place: &SnapshotStore, saved: &str, newest: &Manifest, keep: usize) -> anyhow::Result<usize> {
     let mut found = place.find().await?;
     // What is dated behind the newest was taken before it, by a clock that was wrong.
     let now = name_at(newest.taken_at_ms.saturating_add(CLOCKS_DIFFER_MS));
@@ -171,12 +171,12 @@ mod tests {
         vec![part(Part::Head(head)), part(Part::Piece(piece)), end]
     }
 
-    async fn saved(place: &Place, cluster: &str, at: u64, keep: usize) -> String {
+    async fn saved(place: &SnapshotStore, cluster: &str, at: u64, keep: usize) -> String {
         let parts = futures_util::stream::iter(parts(cluster, at, true));
         save(place, parts, Some(keep)).await.unwrap().name
     }
 
-    async fn names(place: &Place) -> Vec<String> {
+    async fn names(place: &SnapshotStore) -> Vec<String> {
         place.find().await.unwrap().into_iter().map(|found| found.name).collect()
     }
 
@@ -185,7 +185,7 @@ mod tests {
     #[tokio::test]
     async fn one_that_breaks_off_leaves_nothing_behind() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::open(&dir.path().display().to_string(), true).unwrap();
+        let place = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
         let broken = futures_util::stream::iter(parts("a", NOW, false));
         assert!(save(&place, broken, None).await.is_err());
         assert_eq!(names(&place).await, [""; 0]);
@@ -194,7 +194,7 @@ mod tests {
     #[tokio::test]
     async fn clusters_that_save_in_the_same_second_do_not_meet() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::open(&dir.path().display().to_string(), true).unwrap();
+        let place = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
         let (one, other) = tokio::join!(saved(&place, "a", NOW, 1), saved(&place, "b", NOW, 1));
         assert_ne!(one, other);
         for (name, cluster) in [(one, "a"), (other, "b")] {
@@ -207,7 +207,7 @@ mod tests {
     #[tokio::test]
     async fn one_dated_ahead_by_a_wrong_clock_does_not_outlive_newer_ones() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::open(&dir.path().display().to_string(), true).unwrap();
+        let place = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
         saved(&place, "a", NOW + 30 * 86_400_000, 1).await;
         let newest = saved(&place, "a", NOW, 1).await;
         assert_eq!(names(&place).await, [newest]);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dolomedes_raft::cluster::META;
 
-use super::{Place, Source, Taker, retention::CLOCKS_DIFFER_MS, save};
+use super::{SnapshotStore, Snapshotter, Source, retention::CLOCKS_DIFFER_MS, save};
 
 /// How long it takes at most until a new schedule, or a snapshot that somebody removed, is noticed.
 const LOOK: Duration = Duration::from_secs(600);
@@ -12,7 +12,7 @@ const LOOK: Duration = Duration::from_secs(600);
 const REST: Duration = Duration::from_secs(60);
 
 /// Takes snapshots for as long as the node runs.
-pub(crate) async fn run(taker: Taker, place: Place, every: Duration, keep: usize) {
+pub(crate) async fn run(taker: Snapshotter, place: SnapshotStore, every: Duration, keep: usize) {
     let Some(meta) = taker.node().group(META) else { return };
     let mut status = meta.watch();
     // Keeps the interval even if this node cannot read its own manifests back.
@@ -37,8 +37,8 @@ pub(crate) async fn run(taker: Taker, place: Place, every: Duration, keep: usize
 
 /// Takes a snapshot if it is time; returns how long to wait until the next look.
 async fn next(
-    taker: &Taker,
-    place: &Place,
+    taker: &Snapshotter,
+    place: &SnapshotStore,
     every: Duration,
     keep: usize,
     saved_at: &mut Option<u64>,

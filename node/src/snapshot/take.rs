@@ -23,7 +23,7 @@ use super::file;
 /// Snapshots that are read out at once: each keeps old rows on the disk.
 const AT_ONCE: usize = 2;
 /// How long whoever gets one may take for a piece.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// Pieces on their way.
 const AHEAD: usize = 2;
 
@@ -38,12 +38,12 @@ pub(crate) enum Source {
 
 /// Takes snapshots. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Taker {
+pub(crate) struct Snapshotter {
     node: Arc<ClusterNode>,
     turns: Arc<Semaphore>,
 }
 
-impl Taker {
+impl Snapshotter {
     pub(crate) fn new(node: Arc<ClusterNode>) -> Self {
         Self { node, turns: Arc::new(Semaphore::new(AT_ONCE)) }
     }
@@ -86,7 +86,7 @@ impl Taker {
                 let last = !matches!(next, Ok(Part::Head(_) | Part::Piece(_)));
                 let part = next.map(|part| SnapshotPart { part: Some(part) });
                 // Whoever reads too slowly misses the end, and knows by that.
-                if !matches!(timeout(PATIENCE, sender.send(part)).await, Ok(Ok(()))) || last {
+                if !matches!(timeout(TIMEOUT, sender.send(part)).await, Ok(Ok(()))) || last {
                     return;
                 }
                 next = match pieces.recv().await {

@@ -16,7 +16,7 @@ use super::{
     traces::{self, Span},
 };
 use crate::{
-    crawl::{Task, Work},
+    crawl::{LeasedTask, Task},
     record::PageRecord,
 };
 
@@ -59,7 +59,7 @@ impl Enqueue {
 pub(crate) struct Attempt(Span);
 
 /// Begins an attempt at the URL of `work`.
-pub(crate) fn attempt(job: &str, fingerprint: u128, work: &Work) -> Attempt {
+pub(crate) fn attempt(job: &str, fingerprint: u128, work: &LeasedTask) -> Attempt {
     metrics::saw_url(&work.url);
     let mut span = Span::child("http.request", SpanKind::Consumer, &traces::root_of(fingerprint));
     span.set("url.full", || work.task.url.clone());

@@ -12,7 +12,7 @@ use lru::LruCache;
 use url::Url;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{Suspicion, TrapKind, TrapRules, pattern, signature, suspect};
+use super::{SuspectedTrap, TrapKind, TrapRules, pattern, signature, suspect};
 use crate::url::host_key;
 
 /// Hosts and patterns with counters. The least recently used are evicted; ordinary hosts need few or none.
@@ -127,9 +127,9 @@ impl Detector {
     }
 
     /// For each new link of a stale page, the reason to skip it, if there is one.
-    pub(crate) fn check(&self, page: &Page<'_>, stale: &Stale, links: &[Url]) -> Vec<Option<Suspicion>> {
+    pub(crate) fn check(&self, page: &Page<'_>, stale: &Stale, links: &[Url]) -> Vec<Option<SuspectedTrap>> {
         let host = host_key(page.url);
-        let whole_host = |kind| Suspicion::new(kind, &format!("{host}/*"));
+        let whole_host = |kind| SuspectedTrap::new(kind, &format!("{host}/*"));
         let stem = links
             .iter()
             .find_map(|link| pattern::repeated_growth(page.referrer, page.url.as_str(), link.as_str()));
@@ -138,11 +138,11 @@ impl Detector {
                 return None;
             }
             if let Some(stem) = stem.filter(|stem| link.as_str().starts_with(stem)) {
-                return Some(Suspicion::new(TrapKind::PathRepetition, &format!("{stem}*")));
+                return Some(SuspectedTrap::new(TrapKind::PathRepetition, &format!("{stem}*")));
             }
             let pattern = pattern::of(link);
             if stale.run.min(self.counter(xxh3_64(pattern.as_bytes())).stale_run) >= stale.limit {
-                return Some(Suspicion::new(stale.kind, &pattern));
+                return Some(SuspectedTrap::new(stale.kind, &pattern));
             }
             (stale.run >= HOST_RUN).then(|| whole_host(stale.kind))
         };

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use url::Url;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use super::{Suspicion, TrapKind, TrapRules};
+use super::{SuspectedTrap, TrapKind, TrapRules};
 
 /// Shapes counted per host.
 const MAX_SHAPES: usize = 512;
@@ -48,7 +48,7 @@ impl HostTraps {
 
     /// Counts a canonical URL that is about to be fetched, and says if it should not be. To be called once per URL:
     /// counting one again would make a trap of a site.
-    pub fn on_fetch(&mut self, url: &Url, rules: &TrapRules) -> Option<Suspicion> {
+    pub fn on_fetch(&mut self, url: &Url, rules: &TrapRules) -> Option<SuspectedTrap> {
         let shape = Shape::of(url)?;
         if let Some(query) = url.query()
             && let Some(suspicion) = self.on_query(url, query, &shape, rules)
@@ -60,13 +60,13 @@ impl HostTraps {
             None => (TrapKind::PathVariants, rules.max_path_variants),
         };
         if self.shapes.count(shape.key) > limit {
-            return Some(Suspicion::new(kind, &shape.text));
+            return Some(SuspectedTrap::new(kind, &shape.text));
         }
         let given_up = |contents: &&mut Contents| contents.repeats >= rules.max_same_content;
         self.contents
             .get(shape.key)
             .filter(given_up)
-            .map(|_| Suspicion::new(TrapKind::SameContent, &shape.text))
+            .map(|_| SuspectedTrap::new(TrapKind::SameContent, &shape.text))
     }
 
     /// Takes note of a page's content (any digest of it), to find shapes that yield nothing new.
@@ -83,20 +83,26 @@ impl HostTraps {
         }
     }
 
-    fn on_query(&mut self, url: &Url, query: &str, shape: &Shape, rules: &TrapRules) -> Option<Suspicion> {
+    fn on_query(
+        &mut self,
+        url: &Url,
+        query: &str,
+        shape: &Shape,
+        rules: &TrapRules,
+    ) -> Option<SuspectedTrap> {
         let path = url.path();
         let mut parameters: Vec<&str> = query.split('&').filter(|parameter| !parameter.is_empty()).collect();
         let order = xxh3_64(query.as_bytes());
         if parameters.len() >= 3
             && self.shapes.count(hash_of(b"facets", [shape.path.as_str()])) > rules.max_facets
         {
-            return Some(Suspicion::new(TrapKind::Facets, &format!("{}?…&…&…", shape.path)));
+            return Some(SuspectedTrap::new(TrapKind::Facets, &format!("{}?…&…&…", shape.path)));
         }
         if let Some(name) = parameters.iter().find_map(|parameter| session_name(parameter)) {
             let rest = parameters.iter().filter(|parameter| session_name(parameter).is_none()).copied();
             let key = hash_of(b"session", std::iter::once(path).chain(rest));
             if self.shapes.count(key) > rules.max_sessions {
-                return Some(Suspicion::new(TrapKind::SessionId, &format!("{path}?{name}=…")));
+                return Some(SuspectedTrap::new(TrapKind::SessionId, &format!("{path}?{name}=…")));
             }
         }
         if parameters.len() >= 2 {
@@ -105,7 +111,7 @@ impl HostTraps {
             let orders = self.orderings.entry(key);
             if !orders.contains(&order) {
                 if orders.len() >= rules.max_orders as usize {
-                    return Some(Suspicion::new(TrapKind::Permutation, &shape.text));
+                    return Some(SuspectedTrap::new(TrapKind::Permutation, &shape.text));
                 }
                 orders.push(order);
             }
@@ -258,7 +264,7 @@ mod tests {
     }
 
     /// How many of `urls` are let through, and the first suspicion.
-    fn crawl(urls: impl IntoIterator<Item = String>) -> (usize, Option<Suspicion>) {
+    fn crawl(urls: impl IntoIterator<Item = String>) -> (usize, Option<SuspectedTrap>) {
         let (rules, mut traps) = (small(), HostTraps::new());
         let mut passed = 0;
         let mut first = None;

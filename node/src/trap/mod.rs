@@ -119,7 +119,7 @@ impl fmt::Display for TrapKind {
 
 /// A URL that looks like part of a trap. Its text form is what the record says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Suspicion {
+pub struct SuspectedTrap {
     /// What kind of trap.
     pub kind: TrapKind,
     /// The part or pattern of the URL that gives it away, at most 120 characters.
@@ -129,14 +129,18 @@ pub struct Suspicion {
 /// Characters of a pattern at most.
 const PATTERN_CHARS: usize = 120;
 
-impl Suspicion {
+impl SuspectedTrap {
     fn new(kind: TrapKind, pattern: &str) -> Self {
         Self { kind, pattern: pattern.chars().take(PATTERN_CHARS).collect() }
     }
 }
 
-impl fmt::Display for Suspicion {
+impl fmt::Display for SuspectedTrap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "trap suspected: {}: {}", self.kind, self.pattern)
     }
 }
+
+/// The former name of [`SuspectedTrap`].
+#[deprecated(note = "renamed to `SuspectedTrap`")]
+pub type Suspicion = SuspectedTrap;

@@ -2,7 +2,7 @@
 
 use url::Url;
 
-use super::{Suspicion, TrapKind, TrapRules};
+use super::{SuspectedTrap, TrapKind, TrapRules};
 
 /// The longest group of segments whose repetition is looked for.
 const MAX_GROUP: usize = 3;
@@ -11,7 +11,7 @@ const MAX_GROUP: usize = 3;
 const MAX_SEGMENTS: usize = 64;
 
 /// Looks at the shape of a canonical URL.
-pub fn suspect(url: &Url, rules: &TrapRules) -> Option<Suspicion> {
+pub fn suspect(url: &Url, rules: &TrapRules) -> Option<SuspectedTrap> {
     let path = url.path();
     // A path without a second slash can neither repeat, nor be deep, nor hold a date.
     if memchr::memchr(b'/', path.get(1..).unwrap_or("").as_bytes()).is_some()
@@ -22,12 +22,12 @@ pub fn suspect(url: &Url, rules: &TrapRules) -> Option<Suspicion> {
     url.query().and_then(|query| suspect_query(query, rules))
 }
 
-fn suspect_path(path: &str, rules: &TrapRules) -> Option<Suspicion> {
+fn suspect_path(path: &str, rules: &TrapRules) -> Option<SuspectedTrap> {
     let mut found = [""; MAX_SEGMENTS];
     let mut count = 0;
     for segment in path.split('/').filter(|segment| !segment.is_empty()) {
         if count == rules.max_segments.min(MAX_SEGMENTS) {
-            return Some(Suspicion::new(TrapKind::PathDepth, path));
+            return Some(SuspectedTrap::new(TrapKind::PathDepth, path));
         }
         found[count] = segment;
         count += 1;
@@ -37,16 +37,19 @@ fn suspect_path(path: &str, rules: &TrapRules) -> Option<Suspicion> {
         let limit = if group == 1 { rules.max_repeats } else { rules.max_repeats.saturating_sub(1) }.max(2);
         if let Some(at) = repetition(segments, group, limit) {
             let pattern = format!("/{}/…", segments[at..at + group * 2].join("/"));
-            return Some(Suspicion::new(TrapKind::PathRepetition, &pattern));
+            return Some(SuspectedTrap::new(TrapKind::PathRepetition, &pattern));
         }
     }
     if segments.len() >= rules.max_occurrences {
         let often = |segment: &&&str| segments.iter().filter(|other| other == segment).count();
         if let Some(segment) = segments.iter().find(|segment| often(segment) >= rules.max_occurrences) {
-            return Some(Suspicion::new(TrapKind::PathRepetition, &format!("/{segment}/… …/{segment}/…")));
+            return Some(SuspectedTrap::new(
+                TrapKind::PathRepetition,
+                &format!("/{segment}/… …/{segment}/…"),
+            ));
         }
     }
-    far_date(segments, rules).map(|date| Suspicion::new(TrapKind::Calendar, &format!("/{date}")))
+    far_date(segments, rules).map(|date| SuspectedTrap::new(TrapKind::Calendar, &format!("/{date}")))
 }
 
 /// Words in paths and names of parameters that go with dates.
@@ -103,14 +106,14 @@ fn repetition(segments: &[&str], group: usize, times: usize) -> Option<usize> {
     None
 }
 
-fn suspect_query(query: &str, rules: &TrapRules) -> Option<Suspicion> {
+fn suspect_query(query: &str, rules: &TrapRules) -> Option<SuspectedTrap> {
     if query.len() > rules.max_query_bytes {
-        return Some(Suspicion::new(TrapKind::Query, &format!("{} bytes in ?{query}", query.len())));
+        return Some(SuspectedTrap::new(TrapKind::Query, &format!("{} bytes in ?{query}", query.len())));
     }
     let mut parameters: Vec<(&str, &str)> = Vec::with_capacity(8);
     for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
         if parameters.len() == rules.max_parameters {
-            return Some(Suspicion::new(
+            return Some(SuspectedTrap::new(
                 TrapKind::Query,
                 &format!("over {} parameters in ?{query}", parameters.len()),
             ));
@@ -120,7 +123,7 @@ fn suspect_query(query: &str, rules: &TrapRules) -> Option<Suspicion> {
     if parameters.len() > rules.max_same_parameter {
         let often = |name: &str| parameters.iter().filter(|(other, _)| *other == name).count();
         if let Some((name, _)) = parameters.iter().find(|(name, _)| often(name) > rules.max_same_parameter) {
-            return Some(Suspicion::new(TrapKind::Query, &format!("?{name}=…&{name}=…")));
+            return Some(SuspectedTrap::new(TrapKind::Query, &format!("?{name}=…&{name}=…")));
         }
     }
     let has_x = parameters.iter().any(|(name, _)| *name == "x");
@@ -135,7 +138,7 @@ fn suspect_query(query: &str, rules: &TrapRules) -> Option<Suspicion> {
         };
         year.is_some_and(|year| is_far(year, rules))
     });
-    dated.map(|(name, value)| Suspicion::new(TrapKind::Calendar, &format!("?{name}={value}")))
+    dated.map(|(name, value)| SuspectedTrap::new(TrapKind::Calendar, &format!("?{name}={value}")))
 }
 
 fn is_far(year: u32, rules: &TrapRules) -> bool {

@@ -135,7 +135,7 @@ impl fmt::Display for OutReason {
 
 /// The seeds' places, prepared for look-up.
 #[derive(Clone, Debug)]
-pub(crate) enum Places {
+pub(crate) enum SeedIndex {
     Any,
     Hosts(HashSet<String>),
     Domains(HashSet<String>),
@@ -143,7 +143,7 @@ pub(crate) enum Places {
     Prefixes(HashMap<String, Vec<String>>),
 }
 
-impl Places {
+impl SeedIndex {
     pub(crate) fn new(kind: ScopeKind, seeds: &[Url]) -> Self {
         match kind {
             ScopeKind::Any => Self::Any,
@@ -171,7 +171,7 @@ impl Places {
 /// A compiled scope.
 #[derive(Clone, Debug)]
 pub struct Scope {
-    places: Places,
+    places: SeedIndex,
     include: Option<RegexSet>,
     exclude: Option<RegexSet>,
 }
@@ -186,7 +186,7 @@ impl Scope {
         include: &[String],
         exclude: &[String],
     ) -> Result<Self, ScopeError> {
-        let places = Places::new(kind, seeds);
+        let places = SeedIndex::new(kind, seeds);
         Ok(Self { places, include: compile("include", include)?, exclude: compile("exclude", exclude)? })
     }
 
@@ -196,7 +196,7 @@ impl Scope {
     }
 
     /// Judges a canonical URL as if the seeds of `more` were seeds of this scope too.
-    pub(crate) fn judge_with(&self, url: &Url, more: Option<&Places>) -> Verdict {
+    pub(crate) fn judge_with(&self, url: &Url, more: Option<&SeedIndex>) -> Verdict {
         if !matches!(url.scheme(), "http" | "https") {
             return Verdict::Out(OutReason::Scheme);
         }

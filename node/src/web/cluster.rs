@@ -19,7 +19,7 @@ use super::{
     backend::{Backend, Caller, DEAD_LETTERS, DeadLetter, JobDetail, JobNode, Overview},
     merge,
 };
-use crate::{api::Role, crawl::activity::now_ms, health::Monitor, jobs::PREFIX};
+use crate::{api::Role, crawl::status::activity::now_ms, health::Monitor, jobs::PREFIX};
 
 /// For a call without which the page can still be shown.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(1_500);

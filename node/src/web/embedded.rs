@@ -17,7 +17,7 @@ use super::{
 use crate::{
     api,
     config::redact,
-    crawl::{Watch, activity},
+    crawl::{Watch, status::activity},
     health::{self, DISK_STALLED, STARTING, StallDetector},
 };
 

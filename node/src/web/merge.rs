@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use dolomedes_netproto::wire::v1;
 use serde::Serialize;
 
-use crate::crawl::activity::{
+use crate::crawl::status::activity::{
     ROWS, add_counts,
     history::{INTERVAL_MS, INTERVALS, interval_start, p95_ms, sum},
 };

@@ -8,13 +8,13 @@ use std::{
 };
 
 use super::{
+    heartbeat,
     node::{META, Shared},
     plan::{self, GroupState, NodeState, Step},
-    presence,
-    wire::{Answer, Ask},
+    wire::{NodeRequest, NodeResponse},
     worker::is_worker,
 };
-use crate::{command::NodeWish, machine::read::NodeInfo};
+use crate::{command::DesiredState, machine::read::NodeInfo};
 
 /// How often the controller looks.
 const EVERY: Duration = Duration::from_millis(250);
@@ -50,7 +50,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let advertise = shared.advertise();
         let own = nodes.iter().find(|node| node.node == shared.number);
         if own.is_some_and(|own| own.address != advertise || own.life != shared.life)
-            && let Err(reason) = presence::introduce_self(&shared, advertise).await
+            && let Err(reason) = heartbeat::introduce_self(&shared, advertise).await
         {
             tracing::info!(reason, "this start of the node is not noted yet");
         }
@@ -126,9 +126,10 @@ async fn picture(shared: &Arc<Shared>, nodes: &[NodeInfo]) -> BTreeMap<u32, Grou
     let mut groups = own_groups(shared);
     if groups.len() < shared.groups.len() {
         let others = nodes.iter().filter(|node| node.node != shared.number && !is_worker(&node.version));
-        let asked = others.map(|node| async move { presence::ask(shared, node.node, Ask::Picture).await });
+        let asked =
+            others.map(|node| async move { heartbeat::ask(shared, node.node, NodeRequest::Picture).await });
         for answer in futures_util::future::join_all(asked).await {
-            let Ok(Answer::Picture(theirs)) = answer else { continue };
+            let Ok(NodeResponse::Picture(theirs)) = answer else { continue };
             for (number, state) in theirs {
                 // A deposed leader may not know it yet.
                 let newer = groups.get(&number).is_none_or(|known: &GroupState| known.term < state.term);
@@ -166,7 +167,7 @@ fn states(
         .collect();
     // Whoever votes without being listed has to go.
     for voter in groups.values().flat_map(|group| group.voters.iter().chain(&group.learners)) {
-        states.entry(*voter).or_insert(NodeState { silent_ms: u64::MAX, wish: NodeWish::Leave });
+        states.entry(*voter).or_insert(NodeState { silent_ms: u64::MAX, wish: DesiredState::Leave });
     }
     states
 }
@@ -175,8 +176,8 @@ fn states(
 pub(super) async fn carry(shared: &Arc<Shared>, step: Step) -> Result<(), String> {
     let group = group_of(&step);
     match shared.leader(group) {
-        Some(leader) if leader == shared.number => carry_here(shared, step).await,
-        Some(leader) => match presence::ask(shared, leader, Ask::Carry(step)).await {
+        Some(leader) if leader == shared.number => execute_locally(shared, step).await,
+        Some(leader) => match heartbeat::ask(shared, leader, NodeRequest::Execute(step)).await {
             Ok(_) => Ok(()),
             Err(error) => Err(error.to_string()),
         },
@@ -185,7 +186,7 @@ pub(super) async fn carry(shared: &Arc<Shared>, step: Step) -> Result<(), String
 }
 
 /// Carries a step out, as the leader of its group.
-pub(super) async fn carry_here(shared: &Shared, step: Step) -> Result<(), String> {
+pub(super) async fn execute_locally(shared: &Shared, step: Step) -> Result<(), String> {
     let number = group_of(&step);
     let group = shared.groups.get(&number).ok_or_else(|| format!("there is no group {number} here"))?;
     if let Step::MoveLeader { to, .. } = step
@@ -193,7 +194,7 @@ pub(super) async fn carry_here(shared: &Shared, step: Step) -> Result<(), String
     {
         // From the moment in which a leader hands over, it takes no writes: whoever has just gone would keep the group waiting until
         // its next election.
-        let answer = presence::ask_within(shared, to, Ask::Picture, STILL_THERE).await;
+        let answer = heartbeat::ask_within(shared, to, NodeRequest::Picture, STILL_THERE).await;
         answer.map_err(|error| format!("node {to} cannot lead now: {error}"))?;
     }
     let done = match step {

@@ -1,5 +1,5 @@
 //! A consistent cut of all groups: whoever saw one write and then made another never finds the second without the first in
-//! it. All groups are held at once ([`crate::group::Hold`]), one view of this node's engine is taken, and it counts if every
+//! it. All groups are held at once ([`crate::group::WriteBarrier`]), one view of this node's engine is taken, and it counts if every
 //! hold stood until then. The rows are read from that view afterwards, at leisure.
 
 use std::time::Duration;
@@ -17,8 +17,8 @@ use super::{
     upgrade,
 };
 use crate::group::{
-    Hold, LONGEST_HOLD,
-    pieces::{self, Place},
+    MAX_BARRIER_DURATION, WriteBarrier,
+    chunks::{self, ChunkCursor},
     snapshot,
 };
 
@@ -41,20 +41,20 @@ pub struct GroupCut {
 }
 
 /// Why there is no cut.
-enum Trouble {
+enum CutError {
     /// Something changed while it was taken; the next try may do.
     Moved(String),
     /// This node had not applied in time what the groups have.
     Behind(String),
 }
 
-impl From<String> for Trouble {
+impl From<String> for CutError {
     fn from(why: String) -> Self {
         Self::Moved(why)
     }
 }
 
-impl From<&str> for Trouble {
+impl From<&str> for CutError {
     fn from(why: &str) -> Self {
         Self::Moved(why.to_owned())
     }
@@ -64,7 +64,7 @@ impl From<&str> for Trouble {
 pub struct Cut {
     /// All groups, ascending.
     pub groups: Vec<GroupCut>,
-    /// The rows, group by group, as [`crate::group::pieces`], and `None` behind the last one: what ends without is not whole.
+    /// The rows, group by group, as [`crate::group::chunks`], and `None` behind the last one: what ends without is not whole.
     pub pieces: mpsc::Receiver<Result<Option<(u32, Bytes)>>>,
 }
 
@@ -80,9 +80,9 @@ impl ClusterNode {
             sleep(PAUSE * tried).await;
             match self.try_cut().await {
                 Ok(cut) => return upgrade::sync_local(self.shared()).await.map(|_| cut),
-                Err(Trouble::Moved(why)) => reason = why,
+                Err(CutError::Moved(why)) => reason = why,
                 // Writers have waited for nothing: not again and again.
-                Err(Trouble::Behind(why)) => return Err(why),
+                Err(CutError::Behind(why)) => return Err(why),
             }
             tracing::debug!(reason, "no cut yet");
         }
@@ -95,7 +95,7 @@ impl ClusterNode {
     /// If the node holds no replica of some group.
     pub async fn cut_replica(&self) -> std::result::Result<Cut, String> {
         let viewed = self.view(self.shared().groups.keys().copied().collect()).await;
-        let (cut, good) = viewed.map_err(|(Trouble::Moved(why) | Trouble::Behind(why))| why)?;
+        let (cut, good) = viewed.map_err(|(CutError::Moved(why) | CutError::Behind(why))| why)?;
         if let Some(empty) = cut.groups.iter().find(|group| group.index == 0) {
             return Err(format!(
                 "node {} has no replica of group {}; ask a voter or learner",
@@ -107,7 +107,7 @@ impl ClusterNode {
         upgrade::sync_local(self.shared()).await.map(|_| cut)
     }
 
-    async fn try_cut(&self) -> std::result::Result<Cut, Trouble> {
+    async fn try_cut(&self) -> std::result::Result<Cut, CutError> {
         let groups = &self.shared().groups;
         for (number, group) in groups {
             let metrics = group.metrics();
@@ -127,7 +127,7 @@ impl ClusterNode {
             }
         }
         let taken = match trouble {
-            Some(why) => Err(Trouble::Moved(why)),
+            Some(why) => Err(CutError::Moved(why)),
             None => self.take(&held).await,
         };
         let stood = join_all(held.iter().map(|(group, hold)| self.let_go(*group, *hold))).await;
@@ -141,14 +141,17 @@ impl ClusterNode {
 
     /// Waits until this node has applied what the groups had when they were held, and takes a view. It is read once the
     /// sender says that it is good.
-    async fn take(&self, held: &[(u32, Hold)]) -> std::result::Result<(Cut, oneshot::Sender<()>), Trouble> {
+    async fn take(
+        &self,
+        held: &[(u32, WriteBarrier)],
+    ) -> std::result::Result<(Cut, oneshot::Sender<()>), CutError> {
         for (number, hold) in held {
             let group = self.group(*number).ok_or("the node is stopping")?;
             let mut status = group.watch();
             let applied = status.wait_for(|status| status.applied >= Some(hold.applied));
-            let applied = timeout(LONGEST_HOLD, applied).await;
+            let applied = timeout(MAX_BARRIER_DURATION, applied).await;
             if !matches!(applied, Ok(Ok(_))) {
-                return Err(Trouble::Behind(format!(
+                return Err(CutError::Behind(format!(
                     "node {} is behind in group {number}; try again once it has caught up",
                     self.number()
                 )));
@@ -157,7 +160,7 @@ impl ClusterNode {
         self.view(held.iter().map(|(group, _)| *group).collect()).await
     }
 
-    async fn view(&self, numbers: Vec<u32>) -> std::result::Result<(Cut, oneshot::Sender<()>), Trouble> {
+    async fn view(&self, numbers: Vec<u32>) -> std::result::Result<(Cut, oneshot::Sender<()>), CutError> {
         let meta = self.group(META).ok_or("the node is stopping")?;
         let engine = meta.engine().clone();
         let (seen, groups) = oneshot::channel();
@@ -189,14 +192,14 @@ fn read(
         let (term, index) =
             position.applied.map_or((0, 0), |applied| (applied.leader_id.term, applied.index));
         cuts.push(GroupCut { group, term, index });
-        prefixes.push((group, pieces::prefix(group, position.generation)));
+        prefixes.push((group, chunks::prefix(group, position.generation)));
     }
     if seen.send(cuts).is_err() || judged.blocking_recv().is_err() {
         return Ok(());
     }
     for (group, prefix) in prefixes {
-        let mut after: Option<Place> = None;
-        while let Some((piece, place)) = pieces::next_piece(&*view, &prefix, after.as_ref())? {
+        let mut after: Option<ChunkCursor> = None;
+        while let Some((piece, place)) = chunks::next_piece(&*view, &prefix, after.as_ref())? {
             if to.blocking_send(Ok(Some((group, piece)))).is_err() {
                 return Ok(());
             }

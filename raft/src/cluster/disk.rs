@@ -3,14 +3,14 @@
 
 use std::{mem, sync::Weak, time::Duration};
 
-use dolomedes_storage::rocks::Work;
+use dolomedes_storage::rocks::WriteStats;
 use tokio::sync::watch;
 
-use crate::group::Initiative;
+use crate::group::LeadershipSwitch;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Looks in a row at work of which nothing comes to its end: 3 s. A busy disk takes a second at times.
-const PATIENCE: u32 = 12;
+const TIMEOUT: u32 = 12;
 
 /// Tells a disk that hangs from one that has nothing to do.
 #[derive(Debug, Default)]
@@ -26,22 +26,22 @@ impl Disk {
     fn hangs(&mut self, (ended, busy): (u64, bool)) -> bool {
         let looks = if busy && ended == self.ended { self.looks.saturating_add(1) } else { 0 };
         *self = Self { ended, looks };
-        looks >= PATIENCE
+        looks >= TIMEOUT
     }
 }
 
 /// Begins to watch the disk of a node with these groups, until nobody wants to know any more. On a thread of its own: those of
 /// the runtimes may wait for the disk themselves.
 pub(super) fn watch_over(
-    work: Weak<Work>,
-    groups: Vec<Initiative>,
+    work: Weak<WriteStats>,
+    groups: Vec<LeadershipSwitch>,
 ) -> std::io::Result<watch::Receiver<bool>> {
     let (tell, hangs) = watch::channel(false);
     let watching = std::thread::Builder::new().name("disk-watch".into());
     watching.spawn(move || {
         let mut disk = Disk::default();
         while let Some(work) = work.upgrade().filter(|_| !tell.is_closed()) {
-            let hangs = disk.hangs(work.look()) && groups.iter().any(Initiative::others_vote);
+            let hangs = disk.hangs(work.look()) && groups.iter().any(LeadershipSwitch::others_vote);
             drop(work);
             if tell.send_if_modified(|told| mem::replace(told, hangs) != hangs) {
                 groups.iter().for_each(|group| group.allow(!hangs));
@@ -52,7 +52,7 @@ pub(super) fn watch_over(
                     false => tracing::info!("the disk answers again"),
                 }
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(CHECK_INTERVAL);
         }
     })?;
     Ok(hangs)
@@ -68,13 +68,13 @@ mod tests {
         for (looks, ended, busy, hangs) in [
             // There is nothing to do.
             (50, 5, false, false),
-            (PATIENCE - 1, 5, true, false),
+            (TIMEOUT - 1, 5, true, false),
             (1, 5, true, true),
             (50, 5, true, true),
             (1, 6, true, false),
             // Slow, and always at work.
-            (PATIENCE - 1, 7, true, false),
-            (PATIENCE - 1, 8, true, false),
+            (TIMEOUT - 1, 7, true, false),
+            (TIMEOUT - 1, 8, true, false),
             (50, 8, false, false),
         ] {
             let last = (0..looks).map(|_| disk.hangs((ended, busy))).last();

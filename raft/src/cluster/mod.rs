@@ -4,15 +4,15 @@
 mod controller;
 mod cut;
 mod disk;
+mod forwarded;
+mod heartbeat;
 mod idle_keys;
 mod node;
+mod node_config;
 pub mod plan;
-mod presence;
-mod question;
-mod reach;
 mod reclaim;
 mod restore;
-mod seat;
+mod routing;
 mod secret;
 mod ticker;
 mod upgrade;
@@ -22,8 +22,20 @@ pub mod worker;
 pub use self::{
     cut::{Cut, GroupCut},
     node::{ClusterError, ClusterNode, ClusterOptions, ClusterStart, FIRST_NODE, META, group_of},
+    node_config::{NodeConfig, NodeConfigError},
     restore::{NewCluster, Restore},
-    seat::{Seat, SeatError},
-    secret::SecretKeeper,
+    secret::SecretStore,
     upgrade::VersionError,
 };
+
+/// The former name of [`NodeConfig`].
+#[deprecated(note = "renamed to `NodeConfig`")]
+pub type Seat = NodeConfig;
+
+/// The former name of [`NodeConfigError`].
+#[deprecated(note = "renamed to `NodeConfigError`")]
+pub type SeatError = NodeConfigError;
+
+/// The former name of [`SecretStore`].
+#[deprecated(note = "renamed to `SecretStore`")]
+pub use self::SecretStore as SecretKeeper;

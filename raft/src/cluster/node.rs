@@ -20,8 +20,8 @@ use dolomedes_netproto::peer::{
 use dolomedes_storage::{
     Error, Result,
     directory::DataDir,
-    floor::Floor,
     rocks::{RocksEngine, RocksOptions},
+    watermark::Watermark,
 };
 use tokio::{
     runtime::{Builder, Runtime},
@@ -31,14 +31,14 @@ use tokio::{
 
 use super::{
     controller,
+    heartbeat::{self, Heartbeats},
+    node_config::NodeConfig,
     plan::{GroupState, PlanRules},
-    presence::{self, Heard},
-    seat::Seat,
-    secret::SecretKeeper,
+    secret::SecretStore,
     wire,
 };
 use crate::{
-    command::{Life, NodeWish, TokenHash},
+    command::{DesiredState, Incarnation, TokenHash},
     group::{Clock, Group, GroupError, GroupHandler, GroupOptions},
     machine::read::{NodeInfo, State},
     version,
@@ -53,13 +53,13 @@ const THREADS: usize = 2;
 /// Threads for what blocks beside: checkpoints, installations, the floor.
 const BLOCKING_THREADS: usize = 8;
 /// How long closing waits for the runtime's threads.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node that stops waits for others to take its leaderships over.
-const HAND_OVER_PATIENCE: Duration = Duration::from_secs(3);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Removed nodes that are refused by name; others are refused because nobody knows them.
 const REMOVED_KNOWN: usize = 10_000;
 /// How often somebody who waits for a leader looks.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What a cluster node needs to know beside its directory.
 #[derive(Clone)]
@@ -77,7 +77,7 @@ pub struct ClusterOptions {
     /// This release, for others to see.
     pub version: String,
     /// Keeps the secret that the members of group 0 share; `None` where there is none.
-    pub secret: Option<Arc<dyn SecretKeeper>>,
+    pub secret: Option<Arc<dyn SecretStore>>,
     /// The access token that a new cluster begins with.
     pub first_access: Option<TokenHash>,
 }
@@ -130,11 +130,11 @@ pub(super) struct Shared {
     pub(super) groups: BTreeMap<u32, Group>,
     pub(super) peers: PeerClient,
     pub(super) options: ClusterOptions,
-    pub(super) heard: Heard,
+    pub(super) heard: Heartbeats,
     /// Which start of this node this is.
-    pub(super) life: Life,
+    pub(super) life: Incarnation,
     /// The newest starts of the nodes, and what is wished of them, as far as this node has applied it.
-    infos: Mutex<BTreeMap<u64, (Life, NodeWish)>>,
+    infos: Mutex<BTreeMap<u64, (Incarnation, DesiredState)>>,
     /// What is wished of this node, as the leader of group 0 has told.
     pub(super) draining: AtomicBool,
     /// This node gives everything away, and takes nothing any more.
@@ -156,8 +156,8 @@ pub(super) struct Shared {
     pub(super) dismissed: watch::Sender<Option<String>>,
     pub(super) rocks: Arc<RocksEngine>,
     /// Records the cluster version on disk.
-    pub(super) floor: Arc<Mutex<Floor>>,
-    seat: Mutex<Seat>,
+    pub(super) floor: Arc<Mutex<Watermark>>,
+    seat: Mutex<NodeConfig>,
     path: std::path::PathBuf,
 }
 
@@ -169,7 +169,7 @@ impl ClusterNode {
     /// If the storage fails or is damaged, or the directory is another node's.
     pub async fn open(
         dir: DataDir,
-        seat: Seat,
+        seat: NodeConfig,
         start: ClusterStart,
         options: ClusterOptions,
     ) -> std::result::Result<Self, ClusterError> {
@@ -241,7 +241,7 @@ impl ClusterNode {
             if let Some(leader) = self.shared.leader(group) {
                 return leader;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -296,7 +296,7 @@ impl ClusterNode {
     /// The service that answers other nodes, to be served where the seat says.
     pub fn peer_service(&self) -> PeerService {
         let local = Member { cluster: self.shared.cluster, node: self.shared.number };
-        let handler = Arc::new(Answering { shared: self.shared.clone(), groups: self.shared.handler() });
+        let handler = Arc::new(PeerHandler { shared: self.shared.clone(), groups: self.shared.handler() });
         service(local, &self.shared.options.security, self.shared.clone(), handler)
     }
 
@@ -339,7 +339,7 @@ impl ClusterNode {
         }
         let handing: Vec<_> = self.shared.groups.values().map(|group| group.hand_over()).collect();
         // Who is alone, or has nobody close enough, just stops: the others elect.
-        let _ = tokio::time::timeout(HAND_OVER_PATIENCE, futures_util::future::join_all(handing)).await;
+        let _ = tokio::time::timeout(HAND_OVER_TIMEOUT, futures_util::future::join_all(handing)).await;
         let mut closed = Ok(());
         for group in self.shared.groups.values() {
             closed = closed.and(group.shutdown().await);
@@ -431,8 +431,8 @@ impl Shared {
     }
 
     /// What this node tells of itself.
-    pub(super) fn presence(&self) -> wire::Ask {
-        wire::Ask::Presence {
+    pub(super) fn presence(&self) -> wire::NodeRequest {
+        wire::NodeRequest::Presence {
             address: self.advertise(),
             version: self.options.version.clone(),
             life: self.life,
@@ -440,16 +440,16 @@ impl Shared {
     }
 
     /// Whether the cluster knows of this start of a node.
-    pub(super) fn knows_life(&self, node: u64, life: Life) -> bool {
+    pub(super) fn knows_incarnation(&self, node: u64, life: Incarnation) -> bool {
         self.info(node).is_some_and(|(known, _)| known == life)
     }
 
     /// Whether a node is to lead nothing and to work on nothing.
     pub(super) fn is_to_drain(&self, node: u64) -> bool {
-        self.info(node).is_some_and(|(_, wish)| wish != NodeWish::Any)
+        self.info(node).is_some_and(|(_, wish)| wish != DesiredState::Any)
     }
 
-    fn info(&self, node: u64) -> Option<(Life, NodeWish)> {
+    fn info(&self, node: u64) -> Option<(Incarnation, DesiredState)> {
         self.infos.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
     }
 
@@ -480,7 +480,7 @@ impl Membership for Shared {
     fn admits(&self, node: u64) -> std::result::Result<(), String> {
         let removed = self.removed.lock().unwrap_or_else(PoisonError::into_inner);
         if removed.contains(&node) {
-            return Err(format!("{}{node}", presence::REMOVED));
+            return Err(format!("{}{node}", heartbeat::REMOVED));
         }
         Ok(())
     }
@@ -491,12 +491,12 @@ impl Membership for Shared {
 }
 
 /// Answers peers: consensus, and what nodes ask beside it.
-struct Answering {
+struct PeerHandler {
     shared: Arc<Shared>,
     groups: GroupHandler,
 }
 
-impl Handler for Answering {
+impl Handler for PeerHandler {
     fn call(
         &self,
         from: NodeNumber,
@@ -509,7 +509,7 @@ impl Handler for Answering {
         let shared = self.shared.clone();
         Box::pin(async move {
             let ask = wire::decode_ask(&request).map_err(|error| error.to_string())?;
-            presence::answer(&shared, from, ask).await.map(|answer| wire::encode_answer(&answer))
+            heartbeat::answer(&shared, from, ask).await.map(|answer| wire::encode_answer(&answer))
         })
     }
 
@@ -533,5 +533,5 @@ pub fn group_of(queue: &str, groups: usize) -> u32 {
 
 /// Waits for the runtime's threads, so that nothing of it holds the engine any more.
 async fn stop(runtime: Runtime) {
-    let _ = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(CLOSE_PATIENCE)).await;
+    let _ = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(CLOSE_TIMEOUT)).await;
 }

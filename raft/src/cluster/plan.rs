@@ -2,15 +2,15 @@
 //! people wish, and names one step or none. Who carries it out, and how the pictures are taken, is
 //! [`super::controller`]'s business.
 //!
-//! All groups have the same voters. Their number is odd and at most [`MOST_VOTERS`]: a fourth voter would make
+//! All groups have the same voters. Their number is odd and at most [`MAX_VOTERS`]: a fourth voter would make
 //! majorities larger without letting one more node fail. A sole voter gets a learner, which holds a second copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::NodeWish;
+use crate::command::DesiredState;
 
 /// Voters of a group at most.
-pub const MOST_VOTERS: usize = 5;
+pub const MAX_VOTERS: usize = 5;
 /// Learners and voters this many entries behind count as caught up.
 pub const CLOSE: u64 = 512;
 
@@ -20,7 +20,7 @@ pub struct NodeState {
     /// How long nothing was heard of it, in milliseconds; 0 for one that answers.
     pub silent_ms: u64,
     /// What it is wanted for.
-    pub wish: NodeWish,
+    pub wish: DesiredState,
 }
 
 /// A group as its leader sees it.
@@ -128,7 +128,7 @@ fn wanted_voters(
     present: &BTreeSet<u64>,
     rules: &PlanRules,
 ) -> BTreeSet<u64> {
-    let usable = |node: &u64| nodes.get(node).is_some_and(|state| state.wish == NodeWish::Any);
+    let usable = |node: &u64| nodes.get(node).is_some_and(|state| state.wish == DesiredState::Any);
     let silent = |node: &u64| nodes.get(node).map_or(u64::MAX, |state| state.silent_ms);
     let mut staying: Vec<u64> = present
         .iter()
@@ -142,7 +142,7 @@ fn wanted_voters(
         .collect();
     // Without a spare, a voter stays that is drained or long silent: a smaller group survives no more than it does, and keeps what
     // is written on fewer disks.
-    let drained = |node: &u64| nodes.get(node).is_some_and(|state| state.wish == NodeWish::Drain);
+    let drained = |node: &u64| nodes.get(node).is_some_and(|state| state.wish == DesiredState::Drain);
     let lost = |node: &u64| usable(node) && silent(node) >= rules.replace_after_ms;
     let mut others: Vec<u64> = present.iter().copied().filter(|node| drained(node) || lost(node)).collect();
     others.sort_by_key(|node| (silent(node) > rules.healthy_ms, *node));
@@ -158,7 +158,7 @@ fn wanted_voters(
 }
 
 fn odd(number: usize) -> usize {
-    let number = number.min(MOST_VOTERS);
+    let number = number.min(MAX_VOTERS);
     if number.is_multiple_of(2) { number.saturating_sub(1) } else { number }
 }
 
@@ -207,7 +207,7 @@ fn standby(state: &GroupState, nodes: &BTreeMap<u64, NodeState>, rules: &PlanRul
     }
     let candidates = nodes.iter().filter_map(|(id, node)| {
         let (learns, healthy) = (state.learners.contains(id), node.silent_ms <= rules.healthy_ms);
-        let eligible = !state.voters.contains(id) && node.wish != NodeWish::Leave && (learns || healthy);
+        let eligible = !state.voters.contains(id) && node.wish != DesiredState::Leave && (learns || healthy);
         eligible.then_some((node.silent_ms >= rules.replace_after_ms, !learns, *id))
     });
     candidates.min().map(|(.., id)| id)
@@ -222,7 +222,7 @@ fn balance(
     let able = |node: u64| {
         nodes
             .get(&node)
-            .is_some_and(|state| state.wish == NodeWish::Any && state.silent_ms <= rules.healthy_ms)
+            .is_some_and(|state| state.wish == DesiredState::Any && state.silent_ms <= rules.healthy_ms)
     };
     let mut leads: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
     for (&group, state) in groups {
@@ -249,12 +249,19 @@ fn balance(
     (busiest != idlest).then_some(Step::MoveLeader { group, to: idlest })
 }
 
+/// The former name of [`MAX_VOTERS`].
+#[deprecated(note = "renamed to `MAX_VOTERS`")]
+pub const MOST_VOTERS: usize = MAX_VOTERS;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn nodes(silent: &[(u64, u64)]) -> BTreeMap<u64, NodeState> {
-        silent.iter().map(|&(node, silent_ms)| (node, NodeState { silent_ms, wish: NodeWish::Any })).collect()
+        silent
+            .iter()
+            .map(|&(node, silent_ms)| (node, NodeState { silent_ms, wish: DesiredState::Any }))
+            .collect()
     }
 
     fn group(voters: &[u64], learners: &[u64], leader: u64) -> GroupState {
@@ -339,7 +346,7 @@ mod tests {
     fn a_leader_that_leaves_hands_over_first() {
         let rules = PlanRules::default();
         let mut four = nodes(&[(1, 0), (2, 0), (3, 0), (4, 0)]);
-        four.insert(1, NodeState { silent_ms: 0, wish: NodeWish::Drain });
+        four.insert(1, NodeState { silent_ms: 0, wish: DesiredState::Drain });
         let state = group(&[1, 2, 3], &[4], 1);
         assert_eq!(next_step(&four, &one(state), &rules), Some(Step::MoveLeader { group: 0, to: 2 }));
         let state = group(&[1, 2, 3], &[4], 2);
@@ -359,12 +366,12 @@ mod tests {
         };
         let mut groups: BTreeMap<u32, GroupState> = (0..3).map(|n| (n, group(&[1, 2, 3], &[], 2))).collect();
         groups.insert(3, group(&[1, 2, 3], &[], 1));
-        let step = next_step(&three(NodeWish::Drain), &groups, &rules);
+        let step = next_step(&three(DesiredState::Drain), &groups, &rules);
         assert_eq!(step, Some(Step::MoveLeader { group: 3, to: 3 }));
         let led_by_others = one(group(&[1, 2, 3], &[], 2));
-        assert_eq!(next_step(&three(NodeWish::Drain), &led_by_others, &rules), None);
+        assert_eq!(next_step(&three(DesiredState::Drain), &led_by_others, &rules), None);
         assert_eq!(
-            next_step(&three(NodeWish::Leave), &led_by_others, &rules),
+            next_step(&three(DesiredState::Leave), &led_by_others, &rules),
             Some(Step::ChangeVoters { group: 0, voters: set(&[2]) })
         );
     }
@@ -406,9 +413,9 @@ mod tests {
                 .map(|node| {
                     let silent_ms = if node > 2 && bit() { rules.replace_after_ms } else { 0 };
                     let wish = match (node > 2 && bit(), bit()) {
-                        (true, true) => NodeWish::Leave,
-                        (true, false) => NodeWish::Drain,
-                        _ => NodeWish::Any,
+                        (true, true) => DesiredState::Leave,
+                        (true, false) => DesiredState::Drain,
+                        _ => DesiredState::Any,
                     };
                     (node, NodeState { silent_ms, wish })
                 })
@@ -440,12 +447,12 @@ mod tests {
             for state in groups.values() {
                 assert!(!state.voters.len().is_multiple_of(2), "seed {seed}: {state:?}");
                 let wishes = |wish| state.voters.iter().filter(|node| picture[node].wish == wish).count();
-                assert_eq!(wishes(NodeWish::Leave), 0, "seed {seed}: {state:?}");
-                assert_eq!(picture[&state.leader.unwrap()].wish, NodeWish::Any, "seed {seed}: {state:?}");
+                assert_eq!(wishes(DesiredState::Leave), 0, "seed {seed}: {state:?}");
+                assert_eq!(picture[&state.leader.unwrap()].wish, DesiredState::Any, "seed {seed}: {state:?}");
                 let idle = picture.iter().any(|(node, it)| {
-                    it.wish == NodeWish::Any && it.silent_ms == 0 && !state.voters.contains(node)
+                    it.wish == DesiredState::Any && it.silent_ms == 0 && !state.voters.contains(node)
                 });
-                assert!(wishes(NodeWish::Drain) == 0 || !idle, "seed {seed}: {state:?}");
+                assert!(wishes(DesiredState::Drain) == 0 || !idle, "seed {seed}: {state:?}");
             }
         }
     }

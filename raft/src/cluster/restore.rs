@@ -13,16 +13,16 @@ use dolomedes_storage::{
     Error, Result,
     directory::{DataDir, Identity},
     engine::Engine,
-    floor::Floor,
     log::LogSync,
     rocks::{RocksEngine, RocksOptions},
+    watermark::Watermark,
 };
 
 use super::{
     cut::GroupCut,
     node::{FIRST_NODE, META},
+    node_config::NodeConfig,
     plan::PlanRules,
-    seat::Seat,
 };
 use crate::{
     command::{Command, FirstNode, Reply, TokenHash},
@@ -167,7 +167,7 @@ impl Restore {
             group.finish(&sync, node)?;
         }
         self.engine.sync()?;
-        let seat = Seat {
+        let seat = NodeConfig {
             uuid,
             listen: String::new(),
             advertise: String::new(),
@@ -178,8 +178,8 @@ impl Restore {
             members: BTreeMap::new(),
         };
         seat.save(self.dir.path())?;
-        Floor::create(self.dir.floor(), node)?;
-        Floor::open(self.dir.floor(), node)?.raise_cluster_version(MAX_CLUSTER_VERSION)?;
+        Watermark::create(self.dir.floor(), node)?;
+        Watermark::open(self.dir.floor(), node)?.raise_cluster_version(MAX_CLUSTER_VERSION)?;
         self.dir.complete(Identity::new(cluster, uuid, node))
     }
 

@@ -7,16 +7,16 @@ use std::{fmt, sync::Arc, time::Duration};
 use bytes::Bytes;
 
 use super::{
+    heartbeat,
     node::{META, Shared},
-    presence,
-    wire::{Answer, Ask},
+    wire::{NodeRequest, NodeResponse},
 };
 
 /// How often a member that has no secret looks for one.
 const EVERY: Duration = Duration::from_millis(250);
 
 /// Keeps the secret of a cluster on a node's disk.
-pub trait SecretKeeper: Send + Sync + 'static {
+pub trait SecretStore: Send + Sync + 'static {
     /// The secret, if this node has it.
     fn secret(&self) -> Option<Bytes>;
 
@@ -69,8 +69,8 @@ pub(super) async fn fetch(shared: Arc<Shared>) {
         others.sort_unstable_by_key(|node| (Some(*node) != leader, *node));
         let Some(&from) = others.get(turn % others.len().max(1)) else { continue };
         turn = turn.wrapping_add(1);
-        match presence::ask(&shared, from, Ask::Secret).await {
-            Ok(Answer::Secret(Secret(secret))) => {
+        match heartbeat::ask(&shared, from, NodeRequest::Secret).await {
+            Ok(NodeResponse::Secret(Secret(secret))) => {
                 let keeper = keeper.clone();
                 match tokio::task::spawn_blocking(move || keeper.keep(&secret)).await {
                     Ok(Ok(())) => return,

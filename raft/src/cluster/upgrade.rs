@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     node::{ClusterNode, META, Shared},
-    wire::{self, Answer, Ask},
+    wire::{self, NodeRequest, NodeResponse},
 };
 use crate::version::{self, FIRST_CLUSTER_VERSION, MAX_CLUSTER_VERSION};
 
-/// The cluster version that introduced [`Ask::Versions`].
+/// The cluster version that introduced [`NodeRequest::Versions`].
 const VERSIONS_SINCE: u32 = 2;
 /// Pause between two requests to the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -136,10 +136,10 @@ async fn sync(shared: &Arc<Shared>) -> Result<MemberVersions, String> {
     if leader == shared.number {
         return sync_local(shared).await;
     }
-    let request = wire::encode_ask(&Ask::Versions);
+    let request = wire::encode_ask(&NodeRequest::Versions);
     match shared.peers.call_since(VERSIONS_SINCE, leader, request, REQUEST_TIMEOUT).await {
         Ok(answer) => match wire::decode_answer(&answer).map_err(|error| error.to_string())? {
-            Answer::Versions(members) if !members.by_node.is_empty() => adopt(shared, members).await,
+            NodeResponse::Versions(members) if !members.by_node.is_empty() => adopt(shared, members).await,
             _ => Err(format!("node {leader} did not list the members")),
         },
         Err(error) if VersionMismatch::of(&error) == Some(VersionMismatch::ReceiverTooOld) => {

@@ -8,12 +8,12 @@ use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 use prost::Message as _;
 
 use super::{
+    forwarded::{self, ForwardedRequest, ForwardedResponse},
     plan::{GroupState, Step},
-    question::{self, Question, Told},
     secret::Secret,
     upgrade::MemberVersions,
 };
-use crate::{command::Life, group::SubmitError};
+use crate::{command::Incarnation, group::SubmitError};
 
 /// Begins every message here. Those of consensus begin with their own version, which is another number.
 pub(super) const TAG: u8 = 0xD0;
@@ -21,7 +21,7 @@ const VERSION: u8 = 1;
 
 /// A question to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Ask {
+pub(super) enum NodeRequest {
     /// The sender is there.
     Presence {
         /// Where it is reached now.
@@ -29,18 +29,18 @@ pub(super) enum Ask {
         /// Its release.
         version: String,
         /// Which start of it this is.
-        life: Life,
+        life: Incarnation,
     },
     /// What does the receiver see of the groups that it leads?
     Picture,
     /// Carry this step out, as the leader of its group.
-    Carry(Step),
+    Execute(Step),
     /// Something about a group that the receiver leads.
     Group {
         /// The group.
         group: u32,
         /// What.
-        question: Question,
+        question: ForwardedRequest,
     },
     /// The secret that the members of group 0 share.
     Secret,
@@ -52,7 +52,7 @@ pub(super) enum Ask {
 
 /// An answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum NodeResponse {
     /// To a presence: who leads group 0 as far as is known; and, from that leader, where every node is reached.
     Known {
         /// The leader of group 0.
@@ -73,61 +73,61 @@ pub(super) enum Answer {
     /// The secret.
     Secret(Secret),
     /// To a question about a group.
-    Group(Result<Told, SubmitError>),
-    /// To [`Ask::Versions`].
+    Group(Result<ForwardedResponse, SubmitError>),
+    /// To [`NodeRequest::Versions`].
     Versions(MemberVersions),
 }
 
-pub(super) fn encode_ask(ask: &Ask) -> Bytes {
+pub(super) fn encode_ask(ask: &NodeRequest) -> Bytes {
     let mut to = Encoder::versioned(TAG);
     to.u8(VERSION);
     match ask {
-        Ask::Presence { address, version, life } => {
+        NodeRequest::Presence { address, version, life } => {
             to.u8(1).str(address).str(version).uint(life.starts).uint(life.mark)
         }
-        Ask::Picture => to.u8(2),
-        Ask::Carry(step) => {
+        NodeRequest::Picture => to.u8(2),
+        NodeRequest::Execute(step) => {
             to.u8(3);
             put_step(&mut to, step);
             &mut to
         }
-        Ask::Group { group, question } => {
+        NodeRequest::Group { group, question } => {
             to.u8(4).uint((*group).into());
-            question::put_question(&mut to, question);
+            forwarded::put_request(&mut to, question);
             &mut to
         }
-        Ask::Secret => to.u8(5),
-        Ask::Outdated => to.u8(6),
-        Ask::Versions => to.u8(7),
+        NodeRequest::Secret => to.u8(5),
+        NodeRequest::Outdated => to.u8(6),
+        NodeRequest::Versions => to.u8(7),
     };
     to.finish().into()
 }
 
-pub(super) fn decode_ask(bytes: &[u8]) -> Result<Ask, DecodeError> {
+pub(super) fn decode_ask(bytes: &[u8]) -> Result<NodeRequest, DecodeError> {
     let mut from = begin("a question between nodes", bytes)?;
     let ask = match from.u8()? {
-        1 => Ask::Presence {
+        1 => NodeRequest::Presence {
             address: from.str()?.to_owned(),
             version: from.str()?.to_owned(),
-            life: Life { starts: from.uint()?, mark: from.uint()? },
+            life: Incarnation { starts: from.uint()?, mark: from.uint()? },
         },
-        2 => Ask::Picture,
-        3 => Ask::Carry(step(&mut from)?),
-        4 => Ask::Group { group: from.uint32()?, question: question::question(&mut from)? },
-        5 => Ask::Secret,
-        6 => Ask::Outdated,
-        7 => Ask::Versions,
+        2 => NodeRequest::Picture,
+        3 => NodeRequest::Execute(step(&mut from)?),
+        4 => NodeRequest::Group { group: from.uint32()?, question: forwarded::question(&mut from)? },
+        5 => NodeRequest::Secret,
+        6 => NodeRequest::Outdated,
+        7 => NodeRequest::Versions,
         _ => return Err(from.error("there is no such question")),
     };
     from.finish()?;
     Ok(ask)
 }
 
-pub(super) fn encode_answer(answer: &Answer) -> Bytes {
+pub(super) fn encode_answer(answer: &NodeResponse) -> Bytes {
     let mut to = Encoder::versioned(TAG);
     to.u8(VERSION);
     match answer {
-        Answer::Known { leader, nodes, leaders, outside, draining } => {
+        NodeResponse::Known { leader, nodes, leaders, outside, draining } => {
             to.u8(1);
             to.option(*leader, |to, leader| {
                 to.uint(leader);
@@ -146,7 +146,7 @@ pub(super) fn encode_answer(answer: &Answer) -> Bytes {
             });
             to.bool(*draining);
         }
-        Answer::Picture(groups) => {
+        NodeResponse::Picture(groups) => {
             to.u8(2);
             let groups: Vec<(&u32, &GroupState)> = groups.iter().collect();
             to.list(&groups, |to, (group, state)| {
@@ -154,31 +154,31 @@ pub(super) fn encode_answer(answer: &Answer) -> Bytes {
                 put_state(to, state);
             });
         }
-        Answer::Carried => {
+        NodeResponse::Carried => {
             to.u8(3);
         }
-        Answer::Group(told) => {
+        NodeResponse::Group(told) => {
             to.u8(4);
-            question::put_told(&mut to, told);
+            forwarded::put_response(&mut to, told);
         }
-        Answer::Secret(secret) => {
+        NodeResponse::Secret(secret) => {
             to.u8(5).bytes(&secret.0);
         }
-        Answer::Versions(members) => {
+        NodeResponse::Versions(members) => {
             to.u8(6).bytes(&members.encode_to_vec());
         }
     }
     to.finish().into()
 }
 
-pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, DecodeError> {
+pub(super) fn decode_answer(bytes: &[u8]) -> Result<NodeResponse, DecodeError> {
     let mut from = begin("an answer between nodes", bytes)?;
     let answer = match from.u8()? {
         1 => {
             let leader = from.option(|from| from.uint())?;
             let nodes = from.list(|from| Ok((from.uint()?, from.str()?.to_owned())))?;
             let leaders = from.list(|from| Ok((from.uint32()?, from.uint()?)))?;
-            Answer::Known {
+            NodeResponse::Known {
                 leader,
                 nodes: nodes.into_iter().collect(),
                 leaders: leaders.into_iter().collect(),
@@ -188,12 +188,12 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, DecodeError> {
         }
         2 => {
             let groups = from.list(|from| Ok((from.uint32()?, state(from)?)))?;
-            Answer::Picture(groups.into_iter().collect())
+            NodeResponse::Picture(groups.into_iter().collect())
         }
-        3 => Answer::Carried,
-        4 => Answer::Group(question::told(&mut from)?),
-        5 => Answer::Secret(Secret(Bytes::copy_from_slice(from.bytes()?))),
-        6 => Answer::Versions(
+        3 => NodeResponse::Carried,
+        4 => NodeResponse::Group(forwarded::told(&mut from)?),
+        5 => NodeResponse::Secret(Secret(Bytes::copy_from_slice(from.bytes()?))),
+        6 => NodeResponse::Versions(
             MemberVersions::decode(from.bytes()?).map_err(|_| from.error("malformed member versions"))?,
         ),
         _ => return Err(from.error("there is no such answer")),
@@ -338,16 +338,16 @@ mod tests {
             nodes in prop::collection::btree_map(any::<u64>(), ".*", 0..5),
             leaders in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..5),
         ) {
-            let presence = Ask::Presence { address: "a:1".to_owned(), version: "1.2.3".to_owned(), life: Life { starts: 7, mark: u64::MAX } };
-            for ask in [presence, Ask::Picture, Ask::Carry(step), Ask::Secret, Ask::Outdated, Ask::Versions] {
+            let presence = NodeRequest::Presence { address: "a:1".to_owned(), version: "1.2.3".to_owned(), life: Incarnation { starts: 7, mark: u64::MAX } };
+            for ask in [presence, NodeRequest::Picture, NodeRequest::Execute(step), NodeRequest::Secret, NodeRequest::Outdated, NodeRequest::Versions] {
                 prop_assert_eq!(&decode_ask(&encode_ask(&ask)).unwrap(), &ask);
             }
-            let secret = Answer::Secret(Secret(Bytes::from_static(b"key")));
+            let secret = NodeResponse::Secret(Secret(Bytes::from_static(b"key")));
             let by_node = leaders.iter().map(|(version, node)| (*node, *version)).collect();
-            let versions = Answer::Versions(MemberVersions { by_node });
+            let versions = NodeResponse::Versions(MemberVersions { by_node });
             let outside = leaders.keys().copied().skip(1).collect();
-            let known = Answer::Known { leader, nodes, leaders, outside, draining: leader.is_some() };
-            for answer in [known, Answer::Picture(groups), Answer::Carried, secret, versions] {
+            let known = NodeResponse::Known { leader, nodes, leaders, outside, draining: leader.is_some() };
+            for answer in [known, NodeResponse::Picture(groups), NodeResponse::Carried, secret, versions] {
                 prop_assert_eq!(&decode_answer(&encode_answer(&answer)).unwrap(), &answer);
             }
         }

@@ -5,16 +5,16 @@ use dolomedes_storage::codec::Encoder;
 use super::{
     DecodeError, Source,
     coordination::{
-        decode_compare, decode_guard, decode_kind, decode_op, decode_wish, encode_compare, encode_guard,
-        encode_kind, encode_op, encode_wish,
+        decode_compare, decode_desired_state, decode_guard, decode_kind, decode_op, encode_compare,
+        encode_desired_state, encode_guard, encode_kind, encode_op,
     },
     queue::{
         decode_completion, decode_config, decode_consumer, decode_lease, decode_message, decode_purge,
-        decode_recall, decode_state, encode_completion, encode_config, encode_consumer, encode_lease,
-        encode_purge, encode_recall, encode_state,
+        decode_requeue, decode_state, encode_completion, encode_config, encode_consumer, encode_lease,
+        encode_purge, encode_requeue, encode_state,
     },
 };
-use crate::command::{Command, FirstNode, Life, MessageId, MoreOf, Retention};
+use crate::command::{Command, FirstNode, Incarnation, LeaseRefill, MessageId, Retention};
 
 /// Tags of commands. A number is never given to another command.
 mod tag {
@@ -131,7 +131,7 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
             to.option(after.as_ref(), |to, after| _ = to.bytes(after)).uint((*limit).into());
         }
         Command::Recall { queue, worker, from, limit } => {
-            encode_recall(to.u8(tag::RECALL).uint(*queue).uint(*worker), *from);
+            encode_requeue(to.u8(tag::RECALL).uint(*queue).uint(*worker), *from);
             to.uint((*limit).into());
         }
         Command::Delivered { consumer, upto } => {
@@ -183,7 +183,7 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
             to.u8(tag::SET_NODE).uint(*node);
             to.option(address.as_ref(), |to, address| _ = to.str(address));
             to.option(version.as_ref(), |to, version| _ = to.str(version));
-            to.option(*wish, |to, wish| _ = to.u8(encode_wish(wish)));
+            to.option(*wish, |to, wish| _ = to.u8(encode_desired_state(wish)));
             to.option(*life, |to, life| _ = to.uint(life.starts).uint(life.mark));
         }
         Command::RemoveNode { node } => {
@@ -233,8 +233,9 @@ fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
             consumer: decode_consumer(&mut from.decoder)?,
             keys: from.decoder.uint32()?,
             per_key: from.decoder.uint32()?,
-            more: from
-                .list(|from| Ok(MoreOf { lease: decode_lease(from)?, messages: from.decoder.uint32()? }))?,
+            more: from.list(|from| {
+                Ok(LeaseRefill { lease: decode_lease(from)?, messages: from.decoder.uint32()? })
+            })?,
             ttl_ms: from.decoder.uint()?,
         },
         tag::RENEW => Command::Renew {
@@ -282,7 +283,7 @@ fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
         tag::RECALL => Command::Recall {
             queue: from.decoder.uint()?,
             worker: from.decoder.uint()?,
-            from: decode_recall(&mut from.decoder)?,
+            from: decode_requeue(&mut from.decoder)?,
             limit: from.decoder.uint32()?,
         },
         tag::DELIVERED => {
@@ -333,8 +334,8 @@ fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
             node: from.decoder.uint()?,
             address: from.option(Source::string)?,
             version: from.option(Source::string)?,
-            wish: from.option(|from| decode_wish(&mut from.decoder))?,
-            life: from.option(|from| Ok(Life { starts: from.uint()?, mark: from.uint()? }))?,
+            wish: from.option(|from| decode_desired_state(&mut from.decoder))?,
+            life: from.option(|from| Ok(Incarnation { starts: from.uint()?, mark: from.uint()? }))?,
         },
         tag::REMOVE_NODE => Command::RemoveNode { node: from.decoder.uint()? },
         tag::MAKE_TOKEN => Command::MakeToken {

@@ -3,7 +3,7 @@
 use dolomedes_storage::codec::{Decoder, Encoder};
 
 use super::{DecodeError, Source};
-use crate::command::{Acquired, Compare, Guard, NodeWish, RegistryOp, TokenKind, TxnReply};
+use crate::command::{Acquired, Compare, DesiredState, Guard, RegistryOp, TokenKind, TxnReply};
 
 pub(super) fn encode_guard(to: &mut Encoder, guard: &Guard) {
     to.str(&guard.lock).uint(guard.fence);
@@ -63,20 +63,20 @@ pub(super) fn decode_op(from: &mut Source<'_>) -> Result<RegistryOp, DecodeError
 }
 
 /// Also part of a node's row.
-pub(crate) fn encode_wish(wish: NodeWish) -> u8 {
+pub(crate) fn encode_desired_state(wish: DesiredState) -> u8 {
     match wish {
-        NodeWish::Any => 1,
-        NodeWish::Drain => 2,
-        NodeWish::Leave => 3,
+        DesiredState::Any => 1,
+        DesiredState::Drain => 2,
+        DesiredState::Leave => 3,
     }
 }
 
-/// Reads what [`encode_wish`] wrote.
-pub(crate) fn decode_wish(from: &mut Decoder<'_>) -> Result<NodeWish, DecodeError> {
+/// Reads what [`encode_desired_state`] wrote.
+pub(crate) fn decode_desired_state(from: &mut Decoder<'_>) -> Result<DesiredState, DecodeError> {
     Ok(match from.u8()? {
-        1 => NodeWish::Any,
-        2 => NodeWish::Drain,
-        3 => NodeWish::Leave,
+        1 => DesiredState::Any,
+        2 => DesiredState::Drain,
+        3 => DesiredState::Leave,
         _ => return Err(from.error("it is not known what the node is wanted for")),
     })
 }

@@ -5,7 +5,7 @@ use dolomedes_storage::codec::{Decoder, Encoder};
 use super::{DecodeError, Source};
 use crate::command::{
     Completion, Consumer, LeaseRef, MessageId, MessageResult, NewMessage, Outcome, Pace, PurgeFrom,
-    QueueConfig, QueueState, RecallFrom,
+    QueueConfig, QueueState, RequeueFrom,
 };
 
 pub(super) fn decode_message(from: &mut Source<'_>) -> Result<NewMessage, DecodeError> {
@@ -188,14 +188,14 @@ pub(super) fn decode_purge(from: &mut Decoder<'_>) -> Result<PurgeFrom, DecodeEr
     })
 }
 
-pub(super) fn encode_recall(to: &mut Encoder, from: RecallFrom) {
+pub(super) fn encode_requeue(to: &mut Encoder, from: RequeueFrom) {
     match from {
-        RecallFrom::Done { at, id } => to.u8(0).uint(at).uint(id.index).uint(id.ordinal.into()),
-        RecallFrom::Dead { id } => to.u8(1).uint(id.index).uint(id.ordinal.into()),
+        RequeueFrom::Done { at, id } => to.u8(0).uint(at).uint(id.index).uint(id.ordinal.into()),
+        RequeueFrom::Dead { id } => to.u8(1).uint(id.index).uint(id.ordinal.into()),
     };
 }
 
-pub(super) fn decode_recall(from: &mut Decoder<'_>) -> Result<RecallFrom, DecodeError> {
+pub(super) fn decode_requeue(from: &mut Decoder<'_>) -> Result<RequeueFrom, DecodeError> {
     let done_at = match from.u8()? {
         0 => Some(from.uint()?),
         1 => None,
@@ -203,7 +203,7 @@ pub(super) fn decode_recall(from: &mut Decoder<'_>) -> Result<RecallFrom, Decode
     };
     let id = MessageId { index: from.uint()?, ordinal: from.uint32()? };
     Ok(match done_at {
-        Some(at) => RecallFrom::Done { at, id },
-        None => RecallFrom::Dead { id },
+        Some(at) => RequeueFrom::Done { at, id },
+        None => RequeueFrom::Dead { id },
     })
 }

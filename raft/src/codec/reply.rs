@@ -9,13 +9,13 @@ use super::{
         decode_acquired, decode_guard, decode_txn_reply, encode_acquired, encode_guard, encode_txn_reply,
     },
     queue::{
-        decode_consumer, decode_lease, decode_recall, decode_state, encode_consumer, encode_lease,
-        encode_recall, encode_state,
+        decode_consumer, decode_lease, decode_requeue, decode_state, encode_consumer, encode_lease,
+        encode_requeue, encode_state,
     },
 };
 use crate::command::{
     Attached, Bootstrapped, Claimed, CompletionVerdict, Enrolled, Grant, Message, MessageId, PutStatus,
-    Refusal, Reply, SweepPlace,
+    Refusal, Reply, SweepCursor,
 };
 
 /// The newest version of a reply's bytes, and so far the only one.
@@ -58,7 +58,7 @@ fn encode_number(to: &mut Encoder, number: u64) {
     to.uint(number);
 }
 
-fn encode_swept(to: &mut Encoder, moved: u64, next: Option<&SweepPlace>) {
+fn encode_swept(to: &mut Encoder, moved: u64, next: Option<&SweepCursor>) {
     to.uint(moved).option(next, |to, next| _ = to.bytes(next));
 }
 
@@ -97,7 +97,7 @@ pub fn encode_reply(reply: &Reply) -> Vec<u8> {
         Reply::Replayed { moved, next } => encode_swept(to.u8(tag::REPLAYED), *moved, next.as_ref()),
         Reply::Purged { moved, next } => encode_swept(to.u8(tag::PURGED), *moved, next.as_ref()),
         Reply::Recalled { moved, next } => {
-            to.u8(tag::RECALLED).uint(*moved).option(*next, encode_recall);
+            to.u8(tag::RECALLED).uint(*moved).option(*next, encode_requeue);
         }
         Reply::Session(session) => _ = to.u8(tag::SESSION).uint(*session),
         Reply::Kept(kept) => encode_flags(to.u8(tag::KEPT), kept),
@@ -154,7 +154,7 @@ pub fn decode_reply(bytes: Bytes) -> Result<Reply, DecodeError> {
         tag::PURGED => Reply::Purged { moved: from.uint()?, next: from.option(Source::bytes)? },
         tag::RECALLED => Reply::Recalled {
             moved: from.uint()?,
-            next: from.option(|from| decode_recall(&mut from.decoder))?,
+            next: from.option(|from| decode_requeue(&mut from.decoder))?,
         },
         tag::SESSION => Reply::Session(from.uint()?),
         tag::KEPT => Reply::Kept(decode_flags(from)?),

@@ -36,7 +36,7 @@ pub struct FirstNode {
 
 /// What a node is wanted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum NodeWish {
+pub enum DesiredState {
     /// Whatever the controller finds best.
     Any,
     /// To lead nothing, hold no hosts, and vote only where nobody else can, because it is going to stop for a while.
@@ -48,14 +48,14 @@ pub enum NodeWish {
 /// Which start of a node this is. Each is counted on its disk and told to the cluster, so that a disk that was put back to an
 /// earlier state is noticed: its next start was there before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Life {
+pub struct Incarnation {
     /// How many starts there were, this one included.
     pub starts: u64,
     /// Drawn at random for each: two with the same count are not the same.
     pub mark: u64,
 }
 
-impl Life {
+impl Incarnation {
     /// Whether this life may come after `last`, or is the same.
     pub fn follows(self, last: Self) -> bool {
         self == last || self.starts > last.starts

@@ -13,16 +13,17 @@ use bytes::Bytes;
 
 pub use self::{
     cluster::{
-        Bootstrapped, Enrolled, FirstNode, Life, MAX_VOTERS, NodeId, NodeWish, SLOTS, TokenHash, TokenKind,
+        Bootstrapped, DesiredState, Enrolled, FirstNode, Incarnation, MAX_VOTERS, NodeId, SLOTS, TokenHash,
+        TokenKind,
     },
     coordination::{
         Acquired, Change, ClientId, Compare, Event, Guard, RegistryOp, Retention, Revision, SessionId,
         TxnReply,
     },
     queue::{
-        Attached, Claimed, Completion, CompletionVerdict, Counters, Grant, LeaseRef, Message, MessageResult,
-        MoreOf, NewMessage, Outcome, Pace, PurgeFrom, PutStatus, QueueConfig, QueueState, RecallFrom,
-        SweepPlace,
+        Attached, Claimed, Completion, CompletionVerdict, Counters, Grant, LeaseRef, LeaseRefill, Message,
+        MessageResult, NewMessage, Outcome, Pace, PurgeFrom, PutStatus, QueueConfig, QueueState, RequeueFrom,
+        SweepCursor,
     },
 };
 
@@ -124,7 +125,7 @@ pub enum Command {
         /// How many messages of each newly leased key.
         per_key: u32,
         /// More messages for keys that the consumer holds already, under the same lease.
-        more: Vec<MoreOf>,
+        more: Vec<LeaseRefill>,
         /// How long the leases last, from log time. Also renews the leases named in `more`.
         ttl_ms: u64,
     },
@@ -205,7 +206,7 @@ pub enum Command {
         /// Only those done within so many milliseconds before log time, as it was for the first command of a row.
         within_ms: Option<u64>,
         /// Go on from here.
-        after: Option<SweepPlace>,
+        after: Option<SweepCursor>,
         /// At most so many (bounds the entry's work).
         limit: u32,
     },
@@ -218,7 +219,7 @@ pub enum Command {
         /// Only this key's.
         key: Option<Bytes>,
         /// Go on from here.
-        after: Option<SweepPlace>,
+        after: Option<SweepCursor>,
         /// At most so many (bounds the entry's work).
         limit: u32,
     },
@@ -232,7 +233,7 @@ pub enum Command {
         /// The worker.
         worker: u64,
         /// Where to begin: at the default, or where the last reply says.
-        from: RecallFrom,
+        from: RequeueFrom,
         /// At most so many messages (bounds the entry's work).
         limit: u32,
     },
@@ -301,7 +302,7 @@ pub enum Command {
         client: ClientId,
     },
     /// Carries `command` out unless it was before: then its reply is repeated. Replies are kept by
-    /// [`ONCE_WINDOW`](crate::machine::limits::ONCE_WINDOW). Not for commands that bring anything big or are harmless to
+    /// [`IDEMPOTENCY_WINDOW`](crate::machine::limits::IDEMPOTENCY_WINDOW). Not for commands that bring anything big or are harmless to
     /// repeat: Claim, Attach, KeepAlive, Tick, OpenClient, Once. → the reply of `command`
     Once {
         /// Who sends it; see [`Command::OpenClient`].
@@ -344,9 +345,9 @@ pub enum Command {
         /// Its release.
         version: Option<String>,
         /// What it is wanted for.
-        wish: Option<NodeWish>,
+        wish: Option<DesiredState>,
         /// Its newest start; an older one is refused.
-        life: Option<Life>,
+        life: Option<Incarnation>,
     },
     /// Removes a node for ever. Removed already: nothing changes. Takes it off no list of voters: that is the
     /// controller's. → [`Reply::Done`]
@@ -419,21 +420,21 @@ pub enum Reply {
         /// Messages.
         moved: u64,
         /// Where to go on.
-        next: Option<SweepPlace>,
+        next: Option<SweepCursor>,
     },
     /// How many messages were thrown away, and where to go on; `None`: that was all.
     Purged {
         /// Messages.
         moved: u64,
         /// Where to go on.
-        next: Option<SweepPlace>,
+        next: Option<SweepCursor>,
     },
     /// How many messages are ready again, and where to go on; `None`: that was all.
     Recalled {
         /// Messages.
         moved: u64,
         /// Where to go on.
-        next: Option<RecallFrom>,
+        next: Option<RequeueFrom>,
     },
     /// Outcome of a conditional write.
     Checkpoint {
@@ -540,3 +541,23 @@ pub enum Refusal {
     #[error("the join token is not known: it was revoked, has expired or is used up; make a new one")]
     BadToken,
 }
+
+/// The former name of [`Incarnation`].
+#[deprecated(note = "renamed to `Incarnation`")]
+pub type Life = Incarnation;
+
+/// The former name of [`LeaseRefill`].
+#[deprecated(note = "renamed to `LeaseRefill`")]
+pub type MoreOf = LeaseRefill;
+
+/// The former name of [`DesiredState`].
+#[deprecated(note = "renamed to `DesiredState`")]
+pub use self::DesiredState as NodeWish;
+
+/// The former name of [`RequeueFrom`].
+#[deprecated(note = "renamed to `RequeueFrom`")]
+pub use self::RequeueFrom as RecallFrom;
+
+/// The former name of [`SweepCursor`].
+#[deprecated(note = "renamed to `SweepCursor`")]
+pub type SweepPlace = SweepCursor;

@@ -79,12 +79,12 @@ pub enum PurgeFrom {
 
 /// Where a [`Command::Replay`](super::Command::Replay) or [`Command::Purge`](super::Command::Purge) goes on that is too much
 /// for one entry: what the reply to the last one said, to be handed in with the next. Of no meaning to anybody else.
-pub type SweepPlace = Bytes;
+pub type SweepCursor = Bytes;
 
 /// Where a [`Command::Recall`](super::Command::Recall) begins: it goes through messages done in the order of their time,
 /// then through dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum RecallFrom {
+pub enum RequeueFrom {
     /// At this message among those done.
     Done {
         /// Log time at which it was done.
@@ -99,7 +99,7 @@ pub enum RecallFrom {
     },
 }
 
-impl Default for RecallFrom {
+impl Default for RequeueFrom {
     fn default() -> Self {
         Self::Done { at: 0, id: MessageId { index: 0, ordinal: 0 } }
     }
@@ -120,7 +120,7 @@ pub enum PutStatus {
 
 /// Asks for more messages of a key that is held already.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MoreOf {
+pub struct LeaseRefill {
     /// The lease.
     pub lease: LeaseRef,
     /// At most so many messages.

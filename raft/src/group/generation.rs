@@ -15,8 +15,8 @@ use dolomedes_storage::{
 };
 
 use super::{
+    chunks::{self, FAMILIES, prefix},
     format::Position,
-    pieces::{self, FAMILIES, prefix},
     rpc::read_piece,
     snapshot::read_position,
     state::position_key,
@@ -78,10 +78,10 @@ pub(super) fn fill(
     generation: u64,
     pieces: &mut dyn Iterator<Item = Result<Bytes>>,
 ) -> Result<()> {
-    let mut pieces = pieces.map(|piece| Ok(pieces::decode(&piece?)?)).peekable();
+    let mut pieces = pieces.map(|piece| Ok(chunks::decode(&piece?)?)).peekable();
     for (number, family) in (0..).zip(FAMILIES) {
         let of_family =
-            |piece: &Result<(u8, pieces::Rows)>| piece.as_ref().map_or(true, |piece| piece.0 == number);
+            |piece: &Result<(u8, chunks::Rows)>| piece.as_ref().map_or(true, |piece| piece.0 == number);
         let pages = std::iter::from_fn(|| Some(pieces.next_if(of_family)?.map(|(_, rows)| rows)));
         put(engine, family, prefix(group, generation), Box::new(pages))?;
     }
@@ -141,13 +141,13 @@ fn remove_range(engine: &dyn Engine, family: Family, from: Vec<u8>, to: Vec<u8>)
 }
 
 /// Pages of rows, without what their keys begin with.
-type Pages<'a> = Box<dyn Iterator<Item = Result<pieces::Rows>> + 'a>;
+type Pages<'a> = Box<dyn Iterator<Item = Result<chunks::Rows>> + 'a>;
 
 /// The rows of a family under a prefix.
 fn scanned<'a>(reader: &'a dyn Reader, family: Family, prefix: Vec<u8>) -> Pages<'a> {
     let mut after: Option<Vec<u8>> = None;
     Box::new(std::iter::from_fn(move || {
-        let page = pieces::page(reader, family, &prefix, after.as_deref());
+        let page = chunks::page(reader, family, &prefix, after.as_deref());
         if let Ok(rows) = &page {
             after = Some(rows.last()?.0.clone());
         }
@@ -158,7 +158,7 @@ fn scanned<'a>(reader: &'a dyn Reader, family: Family, prefix: Vec<u8>) -> Pages
 /// The rows of a family among pieces.
 fn received(dir: &Path, count: u64, family: Family) -> Pages<'_> {
     Box::new((0..count).filter_map(move |number| {
-        let read = read_piece(dir, number).and_then(|piece| Ok(pieces::decode(&piece)?));
+        let read = read_piece(dir, number).and_then(|piece| Ok(chunks::decode(&piece)?));
         match read {
             Ok((found, rows)) => (FAMILIES[usize::from(found)] == family).then_some(Ok(rows)),
             Err(error) => Some(Err(error)),

@@ -20,7 +20,7 @@ use super::{
 /// A follower that is this many entries behind is not handed the leadership: writes would wait for it.
 const CLOSE: u64 = 64;
 /// How long a hand-over waits for a follower to come close, and then for it to lead.
-const HAND_OVER_PATIENCE: Duration = Duration::from_secs(5);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A follower that has not answered for so long is not chosen to lead.
 const ALIVE: Duration = Duration::from_millis(500);
 
@@ -128,7 +128,7 @@ impl Group {
         if !metrics.voters.contains(&to) {
             return Err(ChangeError::Refused { detail: format!("node {to} does not vote") });
         }
-        let deadline = Instant::now() + HAND_OVER_PATIENCE;
+        let deadline = Instant::now() + HAND_OVER_TIMEOUT;
         let mut status = self.watch();
         let close = || {
             let metrics = self.metrics();

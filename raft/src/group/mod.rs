@@ -5,16 +5,15 @@
 //! Any error of the storage, and any panic in here, ends the group for good: [`Group::failed`] tells, and the process
 //! has to end. Nothing of it may be used afterwards, since what is on disk is known only after the next start.
 
-mod floor;
+mod barrier;
+pub mod chunks;
 pub mod format;
 mod generation;
-mod hold;
-mod initiative;
+mod leadership_switch;
 pub mod log;
 mod members;
 mod names;
 mod network;
-pub mod pieces;
 mod queue;
 pub(crate) mod restored;
 mod retention;
@@ -27,6 +26,7 @@ pub mod state;
 mod status;
 mod trim;
 pub mod types;
+mod watermark;
 
 use std::{
     collections::BTreeMap,
@@ -39,8 +39,8 @@ use std::{
 use dolomedes_netproto::peer::Transport;
 use dolomedes_storage::{
     engine::{Engine, Reader},
-    floor::Floor,
     log::{LogOptions, LogStore, LogSync},
+    watermark::Watermark,
 };
 use openraft::{
     EmptyNode, ReadPolicy, ServerState,
@@ -50,24 +50,24 @@ use openraft::{
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 
 use self::{
-    floor::FloorMark,
-    hold::Standing,
+    barrier::ActiveBarrier,
     queue::Queue,
     rpc::{Endpoint, Peers},
     snapshot::Snapshots,
     stamper::Stamper,
     state::{GroupState, Shared},
-    status::{Begun, Follow},
+    status::{LeaderReadiness, MetricsWatcher},
     types::Types,
+    watermark::GroupWatermark,
 };
 pub use self::{
-    hold::{Hold, LONGEST_HOLD},
-    initiative::Initiative,
+    barrier::{MAX_BARRIER_DURATION, WriteBarrier},
+    leadership_switch::LeadershipSwitch,
     members::ChangeError,
     names::NamedQueue,
     queue::{MAX_COMMAND_BYTES, SubmitError},
     rpc::{GroupHandler, Outdated},
-    settings::GroupTimes,
+    settings::GroupTimeouts,
     status::{FollowerMetrics, GroupMetrics, GroupStatus, MembershipId},
 };
 use crate::{
@@ -81,10 +81,10 @@ pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 pub(crate) type Consensus = openraft::Raft<Types, GroupState>;
 
 /// How long an election may take at start before opening is given up.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(30);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A leader that nobody has answered for so many leases leaves its callers waiting no longer.
-const QUORUM_PATIENCE: u32 = 2;
+const QUORUM_TIMEOUT: u32 = 2;
 
 /// Bounds of a group.
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ pub struct GroupOptions {
     /// Bytes of log that are kept for followers that are catching up.
     pub catch_up_log_bytes: u64,
     /// Heartbeats and elections, where there are peers.
-    pub times: GroupTimes,
+    pub times: GroupTimeouts,
 }
 
 impl Default for GroupOptions {
@@ -108,7 +108,7 @@ impl Default for GroupOptions {
             snapshot_log_bytes: 64 << 20,
             keep_log_bytes: 16 << 20,
             catch_up_log_bytes: 1 << 30,
-            times: GroupTimes::default(),
+            times: GroupTimeouts::default(),
         }
     }
 }
@@ -126,7 +126,7 @@ pub struct GroupStart {
     /// A directory for snapshots, on the same filesystem as the engine.
     pub snapshots: PathBuf,
     /// What was recorded of the node's groups, apart from the engine; `None` for an engine without a disk.
-    pub floor: Option<Arc<Mutex<Floor>>>,
+    pub floor: Option<Arc<Mutex<Watermark>>>,
     /// The clock that stamps entries.
     pub clock: Clock,
     /// The way to other nodes; `None` for a node that has none.
@@ -165,8 +165,8 @@ struct Inner {
     shared: Arc<Shared>,
     log: LogStore,
     queue: Queue,
-    initiative: Initiative,
-    standing: Mutex<Standing>,
+    initiative: LeadershipSwitch,
+    standing: Mutex<ActiveBarrier>,
     stopping: watch::Sender<bool>,
     failure: watch::Receiver<Option<String>>,
     proposer: Mutex<Option<JoinHandle<()>>>,
@@ -174,7 +174,7 @@ struct Inner {
     status: watch::Receiver<GroupStatus>,
     endpoint: Arc<Endpoint>,
     outdated: watch::Sender<Outdated>,
-    mark: FloorMark,
+    mark: GroupWatermark,
     /// What entries are stamped with.
     stamper: Arc<Stamper>,
     /// The runtime that consensus runs on; callers may be on another.
@@ -193,10 +193,10 @@ impl Group {
         let GroupStart { group, node, engine, sync, snapshots, floor, clock, transport, bootstrap, options } =
             start;
         let refused = |detail: String| GroupError::Consensus { group, detail };
-        let times = if transport.is_some() { options.times } else { GroupTimes::alone() };
+        let times = if transport.is_some() { options.times } else { GroupTimeouts::alone() };
         let config = settings::settings(group, times).map_err(|error| refused(error.to_string()))?;
         let log = LogStore::open(&sync, group, LogOptions::default())?;
-        let mark = FloorMark::open(floor, log.clone(), group)?;
+        let mark = GroupWatermark::open(floor, log.clone(), group)?;
         let state = GroupState::open(engine.clone(), group, Snapshots::open(&snapshots, group)?)?;
         let shared = state.shared();
         let log_view = self::log::GroupLog::new(log.clone());
@@ -218,7 +218,7 @@ impl Group {
         let begun = match begin(&raft, node, bootstrap, reaches_others).await {
             Ok(Some(term)) => log_time(&shared)
                 .map(|newest| stamper.begin(newest, false))
-                .map(|()| Some(Begun { term, settled: true }))
+                .map(|()| Some(LeaderReadiness { term, settled: true }))
                 .map_err(GroupError::from),
             Ok(None) => Ok(None),
             Err(detail) => Err(refused(detail)),
@@ -235,12 +235,12 @@ impl Group {
         let (failed, failure) = watch::channel(None);
         let (telling, status) = watch::channel(GroupStatus::default());
         tokio::spawn(watch_over(raft.clone(), stopped.clone(), failed));
-        let following = Follow {
+        let following = MetricsWatcher {
             raft: raft.clone(),
             shared: shared.clone(),
             stamper: stamper.clone(),
             status: telling,
-            patience: times.election_max * QUORUM_PATIENCE,
+            patience: times.election_max * QUORUM_TIMEOUT,
             begun,
         };
         let following = tokio::spawn(following.run());
@@ -248,7 +248,7 @@ impl Group {
         let raising = tokio::spawn(mark.clone().keep_raised());
         let stamping = stamper.clone();
         let clock: Clock = Arc::new(move || stamping.stamp());
-        let initiative = Initiative::new(raft.clone());
+        let initiative = LeadershipSwitch::new(raft.clone());
         let (queue, proposer) =
             queue::queue(raft.clone(), clock, status.clone(), (options.in_flight, initiative.clone()));
         let proposer = tokio::spawn(proposer.run(async move {
@@ -476,7 +476,7 @@ async fn begin(
     }
     // A lone voter need not wait for an election timeout: nobody else can lead.
     raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
-    let wait = raft.wait(Some(ELECTION_PATIENCE));
+    let wait = raft.wait(Some(ELECTION_TIMEOUT));
     let leads = wait.metrics(
         |metrics| metrics.state == ServerState::Leader || metrics.running_state.is_err(),
         "this node leads",
@@ -505,3 +505,23 @@ async fn watch_over(raft: Consensus, stopping: watch::Receiver<bool>, failed: wa
         failed.send_replace(Some(format!("the raft group has failed: {reason}")));
     }
 }
+
+/// The former name of [`GroupTimeouts`].
+#[deprecated(note = "renamed to `GroupTimeouts`")]
+pub type GroupTimes = GroupTimeouts;
+
+/// The former name of [`WriteBarrier`].
+#[deprecated(note = "renamed to `WriteBarrier`")]
+pub type Hold = WriteBarrier;
+
+/// The former name of [`LeadershipSwitch`].
+#[deprecated(note = "renamed to `LeadershipSwitch`")]
+pub type Initiative = LeadershipSwitch;
+
+/// The former name of [`MAX_BARRIER_DURATION`].
+#[deprecated(note = "renamed to `MAX_BARRIER_DURATION`")]
+pub use self::MAX_BARRIER_DURATION as LONGEST_HOLD;
+
+/// The former name of [`chunks`].
+#[deprecated(note = "renamed to `chunks`")]
+pub use self::chunks as pieces;

@@ -15,8 +15,8 @@ use tokio::{
 };
 
 use super::{
-    Clock, Consensus, GroupStatus, Initiative,
-    hold::Passage,
+    Clock, Consensus, GroupStatus, LeadershipSwitch,
+    barrier::BarrierState,
     types::{Proposal, Types},
 };
 use crate::{
@@ -83,7 +83,7 @@ pub(super) struct Queue {
     gate: Mutex<()>,
     room: Arc<Semaphore>,
     sender: mpsc::Sender<Queued>,
-    passage: Passage,
+    barrier: BarrierState,
 }
 
 impl Queue {
@@ -123,9 +123,9 @@ impl Queue {
         Ok(async { receiver.await.unwrap_or(Err(SubmitError::Unknown)) })
     }
 
-    /// Open while entries may be proposed; see [`super::hold`].
-    pub(super) fn passage(&self) -> Passage {
-        self.passage.clone()
+    /// Open while entries may be proposed; see [`super::barrier`].
+    pub(super) fn barrier(&self) -> BarrierState {
+        self.barrier.clone()
     }
 
     /// Bytes of commands that wait or are in flight.
@@ -141,8 +141,8 @@ pub(super) struct Proposer {
     clock: Clock,
     status: watch::Receiver<GroupStatus>,
     in_flight: usize,
-    passage: Passage,
-    initiative: Initiative,
+    barrier: BarrierState,
+    initiative: LeadershipSwitch,
 }
 
 /// A queue, and the proposer that empties it into `raft` with at most `in_flight` entries on their way.
@@ -150,19 +150,19 @@ pub(super) fn queue(
     raft: Consensus,
     clock: Clock,
     status: watch::Receiver<GroupStatus>,
-    (in_flight, initiative): (usize, Initiative),
+    (in_flight, initiative): (usize, LeadershipSwitch),
 ) -> (Queue, Proposer) {
     let (sender, receiver) = mpsc::channel(QUEUED_COMMANDS);
     let room = Arc::new(Semaphore::new(QUEUED_BYTES));
-    let passage = Passage::default();
+    let barrier = BarrierState::default();
     (
-        Queue { gate: Mutex::new(()), room, sender, passage: passage.clone() },
-        Proposer { receiver, raft, clock, status, in_flight: in_flight.max(1), passage, initiative },
+        Queue { gate: Mutex::new(()), room, sender, barrier: barrier.clone() },
+        Proposer { receiver, raft, clock, status, in_flight: in_flight.max(1), barrier, initiative },
     )
 }
 
 /// An entry that is being gathered.
-struct Gathering {
+struct EntryBatch {
     commands: Vec<Command>,
     replies: Vec<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>,
     bytes: usize,
@@ -170,7 +170,7 @@ struct Gathering {
     urgent: bool,
 }
 
-impl Gathering {
+impl EntryBatch {
     fn new() -> Self {
         Self { commands: Vec::new(), replies: Vec::new(), bytes: 0, since: Instant::now(), urgent: false }
     }
@@ -202,23 +202,23 @@ impl Proposer {
         let mut stopping = false;
         let mut open = true;
         let mut flights = FuturesOrdered::new();
-        let mut gathering = Gathering::new();
+        let mut batch = EntryBatch::new();
         loop {
-            while !gathering.is_full()
+            while !batch.is_full()
                 && let Ok(queued) = self.receiver.try_recv()
             {
-                gathering.push(queued);
+                batch.push(queued);
             }
-            let waiting = !gathering.commands.is_empty();
+            let waiting = !batch.commands.is_empty();
             let worthwhile = flights.is_empty()
-                || gathering.bytes >= WORTHWHILE_BYTES
-                || gathering.is_full()
-                || gathering.urgent
-                || gathering.since.elapsed() >= LINGER;
+                || batch.bytes >= WORTHWHILE_BYTES
+                || batch.is_full()
+                || batch.urgent
+                || batch.since.elapsed() >= LINGER;
             let mut held = false;
             if waiting && worthwhile && flights.len() < self.in_flight {
-                if let Ok(passing) = self.passage.clone().try_read_owned() {
-                    let gathered = std::mem::replace(&mut gathering, Gathering::new());
+                if let Ok(passing) = self.barrier.clone().try_read_owned() {
+                    let gathered = std::mem::replace(&mut batch, EntryBatch::new());
                     let flight = self.propose(gathered).await;
                     flights.push_back(async move {
                         flight.await;
@@ -238,18 +238,18 @@ impl Proposer {
                     self.receiver.close();
                 }
                 Some(()) = flights.next(), if !flights.is_empty() => {}
-                queued = self.receiver.recv(), if open && !gathering.is_full() => match queued {
-                    Some(queued) => gathering.push(queued),
+                queued = self.receiver.recv(), if open && !batch.is_full() => match queued {
+                    Some(queued) => batch.push(queued),
                     None => open = false,
                 },
-                _ = self.passage.read(), if held => {}
-                () = sleep_until(gathering.since + LINGER), if waiting && !held && flights.len() < self.in_flight => {}
+                _ = self.barrier.read(), if held => {}
+                () = sleep_until(batch.since + LINGER), if waiting && !held && flights.len() < self.in_flight => {}
             }
         }
     }
 
     /// Proposes an entry; the future that is returned is done when its replies are distributed.
-    async fn propose(&self, gathered: Gathering) -> impl Future<Output = ()> + use<> {
+    async fn propose(&self, gathered: EntryBatch) -> impl Future<Output = ()> + use<> {
         let entry = Entry { stamp: (self.clock)(), commands: gathered.commands };
         let proposal = Proposal(codec::encode_entry(&entry).into());
         let (responder, receiver) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();

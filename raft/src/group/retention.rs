@@ -15,7 +15,7 @@ const EVERY: Duration = Duration::from_millis(250);
 /// still being sent. Asking while one is made changes nothing.
 const TRY: Duration = Duration::from_secs(1);
 /// After so long without one, the log tells that it keeps growing.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A follower that has not answered for so long is not waited for.
 const GONE: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ pub(super) async fn keep_bounded(raft: Consensus, log: LogStore, options: GroupO
             }
             let wait = raft.wait(Some(TRY));
             if wait.metrics(|metrics| metrics.snapshot > newest, "a newer snapshot").await.is_err() {
-                if since.elapsed() > PATIENCE {
+                if since.elapsed() > TIMEOUT {
                     tracing::warn!(
                         bytes = log.held_bytes(),
                         "no snapshot could be made; the log keeps growing"

@@ -32,15 +32,15 @@ pub(crate) fn blocking_on<T: Send + 'static>(
     }
 }
 
-/// Tokio, with [`Dice`].
+/// Tokio, with [`ElectionRng`].
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
 /// How long followers wait before they stand for election: the random numbers of the thread.
 #[derive(Debug)]
-pub struct Dice;
+pub struct ElectionRng;
 
-impl TryRng for Dice {
+impl TryRng for ElectionRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -66,7 +66,7 @@ impl AsyncRuntime for Runtime {
     type Instant = <Tokio as AsyncRuntime>::Instant;
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Dice;
+    type ThreadLocalRng = ElectionRng;
     type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
     type Watch = <Tokio as AsyncRuntime>::Watch;
     type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
@@ -106,8 +106,8 @@ impl AsyncRuntime for Runtime {
         Tokio::is_panic(error)
     }
 
-    fn thread_rng() -> Dice {
-        Dice
+    fn thread_rng() -> ElectionRng {
+        ElectionRng
     }
 
     fn new(threads: usize) -> Self {

@@ -9,11 +9,11 @@ use openraft::{Config, SnapshotPolicy};
 /// `election_max`; the one with the shortest wins. With the defaults that is 1 to 1.6 seconds after the last heartbeat, about
 /// 1.2 in the middle with two followers left, and a round of pre-votes and one of votes on top.
 ///
-/// Nobody waits so long for a leader whose process has ended (see `rpc::succession`). What is left are machines that lost power
+/// Nobody waits so long for a leader whose process has ended (see `rpc::failover`). What is left are machines that lost power
 /// or network, and those that are too busy: on two full processors a thread waits for its turn for up to half a second, which
 /// must cost no leader its place. Pre-votes keep a single node that heard nothing from disturbing the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GroupTimes {
+pub struct GroupTimeouts {
     /// Between two heartbeats of a leader.
     pub heartbeat: Duration,
     /// The least time that a follower waits, once the lease of its leader has ended.
@@ -22,7 +22,7 @@ pub struct GroupTimes {
     pub election_max: Duration,
 }
 
-impl Default for GroupTimes {
+impl Default for GroupTimeouts {
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(100),
@@ -32,7 +32,7 @@ impl Default for GroupTimes {
     }
 }
 
-impl GroupTimes {
+impl GroupTimeouts {
     /// For a node without peers: nothing depends on the times, and each of openraft's ticks wakes a thread.
     pub(super) fn alone() -> Self {
         Self {
@@ -50,7 +50,7 @@ pub(super) const INSTALL_MS: u64 = 60_000;
 ///
 /// # Errors
 /// If they contradict each other.
-pub(super) fn settings(group: u32, times: GroupTimes) -> Result<Arc<Config>, openraft::ConfigError> {
+pub(super) fn settings(group: u32, times: GroupTimeouts) -> Result<Arc<Config>, openraft::ConfigError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
         cluster_name: format!("group-{group}"),

@@ -125,7 +125,7 @@ pub(super) fn metrics(metrics: &RaftMetrics<Types>) -> GroupMetrics {
 
 /// How far a leadership has been prepared for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Begun {
+pub(super) struct LeaderReadiness {
     /// Its term.
     pub(super) term: u64,
     /// Whether everything of earlier terms had been applied by then.
@@ -133,17 +133,17 @@ pub(super) struct Begun {
 }
 
 /// Follows openraft until it stops.
-pub(super) struct Follow {
+pub(super) struct MetricsWatcher {
     pub(super) raft: Consensus,
     pub(super) shared: Arc<Shared>,
     pub(super) stamper: Arc<Stamper>,
     pub(super) status: watch::Sender<GroupStatus>,
     /// After so long without an answer a leader has lost its followers.
     pub(super) patience: Duration,
-    pub(super) begun: Option<Begun>,
+    pub(super) begun: Option<LeaderReadiness>,
 }
 
-impl Follow {
+impl MetricsWatcher {
     pub(super) async fn run(mut self) {
         let mut watched = self.raft.metrics();
         loop {
@@ -191,7 +191,7 @@ impl Follow {
 
     /// What has to be prepared, and whether others vote: something when this node begins to lead, and once more when it
     /// has applied all of what came before.
-    fn preparing(&self, seen: &RaftMetrics<Types>) -> Option<(Begun, bool)> {
+    fn preparing(&self, seen: &RaftMetrics<Types>) -> Option<(LeaderReadiness, bool)> {
         if seen.state != ServerState::Leader {
             return None;
         }
@@ -201,10 +201,10 @@ impl Follow {
             return None;
         }
         let others = seen.membership_config.membership().voter_ids().any(|voter| voter != seen.id);
-        Some((Begun { term, settled }, others))
+        Some((LeaderReadiness { term, settled }, others))
     }
 
-    async fn prepare(&mut self, begun: Begun, others: bool) {
+    async fn prepare(&mut self, begun: LeaderReadiness, others: bool) {
         let shared = self.shared.clone();
         match blocking(move || log_time(&shared)).await {
             Ok(Ok(newest)) => {

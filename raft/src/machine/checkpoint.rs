@@ -4,14 +4,14 @@ use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     limits,
     records::{Checkpoint, PastCheckpoint},
     tables::Table,
-    work::Work,
 };
 use crate::command::{Change, Guard, Refusal, Reply};
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn set_checkpoint(
         &mut self,
         name: &str,

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
+    key_context::room_in,
     limits,
-    place::room_in,
     tables::{Table, parts},
-    work::Work,
 };
 use crate::command::{
-    Claimed, Consumer, Grant, LeaseRef, LogTime, MoreOf, QueueId, QueueState, Refusal, Reply,
+    Claimed, Consumer, Grant, LeaseRef, LeaseRefill, LogTime, QueueId, QueueState, Refusal, Reply,
 };
 
 /// How many rows of the schedule one scan brings into memory.
@@ -48,7 +48,7 @@ pub(super) fn too_many_leases(count: usize) -> Option<Reply> {
     })
 }
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     /// In this order: delayed messages whose time has come become ready; leases named in `more` are renewed and get
     /// more; leases that have run out end; new leases are granted. So an owner that comes late for its own lease, but
     /// before anyone noticed, keeps it.
@@ -57,7 +57,7 @@ impl Work<'_, '_> {
         id: QueueId,
         consumer: Consumer,
         (keys, per_key): (u32, u32),
-        more: &[MoreOf],
+        more: &[LeaseRefill],
         ttl_ms: u64,
     ) -> Result<Reply> {
         if let Some(refused) = bad_ttl(ttl_ms).or_else(|| too_many_leases(more.len())) {
@@ -97,7 +97,7 @@ impl Work<'_, '_> {
         Ok(Reply::Claimed(Claimed { grants, state, next_due_ms: self.next_due(id)? }))
     }
 
-    fn grant_more(&mut self, claim: &mut Claim, more: &MoreOf, limit: u64) -> Result<Option<Grant>> {
+    fn grant_more(&mut self, claim: &mut Claim, more: &LeaseRefill, limit: u64) -> Result<Option<Grant>> {
         let now = self.now;
         let LeaseRef { key: name, fence } = &more.lease;
         let Some(mut place) = self.place(claim.queue, name)? else { return Ok(None) };
@@ -173,8 +173,8 @@ impl Work<'_, '_> {
     /// Leases one key of the schedule; `None` if it turns out to be at its budget.
     fn grant_key(&mut self, claim: &mut Claim, name: Bytes, per_key: u64) -> Result<Option<Grant>> {
         let (id, index, now) = (claim.queue, self.index, self.now);
-        let mut place = self.existing_place(id, &name)?;
-        place.judge_budget()?;
+        let mut place = self.existing_key(id, &name)?;
+        place.check_budget()?;
         if place.key.exhausted {
             return Ok(None);
         }

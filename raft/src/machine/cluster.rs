@@ -3,14 +3,14 @@
 use dolomedes_storage::{Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     limits,
     records::{Cluster, Node, NumberRow, Record, RemovedNode, Timeline, Token, VotersRow, take},
     tables::Table,
-    work::Work,
 };
 use crate::command::{
-    Bootstrapped, Enrolled, Fence, FirstNode, Life, LogTime, MAX_VOTERS, NodeId, NodeWish, Refusal, Reply,
-    SLOTS, TokenHash, TokenKind,
+    Bootstrapped, DesiredState, Enrolled, Fence, FirstNode, Incarnation, LogTime, MAX_VOTERS, NodeId,
+    Refusal, Reply, SLOTS, TokenHash, TokenKind,
 };
 use crate::version;
 
@@ -53,7 +53,7 @@ fn token_fault(kind: TokenKind, label: &str, ttl_ms: Option<u64>, uses: Option<u
     Some(Refusal::Invalid(fault))
 }
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn bootstrap(
         &mut self,
         id: u128,
@@ -176,8 +176,8 @@ impl Work<'_, '_> {
         id: NodeId,
         address: Option<&str>,
         version: Option<&str>,
-        wish: Option<NodeWish>,
-        life: Option<Life>,
+        wish: Option<DesiredState>,
+        life: Option<Incarnation>,
     ) -> Result<Reply> {
         if let Some(fault) = fault(address, version) {
             return refuse(fault);
@@ -373,9 +373,9 @@ impl Work<'_, '_> {
             uuid,
             address: address.to_owned(),
             version: version.to_owned(),
-            wish: NodeWish::Any,
+            wish: DesiredState::Any,
             since: self.now,
-            life: Life::default(),
+            life: Incarnation::default(),
         };
         let rows = &mut self.store.rows;
         rows.put(Family::State, self.tables.numbered(Table::Node, id), node.encode());

@@ -3,17 +3,17 @@
 use dolomedes_storage::{Error, Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     claim::too_many_leases,
+    key_context::{KeyContext, delivered},
     limits,
-    place::{Place, delivered},
     records::{Delivery, Receipts, Stored},
     tables::Table,
-    work::Work,
 };
 use crate::command::{Completion, CompletionVerdict, Consumer, MessageId, Outcome, QueueId, Refusal, Reply};
 
 /// What becomes of the receipts while a Complete is judged.
-struct Judge {
+struct ReceiptTracker {
     /// Results up to here were judged before this command: their verdict is repeated.
     before: u64,
     /// Those of them that were refused.
@@ -24,7 +24,7 @@ struct Judge {
     keeps_sequences: bool,
 }
 
-impl Judge {
+impl ReceiptTracker {
     /// The verdict on a result that was judged before.
     fn earlier(&self, sequence: u64) -> Option<bool> {
         (sequence > 0 && sequence <= self.before).then(|| self.refused.binary_search(&sequence).is_err())
@@ -37,7 +37,7 @@ impl Judge {
     }
 }
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn complete(
         &mut self,
         id: QueueId,
@@ -75,12 +75,12 @@ impl Work<'_, '_> {
         let mut refused = std::mem::take(&mut receipts.refused);
         refused.drain(..kept);
         let keeps_sequences = receipts.delivered_upto.is_some();
-        let mut judge = Judge { before, refused, newly_refused: Vec::new(), keeps_sequences };
+        let mut judge = ReceiptTracker { before, refused, newly_refused: Vec::new(), keeps_sequences };
         let mut verdicts = Vec::with_capacity(completions.len());
         for completion in completions {
             verdicts.push(self.complete_one(id, consumer, completion, &mut judge)?);
         }
-        let Judge { mut refused, mut newly_refused, .. } = judge;
+        let ReceiptTracker { mut refused, mut newly_refused, .. } = judge;
         refused.append(&mut newly_refused);
         let receipts = self.receipts(consumer.node)?;
         receipts.refused = refused;
@@ -102,7 +102,7 @@ impl Work<'_, '_> {
         id: QueueId,
         consumer: Consumer,
         completion: &Completion,
-        judge: &mut Judge,
+        judge: &mut ReceiptTracker,
     ) -> Result<CompletionVerdict> {
         let tables = self.tables;
         let (mut accepted, mut dead) = (Vec::new(), Vec::new());
@@ -150,7 +150,11 @@ impl Work<'_, '_> {
 }
 
 /// The messages of those results that are judged now, in their order, where more of them is needed than that they end.
-fn needed(place: &mut Place<'_, '_>, completion: &Completion, judge: &Judge) -> Result<Vec<Option<Stored>>> {
+fn needed(
+    place: &mut KeyContext<'_, '_>,
+    completion: &Completion,
+    judge: &ReceiptTracker,
+) -> Result<Vec<Option<Stored>>> {
     let now = completion.results.iter().filter(|result| judge.earlier(result.sequence).is_none());
     let keeps_done = place.keeps_done();
     let mut rows = Vec::new();
@@ -169,7 +173,7 @@ fn needed(place: &mut Place<'_, '_>, completion: &Completion, judge: &Judge) -> 
 
 /// Carries out an outcome; tells whether the message is a dead letter now.
 fn apply(
-    place: &mut Place<'_, '_>,
+    place: &mut KeyContext<'_, '_>,
     id: MessageId,
     delivery: Delivery,
     message: Option<Stored>,
@@ -213,7 +217,7 @@ fn apply(
 }
 
 /// Takes over what was learnt about the key, and gives it back if wanted and possible. Tells whether it was given back.
-fn conclude(place: &mut Place<'_, '_>, completion: &Completion) -> Result<bool> {
+fn conclude(place: &mut KeyContext<'_, '_>, completion: &Completion) -> Result<bool> {
     if let Some(pace) = &completion.pace {
         place.key.hold_until = place.key.hold_until.max(place.now.saturating_add(pace.hold_ms));
         place.key.delay_ms = pace.delay_ms;
@@ -223,7 +227,7 @@ fn conclude(place: &mut Place<'_, '_>, completion: &Completion) -> Result<bool> 
             place.rows.put(Family::State, row, note.to_vec());
         }
     }
-    place.judge_budget()?;
+    place.check_budget()?;
     let lease =
         place.key.lease.as_mut().ok_or_else(|| Error::corrupt("key record", "a lease is gone that stood"))?;
     lease.release |= completion.release;
@@ -245,7 +249,7 @@ fn fault(completions: &[Completion]) -> Option<Reply> {
     let checks = [
         ("results at once", results().count(), limits::COMPLETE_RESULTS),
         ("bytes in a reason", results().map(|r| reason(&r.outcome)).max().unwrap_or(0), limits::REASON_BYTES),
-        ("bytes in a key's note", completions.iter().map(note).max().unwrap_or(0), limits::NOTE_BYTES),
+        ("bytes in a key's note", completions.iter().map(note).max().unwrap_or(0), limits::KEY_STATE_BYTES),
     ];
     let (what, found, most) = checks.into_iter().find(|(_, found, most)| found > most)?;
     Some(Reply::Refused(Refusal::Invalid(format!("{found} {what}, at most {most} are allowed"))))

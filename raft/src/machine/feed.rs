@@ -4,14 +4,14 @@
 use dolomedes_storage::{Error, Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     limits,
     records::{Facts, encode_event, take},
     tables::Table,
-    work::Work,
 };
 use crate::command::{Change, Event, Refusal, Reply, Retention, Revision};
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     /// The shared counts, for changing.
     pub(super) fn facts(&mut self) -> Result<&mut Facts> {
         let tables = self.tables;

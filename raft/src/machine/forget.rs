@@ -4,13 +4,13 @@ use bytes::Bytes;
 use dolomedes_storage::Result;
 
 use super::{
+    apply::ApplyContext,
     claim::too_many_leases,
+    key_context::KeyContext,
     limits,
     overlay::Overlay,
-    place::Place,
     records::{Key, take},
     tables::Table,
-    work::Work,
 };
 use crate::command::{QueueConfig, QueueId, Refusal, Reply};
 
@@ -22,7 +22,7 @@ impl QueueConfig {
     }
 }
 
-impl<'a> Work<'_, 'a> {
+impl<'a> ApplyContext<'_, 'a> {
     /// The command names the keys because a scan would miss records that this chunk of entries has not yet written, and
     /// replicas cut the log into different chunks.
     pub(super) fn forget_keys(&mut self, id: QueueId, names: &[Bytes]) -> Result<Reply> {
@@ -63,7 +63,11 @@ impl<'a> Work<'_, 'a> {
     }
 
     /// The key of a dead letter or a retained message. Its record is created again if it was forgotten.
-    pub(super) fn recreated_place<'p>(&'p mut self, id: QueueId, name: &'p Bytes) -> Result<Place<'p, 'a>> {
+    pub(super) fn recreated_key<'p>(
+        &'p mut self,
+        id: QueueId,
+        name: &'p Bytes,
+    ) -> Result<KeyContext<'p, 'a>> {
         if self.place(id, name)?.is_none() {
             let tables = self.tables;
             let queue = self.existing(id)?;
@@ -72,6 +76,6 @@ impl<'a> Work<'_, 'a> {
             let Overlay { rows, keys, .. } = &mut *self.store;
             keys.get_or(rows, (id, name.clone()), |_| tables.of_key(Table::Key, id, name), || key)?;
         }
-        self.existing_place(id, name)
+        self.existing_key(id, name)
     }
 }

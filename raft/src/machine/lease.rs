@@ -4,16 +4,16 @@ use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     claim::{bad_ttl, too_many_leases},
     tables::parts,
-    work::Work,
 };
 use crate::command::{Attached, Consumer, LeaseRef, QueueId, Refusal, Reply};
 
 /// How many leases of a worker one scan brings into memory.
 const PAGE: usize = 256;
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn renew(
         &mut self,
         id: QueueId,
@@ -60,7 +60,7 @@ impl Work<'_, '_> {
                     parts.u64()?;
                     parts.u64()?;
                     let name = Bytes::from(parts.bytes()?);
-                    self.existing_place(id, &name)?.lose_lease()?;
+                    self.existing_key(id, &name)?.lose_lease()?;
                     leases_ended += 1;
                 }
                 if held.len() < PAGE {

@@ -9,7 +9,7 @@ pub const KEY_BYTES: usize = 512;
 /// Bytes of a message's payload.
 pub const PAYLOAD_BYTES: usize = 64 << 10;
 /// Bytes of a key's note.
-pub const NOTE_BYTES: usize = 64 << 10;
+pub const KEY_STATE_BYTES: usize = 64 << 10;
 /// Bytes of a queue's spec.
 pub const SPEC_BYTES: usize = 1 << 20;
 /// Bytes of a checkpoint's value.
@@ -59,12 +59,12 @@ pub const REPLAY_VISITS: usize = 65_536;
 pub const REPLAY_MESSAGES: u32 = 16_384;
 
 /// Bytes of the place from which a Replay or Purge goes on: more than those of any row.
-pub const SWEEP_PLACE_BYTES: usize = 4 << 10;
+pub const SWEEP_CURSOR_BYTES: usize = 4 << 10;
 
 /// Messages that were settled and are looked at by one Recall.
-pub const RECALL_VISITS: usize = 16_384;
+pub const REQUEUE_VISITS: usize = 16_384;
 /// Messages made ready by one Recall.
-pub const RECALL_MESSAGES: u32 = 4_096;
+pub const REQUEUE_MESSAGES: u32 = 4_096;
 
 /// Sessions of one group.
 pub const SESSIONS: u64 = 262_144;
@@ -105,9 +105,9 @@ pub const CLIENTS: u64 = 16_384;
 /// Forgotten after so many milliseconds in which they sent nothing: an hour.
 pub const CLIENT_IDLE_MS: u64 = 60 * 60 * 1_000;
 /// The newest sequence numbers of a client whose replies are remembered, at least, if their bytes allow it.
-pub const ONCE_WINDOW: u64 = 1_024;
+pub const IDEMPOTENCY_WINDOW: u64 = 1_024;
 /// Bytes of the replies that are remembered of one client.
-pub const ONCE_BYTES: u64 = 512 << 10;
+pub const IDEMPOTENCY_BYTES: u64 = 512 << 10;
 
 /// Groups beside group 0.
 pub const GROUPS: u32 = 256;
@@ -119,3 +119,27 @@ pub const NODES_EVER: u64 = 1 << 20;
 pub const TOKENS: u64 = 1_024;
 /// The longest term of a token in milliseconds: a year.
 pub const TOKEN_TTL_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
+
+/// The former name of [`KEY_STATE_BYTES`].
+#[deprecated(note = "renamed to `KEY_STATE_BYTES`")]
+pub const NOTE_BYTES: usize = KEY_STATE_BYTES;
+
+/// The former name of [`IDEMPOTENCY_BYTES`].
+#[deprecated(note = "renamed to `IDEMPOTENCY_BYTES`")]
+pub const ONCE_BYTES: u64 = IDEMPOTENCY_BYTES;
+
+/// The former name of [`IDEMPOTENCY_WINDOW`].
+#[deprecated(note = "renamed to `IDEMPOTENCY_WINDOW`")]
+pub const ONCE_WINDOW: u64 = IDEMPOTENCY_WINDOW;
+
+/// The former name of [`REQUEUE_MESSAGES`].
+#[deprecated(note = "renamed to `REQUEUE_MESSAGES`")]
+pub const RECALL_MESSAGES: u32 = REQUEUE_MESSAGES;
+
+/// The former name of [`REQUEUE_VISITS`].
+#[deprecated(note = "renamed to `REQUEUE_VISITS`")]
+pub const RECALL_VISITS: usize = REQUEUE_VISITS;
+
+/// The former name of [`SWEEP_CURSOR_BYTES`].
+#[deprecated(note = "renamed to `SWEEP_CURSOR_BYTES`")]
+pub const SWEEP_PLACE_BYTES: usize = SWEEP_CURSOR_BYTES;

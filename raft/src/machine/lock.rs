@@ -3,14 +3,14 @@
 use dolomedes_storage::{Error, Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     limits,
     records::{Holder, Item, Lock, NumberRow, Record, take},
     tables::{Table, parts},
-    work::Work,
 };
 use crate::command::{Acquired, Change, Fence, Guard, Refusal, Reply, SessionId};
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn acquire(&mut self, name: &str, id: SessionId, wait: bool) -> Result<Reply> {
         if !(1..=limits::NAME_BYTES).contains(&name.len()) {
             return Ok(Reply::Refused(Refusal::Invalid(format!(

@@ -2,42 +2,42 @@
 //! [`Overlay`], takes time from entries, and the same log gives the same bytes on every node, however it is cut into
 //! chunks. Not here: the log, consensus, snapshots ([`crate`]'s glue).
 
+mod apply;
 mod checkpoint;
 mod claim;
 mod cluster;
 mod complete;
 mod feed;
 mod forget;
+mod idempotent;
+mod key_context;
 mod lease;
 pub mod limits;
 mod lock;
-mod once;
 mod overlay;
-mod place;
 mod put;
 mod queue;
 pub mod read;
-mod recall;
 mod records;
 mod redrive;
 mod registry;
 mod replay;
+mod requeue;
 mod rows;
 mod seen;
 mod session;
 mod sweep;
 mod tables;
 mod tick;
-mod work;
 
 use std::sync::Arc;
 
 use dolomedes_storage::Result;
 
+use apply::ApplyContext;
 pub use overlay::{Overlay, Records};
 pub use seen::SeenFilter;
 use tables::Tables;
-use work::Work;
 
 use crate::command::{Entry, Fence, FirstNode, Reply, TokenHash};
 
@@ -63,8 +63,8 @@ impl Machine {
     /// command. Errors are those of the storage, among them damaged rows; after one, the group must stop and `store` be
     /// thrown away. One `store` may serve many entries in a row.
     pub fn apply(&mut self, store: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Vec<Reply>> {
-        let mut work = Work::begin(store, self.tables, &self.seen, index, entry.stamp)?;
-        entry.commands.iter().map(|command| work.run(command)).collect()
+        let mut context = ApplyContext::begin(store, self.tables, &self.seen, index, entry.stamp)?;
+        entry.commands.iter().map(|command| context.run(command)).collect()
     }
 
     /// Makes the rows of group 0 another cluster's, whose first node is `first`: nodes, tokens and the plan of voters end.
@@ -77,6 +77,6 @@ impl Machine {
         (first, access): (&FirstNode, Option<&TokenHash>),
         fence: Fence,
     ) -> Result<Reply> {
-        Work::begin(store, self.tables, &self.seen, index, 0)?.refound(cluster, first, access, fence)
+        ApplyContext::begin(store, self.tables, &self.seen, index, 0)?.refound(cluster, first, access, fence)
     }
 }

@@ -3,11 +3,11 @@
 use dolomedes_storage::{Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
+    key_context::KeyContext,
     limits,
-    place::Place,
     records::{Key, Stored},
     tables::Table,
-    work::Work,
 };
 use crate::{
     command::{MessageId, NewMessage, PutStatus, QueueId, Refusal, Reply},
@@ -16,12 +16,12 @@ use crate::{
 
 /// A fingerprint of a message, and whether the rows below know it.
 #[derive(Clone)]
-struct Print {
+struct SeenLookup {
     row: Vec<u8>,
     known: bool,
 }
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn put(&mut self, id: QueueId, messages: &[NewMessage]) -> Result<Reply> {
         let first = self.ordinal;
         self.ordinal = first.saturating_add(u32::try_from(messages.len()).unwrap_or(u32::MAX));
@@ -46,7 +46,7 @@ impl Work<'_, '_> {
     }
 
     /// Reads at once which fingerprints are known; the filter saves reading those that are surely new.
-    fn look_up(&self, id: QueueId, messages: &[NewMessage]) -> Result<Vec<Option<Print>>> {
+    fn look_up(&self, id: QueueId, messages: &[NewMessage]) -> Result<Vec<Option<SeenLookup>>> {
         let mut prints = vec![None; messages.len()];
         let mut rows = Vec::new();
         let mut asked = Vec::new();
@@ -57,7 +57,7 @@ impl Work<'_, '_> {
                 rows.push(row.clone());
                 asked.push(at);
             }
-            prints[at] = Some(Print { row, known: false });
+            prints[at] = Some(SeenLookup { row, known: false });
         }
         let found = self.store.rows.get_many(Family::Seen, &rows)?;
         for (at, value) in asked.into_iter().zip(found) {
@@ -73,7 +73,7 @@ impl Work<'_, '_> {
         id: QueueId,
         message_id: MessageId,
         message: &NewMessage,
-        print: Option<Print>,
+        print: Option<SeenLookup>,
     ) -> Result<PutStatus> {
         let valid = (1..=limits::KEY_BYTES).contains(&message.key.len())
             && message.priority <= limits::TOP_PRIORITY
@@ -108,8 +108,8 @@ impl Work<'_, '_> {
             rows.put(Family::Seen, print.row, Vec::new());
             self.seen.insert(id, fingerprint);
         }
-        let mut place = Place { rows, tables, now, id, queue, name: &message.key, key, leased };
-        place.judge_budget()?;
+        let mut place = KeyContext { rows, tables, now, id, queue, name: &message.key, key, leased };
+        place.check_budget()?;
         place.queue.counters.accepted += 1;
         let stored = Stored {
             priority: message.priority,

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     limits,
     records::{NamedQueue, Queue, Record, take},
     tables::Table,
-    work::Work,
 };
 use crate::command::{QueueConfig, QueueId, QueueState, Refusal, Reply};
 
@@ -26,7 +26,7 @@ fn fault(config: &QueueConfig, spec: Option<&Bytes>) -> Option<String> {
     })
 }
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn create_queue(&mut self, name: &str, config: &QueueConfig, spec: &Bytes) -> Result<Reply> {
         if name.is_empty() || name.len() > limits::NAME_BYTES {
             return refuse(format!(

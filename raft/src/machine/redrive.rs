@@ -4,17 +4,17 @@ use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     limits,
     records::{Dead, Stored, take},
     tables::{Table, tail_id},
-    work::Work,
 };
 use crate::command::{QueueId, Refusal, Reply};
 
 /// How many dead letters one scan brings into memory.
 const PAGE: usize = 256;
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn redrive(
         &mut self,
         id: QueueId,
@@ -57,8 +57,8 @@ impl Work<'_, '_> {
     /// Makes one dead letter ready; not if its key is at its budget, as it would be dead again at once.
     fn revive(&mut self, id: QueueId, row: Vec<u8>, letter: Dead) -> Result<bool> {
         let now = self.now;
-        let mut place = self.recreated_place(id, &letter.key)?;
-        place.judge_budget()?;
+        let mut place = self.recreated_key(id, &letter.key)?;
+        place.check_budget()?;
         if place.key.exhausted {
             return Ok(false);
         }

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use dolomedes_storage::{Error, Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     limits,
     records::{Item, RegistryKey, take},
     tables::Table,
-    work::Work,
 };
 use crate::command::{Change, Compare, Refusal, RegistryOp, Reply, Revision, SessionId, TxnReply};
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn txn(&mut self, compare: &[Compare], ops: &[RegistryOp]) -> Result<Reply> {
         if let Some(fault) = fault(compare, ops) {
             return Ok(Reply::Refused(Refusal::Invalid(fault)));

@@ -4,24 +4,24 @@ use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     limits,
     records::{Dead, Done, Stored, take},
     sweep::Sweep,
     tables::{Range, Table, parts, tail, tail_id, under},
-    work::Work,
 };
-use crate::command::{LogTime, MessageId, PurgeFrom, QueueId, Refusal, Reply, SweepPlace};
+use crate::command::{LogTime, MessageId, PurgeFrom, QueueId, Refusal, Reply, SweepCursor};
 
 /// How many messages one scan brings into memory.
 const PAGE: usize = 256;
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn replay(
         &mut self,
         id: QueueId,
         key: Option<&Bytes>,
         (oldest, within_ms): (MessageId, Option<u64>),
-        after: Option<&SweepPlace>,
+        after: Option<&SweepCursor>,
         limit: u32,
     ) -> Result<Reply> {
         let now = self.now;
@@ -70,8 +70,8 @@ impl Work<'_, '_> {
     /// Makes a message ready that was worked off; not if its key is at its budget, as it would be dead at once.
     fn put_back(&mut self, id: QueueId, row: Vec<u8>, done: Done) -> Result<bool> {
         let now = self.now;
-        let mut place = self.recreated_place(id, &done.key)?;
-        place.judge_budget()?;
+        let mut place = self.recreated_key(id, &done.key)?;
+        place.check_budget()?;
         if place.key.exhausted {
             return Ok(false);
         }
@@ -87,7 +87,7 @@ impl Work<'_, '_> {
         id: QueueId,
         what: PurgeFrom,
         key: Option<&Bytes>,
-        after: Option<&SweepPlace>,
+        after: Option<&SweepCursor>,
         limit: u32,
     ) -> Result<Reply> {
         let now = self.now;
@@ -167,7 +167,7 @@ impl Work<'_, '_> {
         if key.is_some_and(|key| *key != name) {
             return Ok(false);
         }
-        let mut place = self.recreated_place(id, &name)?;
+        let mut place = self.recreated_key(id, &name)?;
         match what {
             PurgeFrom::Ready => return place.purge_ready(row),
             PurgeFrom::Delayed => {

@@ -3,17 +3,17 @@
 use dolomedes_storage::{Error, Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     limits,
     records::{Facts, Item, NumberRow, Record, Session, take},
     tables::{Table, parts},
-    work::Work,
 };
 use crate::command::{LogTime, Refusal, Reply, SessionId};
 
 /// How many ends of sessions one scan brings into memory.
 const PAGE: usize = 256;
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn open_session(&mut self, ttl_ms: u64) -> Result<Reply> {
         if ttl_ms == 0 || ttl_ms > limits::TTL_MS {
             return Ok(Reply::Refused(Refusal::Invalid(format!(

@@ -4,7 +4,7 @@
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 
 use super::limits;
-use crate::command::{LogTime, Refusal, Reply, SweepPlace};
+use crate::command::{LogTime, Refusal, Reply, SweepCursor};
 
 /// The version of a place's bytes.
 const VERSION: u8 = 1;
@@ -20,7 +20,7 @@ pub(super) struct Sweep {
 
 impl Sweep {
     /// Goes on from `place`, or begins; refused if `place` is none.
-    pub(super) fn resume(place: Option<&SweepPlace>, now: LogTime) -> Result<Self, Reply> {
+    pub(super) fn resume(place: Option<&SweepCursor>, now: LogTime) -> Result<Self, Reply> {
         let Some(place) = place else { return Ok(Self { began: now, last: None }) };
         Self::decode(place).map_err(|_| {
             let why = "a replay or purge goes on from where the last reply said, which this is not";
@@ -30,7 +30,7 @@ impl Sweep {
 
     fn decode(place: &[u8]) -> Result<Self, DecodeError> {
         let mut from = Decoder::new("place in a queue", place);
-        if from.u8()? != VERSION || place.len() > limits::SWEEP_PLACE_BYTES {
+        if from.u8()? != VERSION || place.len() > limits::SWEEP_CURSOR_BYTES {
             return Err(from.error("this is not such a place"));
         }
         let sweep = Self { began: from.uint()?, last: from.option(|from| Ok(from.bytes()?.to_vec()))? };
@@ -39,7 +39,7 @@ impl Sweep {
     }
 
     /// Where to go on.
-    pub(super) fn place(&self) -> SweepPlace {
+    pub(super) fn place(&self) -> SweepCursor {
         let mut to = Encoder::versioned(VERSION);
         to.uint(self.began).option(self.last.as_ref(), |to, last| _ = to.bytes(last));
         to.finish().into()

@@ -3,9 +3,9 @@
 use dolomedes_storage::{Result, engine::Family};
 
 use super::{
+    apply::ApplyContext,
     limits,
     tables::{Table, parts},
-    work::Work,
 };
 use crate::command::{LogTime, QueueId, Reply};
 
@@ -21,7 +21,7 @@ pub(super) fn removal(from: LogTime, retention_ms: u64) -> LogTime {
     from.saturating_add(retention_ms).saturating_add(slack)
 }
 
-impl Work<'_, '_> {
+impl ApplyContext<'_, '_> {
     pub(super) fn tick(&mut self) -> Result<Reply> {
         let mut steps = limits::CATCH_UP_STEPS;
         let mut next: Option<u64> = None;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dolomedes_raft::group::{GroupOptions, GroupTimes, SubmitError};
+use dolomedes_raft::group::{GroupOptions, GroupTimeouts, SubmitError};
 
 use super::nodes::Cluster;
 use crate::group_harness::{GROUP, count, counted, version};
@@ -83,7 +83,8 @@ async fn cut_off(cut: impl Fn(&Cluster)) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_process_has_ended_is_not_waited_for() {
     let minutes = |n: u64| Duration::from_secs(n * 60);
-    let times = GroupTimes { election_min: minutes(10), election_max: minutes(20), ..GroupTimes::default() };
+    let times =
+        GroupTimeouts { election_min: minutes(10), election_max: minutes(20), ..GroupTimeouts::default() };
     let mut cluster = Cluster::new(5, GroupOptions { times, ..GroupOptions::default() }).await;
     for left in [4, 3] {
         let leader = cluster.leader().await;

@@ -9,6 +9,6 @@ mod ops;
 mod pending;
 mod pinned;
 mod promises;
+mod scenarios;
 mod seen;
-mod stories;
 mod transcripts;

@@ -184,7 +184,7 @@ impl Model {
         }
     }
 
-    fn judge_budget(&mut self, name: &Bytes) {
+    fn check_budget(&mut self, name: &Bytes) {
         let key = self.keys.get_mut(name).unwrap();
         key.exhausted = self.config.key_unit_budget.is_some_and(|budget| key.units >= budget);
         self.schedule(name, self.now);
@@ -317,7 +317,7 @@ impl Model {
             Command::ConfigureQueue { config, .. } => {
                 self.config = config.clone();
                 for name in self.keys.keys().cloned().collect::<Vec<_>>() {
-                    self.judge_budget(&name);
+                    self.check_budget(&name);
                 }
                 self.promote();
                 Reply::Done
@@ -540,7 +540,7 @@ impl Model {
             if released {
                 key.lease = None;
             }
-            self.judge_budget(name);
+            self.check_budget(name);
         }
         let stands = holds && !released;
         CompletionVerdict { accepted, dead, released, stands, ready_left: self.ready_left(name) }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
-    Command, Completion, Consumer, LeaseRef, MessageId, MessageResult, MoreOf, NewMessage, Outcome, Pace,
-    QueueConfig, QueueId, QueueState,
+    Command, Completion, Consumer, LeaseRef, LeaseRefill, MessageId, MessageResult, NewMessage, Outcome,
+    Pace, QueueConfig, QueueId, QueueState,
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
@@ -210,7 +210,7 @@ impl Step {
                 more: if more == 0 {
                     Vec::new()
                 } else {
-                    leases(node, flaw).map(|lease| MoreOf { lease, messages: more }).collect()
+                    leases(node, flaw).map(|lease| LeaseRefill { lease, messages: more }).collect()
                 },
                 ttl_ms,
             }],

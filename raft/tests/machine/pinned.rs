@@ -7,7 +7,7 @@ use dolomedes_raft::codec::{decode_entry, decode_reply, encode_entry, encode_rep
 use dolomedes_raft::command::Entry;
 use dolomedes_storage::engine::Family;
 
-use super::{harness::dump, transcripts::Story};
+use super::{harness::dump, transcripts::Scenario};
 
 /// Bytes of group and generation, with which every key starts.
 const KEY_PREFIX: usize = 12;
@@ -28,7 +28,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Runs a scenario and writes each entry's bytes, replies and changed rows below its line.
 fn render(scenario: &str, covered: &mut Covered) -> String {
-    let (mut story, mut text, mut rows) = (Story::new(), String::new(), BTreeSet::new());
+    let (mut story, mut text, mut rows) = (Scenario::new(), String::new(), BTreeSet::new());
     for line in scenario.lines().filter(|line| !line.starts_with(' ')) {
         writeln!(text, "{line}").unwrap();
         if line.starts_with('#') {

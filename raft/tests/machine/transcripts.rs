@@ -8,13 +8,14 @@ use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
-    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, LeaseRef, MessageId,
-    MessageResult, MoreOf, NewMessage, Outcome, Pace, QueueConfig, QueueId, QueueState, RecallFrom, Reply,
+    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, LeaseRef, LeaseRefill,
+    MessageId, MessageResult, NewMessage, Outcome, Pace, QueueConfig, QueueId, QueueState, Reply,
+    RequeueFrom,
 };
 
 use super::{
     harness::{Node, config},
-    stories,
+    scenarios,
 };
 
 /// The words of one command, taken from the front; options (`name=value`) and flags from anywhere.
@@ -120,7 +121,7 @@ fn result(mut text: &str) -> MessageResult {
 }
 
 /// A story being told.
-pub(super) struct Story {
+pub(super) struct Scenario {
     pub(super) node: Node,
     now: u64,
     /// Queues by name, also those dropped.
@@ -130,7 +131,7 @@ pub(super) struct Story {
     told: BTreeMap<String, String>,
 }
 
-impl Story {
+impl Scenario {
     pub(super) fn new() -> Self {
         Self {
             node: Node::new(),
@@ -219,7 +220,7 @@ impl Story {
                 let ttl_ms = words.option("ttl").map_or(10_000, number);
                 let more = words.rest().into_iter().map(|word| {
                     let (messages, of) = word.split_once(':').unwrap();
-                    MoreOf { lease: lease(of), messages: number(messages) }
+                    LeaseRefill { lease: lease(of), messages: number(messages) }
                 });
                 Command::Claim { queue, consumer, keys, per_key, more: more.collect(), ttl_ms }
             }
@@ -242,7 +243,7 @@ impl Story {
                 expect: words.option("expect").map(number),
                 value: words.option("value").map(owned),
                 keep: words.option("keep").map_or(1, number),
-                guard: words.option("guard").map(stories::guard),
+                guard: words.option("guard").map(scenarios::guard),
             },
             "tick" => Command::Tick,
             "replay" => Command::Replay {
@@ -251,7 +252,7 @@ impl Story {
                 key: words.option("key").map(owned),
                 from: words.option("from").map_or(MessageId { index: 0, ordinal: 0 }, id),
                 within_ms: words.option("within").map(number),
-                after: words.option("after").map(stories::place),
+                after: words.option("after").map(scenarios::place),
             },
             "delivered" => Command::Delivered { consumer: self.consumer(words.next()), upto: words.number() },
             "recall" => Command::Recall {
@@ -261,22 +262,22 @@ impl Story {
                 from: match (words.option("done"), words.option("dead")) {
                     (Some(at), _) => {
                         let (at, message) = at.split_once('@').unwrap();
-                        RecallFrom::Done { at: number(at), id: id(message) }
+                        RequeueFrom::Done { at: number(at), id: id(message) }
                     }
-                    (None, Some(message)) => RecallFrom::Dead { id: id(message) },
-                    (None, None) => RecallFrom::default(),
+                    (None, Some(message)) => RequeueFrom::Dead { id: id(message) },
+                    (None, None) => RequeueFrom::default(),
                 },
             },
             "purge" => {
                 let queue = self.queue(words.next());
-                stories::purge(queue, words)
+                scenarios::purge(queue, words)
             }
             "once" => {
                 let (client, sequence) = (words.number(), words.number());
                 let command = Box::new(self.command(&words.rest().join(" ")));
                 Command::Once { client, sequence, command }
             }
-            other => stories::command(other, words),
+            other => scenarios::command(other, words),
         };
         assert!(words.words.is_empty(), "words are left over: {line}");
         command
@@ -331,15 +332,15 @@ impl Story {
     /// Tells what `line` causes.
     fn tell(&mut self, line: &str) -> String {
         let Some((_, replies)) = self.apply(line) else { return String::new() };
-        let mut story = String::new();
+        let mut scenario = String::new();
         for reply in replies {
-            tell_reply(&mut story, &reply);
+            tell_reply(&mut scenario, &reply);
         }
-        self.tell_changes(&mut story);
-        story
+        self.tell_changes(&mut scenario);
+        scenario
     }
 
-    fn tell_changes(&mut self, story: &mut String) {
+    fn tell_changes(&mut self, scenario: &mut String) {
         let mut now: BTreeMap<String, String> = BTreeMap::new();
         let state = self.node.state();
         for (order, queue) in state.queues().unwrap().into_iter().enumerate() {
@@ -391,15 +392,15 @@ impl Story {
                 now.insert(place(&format!("kept {:06}.{:06}", id.index, id.ordinal)), text);
             }
         }
-        stories::tell_state(&state, &mut now);
+        scenarios::tell_state(&state, &mut now);
         for (place, text) in &now {
             if self.told.get(place) != Some(text) {
-                writeln!(story, "  {text}").unwrap();
+                writeln!(scenario, "  {text}").unwrap();
             }
         }
         for (place, text) in &self.told {
             if !now.contains_key(place) {
-                writeln!(story, "  {} is gone", text.split([':', ',']).next().unwrap()).unwrap();
+                writeln!(scenario, "  {} is gone", text.split([':', ',']).next().unwrap()).unwrap();
             }
         }
         self.told = now;
@@ -438,44 +439,46 @@ fn list<T>(items: &[T], tell: impl Fn(&T) -> String) -> String {
     if items.is_empty() { "none".to_owned() } else { items.iter().map(tell).collect::<Vec<_>>().join(" ") }
 }
 
-fn tell_reply(story: &mut String, reply: &Reply) {
+fn tell_reply(scenario: &mut String, reply: &Reply) {
     match reply {
-        Reply::Done => writeln!(story, "  -> done"),
+        Reply::Done => writeln!(scenario, "  -> done"),
         Reply::Queue { queue, created } => {
-            writeln!(story, "  -> queue {queue}{}", if *created { ", new" } else { ", as it was" })
+            writeln!(scenario, "  -> queue {queue}{}", if *created { ", new" } else { ", as it was" })
         }
-        Reply::Put(statuses) => writeln!(story, "  -> {}", list(statuses, |status| format!("{status:?}"))),
+        Reply::Put(statuses) => writeln!(scenario, "  -> {}", list(statuses, |status| format!("{status:?}"))),
         Reply::Claimed(claimed) => {
-            tell_claimed(story, claimed);
+            tell_claimed(scenario, claimed);
             Ok(())
         }
         Reply::Renewed(stand) => {
             writeln!(
-                story,
+                scenario,
                 "  -> {}",
                 list(stand, |stands| String::from(if *stands { "renewed" } else { "gone" }))
             )
         }
         Reply::Completed(verdicts) => {
             for verdict in verdicts {
-                tell_verdict(story, verdict);
+                tell_verdict(scenario, verdict);
             }
             Ok(())
         }
         Reply::Attached(Attached { consumer, judged_upto, refused, leases_ended }) => writeln!(
-            story,
+            scenario,
             "  -> w{}.{}, judged up to {judged_upto}, refused {}, leases ended {leases_ended}",
             consumer.node,
             consumer.epoch,
             list(refused, u64::to_string)
         ),
-        Reply::Redriven(count) => writeln!(story, "  -> redriven {count}"),
+        Reply::Redriven(count) => writeln!(scenario, "  -> redriven {count}"),
         Reply::Checkpoint { written, version } => {
-            writeln!(story, "  -> {}, version {version}", if *written { "written" } else { "not written" })
+            writeln!(scenario, "  -> {}, version {version}", if *written { "written" } else { "not written" })
         }
-        Reply::Ticked { next_due_ms } => writeln!(story, "  -> ticked, next due {}", tell_due(*next_due_ms)),
-        Reply::Refused(refusal) => writeln!(story, "  -> refused: {refusal}"),
-        other => writeln!(story, "  -> {}", stories::reply(other)),
+        Reply::Ticked { next_due_ms } => {
+            writeln!(scenario, "  -> ticked, next due {}", tell_due(*next_due_ms))
+        }
+        Reply::Refused(refusal) => writeln!(scenario, "  -> refused: {refusal}"),
+        other => writeln!(scenario, "  -> {}", scenarios::reply(other)),
     }
     .unwrap();
 }
@@ -484,11 +487,12 @@ fn tell_due(next_due_ms: Option<u64>) -> String {
     next_due_ms.map_or("never".to_owned(), |due| format!("in {due}"))
 }
 
-fn tell_claimed(story: &mut String, claimed: &Claimed) {
-    writeln!(story, "  -> claimed, {:?}, next due {}", claimed.state, tell_due(claimed.next_due_ms)).unwrap();
+fn tell_claimed(scenario: &mut String, claimed: &Claimed) {
+    writeln!(scenario, "  -> claimed, {:?}, next due {}", claimed.state, tell_due(claimed.next_due_ms))
+        .unwrap();
     for grant in &claimed.grants {
         write!(
-            story,
+            scenario,
             "     {}@{} for {}, delay {}",
             name(&grant.lease.key),
             grant.lease.fence,
@@ -497,10 +501,10 @@ fn tell_claimed(story: &mut String, claimed: &Claimed) {
         )
         .unwrap();
         if grant.hold_ms > 0 {
-            write!(story, ", held for {}", grant.hold_ms).unwrap();
+            write!(scenario, ", held for {}", grant.hold_ms).unwrap();
         }
         if let Some(note) = &grant.note {
-            write!(story, ", note {}", name(note)).unwrap();
+            write!(scenario, ", note {}", name(note)).unwrap();
         }
         let messages = list(&grant.messages, |message| {
             let attempt = if message.attempt > 1 {
@@ -510,11 +514,11 @@ fn tell_claimed(story: &mut String, claimed: &Claimed) {
             };
             format!("[{}.{} {}{attempt}]", message.id.index, message.id.ordinal, name(&message.payload))
         });
-        writeln!(story, ": {messages}, left {}", grant.ready_left).unwrap();
+        writeln!(scenario, ": {messages}, left {}", grant.ready_left).unwrap();
     }
 }
 
-fn tell_verdict(story: &mut String, verdict: &CompletionVerdict) {
+fn tell_verdict(scenario: &mut String, verdict: &CompletionVerdict) {
     let results: Vec<_> = verdict.accepted.iter().zip(&verdict.dead).collect();
     let results = list(&results, |(accepted, dead)| {
         let text = match (accepted, dead) {
@@ -525,12 +529,12 @@ fn tell_verdict(story: &mut String, verdict: &CompletionVerdict) {
         text.to_owned()
     });
     let released = if verdict.released { ", key released" } else { "" };
-    writeln!(story, "  -> {results}{released}, left {}", verdict.ready_left).unwrap();
+    writeln!(scenario, "  -> {results}{released}, left {}", verdict.ready_left).unwrap();
 }
 
 /// The transcript with its story told anew.
 fn retell(text: &str) -> String {
-    let mut story = Story::new();
+    let mut scenario = Scenario::new();
     let mut told = String::new();
     for line in text.lines() {
         if line.starts_with(' ') {
@@ -538,7 +542,7 @@ fn retell(text: &str) -> String {
         }
         writeln!(told, "{line}").unwrap();
         if !line.is_empty() && !line.starts_with('#') {
-            told.push_str(&story.tell(line));
+            told.push_str(&scenario.tell(line));
         }
     }
     told

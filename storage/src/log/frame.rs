@@ -18,13 +18,13 @@ const HEAD: usize = 5;
 
 /// The small facts that are kept once per group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fact {
+pub(super) enum MetaField {
     Vote = 1,
     Purged = 2,
     Committed = 3,
 }
 
-impl Fact {
+impl MetaField {
     pub(super) fn key(self, group: u32) -> [u8; 6] {
         let [a, b, c, d] = group.to_be_bytes();
         [META_TAG, a, b, c, d, self as u8]

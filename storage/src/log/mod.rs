@@ -19,8 +19,8 @@ use std::{
 use bytes::Bytes;
 
 use self::{
-    frame::{Fact, entry_index, entry_key},
-    tail::{Account, Tail},
+    frame::{MetaField, entry_index, entry_key},
+    tail::{SizeIndex, Tail},
 };
 use crate::{
     engine::{Batch, Durability, Engine, Family, Reader},
@@ -68,7 +68,7 @@ struct State {
     /// The purge mark: greatest index purged, and the caller's bytes for it.
     purged: Option<(u64, Bytes)>,
     tail: Tail,
-    account: Account,
+    account: SizeIndex,
 }
 
 impl State {
@@ -89,7 +89,7 @@ impl LogStore {
         let first = edge(&mut |visit| engine.scan(Family::Log, &from, &to, visit))?;
         let last = edge(&mut |visit| engine.scan_back(Family::Log, &from, &to, visit))?;
         let held = first.zip(last);
-        let purged = read_fact(engine.as_ref(), group, Fact::Purged)?.map(split_mark).transpose()?;
+        let purged = read_fact(engine.as_ref(), group, MetaField::Purged)?.map(split_mark).transpose()?;
         if let (Some((first, _)), Some((upto, _))) = (held, &purged)
             && first != upto + 1
         {
@@ -98,7 +98,7 @@ impl LogStore {
                 format!("entries up to {upto} are purged, but the first one held is {first}"),
             ));
         }
-        let mut account = Account::default();
+        let mut account = SizeIndex::default();
         if let Some((first, last)) = held {
             account.add(first, last, engine.approximate_size(Family::Log, &from, &to)?);
         }
@@ -246,7 +246,7 @@ impl LogStore {
         }
         let mut value = upto.to_be_bytes().to_vec();
         value.extend_from_slice(mark);
-        let key = Fact::Purged.key(group);
+        let key = MetaField::Purged.key(group);
         let mut batch = Batch::new();
         batch.put(Family::Meta, key, frame::seal(&key, &value));
         if let Some((first, _)) = state.held {
@@ -268,23 +268,23 @@ impl LogStore {
 
     /// Saves the vote; durable on return, together with everything written before. Blocks for a sync.
     pub fn save_vote(&self, vote: &[u8]) -> Result<()> {
-        self.write_fact(Fact::Vote, vote)?;
+        self.write_fact(MetaField::Vote, vote)?;
         self.inner.sync.wait()
     }
 
     /// The vote saved last.
     pub fn read_vote(&self) -> Result<Option<Bytes>> {
-        read_fact(self.engine().as_ref(), self.inner.group, Fact::Vote)
+        read_fact(self.engine().as_ref(), self.inner.group, MetaField::Vote)
     }
 
     /// Saves how far the log is known to be committed. Unsynced: after a crash it may be older.
     pub fn save_committed(&self, committed: &[u8]) -> Result<()> {
-        self.write_fact(Fact::Committed, committed)
+        self.write_fact(MetaField::Committed, committed)
     }
 
     /// What [`save_committed`](Self::save_committed) was given last.
     pub fn read_committed(&self) -> Result<Option<Bytes>> {
-        read_fact(self.engine().as_ref(), self.inner.group, Fact::Committed)
+        read_fact(self.engine().as_ref(), self.inner.group, MetaField::Committed)
     }
 
     /// About how many bytes the entries take, before compression. Waits for nobody.
@@ -322,7 +322,7 @@ impl LogStore {
         written.inspect_err(|error| self.inner.sync.fail(error))
     }
 
-    fn write_fact(&self, fact: Fact, value: &[u8]) -> Result<()> {
+    fn write_fact(&self, fact: MetaField, value: &[u8]) -> Result<()> {
         let key = fact.key(self.inner.group);
         let mut batch = Batch::new();
         batch.put(Family::Meta, key, frame::seal(&key, value));
@@ -395,7 +395,7 @@ fn edge(scan: &mut dyn FnMut(crate::engine::Visit<'_>) -> Result<()>) -> Result<
     found
 }
 
-fn read_fact(reader: &dyn Engine, group: u32, fact: Fact) -> Result<Option<Bytes>> {
+fn read_fact(reader: &dyn Engine, group: u32, fact: MetaField) -> Result<Option<Bytes>> {
     let key = fact.key(group);
     reader.get(Family::Meta, &key)?.map(|row| frame::open(Family::Meta, &key, row)).transpose()
 }

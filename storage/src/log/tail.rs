@@ -91,12 +91,12 @@ impl Step {
 
 /// How many bytes the entries take, in steps of a MiB, even within a step. One step per MiB of log bounds its size.
 #[derive(Debug, Default)]
-pub(super) struct Account {
+pub(super) struct SizeIndex {
     steps: VecDeque<Step>,
     total: u64,
 }
 
-impl Account {
+impl SizeIndex {
     pub(super) fn total(&self) -> u64 {
         self.total
     }
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn the_account_follows_purges_and_truncations() {
-        let mut account = Account::default();
+        let mut account = SizeIndex::default();
         account.add(1, 100, 100 << 20);
         account.add(101, 101, 1 << 20);
         assert_eq!(account.total(), 101 << 20);

@@ -4,7 +4,7 @@
 
 mod compact;
 mod options;
-mod work;
+mod write_stats;
 
 use std::{
     fs,
@@ -28,7 +28,7 @@ use crate::{
 };
 
 pub use options::RocksOptions;
-pub use work::Work;
+pub use write_stats::WriteStats;
 
 /// The families are fixed when it is opened, so that looking one up takes no lock.
 type DB = DBWithThreadMode<SingleThreaded>;
@@ -46,7 +46,7 @@ pub struct RocksEngine {
     cache: Cache,
     buffered: WriteOptions,
     synced: WriteOptions,
-    work: Arc<Work>,
+    work: Arc<WriteStats>,
     on_sync: OnceLock<SyncObserver>,
 }
 
@@ -95,7 +95,7 @@ impl RocksEngine {
     }
 
     /// What is done with the disk at present.
-    pub fn work(&self) -> Arc<Work> {
+    pub fn work(&self) -> Arc<WriteStats> {
         self.work.clone()
     }
 
@@ -378,3 +378,7 @@ fn translate(dir: &Path, error: rocksdb::Error) -> Error {
         Error::Engine(text.to_owned())
     }
 }
+
+/// The former name of [`WriteStats`].
+#[deprecated(note = "renamed to `WriteStats`")]
+pub type Work = WriteStats;

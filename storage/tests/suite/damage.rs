@@ -12,8 +12,8 @@ use bytes::Bytes;
 use dolomedes_storage::{
     Error, Result,
     engine::{Batch, Durability, Engine, Family, Reader},
-    floor::{Floor, Position},
     log::{LogOptions, LogStore, LogSync},
+    watermark::{Position, Watermark},
 };
 
 use crate::{files, flip, open};
@@ -141,8 +141,8 @@ fn a_missing_open_write_ahead_log_is_found_by_the_floor() {
         let sync = LogSync::start(Arc::new(open(dir).unwrap())).unwrap();
         LogStore::open(&sync, 1, LogOptions::default()).unwrap()
     };
-    Floor::create(&path, 7).unwrap();
-    let mut floor = Floor::open(&path, 7).unwrap();
+    Watermark::create(&path, 7).unwrap();
+    let mut floor = Watermark::open(&path, 7).unwrap();
     let store = log(&db);
     store.append((0..10).map(|index| (index, Bytes::from_static(b"entry"))), Box::new(|_| {})).unwrap();
     store.save_vote(b"term 3").unwrap();
@@ -155,7 +155,7 @@ fn a_missing_open_write_ahead_log_is_found_by_the_floor() {
     }
     let store = log(&db);
     let found = Position { term: 0, log_end: store.last_index().map_or(0, |it| it + 1) };
-    let error = Floor::open(&path, 7).unwrap().check(1, found).unwrap_err();
+    let error = Watermark::open(&path, 7).unwrap().check(1, found).unwrap_err();
     assert!(is_damage(&error), "{error}");
 }
 

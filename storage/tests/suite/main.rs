@@ -6,10 +6,10 @@ mod codec;
 mod conformance;
 mod damage;
 mod directory;
-mod floor;
 mod kill;
 mod log;
 mod memory;
+mod watermark;
 
 use std::{fs, path::Path};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dolomedes_netproto::wire::{Client, v1};
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, TIMEOUT};
 use crate::say;
 use crate::site::{Site, Web, WebShape};
 use crate::wait::{eventually, pause};
@@ -58,15 +58,15 @@ pub fn run(options: &Options) -> Usage {
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();
     say(format!("putting {} messages", options.messages));
-    runtime.block_on(async { fill(&cluster.client(PATIENCE), options.messages).await });
+    runtime.block_on(async { fill(&cluster.client(TIMEOUT), options.messages).await });
     let peak = bytes(&cluster);
     say("deleting the jobs and draining the queue");
     for job in 0..options.jobs {
         cluster.command(&["job", "delete", "--yes", &job.to_string()]).expect_code(0);
     }
-    runtime.block_on(async { drain(&cluster.client(PATIENCE), options.messages).await });
+    runtime.block_on(async { drain(&cluster.client(TIMEOUT), options.messages).await });
     say("waiting for the disk space");
-    let deadline = 3 * PATIENCE + Duration::from_micros(200) * options.messages;
+    let deadline = 3 * TIMEOUT + Duration::from_micros(200) * options.messages;
     let end = eventually("disk use is back near its start", deadline, || {
         pause(Duration::from_millis(500));
         let now = bytes(&cluster);
@@ -74,7 +74,7 @@ pub fn run(options: &Options) -> Usage {
     });
     cluster.kill(0);
     cluster.restart(0);
-    let queue = runtime.block_on(async { cluster.client(PATIENCE).describe_queue(QUEUE).await }).unwrap();
+    let queue = runtime.block_on(async { cluster.client(TIMEOUT).describe_queue(QUEUE).await }).unwrap();
     assert_eq!(queue.counts.unwrap().done, u64::from(options.messages));
     Usage { start, peak, end }
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use super::{LOOPBACK, bucket};
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, TIMEOUT};
 use crate::process::Process;
 use crate::say;
 use crate::site::{Reply, Request, Site};
@@ -73,7 +73,7 @@ pub fn run(options: &Options) -> Burst {
     let mut submit = cluster.prepared(&line.split(' ').collect::<Vec<_>>());
     bucket::configure(submit.arg("--seeds").arg(seed_file));
     let (mut job, mut to_peak, mut busiest) = (Process::start(submit), None, 0);
-    let steps = eventually("the burst is over", 2 * PATIENCE + LATENCY * urls as u32 / 4, || {
+    let steps = eventually("the burst is over", 2 * TIMEOUT + LATENCY * urls as u32 / 4, || {
         pause(Duration::from_millis(500));
         let logged = fs::read_to_string(&log).unwrap_or_default();
         let steps: Vec<usize> = logged.lines().map(|line| line.parse().unwrap()).collect();
@@ -85,7 +85,7 @@ pub fn run(options: &Options) -> Burst {
         }
         if desired == min && !job.is_running() { Ok(steps) } else { Err((steps, autoscale.stderr())) }
     });
-    job.wait(PATIENCE).expect_code(0);
+    job.wait(TIMEOUT).expect_code(0);
     let (up, down) = steps.split_at(steps.iter().position(|step| *step == max).expect("the peak is reached"));
     assert!(up.is_sorted() && down.iter().rev().is_sorted(), "the workers flapped: {steps:?}");
     assert_eq!(busiest, 1 + max, "every worker fetches pages");
@@ -115,6 +115,6 @@ fn resize(cluster: &mut Cluster, workers: usize) {
     cluster.nodes.truncate(1 + workers);
     surplus.iter().for_each(|worker| worker.signal("TERM"));
     for worker in surplus {
-        worker.wait(2 * PATIENCE).expect_code(143).says(&["left the cluster"]);
+        worker.wait(2 * TIMEOUT).expect_code(143).says(&["left the cluster"]);
     }
 }

@@ -70,7 +70,7 @@ pub(super) async fn plain(listener: std::net::TcpListener, port: u16, shared: Ar
         let _ = stream.set_nodelay(true);
         let stream = Stamped::new(stream);
         let id = shared.connections.fetch_add(1, Ordering::Relaxed);
-        let line = Line { id, port, client_port: client.port(), secure: false };
+        let line = ConnectionInfo { id, port, client_port: client.port(), secure: false };
         tokio::spawn(http1(stream, line, Arc::clone(&shared)));
     }
 }
@@ -93,7 +93,7 @@ pub(super) async fn tls(
             sleep(Duration::from_millis(shared.handshake_ms.load(Ordering::Relaxed))).await;
             let Ok(Ok(stream)) = timeout(HANDSHAKE, acceptor.accept(stream)).await else { return };
             let id = shared.connections.fetch_add(1, Ordering::Relaxed);
-            let line = Line { id, port, client_port: client.port(), secure: true };
+            let line = ConnectionInfo { id, port, client_port: client.port(), secure: true };
             if stream.get_ref().1.alpn_protocol() == Some(b"h2".as_slice()) {
                 http2(stream, line, shared).await;
             } else {
@@ -105,14 +105,14 @@ pub(super) async fn tls(
 
 /// What the requests of a connection have in common.
 #[derive(Clone, Copy)]
-struct Line {
+struct ConnectionInfo {
     id: u64,
     port: u16,
     client_port: u16,
     secure: bool,
 }
 
-async fn http1(mut stream: impl Connection, line: Line, shared: Arc<Shared>) {
+async fn http1(mut stream: impl Connection, line: ConnectionInfo, shared: Arc<Shared>) {
     let mut buffer = BytesMut::with_capacity(4096);
     loop {
         let Some(head) = read_head(&mut stream, &mut buffer).await else { return };
@@ -307,7 +307,7 @@ async fn pause(stream: &mut impl Connection, time: Duration) -> bool {
     }
 }
 
-async fn http2(stream: TlsStream<Stamped>, line: Line, shared: Arc<Shared>) {
+async fn http2(stream: TlsStream<Stamped>, line: ConnectionInfo, shared: Arc<Shared>) {
     let service = service_fn(move |asked: http::Request<Incoming>| {
         let shared = Arc::clone(&shared);
         async move {
@@ -344,8 +344,12 @@ async fn http2(stream: TlsStream<Stamped>, line: Line, shared: Arc<Shared>) {
                             sleep(time).await;
                         }
                     }
-                    let body =
-                        Pieces { left: VecDeque::new(), broken: true, ticket, shared: Arc::clone(&shared) };
+                    let body = ChunkedBody {
+                        left: VecDeque::new(),
+                        broken: true,
+                        ticket,
+                        shared: Arc::clone(&shared),
+                    };
                     http::Response::new(body)
                 }
             };
@@ -357,7 +361,7 @@ async fn http2(stream: TlsStream<Stamped>, line: Line, shared: Arc<Shared>) {
         .await;
 }
 
-fn response(reply: Reply, ticket: Ticket, shared: &Arc<Shared>) -> http::Response<Pieces> {
+fn response(reply: Reply, ticket: Ticket, shared: &Arc<Shared>) -> http::Response<ChunkedBody> {
     let length = reply.length();
     let mut builder = http::Response::builder().status(reply.status).header("content-length", length);
     for (name, value) in &reply.headers {
@@ -369,11 +373,11 @@ fn response(reply: Reply, ticket: Ticket, shared: &Arc<Shared>) -> http::Respons
         shared.log.answered(ticket);
     }
     let left = reply.body.into_iter().filter(|(piece, times)| !piece.is_empty() && *times > 0).collect();
-    builder.body(Pieces { left, broken: false, ticket, shared: Arc::clone(shared) }).unwrap()
+    builder.body(ChunkedBody { left, broken: false, ticket, shared: Arc::clone(shared) }).unwrap()
 }
 
 /// A body over HTTP/2.
-struct Pieces {
+struct ChunkedBody {
     left: VecDeque<(Bytes, u64)>,
     /// Ends in an error, which resets the stream.
     broken: bool,
@@ -381,7 +385,7 @@ struct Pieces {
     shared: Arc<Shared>,
 }
 
-impl Body for Pieces {
+impl Body for ChunkedBody {
     type Data = Bytes;
     type Error = std::io::Error;
 

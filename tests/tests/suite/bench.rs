@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dolomedes_netproto::wire::{Client, v1};
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::Process;
 use dolomedes_tests::wait::eventually;
 
@@ -35,7 +35,7 @@ fn benches_measure_and_leave_nothing() {
         let words = [["bench"].as_slice(), bench, &["--seconds=1", "--json"]].concat();
         let process = Process::start(cluster.prepared(&words));
         let id = process.id();
-        let finished = process.wait(PATIENCE).expect_code(0);
+        let finished = process.wait(TIMEOUT).expect_code(0);
         let result = finished.summary();
         let number = |key: &str| result[key].as_f64().unwrap_or_else(|| panic!("no `{key}` in {result}"));
         assert!(number("rate") > 0.0, "{result}");
@@ -62,7 +62,7 @@ fn a_bench_that_is_stopped_removes_what_it_made() {
     for bench in ["queue", "lock", "watch"] {
         let process = Process::start(cluster.prepared(&["bench", bench, "--seconds=600"]));
         let id = process.id();
-        eventually("the bench has begun", PATIENCE, || {
+        eventually("the bench has begun", TIMEOUT, || {
             if runtime.block_on(is_there(&client, bench, id)) { Ok(()) } else { Err(process.stderr()) }
         });
         process.signal("INT");

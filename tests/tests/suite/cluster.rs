@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dolomedes_netproto::wire::{Access, Client, ClientOptions, v1};
-use dolomedes_tests::cluster::{Cluster, PATIENCE, node_command};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT, node_command};
 use dolomedes_tests::process::{Job, Process, run};
 use dolomedes_tests::site::Site;
 use dolomedes_tests::wait::eventually;
@@ -19,7 +19,7 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
 }
 
 pub(crate) fn client(cluster: &Cluster) -> Client {
-    cluster.client(PATIENCE)
+    cluster.client(TIMEOUT)
 }
 
 /// As who may use the cluster.
@@ -182,7 +182,7 @@ fn a_node_that_is_stopped_hands_over_and_comes_back_with_its_directory_alone() {
     let leader = cluster.leader(0);
     let id = cluster.nodes[leader].id;
     cluster.stop(leader).expect_code(143);
-    eventually("somebody else leads", PATIENCE, || {
+    eventually("somebody else leads", TIMEOUT, || {
         let status = cluster.status()?;
         let groups = status["groups"].as_array().cloned().unwrap_or_default();
         let led = groups.iter().all(|group| group["leader"].as_u64().is_some_and(|leader| leader != id));
@@ -217,12 +217,12 @@ fn a_removed_node_stops_for_good_and_a_spare_takes_its_place() {
     let voter = cluster.nodes.iter().position(|node| role(node.id) == "voter" && node.id != leader).unwrap();
     let id = cluster.nodes[voter].id;
     cluster.command(&["cluster", "remove", &id.to_string()]).expect_code(0);
-    cluster.take(voter).wait(PATIENCE).expect_code(1).says(&["removed"]);
+    cluster.take(voter).wait(TIMEOUT).expect_code(1).says(&["removed"]);
     cluster.wait_for_voters(3);
     let nodes = cluster.status().unwrap()["nodes"].as_array().cloned().unwrap();
     assert!(nodes.iter().all(|node| node["id"] != id && node["role"] == "voter"), "{nodes:#?}");
     // Its directory is of no more use.
-    Process::start(node_command(cluster.nodes[voter].dir())).wait(PATIENCE).expect_code(1).says(&["removed"]);
+    Process::start(node_command(cluster.nodes[voter].dir())).wait(TIMEOUT).expect_code(1).says(&["removed"]);
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn leaders_move_where_they_are_wanted() {
     let cluster = Cluster::start(3);
     let from = cluster.nodes[cluster.leader(0)].id;
     cluster.command(&["cluster", "drain", &from.to_string()]).expect_code(0);
-    eventually("a drained node leads nothing", PATIENCE, || {
+    eventually("a drained node leads nothing", TIMEOUT, || {
         let status = cluster.status()?;
         let groups = status["groups"].as_array().cloned().unwrap_or_default();
         let led = groups.iter().all(|group| group["leader"].as_u64().is_some_and(|leader| leader != from));
@@ -239,7 +239,7 @@ fn leaders_move_where_they_are_wanted() {
     cluster.command(&["cluster", "drain", "--undo", &from.to_string()]).expect_code(0);
     cluster.wait_for_voters(3);
     // Others may be moving at the same time, since leaders are spread anew.
-    eventually("a leader is moved", PATIENCE, || {
+    eventually("a leader is moved", TIMEOUT, || {
         let leader = cluster.nodes[cluster.leader(0)].id;
         let to = cluster.nodes.iter().map(|node| node.id).find(|id| *id != leader).unwrap_or_default();
         let moved = cluster.command(&["cluster", "transfer", "0", &to.to_string()]);
@@ -273,7 +273,7 @@ fn what_cannot_be_is_refused_with_its_reason() {
     let start = |name: &str, args: &[&str]| {
         let mut command = node_command(&dir.path().join(name));
         command.args(args);
-        Process::start(command).wait(PATIENCE)
+        Process::start(command).wait(TIMEOUT)
     };
     start("a", &[]).expect_code(2).says(&["--listen"]);
     start("a", &["--listen", "nonsense"]).expect_code(2).says(&["nonsense"]);
@@ -290,7 +290,7 @@ fn what_cannot_be_is_refused_with_its_reason() {
     run(["cluster", "status", "--to", "nonsense", "--insecure"]).expect_code(2).says(&["nonsense"]);
 
     let cluster = Cluster::start(1);
-    let second = Process::start(node_command(cluster.nodes[0].dir())).wait(PATIENCE);
+    let second = Process::start(node_command(cluster.nodes[0].dir())).wait(TIMEOUT);
     second.expect_code(1).says(&["in use"]);
 
     // A crawl's directory is not a node's.
@@ -301,14 +301,14 @@ fn what_cannot_be_is_refused_with_its_reason() {
     job.complete(mini::DEADLINE);
     let mut command = node_command(&job.data());
     command.args(["--listen", "127.0.0.1:0"]);
-    Process::start(command).wait(PATIENCE).expect_code(1).says(&["crawl"]);
+    Process::start(command).wait(TIMEOUT).expect_code(1).says(&["crawl"]);
 }
 
 #[test]
 fn the_failover_tool_measures_a_gap_and_loses_nothing() {
     let mut tool = Command::new(env!("CARGO_BIN_EXE_dolomedes-failover"));
     tool.args(["--kills", "1", "--json"]);
-    let finished = Process::start(tool).wait(PATIENCE * 2).expect_code(0);
+    let finished = Process::start(tool).wait(TIMEOUT * 2).expect_code(0);
     let report: Value = serde_json::from_str(&finished.stdout).unwrap();
     assert_eq!(report["kills"], 1, "{report}");
     assert!(report["put"].as_u64().is_some_and(|put| put > 20), "{report}");

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::outcome::{Records, differences};
 use dolomedes_tests::process::Finished;
 use dolomedes_tests::site::{Scope, Site, Web, WebShape};
@@ -192,7 +192,7 @@ fn jobs_pause_go_on_and_end_when_they_are_told_to() {
     lab.wait_for_pages("steered", 10);
     lab.job(&["pause", "steered"]).expect_code(0);
     lab.wait_for_state("steered", "paused");
-    let rest = eventually("nothing is in work", PATIENCE, || {
+    let rest = eventually("nothing is in work", TIMEOUT, || {
         let shown = lab.show("steered")?;
         let idle = shown["leased"] == 0 && shown["nodes"][0]["working"] == false;
         if idle { Ok(shown) } else { Err(format!("{shown:#}")) }

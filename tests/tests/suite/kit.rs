@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dolomedes_tests::site::zoo::{self, Exhibit};
+use dolomedes_tests::site::zoo::{self, Fixture};
 use dolomedes_tests::site::{Reply, Request, Scope, Site, Web, WebShape};
 
 /// Sends one request by hand and reads at most `limit` bytes, until a second has brought none or five have passed.
@@ -115,7 +115,7 @@ fn every_exhibit_does_something_and_the_server_survives_it() {
     zoo::robots::install(&site);
     zoo::sitemaps::install(&site);
     let visits = std::thread::scope(|scope| {
-        let stalled = |exhibit: &&Exhibit| exhibit.theme == "stalls";
+        let stalled = |exhibit: &&Fixture| exhibit.theme == "stalls";
         let quick: Vec<_> = zoo::exhibits().filter(|exhibit| !stalled(exhibit)).collect();
         let slow = zoo::exhibits().filter(stalled);
         for exhibit in slow {

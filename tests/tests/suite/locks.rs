@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dolomedes_netproto::wire::{Client, ClientError, v1};
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::Process;
 use dolomedes_tests::wait::eventually;
 
@@ -31,18 +31,18 @@ fn a_lock_goes_from_hand_to_hand_in_the_order_of_asking_while_leaders_die() {
     let (told, heard) = std::sync::mpsc::channel();
     let first = runtime.block_on(async {
         let session = client.open_session(TTL).await.unwrap();
-        session.acquire("one", PATIENCE).await.unwrap().unwrap()
+        session.acquire("one", TIMEOUT).await.unwrap().unwrap()
     });
     for number in 0..5_u64 {
         let (waiter, told) = (client.clone(), told.clone());
         runtime.spawn(async move {
             let session = waiter.open_session(TTL).await.unwrap();
-            let lock = session.acquire("one", PATIENCE).await.unwrap().unwrap();
+            let lock = session.acquire("one", TIMEOUT).await.unwrap().unwrap();
             told.send((number, lock.fence())).unwrap();
             assert!(lock.release().await.unwrap());
         });
         // The next asks once this one stands in line.
-        eventually("it stands in line", PATIENCE, || {
+        eventually("it stands in line", TIMEOUT, || {
             let found = runtime.block_on(client.describe_lock("one")).map_err(|error| error.to_string())?;
             if found.waiters > number { Ok(()) } else { Err(format!("{found:?}")) }
         });
@@ -52,7 +52,7 @@ fn a_lock_goes_from_hand_to_hand_in_the_order_of_asking_while_leaders_die() {
     let mut fence = first.fence();
     assert!(runtime.block_on(first.release()).unwrap());
     for number in 0..5_u64 {
-        let (next, granted) = heard.recv_timeout(PATIENCE).unwrap();
+        let (next, granted) = heard.recv_timeout(TIMEOUT).unwrap();
         assert_eq!(next, number);
         assert!(granted > fence, "{granted} after {fence}");
         fence = granted;
@@ -90,7 +90,7 @@ fn with_a_session_go_its_locks_and_its_keys() {
         client.txn(Vec::new(), vec![set("brief", "x", opened.session)]).await.unwrap();
         let mut watch = client.watch_keys("brief", 0).await.unwrap();
         let session = client.open_session(TTL).await.unwrap();
-        let lock = session.acquire("brief", PATIENCE).await.unwrap().unwrap();
+        let lock = session.acquire("brief", TIMEOUT).await.unwrap().unwrap();
         assert!(lock.fence() > reply.fence);
         let changes = watch.changes().await.unwrap();
         assert!(changes[0].value.is_none(), "{changes:?}");
@@ -225,7 +225,7 @@ fn a_shell_writes_under_a_lock_and_not_after_it() {
         let session = runtime().block_on(async {
             let client = client(&cluster);
             let session = client.open_session(TTL).await.unwrap();
-            let lock = session.acquire("job", PATIENCE).await.unwrap().unwrap();
+            let lock = session.acquire("job", TIMEOUT).await.unwrap().unwrap();
             set(&format!("job:{}", lock.fence()), "in time").expect_code(0);
             assert!(lock.release().await.unwrap());
             session
@@ -252,12 +252,12 @@ fn a_command_runs_under_a_lock_and_is_stopped_when_the_lock_is_lost() {
     let holding =
         cluster.prepared(&["lock", "run", "--ttl", "2", "job", "--", "sh", "-c", "echo up; exec sleep 600"]);
     let holding = Process::start(holding);
-    eventually("the command runs", PATIENCE, || {
+    eventually("the command runs", TIMEOUT, || {
         if holding.stdout().contains("up") { Ok(()) } else { Err(holding.stderr()) }
     });
     let busy = cluster.command(&["lock", "run", "--wait", "1", "job", "--", "true"]);
     busy.expect_code(1).says(&["timed out", "--wait"]);
     // Without the cluster nobody knows whether the lock still stands, once its term is over.
     cluster.kill(0);
-    holding.wait(PATIENCE).expect_code(1).says(&["lost the lock"]);
+    holding.wait(TIMEOUT).expect_code(1).says(&["lost the lock"]);
 }

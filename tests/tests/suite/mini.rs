@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dolomedes_tests::outcome::Records;
 use dolomedes_tests::process::{Finished, Job};
-use dolomedes_tests::site::zoo::{self, Exhibit};
+use dolomedes_tests::site::zoo::{self, Fixture};
 use dolomedes_tests::site::{Answer, Reply, Request, Site, Web, WebShape};
 
 /// Longest time of a crawl of a small site.
@@ -70,7 +70,7 @@ pub(crate) fn serve_zoo(site: &Site) {
 }
 
 /// The URL of an exhibit on its own host.
-pub(crate) fn exhibit_url(site: &Site, exhibit: &Exhibit) -> String {
+pub(crate) fn exhibit_url(site: &Site, exhibit: &Fixture) -> String {
     let label = exhibit.name.replace('.', "-");
     site.url(&format!("{label}.{}.zoo.test", exhibit.theme), &exhibit.path())
 }

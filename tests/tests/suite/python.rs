@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::{Process, python_with};
 use dolomedes_tests::wait::eventually;
 
@@ -38,7 +38,7 @@ fn a_python_program_loses_and_doubles_nothing_while_leaders_die_needs_python() {
         .arg(cluster.token().unwrap())
         .args(cluster.nodes.iter().map(|node| node.address.as_str()));
     let mut program = Process::start(program);
-    eventually("the program is at work", PATIENCE, || {
+    eventually("the program is at work", TIMEOUT, || {
         if program.stdout().contains("ready") { Ok(()) } else { Err(program.stderr()) }
     });
     for group in 0..4 {
@@ -50,7 +50,7 @@ fn a_python_program_loses_and_doubles_nothing_while_leaders_die_needs_python() {
         cluster.restart(victim);
         cluster.wait_for_voters(3);
     }
-    let ended = program.wait(PATIENCE * 2).expect_code(0);
+    let ended = program.wait(TIMEOUT * 2).expect_code(0);
     assert!(ended.stdout.contains("whole"), "{}", ended.story());
 }
 
@@ -65,7 +65,7 @@ fn tools_learn_the_interface_from_a_node_needs_python() {
         .arg(cluster.nodes[0].dir().join("tls/ca.pem"))
         .arg(cluster.token().unwrap())
         .arg(&cluster.nodes[0].address);
-    let ended = Process::start(program).wait(PATIENCE).expect_code(0);
+    let ended = Process::start(program).wait(TIMEOUT).expect_code(0);
     for version in ["v1alpha", "v1"] {
         assert!(ended.stdout.contains(&format!("{version} 1 4711\n")), "{}", ended.story());
         let services = ended.stdout.lines().find(|line| line.starts_with(&format!("{version} ")));

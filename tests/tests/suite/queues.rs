@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use dolomedes_netproto::wire::{Client, ClientError, DeliveryOptions, v1};
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::Process;
 use dolomedes_tests::wait::eventually;
 use serde_json::Value;
@@ -112,12 +112,12 @@ fn a_full_queue_makes_the_putting_wait() {
     let full = cluster.command(&["queue", "put", "small", "--no-wait", "1", "2", "3"]);
     full.expect_code(1).says(&["full", "publishing 2 messages", "--no-wait"]);
     let waiting = Process::start(cluster.prepared(&["queue", "put", "small", "4"]));
-    eventually("it says that it waits", PATIENCE, || {
+    eventually("it says that it waits", TIMEOUT, || {
         let said = waiting.stderr();
         if said.contains("waiting for room") { Ok(()) } else { Err(said) }
     });
     assert_eq!(said(&cluster, &["queue", "take", "small", "--limit", "1"]), "1\n");
-    assert_eq!(waiting.wait(PATIENCE).expect_code(0).stdout, "published 1 message\n");
+    assert_eq!(waiting.wait(TIMEOUT).expect_code(0).stdout, "published 1 message\n");
     assert_eq!(said(&cluster, &["queue", "take", "small"]), "2\n4\n");
 }
 
@@ -168,7 +168,7 @@ fn a_command_keeps_its_message_for_as_long_as_it_runs_and_is_stopped_without_it(
     let go = dir.path().join("go");
     let begun = Instant::now();
     let working = start(&format!("echo up; until [ -e {} ]; do sleep 0.05; done", go.display()));
-    eventually("it has the message for longer than the lease was to begin with", PATIENCE, || {
+    eventually("it has the message for longer than the lease was to begin with", TIMEOUT, || {
         let pending = lines(&cluster, &["queue", "pending", "long", "--json"]);
         let stands = pending.first().is_some_and(|message| message["left_ms"].as_u64() > Some(0));
         let long = begun.elapsed() > Duration::from_secs(4) && working.stdout().contains("up");
@@ -179,48 +179,48 @@ fn a_command_keeps_its_message_for_as_long_as_it_runs_and_is_stopped_without_it(
     assert_eq!(lines(&cluster, &["queue", "pending", "long", "--json", "--consumer", "1"]).len(), 0);
     assert_eq!(said(&cluster, &["queue", "take", "long"]), "");
     std::fs::write(&go, "").unwrap();
-    working.wait(PATIENCE).expect_code(0);
+    working.wait(TIMEOUT).expect_code(0);
     assert_eq!(show(&cluster, "long")["done"], 1);
 
     // A signal gives the message back untried.
     said(&cluster, &["queue", "put", "long", "--key", "k", "n"]);
     let stopped = start("echo up; exec sleep 600");
-    eventually("the command runs", PATIENCE, || {
+    eventually("the command runs", TIMEOUT, || {
         if stopped.stdout().contains("up") { Ok(()) } else { Err(stopped.stderr()) }
     });
     stopped.signal("TERM");
-    stopped.wait(PATIENCE).expect_code(143);
+    stopped.wait(TIMEOUT).expect_code(143);
     assert_eq!(show(&cluster, "long")["ready"], 1);
 
     // Unless the command comes to a good end all the same.
     let done = start("trap 'exit 0' TERM; echo up; while :; do sleep 0.05; done");
-    eventually("the command runs", PATIENCE, || {
+    eventually("the command runs", TIMEOUT, || {
         if done.stdout().contains("up") { Ok(()) } else { Err(done.stderr()) }
     });
     done.signal("TERM");
-    done.wait(PATIENCE).expect_code(143);
+    done.wait(TIMEOUT).expect_code(143);
     assert_eq!(show(&cluster, "long")["done"], 2);
     said(&cluster, &["queue", "put", "long", "--key", "k", "o"]);
 
     // What the command has started ends with it.
     let parent = start("sleep 600 & echo $!; wait");
-    let child = eventually("the command runs", PATIENCE, || {
+    let child = eventually("the command runs", TIMEOUT, || {
         parent.stdout().trim().parse::<u32>().map_err(|_| parent.stderr())
     });
     parent.signal("TERM");
-    parent.wait(PATIENCE).expect_code(143);
-    eventually("what it has started is gone", PATIENCE, || {
+    parent.wait(TIMEOUT).expect_code(143);
+    eventually("what it has started is gone", TIMEOUT, || {
         let state = std::fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();
         if state.is_empty() || state.contains(") Z ") { Ok(()) } else { Err(state) }
     });
 
     // Without the cluster nobody knows whether somebody else has it.
     let lost = start("echo up; exec sleep 600");
-    eventually("the command runs", PATIENCE, || {
+    eventually("the command runs", TIMEOUT, || {
         if lost.stdout().contains("up") { Ok(()) } else { Err(lost.stderr()) }
     });
     cluster.kill(0);
-    lost.wait(PATIENCE).expect_code(1).says(&["lost the lease"]);
+    lost.wait(TIMEOUT).expect_code(1).says(&["lost the lease"]);
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn what_was_kept_for_long_enough_goes_without_anybody_asking() {
     };
     let at_rest = || {
         let mut last = (0, Instant::now());
-        eventually("nothing is written", PATIENCE, || {
+        eventually("nothing is written", TIMEOUT, || {
             let now = applied();
             if now != last.0 {
                 last = (now, Instant::now());
@@ -246,7 +246,7 @@ fn what_was_kept_for_long_enough_goes_without_anybody_asking() {
     said(&cluster, &["queue", "put", "kept", "m"]);
     said(&cluster, &["queue", "take", "kept"]);
     let before = at_rest();
-    eventually("something is written that nobody asked for", PATIENCE, || {
+    eventually("something is written that nobody asked for", TIMEOUT, || {
         if applied() > before { Ok(()) } else { Err(before) }
     });
     assert_eq!(said(&cluster, &["queue", "replay", "kept"]), "requeued 0 messages\n");

@@ -10,7 +10,7 @@ use dolomedes_netproto::peer::identity::ClusterCa;
 use dolomedes_netproto::wire::{
     Access, Client, ClientError, ClientOptions, NodeAccess, Token, TokenKind, v1,
 };
-use dolomedes_tests::cluster::{Cluster, PATIENCE, node_command, up};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT, node_command, up};
 use dolomedes_tests::process::{Finished, Process, run};
 use dolomedes_tests::wait::eventually;
 use tonic::Code;
@@ -51,14 +51,14 @@ fn create(cluster: &Cluster, words: &[&str]) -> String {
 fn join(dir: &Path, words: &[&str]) -> Finished {
     let mut command = node_command(dir);
     command.args(["--listen", "127.0.0.1:0"]).args(words);
-    Process::start(command).wait(PATIENCE)
+    Process::start(command).wait(TIMEOUT)
 }
 
 #[test]
 fn every_voter_can_let_nodes_in_and_keys_are_private() {
     let mut cluster = Cluster::start(3);
     let key = |place: usize| cluster.nodes[place].dir().join("tls").join("ca-key.pem");
-    eventually("every voter has the CA's key", PATIENCE, || {
+    eventually("every voter has the CA's key", TIMEOUT, || {
         let missing: Vec<usize> = (0..3).filter(|place| !key(*place).exists()).collect();
         if missing.is_empty() { Ok(()) } else { Err(format!("not on {missing:?}")) }
     });
@@ -72,7 +72,7 @@ fn every_voter_can_let_nodes_in_and_keys_are_private() {
     // The one that made the CA is gone; another lets the next node in.
     cluster.kill(0);
     let joined = cluster.join().id;
-    eventually("the new node is a member", PATIENCE, || {
+    eventually("the new node is a member", TIMEOUT, || {
         let status = cluster.status()?;
         let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
         if nodes.iter().any(|node| node["id"] == joined) { Ok(()) } else { Err(format!("{status:#}")) }
@@ -124,7 +124,7 @@ fn a_node_is_known_by_its_certificate_wherever_it_is_reached() {
     let (id, address) = up(&moved);
     assert_eq!(id, cluster.nodes[follower].id);
     cluster.nodes[follower].address.clone_from(&address);
-    eventually("the others have its new address", PATIENCE, || {
+    eventually("the others have its new address", TIMEOUT, || {
         let status = cluster.status()?;
         let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
         let found = nodes.iter().any(|node| node["id"] == id && node["address"] == address.as_str());
@@ -151,7 +151,7 @@ fn only_a_good_join_token_lets_a_node_in() {
     let revoked = create(&cluster, &["--join"]);
     cluster.command(&["cluster", "token", "revoke", &revoked]).expect_code(0);
     let expired = create(&cluster, &["--join", "--ttl", "1s"]);
-    eventually("the token has expired", PATIENCE, || {
+    eventually("the token has expired", TIMEOUT, || {
         let listed = cluster.command(&["cluster", "token", "list", "--json"]).expect_code(0).stdout;
         if listed.matches("\"join\"").count() == 1 { Ok(()) } else { Err(listed) }
     });
@@ -226,7 +226,7 @@ fn calls_need_an_access_token_and_health_needs_none() {
     cluster.command(&["cluster", "token", "revoke", id.unwrap()]).expect_code(0);
     for member in &members {
         for token in [&made, &short] {
-            eventually("a revoked or expired token is refused", PATIENCE, || {
+            eventually("a revoked or expired token is refused", TIMEOUT, || {
                 match runtime().block_on(async { client(member, access(token)).status().await }) {
                     Err(ClientError::Refused(status)) if status.code() == Code::Unauthenticated => Ok(()),
                     other => Err(format!("{other:?}")),

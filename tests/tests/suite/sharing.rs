@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dolomedes_tests::cluster::PATIENCE;
+use dolomedes_tests::cluster::TIMEOUT;
 use dolomedes_tests::process::connections;
 use dolomedes_tests::site::{Reply, Request};
 use dolomedes_tests::wait::eventually;
@@ -129,7 +129,7 @@ fn a_drained_node_leaves_its_hosts_to_the_others_until_it_may_go_on() {
     let leader = lab.cluster.nodes[lab.cluster.leader(0)].id;
     for node in [leader, lab.cluster.nodes.iter().map(|node| node.id).find(|id| *id != leader).unwrap()] {
         let wait_for_work = |what: &str, works: bool| {
-            eventually(what, PATIENCE, || {
+            eventually(what, TIMEOUT, || {
                 let shown = lab.show("leaving")?;
                 let here = on_node(&shown, node);
                 if here["working"] == works { Ok(()) } else { Err(format!("{here:#}")) }
@@ -166,7 +166,7 @@ fn a_job_that_no_node_can_work_on_is_failed_until_the_cause_is_gone() {
     std::fs::remove_file(&places[2]).unwrap();
     lab.wait_for_state("stuck", "finished");
     places[..2].iter().for_each(|place| std::fs::remove_file(place).unwrap());
-    eventually("no node is in trouble", PATIENCE, || {
+    eventually("no node is in trouble", TIMEOUT, || {
         let shown = lab.show("stuck")?;
         let trouble = shown["nodes"].as_array().unwrap().iter().any(|node| !node["trouble"].is_null());
         if trouble { Err(format!("{shown:#}")) } else { Ok(()) }

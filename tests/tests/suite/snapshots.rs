@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dolomedes_netproto::wire::{Client, v1};
-use dolomedes_tests::cluster::{Cluster, PATIENCE, node_command, up};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT, node_command, up};
 use dolomedes_tests::outcome::Records;
 use dolomedes_tests::process::{Finished, Process, binary, python_with, run};
 use dolomedes_tests::site::Site;
@@ -90,7 +90,7 @@ fn a_snapshot_is_one_moment_of_all_groups_and_makes_any_number_of_clusters() {
             client.create_queue(queue, v1::QueueRules::default()).await.unwrap();
         }
         let session = client.open_session(Duration::from_secs(60)).await.unwrap();
-        let lock = session.acquire("held", PATIENCE).await.unwrap().unwrap();
+        let lock = session.acquire("held", TIMEOUT).await.unwrap().unwrap();
         let keys = vec![set("lasting", 0), set("passing", session.number())];
         assert!(client.txn(Vec::new(), keys).await.unwrap().written);
         // Somebody has this message in hand when the snapshot is taken.
@@ -110,7 +110,7 @@ fn a_snapshot_is_one_moment_of_all_groups_and_makes_any_number_of_clusters() {
     let stop = Arc::new(AtomicBool::new(false));
     let writing: Vec<_> =
         (0..WRITERS).map(|writer| runtime.spawn(write(client.clone(), writer, stop.clone()))).collect();
-    eventually("the writers are at work", PATIENCE, || {
+    eventually("the writers are at work", TIMEOUT, || {
         let counts = runtime.block_on(counts(&client, WRITERS));
         if counts.last() > Some(&20) { Ok(()) } else { Err(counts) }
     });
@@ -144,7 +144,7 @@ fn a_snapshot_is_one_moment_of_all_groups_and_makes_any_number_of_clusters() {
             let held = client.describe_queue("held").await.unwrap().counts.unwrap();
             assert_eq!((held.ready, held.leased), (2, 0), "{held:?}");
             let session = client.open_session(Duration::from_secs(60)).await.unwrap();
-            let lock = session.acquire("held", PATIENCE).await.unwrap().unwrap();
+            let lock = session.acquire("held", TIMEOUT).await.unwrap().unwrap();
             assert!(lock.fence() > fence);
             assert_eq!(client.put("one", vec![message("new")]).await.unwrap(), [v1::PutStatus::Accepted]);
         });
@@ -180,7 +180,7 @@ fn a_job_whose_records_were_lost_is_crawled_again() {
     drop(cluster);
     let restored = Cluster::restored("latest", place.path());
     let out = place.path().join("out");
-    eventually("every page is there again", PATIENCE, || {
+    eventually("every page is there again", TIMEOUT, || {
         let again = finished_pages(&restored);
         restored
             .command(&["job", "export", "docs", "--replace", "--out", &out.display().to_string()])
@@ -196,7 +196,7 @@ fn a_job_whose_records_were_lost_is_crawled_again() {
 
 #[track_caller]
 fn finished_pages(cluster: &Cluster) -> u64 {
-    eventually("the job is finished", PATIENCE, || {
+    eventually("the job is finished", TIMEOUT, || {
         let shown = cluster.command(&["job", "show", "docs", "--json"]).expect_code(0);
         let shown: Value = serde_json::from_str(&shown.stdout).unwrap();
         let pages = shown["pages"].as_u64().filter(|pages| *pages > 0 && shown["state"] == "finished");
@@ -229,7 +229,7 @@ fn what_is_damaged_or_unfinished_is_never_taken_for_a_snapshot() {
     // What came of it is no node, and can be begun again.
     let mut start = node_command(&dir);
     start.args(["--listen", "127.0.0.1:0"]);
-    Process::start(start).wait(PATIENCE).expect_code(1).says(&["did not come to its end"]);
+    Process::start(start).wait(TIMEOUT).expect_code(1).says(&["did not come to its end"]);
     fs::write(&piece, good).unwrap();
     restore("latest", &from, &dir).expect_code(0);
     restore("latest", &from, &dir).expect_code(1).says(&["belongs to node"]);
@@ -256,7 +256,7 @@ fn a_cluster_keeps_snapshots_by_itself_and_not_too_many() {
     let node = Process::start(start);
     up(&node);
     let mut seen = std::collections::BTreeSet::new();
-    eventually("snapshots come and go", PATIENCE, || {
+    eventually("snapshots come and go", TIMEOUT, || {
         let found = list(&place);
         seen.extend(found.iter().map(|found| found["name"].as_str().unwrap().to_owned()));
         if seen.len() >= 4 && found.len() <= 3 { Ok(()) } else { Err(format!("{seen:?}, now {found:?}")) }
@@ -274,7 +274,7 @@ fn a_bucket_is_as_good_as_a_directory_needs_python() {
     let mut serve = Command::new(python);
     serve.args(["-c", SERVE]);
     let serving = Process::start(serve);
-    let url = eventually("the bucket is there", PATIENCE, || {
+    let url = eventually("the bucket is there", TIMEOUT, || {
         let said = serving.stdout();
         said.split_once('\n').map(|(url, _)| url.to_owned()).ok_or_else(|| serving.stderr())
     });
@@ -282,7 +282,7 @@ fn a_bucket_is_as_good_as_a_directory_needs_python() {
     let lab = tempfile::Builder::new().prefix("dolomedes-test-").tempdir().unwrap();
     let with_keys = |mut command: Command| {
         command.env("AWS_ENDPOINT_URL", &url).env("AWS_ACCESS_KEY_ID", "a").env("AWS_SECRET_ACCESS_KEY", "b");
-        Process::start(command).wait(PATIENCE)
+        Process::start(command).wait(TIMEOUT)
     };
     let place = "s3://kept/clusters/this";
     let names: Vec<String> = (0..2)

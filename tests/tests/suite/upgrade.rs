@@ -7,7 +7,7 @@ use std::{
 
 use dolomedes_netproto::wire::v1;
 use dolomedes_tests::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIMEOUT},
     outcome::Records,
     process::{Job, run},
     site::{Reply, Request, Site},
@@ -80,7 +80,7 @@ fn a_killed_crawl_of_the_first_release_resumes() {
     let delivered = Records::read(&job.out()).unwrap().len();
     assert!((1..FETCHED).contains(&delivered), "some records must be in the spool only");
     job.seed(format!("http://{HOST}/0")).set("--proxy", site.url("127.0.0.1", "")).flag("--warc");
-    job.complete(PATIENCE);
+    job.complete(TIMEOUT);
     assert_output(&job.out(), PAGES);
     for page in 0..PAGES {
         assert_eq!(site.log().hits(HOST, &format!("/{page}")), usize::from(page >= FETCHED), "page {page}");
@@ -107,7 +107,7 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
 
     stdout(&cluster, &format!("cluster remove {old}"));
     assert_eq!(cluster.status().unwrap()["cluster_version"], 2);
-    eventually("a worker without a replica learns the version", PATIENCE, || {
+    eventually("a worker without a replica learns the version", TIMEOUT, || {
         let local = run(["cluster", "status", "--local", "--json", "--data-dir", &worker]);
         let local = local.expect_code(0).summary();
         let learned = local["answered_by"] == cluster.nodes[1].id && local["cluster_version"] == 2;

@@ -66,7 +66,7 @@ impl Load {
             let leased = storm.abandon().await;
             leased.map_err(|error| Stop::Broken(format!("cannot lease messages: {error}")))?;
         } else if Instant::now() >= due {
-            return Err(Stop::NotHere(format!(
+            return Err(Stop::Unavailable(format!(
                 "cannot enqueue {messages} messages before they are due; lower `messages`"
             )));
         }

@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::Command};
 
-use dolomedes_tests::{cluster::PATIENCE, process::Process, wait::eventually};
+use dolomedes_tests::{cluster::TIMEOUT, process::Process, wait::eventually};
 
 use super::{Machines, Stop, unsupported};
 
@@ -39,7 +39,7 @@ impl Machines {
     /// Waits until a node has installed a snapshot since it started.
     pub(in crate::drill) fn wait_for_snapshot(&mut self, node: u64) -> Result<(), Stop> {
         let process = self.process(node)?;
-        eventually("the node is sent a snapshot", PATIENCE, || {
+        eventually("the node is sent a snapshot", TIMEOUT, || {
             let said = process.stderr();
             if said.contains(SNAPSHOT) { Ok(()) } else { Err(said) }
         });
@@ -93,7 +93,7 @@ impl Machines {
         command.args(["-f", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
         command.args(["-e", "inject=fsync,fdatasync:error=EIO", "-p", &process]);
         let mut tracer = Process::start(command);
-        eventually("strace attaches", PATIENCE, || match tracer.stderr() {
+        eventually("strace attaches", TIMEOUT, || match tracer.stderr() {
             said if said.contains("attached") || !tracer.is_running() => Ok(()),
             said => Err(said),
         });

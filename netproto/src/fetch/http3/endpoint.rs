@@ -18,7 +18,7 @@ use crate::fetch::phase::{self, Progress};
 use crate::fetch::transport::STREAM_WINDOW;
 
 /// A quiet connection is pinged this often, which tells a slow server from a dead path.
-const PING_EVERY: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A connection that receives nothing for this long is lost, as with HTTP/2.
 const MAX_IDLE_MILLIS: u32 = 30_000;
 const CONNECTION_WINDOW: u32 = 16 * STREAM_WINDOW;
@@ -41,7 +41,7 @@ impl Endpoints {
         let tls = QuicClientConfig::try_from(tls).map_err(|error| ConfigError::Tls(error.to_string()))?;
         let mut transport = quinn::TransportConfig::default();
         transport
-            .keep_alive_interval(Some(PING_EVERY))
+            .keep_alive_interval(Some(PING_INTERVAL))
             .max_idle_timeout(Some(VarInt::from_u32(MAX_IDLE_MILLIS).into()))
             .stream_receive_window(STREAM_WINDOW.into())
             .receive_window(CONNECTION_WINDOW.into())

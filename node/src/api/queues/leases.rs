@@ -25,18 +25,18 @@ use super::{
 const DEFAULT_LEASE_MS: u64 = 60_000;
 
 /// Longest wait of one Claim.
-pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(30);
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// Keys and messages of one Claim at most.
-const MOST_KEYS: u32 = 4_096;
+const MAX_KEYS: u32 = 4_096;
 
-const MOST_PER_KEY: u32 = 4_096;
+const MAX_PER_KEY: u32 = 4_096;
 
 /// How often a waiting claim looks again without being woken.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Longest wait between two attempts of a message.
-const LONGEST_RETRY_MS: u64 = 3_600_000;
+const MAX_RETRY_MS: u64 = 3_600_000;
 
 pub(super) async fn claim(
     group: &Group,
@@ -47,12 +47,12 @@ pub(super) async fn claim(
     let command = Command::Claim {
         queue,
         consumer: inside(queue, request.consumer)?,
-        keys: request.keys.clamp(1, MOST_KEYS),
-        per_key: request.per_key.clamp(1, MOST_PER_KEY),
+        keys: request.keys.clamp(1, MAX_KEYS),
+        per_key: request.per_key.clamp(1, MAX_PER_KEY),
         more: Vec::new(),
         ttl_ms: or(request.lease_ms, DEFAULT_LEASE_MS),
     };
-    let end = Instant::now() + Duration::from_millis(request.wait_ms).min(LONGEST_WAIT);
+    let end = Instant::now() + Duration::from_millis(request.wait_ms).min(MAX_WAIT);
     // Without one, it looks now and then.
     let wake = wakes.of(group.number(), queue).unwrap_or_default();
     loop {
@@ -67,7 +67,7 @@ pub(super) async fn claim(
         if !grants.is_empty() || Instant::now() >= end {
             return Ok(v1::ClaimReply { grants: grants.into_iter().map(grant).collect() });
         }
-        let due = Duration::from_millis(next_due_ms.unwrap_or(u64::MAX).max(1)).min(LOOK_AGAIN);
+        let due = Duration::from_millis(next_due_ms.unwrap_or(u64::MAX).max(1)).min(RECHECK_INTERVAL);
         let until = end.min(Instant::now() + due);
         tokio::select! {
             () = woken => {}
@@ -152,7 +152,7 @@ fn message_result(result: v1::Result, retry_ms: u64) -> Result<MessageResult, St
 /// The wait after attempt number `attempt`: 2, 6, 18 … seconds with the usual rules.
 fn tripled(first_ms: u64, attempt: u32) -> u64 {
     let factor = 3_u64.saturating_pow(attempt.saturating_sub(1).min(20));
-    first_ms.saturating_mul(factor).min(LONGEST_RETRY_MS)
+    first_ms.saturating_mul(factor).min(MAX_RETRY_MS)
 }
 
 /// Varies a wait by up to a fifth, so that what failed together does not come back together.
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn waits_are_2_6_and_18_seconds_and_vary_by_a_fifth() {
-        for (attempt, wait) in [(1, 2_000), (2, 6_000), (3, 18_000), (50, LONGEST_RETRY_MS)] {
+        for (attempt, wait) in [(1, 2_000), (2, 6_000), (3, 18_000), (50, MAX_RETRY_MS)] {
             assert_eq!(tripled(2_000, attempt), wait);
             let waits: Vec<u64> = (0..1_000).map(|salt| spread(wait, salt)).collect();
             assert!(waits.iter().all(|one| *one >= wait * 4 / 5 && *one <= wait * 6 / 5));

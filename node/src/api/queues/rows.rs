@@ -16,13 +16,13 @@ use super::{
 };
 
 /// Rows of one page of a listing at most.
-pub(super) const MOST_ROWS: u32 = 1_000;
+pub(super) const MAX_ROWS: u32 = 1_000;
 /// Messages of one step of a replay or purge, if nothing was said.
 const STEP: u64 = 10_000;
 
 pub(super) async fn pending(group: Group, request: v1::PendingRequest) -> Result<v1::PendingReply, Status> {
     let queue = queue_id(&group, &request.queue).await?;
-    let limit = or(request.limit.into(), u64::from(MOST_ROWS)).min(MOST_ROWS.into()) as usize;
+    let limit = or(request.limit.into(), u64::from(MAX_ROWS)).min(MAX_ROWS.into()) as usize;
     let after = match request.after {
         None => None,
         Some(v1::PendingMessage { id: Some(id), key, .. }) => Some((key, message_id(id))),
@@ -54,7 +54,7 @@ pub(super) async fn pending(group: Group, request: v1::PendingRequest) -> Result
 
 pub(super) async fn dead(group: Group, request: v1::DeadRequest) -> Result<v1::DeadReply, Status> {
     let queue = queue_id(&group, &request.queue).await?;
-    let limit = or(request.limit.into(), u64::from(MOST_ROWS)).min(MOST_ROWS.into()) as usize;
+    let limit = or(request.limit.into(), u64::from(MAX_ROWS)).min(MAX_ROWS.into()) as usize;
     let page = read(&group, move |state| {
         page::fill(limit, |last: Option<&v1::DeadLetter>, count| {
             let after = last.map_or(request.after, |last| last.id).map(message_id);

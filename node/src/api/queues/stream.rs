@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     Api, Wakes, client,
-    leases::{LONGEST_WAIT, claim, complete, renew},
+    leases::{MAX_WAIT, claim, complete, renew},
     put::put as put_batch,
 };
 use crate::api::pass_stream_on;
@@ -23,7 +23,7 @@ use crate::api::pass_stream_on;
 /// Requests of one stream of puts that are carried out at once.
 const PUTS: usize = 4;
 /// Messages for which a consumer may have credit.
-const MOST_CREDIT: usize = 65_536;
+const MAX_CREDIT: usize = 65_536;
 /// Messages of one claim on behalf of a stream, and of one key of it: 16 and 4 MiB at most.
 const CLAIM_MESSAGES: usize = 256;
 const CLAIM_PER_KEY: usize = 64;
@@ -53,7 +53,7 @@ pub(super) async fn put(
     let wakes = api.wakes.clone();
     let context = crate::telemetry::MessageContext::current(&api.node);
     let here = |group: Group, (first, rest): Requests<v1::PutRequest>| async move {
-        let carry_out = move |request: Result<v1::PutRequest, Status>| {
+        let execute = move |request: Result<v1::PutRequest, Status>| {
             let request = request.map(|request| context.attach(request));
             let (group, wakes, queue) = (group.clone(), wakes.clone(), queue.clone());
             async move {
@@ -70,8 +70,8 @@ pub(super) async fn put(
             }
         };
         // The first one alone: it may have to make its client known, and must not be overtaken by the next meanwhile.
-        let first = once(carry_out(Ok(first)));
-        let replies: Replies<_> = first.chain(rest.map(carry_out).buffered(PUTS)).boxed();
+        let first = once(execute(Ok(first)));
+        let replies: Replies<_> = first.chain(rest.map(execute).buffered(PUTS)).boxed();
         Ok(replies)
     };
     let there = |channel, request| async move {
@@ -96,7 +96,8 @@ pub(super) async fn consume(
     let wakes = api.wakes.clone();
     let here = |group: Group, (_, requests): Requests<v1::ConsumeRequest>| async move {
         let (sender, receiver) = mpsc::channel(AHEAD);
-        let serving = Serving { group, wakes, subscription, credit: Semaphore::new(0), replies: sender };
+        let serving =
+            ConsumerStream { group, wakes, subscription, credit: Semaphore::new(0), replies: sender };
         // Ends with the leadership, or with whoever consumes.
         tokio::spawn(serving.run(requests));
         let replies: Replies<_> = ReceiverStream::new(receiver).boxed();
@@ -111,7 +112,7 @@ pub(super) async fn consume(
 }
 
 /// One consumer's stream.
-struct Serving {
+struct ConsumerStream {
     group: Group,
     wakes: Arc<Wakes>,
     subscription: v1::Subscription,
@@ -120,7 +121,7 @@ struct Serving {
     replies: mpsc::Sender<Result<v1::ConsumeReply, Status>>,
 }
 
-impl Serving {
+impl ConsumerStream {
     async fn run(self, requests: Streaming<v1::ConsumeRequest>) {
         let mut status = self.group.watch();
         let ended = tokio::select! {
@@ -150,9 +151,9 @@ impl Serving {
                 Some(Ask::Credit(more)) => {
                     let more = usize::try_from(more).unwrap_or(usize::MAX);
                     let open = self.credit.available_permits();
-                    if more > MOST_CREDIT.saturating_sub(open) {
+                    if more > MAX_CREDIT.saturating_sub(open) {
                         return Err(Status::invalid_argument(format!(
-                            "credit of {more} more messages; at most {MOST_CREDIT} may be open, and {open} are"
+                            "credit of {more} more messages; at most {MAX_CREDIT} may be open, and {open} are"
                         )));
                     }
                     self.credit.add_permits(more);
@@ -190,7 +191,7 @@ impl Serving {
                 keys: (credit / per_key) as u32,
                 per_key: per_key as u32,
                 lease_ms: *lease_ms,
-                wait_ms: LONGEST_WAIT.as_millis() as u64,
+                wait_ms: MAX_WAIT.as_millis() as u64,
             };
             let claimed = claim(&self.group, request, &self.wakes).await?;
             let granted: usize = claimed.grants.iter().map(|grant| grant.messages.len()).sum();
@@ -234,9 +235,9 @@ fn passed_on<T: Send + 'static>(
 /// The answers of the node that leads, then what was wrong with the last request.
 fn answered<T: Send + 'static>(replies: Streaming<T>, fault: oneshot::Receiver<Status>) -> Replies<T> {
     let replies = pass_stream_on(replies, AHEAD);
-    let fault = async move { tokio::time::timeout(FAULT_PATIENCE, fault).await.ok()?.ok().map(Err) };
+    let fault = async move { tokio::time::timeout(FAULT_TIMEOUT, fault).await.ok()?.ok().map(Err) };
     replies.chain(stream::iter([fault]).filter_map(|fault| fault)).boxed()
 }
 
 /// How long the end of the requests may take after that of the answers.
-const FAULT_PATIENCE: Duration = Duration::from_secs(1);
+const FAULT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ use dolomedes_raft::command::QueueId;
 use tokio::sync::Notify;
 
 /// Queues whose waiting claims can be woken; beyond that they look again by themselves.
-const MOST_WAKES: usize = 10_000;
+const MAX_WAKES: usize = 10_000;
 
 /// Wakes claims that wait when there is something new; and makes keys.
 pub(in crate::api) struct Wakes {
@@ -38,7 +38,7 @@ impl Wakes {
 
     pub(super) fn of(&self, group: u32, queue: QueueId) -> Option<Arc<Notify>> {
         let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
-        if !queues.contains_key(&(group, queue)) && queues.len() >= MOST_WAKES {
+        if !queues.contains_key(&(group, queue)) && queues.len() >= MAX_WAKES {
             return None;
         }
         Some(queues.entry((group, queue)).or_default().clone())

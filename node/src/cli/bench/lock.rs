@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::{Progress, Samples, for_each, latencies, number, run_benchmark};
 use crate::{
-    cli::{Ending, to::To},
+    cli::{Exit, to::To},
     config::units,
 };
 
@@ -50,7 +50,7 @@ struct Target {
 }
 
 /// Runs the bench.
-pub(super) async fn run(bench: LockBench) -> anyhow::Result<Ending> {
+pub(super) async fn run(bench: LockBench) -> anyhow::Result<Exit> {
     let client = bench.to.client()?;
     let opened = Arc::new(Mutex::new(Vec::new()));
     let cleanup = async {

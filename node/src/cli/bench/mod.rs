@@ -21,7 +21,7 @@ use hdrhistogram::Histogram;
 use serde_json::Value;
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::{Ending, signals::Signals};
+use super::{Exit, signals::Signals};
 
 /// The largest latency recorded, in microseconds.
 const MAX_LATENCY_US: u64 = 60_000_000;
@@ -47,7 +47,7 @@ enum BenchCommand {
 }
 
 /// Runs the command.
-pub(super) fn run(args: BenchArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: BenchArgs) -> anyhow::Result<Exit> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("bench")
         .enable_all()
@@ -72,7 +72,7 @@ async fn run_benchmark(
     cleanup: impl Future<Output = anyhow::Result<()>>,
     json: bool,
     summary: fn(&Value) -> String,
-) -> anyhow::Result<Ending> {
+) -> anyhow::Result<Exit> {
     let mut signals = Signals::listen()?;
     let result = tokio::select! {
         result = measure => result,
@@ -82,18 +82,18 @@ async fn run_benchmark(
                 cleaned = cleanup => cleaned?,
                 _ = signals.next() => {}
             }
-            return Ok(Ending::Stopped(number));
+            return Ok(Exit::Stopped(number));
         }
     };
     let cleaned = tokio::select! {
         cleaned = cleanup => cleaned,
-        number = signals.next() => return Ok(Ending::Stopped(number)),
+        number = signals.next() => return Ok(Exit::Stopped(number)),
     };
     let result = result?;
     cleaned?;
     let text = if json { result.to_string() } else { summary(&result) };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
-    Ok(Ending::Done)
+    Ok(Exit::Done)
 }
 
 /// The operation count and latencies of one task.

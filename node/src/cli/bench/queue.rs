@@ -19,7 +19,7 @@ use tonic::Code;
 
 use super::{Progress, Samples, latencies, number, run_benchmark};
 use crate::{
-    cli::{Ending, to::To},
+    cli::{Exit, to::To},
     config::units,
 };
 
@@ -61,7 +61,7 @@ pub(super) struct QueueBench {
 }
 
 /// Runs the bench.
-pub(super) async fn run(mut bench: QueueBench) -> anyhow::Result<Ending> {
+pub(super) async fn run(mut bench: QueueBench) -> anyhow::Result<Exit> {
     // A consumer serves one queue, and every queue needs one.
     let most = if bench.consumers > 0 { bench.consumers } else { u32::MAX };
     bench.queues = bench.queues.clamp(1, most);

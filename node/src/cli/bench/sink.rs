@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{Ending, run_benchmark};
+use super::{Exit, run_benchmark};
 use crate::{
     config::{JobOptions, Usage},
     sink::{SinkConfig, bench::measure},
@@ -23,7 +23,7 @@ pub(super) struct SinkBench {
     json: bool,
 }
 
-pub(super) async fn run(SinkBench { sink, rows, json }: SinkBench) -> anyhow::Result<Ending> {
+pub(super) async fn run(SinkBench { sink, rows, json }: SinkBench) -> anyhow::Result<Exit> {
     let sinks =
         SinkConfig::parse(&JobOptions { sink: vec![sink], ..JobOptions::default() }).map_err(Usage)?;
     let dir = std::env::temp_dir().join(format!("dolomedes-bench-{:016x}", fastrand::u64(..)));

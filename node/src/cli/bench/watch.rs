@@ -17,7 +17,7 @@ use tokio::{sync::OnceCell, task::JoinSet, time::timeout};
 
 use super::{Progress, Samples, for_each, latencies, number, run_benchmark};
 use crate::{
-    cli::{Ending, to::To},
+    cli::{Exit, to::To},
     config::units,
 };
 
@@ -86,7 +86,7 @@ impl Stamp {
 }
 
 /// Runs the bench.
-pub(super) async fn run(bench: WatchBench) -> anyhow::Result<Ending> {
+pub(super) async fn run(bench: WatchBench) -> anyhow::Result<Exit> {
     let client = bench.to.client()?;
     let session = OnceCell::new();
     let cleanup = async {

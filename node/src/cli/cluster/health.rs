@@ -11,7 +11,7 @@ use dolomedes_netproto::wire::{
 use tonic::{Code, Status};
 
 use crate::{
-    cli::{Ending, to::To},
+    cli::{Exit, to::To},
     health::{NO_QUORUM, STARTING},
 };
 
@@ -27,7 +27,7 @@ pub(super) struct HealthArgs {
     json: bool,
 }
 
-pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Ending> {
+pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
     let health = match fetch(&args.to.client()?).await {
         Err(error @ ClientError::NoAnswer { .. }) => not_ready(format!("unreachable: {error}")),
         Err(ClientError::Refused(status)) if status.code() == Code::Unimplemented => {
@@ -40,7 +40,7 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Ending> {
     let text = if args.json { serde_json::to_string(&health)? } else { health.summary };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
     let passed = health.ready && (!args.strict || health.nodes.iter().all(|node| node.up));
-    Ok(if passed { Ending::Done } else { Ending::Failed })
+    Ok(if passed { Exit::Done } else { Exit::Failed })
 }
 
 /// The view of the first member that has one.

@@ -19,7 +19,7 @@ const PAGES: &str = "pages.jsonl";
 const SILENT_MS: u64 = 3_000;
 
 /// What was gathered.
-pub(super) struct Gathered {
+pub(super) struct ExportCounts {
     out: PathBuf,
     records: u64,
     bytes: u64,
@@ -29,7 +29,7 @@ pub(super) struct Gathered {
     missing: Vec<(u64, String)>,
 }
 
-impl Gathered {
+impl ExportCounts {
     fn has_ended(&self) -> bool {
         matches!(self.job.state(), v1::JobState::Finished | v1::JobState::Cancelled)
     }
@@ -82,7 +82,7 @@ pub(super) async fn gather(
     out: &Path,
     replace: bool,
     partial: bool,
-) -> anyhow::Result<Gathered> {
+) -> anyhow::Result<ExportCounts> {
     let job = client.show_job(name).await?;
     let nodes = client.status().await?.nodes;
     let out = std::path::absolute(out).context("--out")?;
@@ -119,7 +119,7 @@ pub(super) async fn gather(
     if replace {
         files.remove_stale(name)?;
     }
-    Ok(Gathered { out, records, bytes, files: files.lengths.len(), job, missing })
+    Ok(ExportCounts { out, records, bytes, files: files.lengths.len(), job, missing })
 }
 
 /// Downloads a node's files. The outer error is local; the inner one is the node's.

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::{say, seeds, show};
 use crate::{
-    cli::{Ending, outdated, to::To},
+    cli::{Exit, outdated, to::To},
     config::{Usage, resolve, units},
     jobs::spec::UPDATABLE,
 };
@@ -87,7 +87,7 @@ pub(super) struct DeleteArgs {
     json: bool,
 }
 
-pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Ending> {
+pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
     let mut changes: Map<String, Value> = serde_json::from_value(json!(args.changes))?;
     changes.retain(|_, value| !value.is_null());
     for option in args.unset {
@@ -101,12 +101,12 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Ending> {
     let job = args.to.client()?.update_job(&args.name, json!(changes).to_string()).await;
     let job = job.map_err(outdated::explain("job update"))?;
     if args.json {
-        return say(&show::json(&show::Shown { job, nodes: Vec::new() }).to_string());
+        return say(&show::json(&show::JobView { job, nodes: Vec::new() }).to_string());
     }
     say(&format!("job {} is updated; {}", job.name, condition(&job)))
 }
 
-pub(super) async fn add_seeds(args: AddSeedsArgs) -> anyhow::Result<Ending> {
+pub(super) async fn add_seeds(args: AddSeedsArgs) -> anyhow::Result<Exit> {
     let AddSeedsArgs { to, name, urls, seeds, json } = args;
     urls.iter().try_for_each(|url| resolve::seed(url).map(drop)).map_err(Usage)?;
     let file = seeds.as_deref().map(seeds::SeedFile::open).transpose().map_err(Usage)?;
@@ -118,7 +118,7 @@ pub(super) async fn add_seeds(args: AddSeedsArgs) -> anyhow::Result<Ending> {
     say(&format!("job {name}: {upload}; {}", condition(&client.show_job(&name).await?)))
 }
 
-pub(super) async fn delete(args: DeleteArgs) -> anyhow::Result<Ending> {
+pub(super) async fn delete(args: DeleteArgs) -> anyhow::Result<Exit> {
     let DeleteArgs { to, name, yes, json } = args;
     let client = to.client()?;
     let pages = client.show_job(&name).await?.counts.unwrap_or_default().pages;
@@ -138,7 +138,7 @@ pub(super) async fn delete(args: DeleteArgs) -> anyhow::Result<Ending> {
     say(&format!("job {name} is deleted; a node that is down removes its files when it starts"))
 }
 
-pub(super) async fn resume(to: &To, name: &str) -> anyhow::Result<Ending> {
+pub(super) async fn resume(to: &To, name: &str) -> anyhow::Result<Exit> {
     ensure!(!name.is_empty(), Usage(anyhow!("a job's name cannot be empty")));
     let client = to.client()?;
     let was_paused = client.show_job(name).await?.state() == JobState::Paused;

@@ -13,8 +13,8 @@ use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use dolomedes_netproto::wire::{Client, v1};
 
-use super::{Ending, Usage, to::To};
-use crate::config::{JobOptions, options::OrElseFrom as _};
+use super::{Exit, Usage, to::To};
+use crate::config::{JobOptions, options::MergeDefaults as _};
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -142,15 +142,15 @@ struct SubmitArgs {
 }
 
 /// Runs the command.
-pub(super) fn run(args: JobArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: JobArgs) -> anyhow::Result<Exit> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    runtime.block_on(carry_out(args.command))
+    runtime.block_on(execute(args.command))
 }
 
-async fn carry_out(command: JobCommand) -> anyhow::Result<Ending> {
+async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
     match command {
         JobCommand::Submit(args) => submit(*args).await,
         JobCommand::List { to, json } => {
@@ -171,7 +171,7 @@ async fn carry_out(command: JobCommand) -> anyhow::Result<Ending> {
         JobCommand::Cancel { to, name } => set(&to, &name, v1::JobState::Cancelled, "cancelled").await,
         JobCommand::Logs { to, name, lines, json } => {
             let lines = show::logs(&to.client()?, &name, lines, json).await?;
-            if lines.is_empty() { Ok(Ending::Done) } else { say(&lines.join("\n")) }
+            if lines.is_empty() { Ok(Exit::Done) } else { say(&lines.join("\n")) }
         }
         JobCommand::Export { to, name, out, replace, partial, json } => {
             let done = export::gather(&to.client()?, &name, &out, replace, partial).await?;
@@ -180,7 +180,7 @@ async fn carry_out(command: JobCommand) -> anyhow::Result<Ending> {
     }
 }
 
-async fn submit(args: SubmitArgs) -> anyhow::Result<Ending> {
+async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
     let SubmitArgs { to, name, seeds, seed_file, file, wait: waits, json, options } = args;
     let from_file = match &file {
         Some(path) => file::read(path).map_err(Usage)?,
@@ -256,30 +256,30 @@ async fn wait(
     name: &str,
     json: bool,
     upload: Option<seeds::Upload>,
-) -> anyhow::Result<Ending> {
+) -> anyhow::Result<Exit> {
     let job = show::until_end(client, name).await?;
     let nodes = match job.state() {
         // It says why.
         v1::JobState::Failed => show::on_nodes(client, name, 0).await?,
         _ => Vec::new(),
     };
-    let shown = show::Shown { job, nodes };
+    let shown = show::JobView { job, nodes };
     say(&if json { with_upload(show::json(&shown), upload) } else { show::text(&shown) })?;
     let finished = shown.job.state() == v1::JobState::Finished;
     if finished && shown.job.counts.is_some_and(|counts| counts.pages == 0 && counts.dead > 0) {
         eprintln!("dolomedes: no seed could be reached; `dolomedes job logs {name}` names the cause");
-        return Ok(Ending::Failed);
+        return Ok(Exit::Failed);
     }
-    Ok(if finished { Ending::Done } else { Ending::Failed })
+    Ok(if finished { Exit::Done } else { Exit::Failed })
 }
 
-async fn set(to: &To, name: &str, state: v1::JobState, said: &str) -> anyhow::Result<Ending> {
+async fn set(to: &To, name: &str, state: v1::JobState, said: &str) -> anyhow::Result<Exit> {
     ensure!(!name.is_empty(), Usage(anyhow::anyhow!("a job's name cannot be empty")));
     to.client()?.set_job_state(name, state).await?;
     say(&format!("job {name}: {said}"))
 }
 
-fn say(text: &str) -> anyhow::Result<Ending> {
+fn say(text: &str) -> anyhow::Result<Exit> {
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
-    Ok(Ending::Done)
+    Ok(Exit::Done)
 }

@@ -21,15 +21,15 @@ const MAX_BREAKERS: usize = 20;
 const LINE: Duration = Duration::from_secs(5);
 
 /// A job, and what each node does for it.
-pub(super) struct Shown {
+pub(super) struct JobView {
     pub job: v1::Job,
     pub nodes: Vec<(u64, Result<v1::JobOnNodeReply, String>)>,
 }
 
 /// Looks a job up, on all nodes.
-pub(super) async fn look(client: &Client, name: &str) -> anyhow::Result<Shown> {
+pub(super) async fn look(client: &Client, name: &str) -> anyhow::Result<JobView> {
     let job = client.show_job(name).await?;
-    Ok(Shown { job, nodes: on_nodes(client, name, 0).await? })
+    Ok(JobView { job, nodes: on_nodes(client, name, 0).await? })
 }
 
 pub(super) async fn on_nodes(
@@ -105,7 +105,7 @@ fn line(job: &v1::Job) -> String {
     )
 }
 
-pub(super) fn text(shown: &Shown) -> String {
+pub(super) fn text(shown: &JobView) -> String {
     let mut text = line(&shown.job);
     if shown.job.budget_reached {
         text.push_str("; a budget is used up");
@@ -142,7 +142,7 @@ pub(super) fn text(shown: &Shown) -> String {
     text
 }
 
-pub(super) fn json(shown: &Shown) -> Value {
+pub(super) fn json(shown: &JobView) -> Value {
     let v1::Job { name, budget_reached, counts, group, seeds, options, .. } = &shown.job;
     let counts = counts.unwrap_or_default();
     let nodes: Vec<Value> = shown
@@ -186,7 +186,7 @@ pub(super) fn json(shown: &Shown) -> Value {
 pub(super) fn list(jobs: &[v1::Job], as_json: bool) -> anyhow::Result<String> {
     if as_json {
         let jobs: Vec<Value> =
-            jobs.iter().map(|job| json(&Shown { job: job.clone(), nodes: Vec::new() })).collect();
+            jobs.iter().map(|job| json(&JobView { job: job.clone(), nodes: Vec::new() })).collect();
         return Ok(serde_json::to_string(&jobs)?);
     }
     Ok(match jobs {

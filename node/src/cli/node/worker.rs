@@ -7,7 +7,7 @@ use dolomedes_netproto::{
     peer::Member,
     wire::{Access, Client, ClientOptions},
 };
-use dolomedes_raft::cluster::{ClusterNode, Seat};
+use dolomedes_raft::cluster::{ClusterNode, NodeConfig};
 use dolomedes_storage::{directory::DataDir, file};
 
 use super::{NodeArgs, Usage};
@@ -36,7 +36,7 @@ pub(super) fn open_directory(args: &mut NodeArgs) -> anyhow::Result<DataDir> {
         args.worker = true;
     } else if args.worker {
         ensure!(
-            dir.identity().is_none() && Seat::load(path)?.is_none(),
+            dir.identity().is_none() && NodeConfig::load(path)?.is_none(),
             Usage(anyhow!(
                 "`{place}` was first used without --worker; start a worker with an empty --data-dir"
             ))

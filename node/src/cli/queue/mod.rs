@@ -10,7 +10,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use dolomedes_netproto::wire::{Client, v1};
 
 use super::{
-    Ending,
+    Exit,
     time::{time, time_or_none},
     to::To,
 };
@@ -187,7 +187,7 @@ fn bytes(text: Option<String>) -> Option<Bytes> {
 }
 
 /// Runs the command.
-pub(super) fn run(args: QueueArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: QueueArgs) -> anyhow::Result<Exit> {
     // Two threads, so that blocking output cannot delay lease renewals.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -199,7 +199,7 @@ pub(super) fn run(args: QueueArgs) -> anyhow::Result<Ending> {
     ending
 }
 
-async fn execute(command: QueueCommand) -> anyhow::Result<Ending> {
+async fn execute(command: QueueCommand) -> anyhow::Result<Exit> {
     match command {
         QueueCommand::Create { target: Target { to, queue }, rules } => {
             let created = to.client()?.create_queue(&queue, rules.over(v1::QueueRules::default())).await?;
@@ -289,7 +289,7 @@ async fn execute(command: QueueCommand) -> anyhow::Result<Ending> {
         }
         QueueCommand::Drop(Target { to, queue }) => to.client()?.drop_queue(&queue).await?,
     }
-    Ok(Ending::Done)
+    Ok(Exit::Done)
 }
 
 fn full_after_requeue(queue: &str, moved: u64) -> String {

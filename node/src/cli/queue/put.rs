@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::output::{count, say};
-use crate::cli::{Ending, Usage, time::time_or_none, to::To};
+use crate::cli::{Exit, Usage, time::time_or_none, to::To};
 
 /// The cluster's size limits for a message and a key.
 const MESSAGE_BYTES: usize = 64 << 10;
@@ -72,7 +72,7 @@ struct Tally {
 }
 
 /// Runs the command.
-pub(super) async fn run(args: PutArgs) -> anyhow::Result<Ending> {
+pub(super) async fn run(args: PutArgs) -> anyhow::Result<Exit> {
     let key = args.key.as_deref().unwrap_or_default();
     ensure!(
         key.len() <= KEY_BYTES,
@@ -111,7 +111,7 @@ pub(super) async fn run(args: PutArgs) -> anyhow::Result<Ending> {
         (false, 0) => format!("published {}", count(put, "message")),
         (false, _) => format!("published {}, skipped {}", count(put, "message"), count(known, "duplicate")),
     })?;
-    Ok(Ending::Done)
+    Ok(Exit::Done)
 }
 
 impl PutArgs {

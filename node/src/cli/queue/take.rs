@@ -22,7 +22,7 @@ use tokio::{
 
 use super::output;
 use crate::cli::{
-    Ending, Usage,
+    Exit, Usage,
     child::{Running, STOP_TIMEOUT, Supervised, force_exit_on_signal},
     signals::Signals,
     time::{time, time_or_none},
@@ -76,7 +76,7 @@ pub(super) struct TakeArgs {
 }
 
 /// A running consumer.
-struct Taker {
+struct CliConsumer {
     args: TakeArgs,
     client: Client,
     /// The consumer's number, and its present incarnation.
@@ -89,22 +89,22 @@ struct Taker {
 }
 
 /// Runs the command.
-pub(super) async fn run(args: TakeArgs) -> anyhow::Result<Ending> {
+pub(super) async fn run(args: TakeArgs) -> anyhow::Result<Exit> {
     ensure!(args.lease >= MIN_LEASE_MS, Usage(anyhow!("--lease must be at least {MIN_LEASE_MS}ms")));
     let (client, signals, running) = (args.to.client()?, Signals::listen()?, Running::default());
     tokio::spawn(force_exit_on_signal(Signals::listen()?, running.clone()));
     let number = consumer_number()?;
     let consumer = client.attach(&args.queue, number).await?;
-    let mut taker = Taker { args, client, number, consumer, signals, running, late: false };
+    let mut taker = CliConsumer { args, client, number, consumer, signals, running, late: false };
     let stopped = taker.take_all().await;
     if !matches!(stopped, Ok(None)) {
         // Attaching again releases any orphaned lease at once.
         let _ = taker.client.attach(&taker.args.queue, number).await;
     }
     Ok(match stopped? {
-        Some(signal) => Ending::Stopped(signal),
-        None if taker.late => Ending::Failed,
-        None => Ending::Done,
+        Some(signal) => Exit::Stopped(signal),
+        None if taker.late => Exit::Failed,
+        None => Exit::Done,
     })
 }
 
@@ -126,7 +126,7 @@ fn consumer_number() -> anyhow::Result<u64> {
     Ok(machine << 22 | u64::from(std::process::id()) & ((1 << 22) - 1))
 }
 
-impl Taker {
+impl CliConsumer {
     /// Consumes until there is nothing left to do, or returns the signal that interrupted it.
     async fn take_all(&mut self) -> anyhow::Result<Option<i32>> {
         let mut left = self.args.limit.unwrap_or(u64::MAX);

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use self::published::{History, JobArgs};
-use super::{Ending, Usage};
+use super::{Exit, Usage};
 use crate::items::RuleVersion;
 
 #[derive(Args)]
@@ -63,12 +63,12 @@ enum RulesCommand {
 }
 
 /// Runs the command.
-pub(super) fn run(args: RulesArgs) -> anyhow::Result<Ending> {
+pub(super) fn run(args: RulesArgs) -> anyhow::Result<Exit> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (text, value) = runtime.block_on(execute(args.command))?;
     let output = if args.json { format!("{value}\n") } else { text };
     std::io::stdout().write_all(output.as_bytes()).context("cannot write to standard output")?;
-    Ok(Ending::Done)
+    Ok(Exit::Done)
 }
 
 /// A command's result, as text and as JSON.

@@ -4,7 +4,7 @@ use std::fs::OpenOptions;
 
 use proptest::prelude::*;
 
-use super::{super::mark::Mark, *};
+use super::{super::committed::Committed, *};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -62,7 +62,7 @@ fn cut(path: &Path, synced: u64, part: u64) {
         .unwrap();
 }
 
-fn last_segment(place: &Place) -> PathBuf {
+fn last_segment(place: &TestDirs) -> PathBuf {
     let mut files: Vec<_> =
         fs::read_dir(place.spool_dir()).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
@@ -74,7 +74,7 @@ proptest! {
 
     #[test]
     fn each_accepted_record_is_delivered_once_and_in_order(steps in steps()) {
-        let place = Place::new();
+        let place = TestDirs::new();
         let mut machine = Machine::default();
         let mut spool = place.spool();
         let mut delivery = place.delivery(&spool, true).unwrap();
@@ -111,7 +111,7 @@ proptest! {
                     cut(&segment, synced, spool_part);
                     let marks = place.marks();
                     for (name, at) in [("jsonl", 0), ("warc", 1)] {
-                        let mark: Mark = marks.load(name).unwrap().unwrap();
+                        let mark: Committed = marks.load(name).unwrap().unwrap();
                         for (file, marked) in mark.files.iter().enumerate() {
                             let path = place.out().join(&marked.name);
                             cut(&path, marked.bytes, sinks[at + file]);
@@ -145,7 +145,7 @@ proptest! {
 }
 
 /// The WARC files hold exactly these pages, in order, each with its three records, and the index points at them.
-fn check_warcs(place: &Place, wanted: &[u64]) {
+fn check_warcs(place: &TestDirs, wanted: &[u64]) {
     let mut urls = Vec::new();
     let mut ids = std::collections::HashSet::new();
     let mut entries = Vec::new();

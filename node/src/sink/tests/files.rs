@@ -5,8 +5,8 @@ use std::fs::OpenOptions;
 use super::*;
 
 /// A place where records 1 to 3 were delivered.
-fn delivered(with_warc: bool) -> Place {
-    let place = Place::new();
+fn delivered(with_warc: bool) -> TestDirs {
+    let place = TestDirs::new();
     let mut spool = place.spool();
     append(&mut spool, 1..=3);
     let mut delivery = place.delivery(&spool, with_warc).unwrap();
@@ -15,20 +15,20 @@ fn delivered(with_warc: bool) -> Place {
     place
 }
 
-fn reopen(place: &Place) -> Result<Delivery> {
+fn reopen(place: &TestDirs) -> Result<Delivery> {
     place.delivery(&place.spool(), false)
 }
 
 #[test]
 fn what_is_not_ours_is_never_overwritten() {
-    let place = Place::new();
+    let place = TestDirs::new();
     fs::create_dir_all(place.out()).unwrap();
     fs::write(place.pages(), "precious\n").unwrap();
     let error = reopen(&place).unwrap_err();
     assert!(matches!(error, SinkError::Foreign { .. }) && error.to_string().contains("--out"), "{error}");
     assert_eq!(fs::read_to_string(place.pages()).unwrap(), "precious\n");
 
-    let place = Place::new();
+    let place = TestDirs::new();
     fs::create_dir_all(place.out().join("warc")).unwrap();
     let file = place.out().join("warc/dolomedes-00001.warc.gz");
     fs::write(&file, "precious").unwrap();
@@ -39,7 +39,7 @@ fn what_is_not_ours_is_never_overwritten() {
 
 #[test]
 fn another_out_with_a_file_of_the_same_name_is_foreign_even_before_the_first_record() {
-    let place = Place::new();
+    let place = TestDirs::new();
     drop(reopen(&place).unwrap());
     let other = place.dir.path().join("other");
     fs::create_dir_all(&other).unwrap();
@@ -93,7 +93,7 @@ fn bytes_behind_the_mark_are_cut_off() {
 
 #[test]
 fn an_unwritable_out_is_an_error_that_names_it() {
-    let place = Place::new();
+    let place = TestDirs::new();
     fs::write(place.out(), "a file").unwrap();
     let error = reopen(&place).unwrap_err().to_string();
     assert!(error.contains("/out`"), "{error}");
@@ -119,7 +119,7 @@ fn lost_marks_and_a_lost_spool_are_noticed() {
     let error = reopen(&place).unwrap_err().to_string();
     assert!(error.contains("delivered up to record 3"), "{error}");
 
-    let place = Place::new();
+    let place = TestDirs::new();
     let mut spool = place.spool();
     append(&mut spool, 1..=20);
     spool.release(15).unwrap();
@@ -159,19 +159,19 @@ fn a_fresh_start_removes_what_is_ours_and_nothing_else() {
     let place = delivered(true);
     let notes = place.out().join("warc/notes.txt");
     fs::write(&notes, "mine").unwrap();
-    Marks::discard(&place.marks_dir(), &place.out()).unwrap();
+    CommittedOffsets::discard(&place.marks_dir(), &place.out()).unwrap();
     assert!(!place.pages().exists() && place.warcs().is_empty() && notes.exists());
     assert_eq!(fs::read_dir(place.marks_dir()).unwrap().count(), 0);
 
     let place = delivered(false);
     fs::write(place.pages(), "{\"n\":1}\n{\"n\":2}\n{\"n\":9}\n").unwrap();
-    Marks::discard(&place.marks_dir(), &place.out()).unwrap();
+    CommittedOffsets::discard(&place.marks_dir(), &place.out()).unwrap();
     assert!(place.pages().exists(), "it was changed, so it stays");
 }
 
 #[test]
 fn verdicts_may_come_in_any_order_but_not_from_nowhere() {
-    let place = Place::new();
+    let place = TestDirs::new();
     let mut spool = place.spool();
     append(&mut spool, 1..=4);
     let mut delivery = place.delivery(&spool, false).unwrap();
@@ -193,7 +193,7 @@ fn verdicts_may_come_in_any_order_but_not_from_nowhere() {
 
 #[test]
 fn syncs_after_a_while_or_many_bytes() {
-    let place = Place::new();
+    let place = TestDirs::new();
     let mut spool = place.spool();
     append(&mut spool, 1..=40);
     let mut delivery = place.delivery(&spool, false).unwrap();
@@ -206,7 +206,7 @@ fn syncs_after_a_while_or_many_bytes() {
     assert_eq!(delivery.poll(second * 2).unwrap(), None);
     assert_eq!(delivery.released(), 1);
 
-    let place = Place::new();
+    let place = TestDirs::new();
     let mut spool = place.spool();
     append(&mut spool, 1..=40);
     let mut delivery = place.delivery(&spool, true).unwrap();
@@ -217,7 +217,7 @@ fn syncs_after_a_while_or_many_bytes() {
 
 #[test]
 fn the_thread_delivers_flushes_and_closes() {
-    let place = Place::new();
+    let place = TestDirs::new();
     let mut spool = place.spool();
     append(&mut spool, 1..=50);
     let handle = DeliveryHandle::spawn(place.delivery(&spool, true).unwrap()).unwrap();
@@ -243,7 +243,7 @@ fn the_thread_delivers_flushes_and_closes() {
 
 #[test]
 fn a_failure_reaches_every_caller() {
-    let place = Place::new();
+    let place = TestDirs::new();
     let mut spool = place.spool();
     spool.append(b"\0 no envelope").unwrap();
     spool.sync().unwrap();

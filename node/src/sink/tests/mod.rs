@@ -24,11 +24,11 @@ use super::*;
 use crate::record::Exchange;
 
 /// A data directory and an OUT.
-struct Place {
+struct TestDirs {
     dir: TempDir,
 }
 
-impl Place {
+impl TestDirs {
     fn new() -> Self {
         // In memory where that is possible: many small syncs are slow on disks, and crashes are played anyway.
         Self { dir: TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap() }
@@ -50,8 +50,8 @@ impl Place {
         self.dir.path().join("data/spool")
     }
 
-    fn marks(&self) -> Marks {
-        Marks::open(&self.marks_dir()).unwrap()
+    fn marks(&self) -> CommittedOffsets {
+        CommittedOffsets::open(&self.marks_dir()).unwrap()
     }
 
     fn spool(&self) -> Spool {
@@ -60,7 +60,7 @@ impl Place {
     }
 
     fn delivery(&self, spool: &Spool, with_warc: bool) -> Result<Delivery> {
-        let marks = Marks::open(&self.marks_dir())?;
+        let marks = CommittedOffsets::open(&self.marks_dir())?;
         let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&self.out(), &marks)?)];
         if with_warc {
             let options = WarcOptions { rotate_bytes: 6_000, ..WarcOptions::default() };

@@ -4,7 +4,7 @@ use super::*;
 use crate::sink::owner::{ID_FILE, OWNER_FILE};
 
 /// Runs the crawl of `place` into `out` and commits these records.
-fn crawl(place: &Place, out: &Path, numbers: &[u64]) -> Result<()> {
+fn crawl(place: &TestDirs, out: &Path, numbers: &[u64]) -> Result<()> {
     drop(place.spool());
     let mut sink = JsonLines::open(out, &place.marks())?;
     for &number in numbers {
@@ -15,15 +15,15 @@ fn crawl(place: &Place, out: &Path, numbers: &[u64]) -> Result<()> {
 }
 
 /// Removes the files that 0.1.0 did not write.
-fn make_legacy(place: &Place, out: &Path) {
+fn make_legacy(place: &TestDirs, out: &Path) {
     fs::remove_file(place.marks_dir().join(ID_FILE)).unwrap();
     fs::remove_file(out.join(OWNER_FILE)).unwrap();
 }
 
 #[track_caller]
-fn assert_refused(place: &Place, out: &Path) {
+fn assert_refused(place: &TestDirs, out: &Path) {
     let before = fs::read(out.join("pages.jsonl")).unwrap();
-    for result in [crawl(place, out, &[]), Marks::discard(&place.marks_dir(), out)] {
+    for result in [crawl(place, out, &[]), CommittedOffsets::discard(&place.marks_dir(), out)] {
         let error = result.unwrap_err().to_string();
         assert!(error.contains(out.to_str().unwrap()) && error.contains("--out"), "{error}");
     }
@@ -32,7 +32,7 @@ fn assert_refused(place: &Place, out: &Path) {
 
 #[test]
 fn a_directory_is_owned_before_the_first_record_and_until_it_is_emptied() {
-    let (a, b) = (Place::new(), Place::new());
+    let (a, b) = (TestDirs::new(), TestDirs::new());
     crawl(&a, &a.out(), &[]).unwrap();
     assert_refused(&b, &a.out());
     assert!(OutDir::lock(&a.out()).unwrap().claim_for_export("docs").is_err());
@@ -44,7 +44,7 @@ fn a_directory_is_owned_before_the_first_record_and_until_it_is_emptied() {
 #[test]
 fn a_legacy_crawl_without_records_cannot_erase_another() {
     for both_legacy in [false, true] {
-        let (a, b) = (Place::new(), Place::new());
+        let (a, b) = (TestDirs::new(), TestDirs::new());
         crawl(&a, &a.out(), &[]).unwrap();
         append(&mut a.spool(), [9]);
         make_legacy(&a, &a.out());
@@ -61,7 +61,7 @@ fn a_legacy_crawl_without_records_cannot_erase_another() {
 #[test]
 fn a_crawl_recognizes_its_uncommitted_records_after_a_move() {
     for legacy in [false, true] {
-        let a = Place::new();
+        let a = TestDirs::new();
         crawl(&a, &a.out(), &[]).unwrap();
         append(&mut a.spool(), [1, 2]);
         fs::write(a.pages(), line(2) + "\n").unwrap();
@@ -77,7 +77,7 @@ fn a_crawl_recognizes_its_uncommitted_records_after_a_move() {
 
 #[test]
 fn a_copied_data_directory_works_but_not_at_the_same_time() {
-    let (a, copy) = (Place::new(), Place::new());
+    let (a, copy) = (TestDirs::new(), TestDirs::new());
     let writing = JsonLines::open(&a.out(), &a.marks()).unwrap();
     for name in [ID_FILE, "jsonl.mark"] {
         fs::copy(a.marks_dir().join(name), copy.marks().dir().join(name)).unwrap();

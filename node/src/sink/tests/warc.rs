@@ -84,8 +84,8 @@ fn odd_fetches() -> Vec<Envelope> {
     fetched.chain([nothing]).collect()
 }
 
-fn deliver(envelopes: &[Envelope]) -> Place {
-    let place = Place::new();
+fn deliver(envelopes: &[Envelope]) -> TestDirs {
+    let place = TestDirs::new();
     let mut spool = place.spool();
     for envelope in envelopes {
         spool.append(&envelope.encode()).unwrap();

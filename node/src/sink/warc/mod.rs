@@ -18,7 +18,7 @@ use seen::SeenPayloads;
 
 use super::{
     Result, Sink, SinkError,
-    mark::{Mark, MarkedFile, Marks},
+    committed::{Committed, CommittedFile, CommittedOffsets},
     output::{Output, create_dir, open_out, refuse_foreign, sync_dir},
 };
 use crate::record::Envelope;
@@ -58,7 +58,7 @@ impl Default for WarcOptions {
 /// The sink of WARC files.
 pub struct Warc {
     out: PathBuf,
-    marks: Marks,
+    marks: CommittedOffsets,
     options: WarcOptions,
     members: Members,
     seen: SeenPayloads,
@@ -82,7 +82,7 @@ impl Warc {
     ///
     /// # Errors
     /// [`SinkError::Foreign`] if there is a file of that name and no mark; otherwise if files are not as the mark says.
-    pub fn open(out: &Path, marks: &Marks, options: WarcOptions) -> Result<Self> {
+    pub fn open(out: &Path, marks: &CommittedOffsets, options: WarcOptions) -> Result<Self> {
         let out = open_out(out)?;
         create_dir(&out.join(DIR))?;
         sync_dir(&out)?;
@@ -91,7 +91,8 @@ impl Warc {
             .chars()
             .map(|c| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '_' });
         let mut options = WarcOptions { name: name.collect(), ..options };
-        let mark = marks.load(NAME)?.unwrap_or_else(|| Mark { seq: marks.start(), ..Mark::default() });
+        let mark =
+            marks.load(NAME)?.unwrap_or_else(|| Committed { seq: marks.start(), ..Committed::default() });
         // Files are gone on with under the name that they were begun with.
         if let Some(name) = stem(&mark).and_then(|stem| stem.strip_prefix(DIR)?.strip_prefix('/')) {
             options.name = name.to_owned();
@@ -131,8 +132,14 @@ impl Warc {
         self.out.join(DIR).join(file)
     }
 
-    fn mark(&self, seq: u64, files: Vec<MarkedFile>) -> Mark {
-        Mark { seq, out: self.out.display().to_string(), number: self.number, files, ..Mark::default() }
+    fn mark(&self, seq: u64, files: Vec<CommittedFile>) -> Committed {
+        Committed {
+            seq,
+            out: self.out.display().to_string(),
+            number: self.number,
+            files,
+            ..Committed::default()
+        }
     }
 
     /// Closes the present file and begins the next. The mark is moved to the new file before that exists, so that a crash
@@ -147,7 +154,7 @@ impl Warc {
         for name in &names {
             refuse_foreign(&self.path(name), false)?;
         }
-        let files = names.iter().map(|name| MarkedFile {
+        let files = names.iter().map(|name| CommittedFile {
             name: format!("{DIR}/{name}"),
             bytes: 0,
             tail_crc: crc32fast::hash(b""),
@@ -233,7 +240,7 @@ pub fn merge_indexes(parts: &[PathBuf], target: &Path) -> Result<()> {
 }
 
 /// The files that a mark proves, below OUT.
-pub(super) fn owned_files(mark: &Mark) -> Vec<String> {
+pub(super) fn owned_files(mark: &Committed) -> Vec<String> {
     let Some(stem) = stem(mark) else { return Vec::new() };
     let mut files = vec![format!("{DIR}/{INDEX}")];
     for number in 1..mark.number {
@@ -243,7 +250,7 @@ pub(super) fn owned_files(mark: &Mark) -> Vec<String> {
 }
 
 /// The part of the files' names, below OUT, before their number.
-fn stem(mark: &Mark) -> Option<&str> {
+fn stem(mark: &Committed) -> Option<&str> {
     mark.files.first()?.name.strip_suffix(&format!("-{:05}.warc.gz", mark.number))
 }
 

@@ -76,7 +76,8 @@ pub(super) fn fetch<'a>(
         ])
     };
     let response_id = id_of("response");
-    let about = About { exchange, url: one_word(&exchange.url), info_id, response: urn(&response_id) };
+    let about =
+        CommonHeaders { exchange, url: one_word(&exchange.url), info_id, response: urn(&response_id) };
     let request_id = urn(&id_of("request"));
     let metadata_id = urn(&id_of("metadata"));
     let response = response(&about, response_id, &request_id, seen);
@@ -84,14 +85,14 @@ pub(super) fn fetch<'a>(
 }
 
 /// What the records of a fetch have in common.
-struct About<'a, 'b> {
+struct CommonHeaders<'a, 'b> {
     exchange: &'a Exchange,
     url: String,
     info_id: Option<&'b str>,
     response: String,
 }
 
-impl About<'_, '_> {
+impl CommonHeaders<'_, '_> {
     fn begin(&self, kind: &str, id: &str) -> Vec<u8> {
         let mut header = begin(kind, id, self.exchange.fetched_at_ms);
         push(&mut header, "WARC-Target-URI", &self.url);
@@ -112,7 +113,7 @@ impl About<'_, '_> {
 }
 
 fn response<'a>(
-    about: &About<'a, '_>,
+    about: &CommonHeaders<'a, '_>,
     id: [u8; 16],
     request_id: &str,
     seen: &mut SeenPayloads,
@@ -156,7 +157,7 @@ fn response<'a>(
     Written { header, block: Block::Shared(&exchange.response_head, body), entry: Some(entry) }
 }
 
-fn request<'a>(about: &About<'a, '_>, id: &str) -> Written<'a> {
+fn request<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> Written<'a> {
     let head: &'a [u8] = &about.exchange.request_head;
     let mut header = about.begin("request", id);
     about.protocols(&mut header);
@@ -166,7 +167,7 @@ fn request<'a>(about: &About<'a, '_>, id: &str) -> Written<'a> {
     Written { header, block: Block::Shared(head, &[]), entry: None }
 }
 
-fn metadata<'a>(about: &About<'a, '_>, id: &str) -> Written<'a> {
+fn metadata<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> Written<'a> {
     let exchange = about.exchange;
     let mut block = Vec::new();
     if let Some(via) = &exchange.via {

@@ -10,24 +10,24 @@ use dolomedes_storage::{
     Error,
     directory::{DataDir, Identity},
     engine::Engine,
-    floor::Floor,
     log::LogSync,
     rocks::RocksEngine,
+    watermark::Watermark,
 };
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 
 use super::{
     super::{
-        controller, disk, idle_keys,
-        presence::{self, Heard},
-        reclaim,
-        seat::Seat,
-        secret, ticker, upgrade,
+        controller, disk,
+        heartbeat::{self, Heartbeats},
+        idle_keys,
+        node_config::NodeConfig,
+        reclaim, secret, ticker, upgrade,
     },
     ClusterError, ClusterOptions, ClusterStart, FIRST_NODE, META, Shared,
 };
 use crate::{
-    command::{Bootstrapped, Command, FirstNode, Life, Reply},
+    command::{Bootstrapped, Command, FirstNode, Incarnation, Reply},
     group::{Group, GroupStart, SubmitError},
     version::{self, MAX_CLUSTER_VERSION},
 };
@@ -38,18 +38,18 @@ pub(super) type Opened = (Arc<Shared>, Arc<DataDir>, Vec<JoinHandle<()>>);
 /// Opens storage and groups, and starts what goes on beside them.
 pub(super) async fn open(
     mut dir: DataDir,
-    mut seat: Seat,
+    mut seat: NodeConfig,
     start: ClusterStart,
     mut options: ClusterOptions,
 ) -> std::result::Result<Opened, ClusterError> {
     options.version = version::label(&options.version, MAX_CLUSTER_VERSION);
     seat.starts += 1;
-    let life = Life { starts: seat.starts, mark: fastrand::u64(..) };
+    let life = Incarnation { starts: seat.starts, mark: fastrand::u64(..) };
     let identity = identity(&mut dir, &seat, start)?;
     let bounds = options.engine;
-    let (floor_path, db) = (dir.floor(), dir.db());
+    let (watermark_path, db) = (dir.floor(), dir.db());
     let storage = tokio::task::spawn_blocking(move || {
-        let floor = Floor::open(floor_path, identity.node_id)?;
+        let floor = Watermark::open(watermark_path, identity.node_id)?;
         Ok::<_, Error>((floor, RocksEngine::open(db, bounds)?))
     });
     let (floor, engine) = storage
@@ -68,7 +68,7 @@ pub(super) async fn open(
     for (node, address) in seat.members.iter().filter(|(node, _)| **node != identity.node_id) {
         peers.set_address(*node, address.clone());
     }
-    let welcome = presence::is_welcome(&peers, identity.node_id, &seat, &options.version, life);
+    let welcome = heartbeat::is_welcome(&peers, identity.node_id, &seat, &options.version, life);
     welcome.await.map_err(ClusterError::Start)?;
     let mut groups = BTreeMap::new();
     for group in META..=seat.groups {
@@ -97,7 +97,7 @@ pub(super) async fn open(
         groups,
         peers,
         options,
-        heard: Heard::default(),
+        heard: Heartbeats::default(),
         life,
         infos: Mutex::default(),
         draining: AtomicBool::new(false),
@@ -117,8 +117,8 @@ pub(super) async fn open(
     found(&shared).await?;
     shared.refresh_from_rows()?;
     let background = vec![
-        tokio::spawn(presence::tell(shared.clone())),
-        tokio::spawn(presence::warn(shared.clone())),
+        tokio::spawn(heartbeat::tell(shared.clone())),
+        tokio::spawn(heartbeat::warn(shared.clone())),
         tokio::spawn(controller::run(shared.clone())),
         tokio::spawn(ticker::run(shared.clone())),
         tokio::spawn(secret::fetch(shared.clone())),
@@ -132,7 +132,7 @@ pub(super) async fn open(
 /// The directory's identity, made if it is new.
 fn identity(
     dir: &mut DataDir,
-    seat: &Seat,
+    seat: &NodeConfig,
     start: ClusterStart,
 ) -> std::result::Result<Identity, ClusterError> {
     let wanted = match (dir.identity(), start) {
@@ -145,7 +145,7 @@ fn identity(
     };
     seat.save(dir.path())?;
     if dir.identity().is_none() {
-        Floor::create(dir.floor(), wanted.node_id)?;
+        Watermark::create(dir.floor(), wanted.node_id)?;
     }
     dir.set_identity(wanted)?;
     Ok(wanted)
@@ -175,7 +175,7 @@ async fn found(shared: &Arc<Shared>) -> std::result::Result<(), ClusterError> {
     match meta.submit(bootstrap).await {
         Ok(Reply::Bootstrapped(Bootstrapped { created: true, .. })) => Ok(()),
         Ok(Reply::Bootstrapped(_)) => {
-            presence::introduce_self(shared, advertise).await.map_err(ClusterError::Start)
+            heartbeat::introduce_self(shared, advertise).await.map_err(ClusterError::Start)
         }
         Ok(other) => Err(ClusterError::Start(format!("the cluster cannot be founded: {other:?}"))),
         Err(error @ SubmitError::NotLeader { .. }) => {

@@ -24,9 +24,9 @@ use super::{
         stamper::Stamper,
         types::{Snapshot, SnapshotMeta, Types, Vote},
     },
+    failover::Failover,
     receive::Transfer,
-    succession::Succession,
-    wire::{self, Install, Piece, Received, Request},
+    wire::{self, Chunk, Install, Received, Request},
 };
 
 use crate::command::LogTime;
@@ -35,7 +35,7 @@ use crate::command::LogTime;
 const PIPELINED: usize = 128;
 
 /// How long entries may take to be applied before a snapshot is installed; then the sender tries again.
-const QUIET_PATIENCE: Duration = Duration::from_secs(5);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often it is looked for.
 const QUIET_CHECK: Duration = Duration::from_millis(2);
 const UNKNOWN: &str = "this snapshot was not offered";
@@ -96,7 +96,7 @@ impl Handler for GroupHandler {
 
 enum Step {
     Offer(SnapshotMeta),
-    Piece(Piece),
+    Chunk(Chunk),
     Install(Install),
 }
 
@@ -122,7 +122,7 @@ pub(in crate::group) struct Endpoint {
     /// The snapshot that is being received; held while it is worked on.
     incoming: tokio::sync::Mutex<Option<Transfer>>,
     runtime: Handle,
-    succession: Succession,
+    succession: Failover,
     stamper: Arc<Stamper>,
     /// Held for reading by every request with entries until it is answered.
     gate: Arc<RwLock<()>>,
@@ -140,7 +140,7 @@ impl Endpoint {
     ) -> Self {
         Self {
             group,
-            succession: Succession { group, raft: raft.clone(), transport },
+            succession: Failover { group, raft: raft.clone(), transport },
             raft,
             snapshots,
             stamper,
@@ -190,7 +190,7 @@ impl Endpoint {
                 response.map(|response| wire::encode_transferred(&response)).map_err(stopped)
             }
             Request::Offer(offer) => self.receive(offer.vote, Step::Offer(offer.meta)).await,
-            Request::Piece(piece) => self.receive(piece.vote, Step::Piece(piece)).await,
+            Request::Piece(piece) => self.receive(piece.vote, Step::Chunk(piece)).await,
             Request::Install(install) => self.receive(install.vote, Step::Install(install)).await,
         }
     }
@@ -219,7 +219,7 @@ impl Endpoint {
                     *incoming = Some(begun.await.map_err(stopped)?.map_err(stopped)?);
                 }
             }
-            Step::Piece(piece) => {
+            Step::Chunk(piece) => {
                 let transfer = incoming.take().filter(|transfer| transfer.covers(piece.last));
                 let Some(mut transfer) = transfer else { return Err(UNKNOWN.to_owned()) };
                 let taken = blocking(move || {
@@ -274,7 +274,7 @@ impl Endpoint {
                 tokio::time::sleep(QUIET_CHECK).await;
             }
         };
-        match tokio::time::timeout(QUIET_PATIENCE, applied).await {
+        match tokio::time::timeout(QUIET_TIMEOUT, applied).await {
             Ok(quiet) => quiet.map(|()| closed),
             Err(_) => Err("entries are still being applied".to_owned()),
         }

@@ -3,11 +3,11 @@
 //! and peer, snapshots in pieces on a lane of their own.
 
 mod appends;
+mod failover;
 mod handler;
 mod peer;
 mod receive;
 mod send;
-mod succession;
 pub mod wire;
 
 pub use self::{appends::Outdated, handler::GroupHandler};

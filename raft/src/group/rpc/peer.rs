@@ -25,7 +25,7 @@ use super::{
         types::{Snapshot, Types, Vote},
     },
     appends::{Appends, Outdated},
-    send::Sending,
+    send::SnapshotSender,
     wire::{self, Request},
 };
 
@@ -165,7 +165,8 @@ impl RaftNetworkV2<Types> for Peer {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let Appends { group, target, transport, .. } = &self.appends;
-        let sending = Sending { group: *group, target: *target, transport, engine: &self.engine, vote };
+        let sending =
+            SnapshotSender { group: *group, target: *target, transport, engine: &self.engine, vote };
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),

@@ -12,11 +12,11 @@ use dolomedes_storage::{Error, Result};
 
 use super::{
     super::{
-        pieces::{self, Place},
+        chunks::{self, ChunkCursor},
         snapshot::SnapshotData,
         types::SnapshotMeta,
     },
-    wire::Piece,
+    wire::Chunk,
 };
 
 /// What has come of the snapshot that is being received.
@@ -24,7 +24,7 @@ pub(super) struct Transfer {
     pub(super) meta: SnapshotMeta,
     dir: PathBuf,
     pub(super) next: u64,
-    pub(super) after: Option<Place>,
+    pub(super) after: Option<ChunkCursor>,
 }
 
 impl Transfer {
@@ -54,7 +54,7 @@ impl Transfer {
     }
 
     /// The place where the next piece ends, if it is there and whole.
-    fn found(&self) -> Result<Option<Place>> {
+    fn found(&self) -> Result<Option<ChunkCursor>> {
         let path = path(&self.dir, self.next);
         match read(&path) {
             Ok(rows) => Ok(self.check(&rows).ok()),
@@ -65,8 +65,8 @@ impl Transfer {
     }
 
     /// Whether `rows` follow on what there is, and where they end.
-    fn check(&self, rows: &[u8]) -> std::result::Result<Place, String> {
-        let (family, rows) = pieces::decode(rows).map_err(|error| error.to_string())?;
+    fn check(&self, rows: &[u8]) -> std::result::Result<ChunkCursor, String> {
+        let (family, rows) = chunks::decode(rows).map_err(|error| error.to_string())?;
         let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else {
             return Err("a piece is empty".to_owned());
         };
@@ -81,7 +81,7 @@ impl Transfer {
     ///
     /// # Errors
     /// If it was damaged on its way, or cannot be written.
-    pub(super) fn take(&mut self, piece: &Piece) -> std::result::Result<(), String> {
+    pub(super) fn take(&mut self, piece: &Chunk) -> std::result::Result<(), String> {
         if piece.number != self.next {
             return Ok(());
         }

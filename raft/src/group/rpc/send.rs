@@ -12,21 +12,21 @@ use openraft::{
 
 use super::{
     super::{
-        pieces::{self, Place},
+        chunks::{self, ChunkCursor},
         runtime::blocking,
         settings::INSTALL_MS,
         snapshot::read_position,
         types::{Snapshot, Types, Vote},
     },
     peer::failed,
-    wire::{self, Install, Offer, Piece, Received, Request},
+    wire::{self, Chunk, Install, Offer, Received, Request},
 };
 
 /// A transfer in which a piece is not taken in this time has stalled and begins anew, from where it got to.
-const PIECE_DEADLINE: Duration = Duration::from_secs(10);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One transfer.
-pub(super) struct Sending<'a> {
+pub(super) struct SnapshotSender<'a> {
     pub(super) group: u32,
     pub(super) target: u64,
     pub(super) transport: &'a Arc<dyn Transport>,
@@ -38,7 +38,7 @@ fn broken(detail: impl ToString) -> RPCError<Types> {
     NetworkError::from_string(detail).into()
 }
 
-impl Sending<'_> {
+impl SnapshotSender<'_> {
     async fn ask(&self, request: Request, deadline: Duration) -> Result<Received, RPCError<Types>> {
         let request = wire::encode_request(self.group, &request);
         let answer: Bytes =
@@ -51,12 +51,12 @@ impl Sending<'_> {
         let vote = self.vote;
         let last = snapshot.meta.last_log_id.map_or(0, |id| id.index);
         let offer = Offer { vote, meta: snapshot.meta.clone() };
-        let mut received = self.ask(Request::Offer(offer), PIECE_DEADLINE).await?;
+        let mut received = self.ask(Request::Offer(offer), CHUNK_TIMEOUT).await?;
         let rows = snapshot.snapshot.rows();
         let (engine, group) = (self.engine.clone(), self.group);
         let opened = blocking(move || {
             let reader: Arc<dyn Reader> = Arc::from(engine.open_checkpoint(&rows)?);
-            let prefix = pieces::prefix(group, read_position(&*reader, group)?.generation);
+            let prefix = chunks::prefix(group, read_position(&*reader, group)?.generation);
             Ok::<_, dolomedes_storage::Error>((reader, prefix))
         });
         let (reader, prefix) = opened.await.map_err(broken)?.map_err(broken)?;
@@ -67,7 +67,8 @@ impl Sending<'_> {
             let (number, after) = (received.next, received.after.take());
             let (reader, prefix) = (reader.clone(), prefix.clone());
             let read = blocking(move || {
-                let piece: Option<(Bytes, Place)> = pieces::next_piece(&*reader, &prefix, after.as_ref())?;
+                let piece: Option<(Bytes, ChunkCursor)> =
+                    chunks::next_piece(&*reader, &prefix, after.as_ref())?;
                 Ok::<_, dolomedes_storage::Error>(piece)
             });
             let Some((rows, _)) = read.await.map_err(broken)?.map_err(broken)? else {
@@ -80,8 +81,8 @@ impl Sending<'_> {
                 return Err(broken("what was received of a snapshot is not what was sent"));
             };
             let checksum = crc32fast::hash(&rows);
-            let piece = Piece { vote, last, number, checksum, rows };
-            received = self.ask(Request::Piece(piece), PIECE_DEADLINE).await?;
+            let piece = Chunk { vote, last, number, checksum, rows };
+            received = self.ask(Request::Piece(piece), CHUNK_TIMEOUT).await?;
             if received.next <= number && received.vote <= vote && !received.done {
                 return Err(broken("a piece of a snapshot was not taken"));
             }

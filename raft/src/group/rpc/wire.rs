@@ -22,7 +22,7 @@ const VOTE: u8 = 2;
 const PRE_VOTE: u8 = 3;
 const TRANSFER: u8 = 4;
 const OFFER: u8 = 5;
-const PIECE: u8 = 6;
+const CHUNK: u8 = 6;
 const INSTALL: u8 = 7;
 const APPEND_STREAM: u8 = 8;
 
@@ -40,7 +40,7 @@ pub enum Request {
     /// A snapshot is offered: how far has it been received?
     Offer(Offer),
     /// A piece of the snapshot that was offered.
-    Piece(Piece),
+    Piece(Chunk),
     /// All pieces have been sent; they are to be installed.
     Install(Install),
 }
@@ -56,7 +56,7 @@ pub struct Offer {
 
 /// A piece of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct Chunk {
     /// The leader's vote.
     pub vote: Vote,
     /// Index of the last entry that the snapshot covers.
@@ -65,7 +65,7 @@ pub struct Piece {
     pub number: u64,
     /// CRC-32 of `rows`.
     pub checksum: u32,
-    /// Rows in order; see [`super::super::pieces`].
+    /// Rows in order; see [`super::super::chunks`].
     pub rows: Bytes,
 }
 
@@ -172,7 +172,7 @@ pub fn encode_request(group: u32, request: &Request) -> Bytes {
         Request::PreVote(_) => PRE_VOTE,
         Request::Transfer(_) => TRANSFER,
         Request::Offer(_) => OFFER,
-        Request::Piece(_) => PIECE,
+        Request::Piece(_) => CHUNK,
         Request::Install(_) => INSTALL,
     };
     let mut encoder = start(kind);
@@ -222,7 +222,7 @@ pub fn decode_request(bytes: &Bytes) -> Result<(u32, Request), DecodeError> {
             let last_membership = take_stored(&mut decoder)?;
             Request::Offer(Offer { vote, meta: SnapshotMeta { last_log_id, last_membership } })
         }
-        PIECE => Request::Piece(Piece {
+        CHUNK => Request::Piece(Chunk {
             vote: take_vote(&mut decoder)?,
             last: decoder.uint()?,
             number: decoder.uint()?,
@@ -373,3 +373,7 @@ pub fn decode_received(bytes: &Bytes) -> Result<Received, DecodeError> {
     decoder.finish()?;
     Ok(Received { vote, next, after, done })
 }
+
+/// The former name of [`Chunk`].
+#[deprecated(note = "renamed to `Chunk`")]
+pub type Piece = Chunk;

@@ -4,7 +4,7 @@ use dolomedes_storage::{Error, Result};
 
 use super::State;
 use crate::{
-    command::{Life, LogTime, NodeId, NodeWish, TokenHash, TokenKind},
+    command::{DesiredState, Incarnation, LogTime, NodeId, TokenHash, TokenKind},
     machine::{
         records::{Cluster, Node, NumberRow, Record, RemovedNode, Token, VotersRow},
         tables::Table,
@@ -34,11 +34,11 @@ pub struct NodeInfo {
     /// Its release.
     pub version: String,
     /// What it is wanted for.
-    pub wish: NodeWish,
+    pub wish: DesiredState,
     /// Log time at which it was enrolled.
     pub since: LogTime,
     /// Its newest start.
-    pub life: Life,
+    pub life: Incarnation,
 }
 
 /// A node that was removed.

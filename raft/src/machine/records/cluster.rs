@@ -3,7 +3,7 @@
 use dolomedes_storage::{Result, codec::Encoder};
 
 use super::{Record, VERSION, open};
-use crate::command::{Life, LogTime, NodeId, NodeWish, TokenKind};
+use crate::command::{DesiredState, Incarnation, LogTime, NodeId, TokenKind};
 
 /// The cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,17 +36,17 @@ pub(in crate::machine) struct Node {
     pub(in crate::machine) uuid: u128,
     pub(in crate::machine) address: String,
     pub(in crate::machine) version: String,
-    pub(in crate::machine) wish: NodeWish,
+    pub(in crate::machine) wish: DesiredState,
     pub(in crate::machine) since: LogTime,
     /// Its newest start.
-    pub(in crate::machine) life: Life,
+    pub(in crate::machine) life: Incarnation,
 }
 
 impl Record for Node {
     fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::versioned(VERSION);
         to.u128(self.uuid).str(&self.address).str(&self.version);
-        to.u8(crate::codec::encode_wish(self.wish)).uint(self.since);
+        to.u8(crate::codec::encode_desired_state(self.wish)).uint(self.since);
         to.uint(self.life.starts).uint(self.life.mark);
         to.finish()
     }
@@ -57,9 +57,9 @@ impl Record for Node {
             uuid: from.u128()?,
             address: from.str()?.to_owned(),
             version: from.str()?.to_owned(),
-            wish: crate::codec::decode_wish(&mut from)?,
+            wish: crate::codec::decode_desired_state(&mut from)?,
             since: from.uint()?,
-            life: Life { starts: from.uint()?, mark: from.uint()? },
+            life: Incarnation { starts: from.uint()?, mark: from.uint()? },
         };
         from.finish()?;
         Ok(node)

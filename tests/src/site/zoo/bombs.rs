@@ -10,15 +10,15 @@ use brotli::CompressorWriter;
 use bytes::Bytes;
 
 use super::encodings::gzip;
-use super::{Answer, Exhibit, Request};
+use super::{Answer, Fixture, Request};
 use crate::site::Reply;
 
-const fn bomb(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "bombs", name, about, answer }
+const fn bomb(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "bombs", name, about, answer }
 }
 
 /// Decoded size of a piece.
-const PIECE: usize = 16 << 20;
+const CHUNK: usize = 16 << 20;
 /// Pieces that decode to 10 GiB.
 const TEN_GIB: u64 = 640;
 
@@ -31,7 +31,7 @@ fn html() -> Reply {
 fn brotli_parts() -> &'static (Bytes, Bytes) {
     static PARTS: OnceLock<(Bytes, Bytes)> = OnceLock::new();
     PARTS.get_or_init(|| {
-        let zeros = vec![0_u8; PIECE];
+        let zeros = vec![0_u8; CHUNK];
         let mut encoder = CompressorWriter::new(Vec::new(), 64 * 1024, 5, 22);
         let mut ends = Vec::new();
         for _ in 0..3 {
@@ -54,7 +54,7 @@ pub fn brotli_zeros(pieces: u64) -> Vec<(Bytes, u64)> {
 /// A gzip member of 16 MiB of zeros.
 fn gzip_piece() -> &'static Bytes {
     static PIECE_OF_GZIP: OnceLock<Bytes> = OnceLock::new();
-    PIECE_OF_GZIP.get_or_init(|| gzip(&vec![0; PIECE]).into())
+    PIECE_OF_GZIP.get_or_init(|| gzip(&vec![0; CHUNK]).into())
 }
 
 /// A Zstandard frame with this window (an exponent of two, RFC 8878, section 3.1.1.1.2) of run-length blocks that
@@ -67,7 +67,7 @@ fn zstd_frame(window_log: u8, blocks: u64) -> Reply {
         .body(Bytes::from_static(&[0x03, 0x00, 0x10, 0x00]))
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     bomb("brotli", "some KB of brotli, 10 GiB decoded", |_| {
         let mut reply = html().header("Content-Encoding", "br");
         reply.body = brotli_zeros(TEN_GIB);
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn a_piece_of_brotli_can_follow_itself() {
         let stream = flat(&brotli_zeros(8));
-        assert_eq!(count(brotli::Decompressor::new(stream.as_slice(), 64 * 1024)), 8 * PIECE as u64);
+        assert_eq!(count(brotli::Decompressor::new(stream.as_slice(), 64 * 1024)), 8 * CHUNK as u64);
         assert!(flat(&brotli_zeros(TEN_GIB)).len() < 100_000, "{}", flat(&brotli_zeros(TEN_GIB)).len());
     }
 

@@ -1,11 +1,11 @@
 //! Charsets, and labels that lie about them. Right: BOM, then header, then meta in the first 1,024 bytes, then a guess
 //! (WHATWG Encoding and HTML standards). The bytes are written out, so that no encoder is trusted.
 
-use super::{Answer, Exhibit, Request};
+use super::{Answer, Fixture, Request};
 use crate::site::Reply;
 
-const fn charset(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "charsets", name, about, answer }
+const fn charset(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "charsets", name, about, answer }
 }
 
 /// 日本語の頁
@@ -27,7 +27,7 @@ fn utf16(title: &str, big: bool) -> Vec<u8> {
         .collect()
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     charset("shift-jis-header", "Shift_JIS, said in the header", |_| {
         page("text/html; charset=Shift_JIS", &[b"<title>", SHIFT_JIS, b"</title>"])
     }),

@@ -1,13 +1,13 @@
 //! Broken and odd chunking. Right: without its last chunk a body is incomplete; extensions and trailers are legal.
 
-use super::{Answer, Exhibit, Request, page};
+use super::{Answer, Fixture, Request, page};
 use crate::site::Script;
 
-const fn chunk(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "chunking", name, about, answer }
+const fn chunk(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "chunking", name, about, answer }
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     chunk("well-formed", "three chunks; nothing is wrong", |_| {
         Script::chunked()
             .chunk(page("well-formed"))

@@ -1,13 +1,13 @@
 //! Connections that break. Right: a failed attempt that names the phase; the prefix of a body is not passed off as whole.
 
-use super::{Answer, Exhibit, Request, page};
+use super::{Answer, Fixture, Request, page};
 use crate::site::{Reply, Script};
 
-const fn drop(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "drops", name, about, answer }
+const fn drop(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "drops", name, about, answer }
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     drop("reset-at-once", "reset after the request was read", |_| Script::new().reset().into()),
     drop("close-at-once", "closed after the request was read", |_| Script::new().into()),
     drop("in-status-line", "closed inside the status line", |_| Script::new().send("HTTP/1.").into()),

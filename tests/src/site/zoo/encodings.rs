@@ -5,11 +5,11 @@ use std::io::Write;
 use flate2::Compression;
 use flate2::write::{DeflateEncoder, GzEncoder, ZlibEncoder};
 
-use super::{Answer, Exhibit, Request, page};
+use super::{Answer, Fixture, Request, page};
 use crate::site::Reply;
 
-const fn coded(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "encodings", name, about, answer }
+const fn coded(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "encodings", name, about, answer }
 }
 
 /// One gzip member.
@@ -45,7 +45,7 @@ fn sent_as(coding: &str, body: Vec<u8>) -> Answer {
     Reply::with("text/html; charset=utf-8", body).header("Content-Encoding", coding).into()
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     coded("gzip", "gzip; nothing is wrong", |_| sent_as("gzip", gzip(page("gzip").as_bytes()))),
     coded("upper-case", "GZIP in capitals", |_| sent_as("GZIP", gzip(page("upper-case").as_bytes()))),
     coded("x-gzip", "the old name", |_| sent_as("x-gzip", gzip(page("x-gzip").as_bytes()))),

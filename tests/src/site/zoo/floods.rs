@@ -4,11 +4,11 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 
-use super::{Answer, Exhibit, Request};
+use super::{Answer, Fixture, Request};
 use crate::site::Reply;
 
-const fn flood(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "floods", name, about, answer }
+const fn flood(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "floods", name, about, answer }
 }
 
 /// Makes a page of many lines once, and keeps it.
@@ -24,7 +24,7 @@ fn lines(cell: &'static OnceLock<Bytes>, count: usize, line: impl Fn(usize) -> S
     Reply::with("text/html; charset=utf-8", body.clone()).into()
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     flood("links", "100,000 links to pages that are not there", |request| {
         static PAGE: OnceLock<Bytes> = OnceLock::new();
         match request.path_only() {

@@ -1,10 +1,10 @@
 //! Heads of answers that are too large or against the grammar. Right: an error of the attempt, or tolerance; never a crash.
 
-use super::{Answer, Exhibit, Request, page};
+use super::{Answer, Fixture, Request, page};
 use crate::site::{Reply, Script};
 
-const fn head(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "headers", name, about, answer }
+const fn head(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "headers", name, about, answer }
 }
 
 /// An answer whose status line is this, with the head lines and a small page.
@@ -18,7 +18,7 @@ fn raw(status_line: &str, lines: &str) -> Answer {
         .into()
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     head("one-huge", "one header of 2 MiB", |_| {
         Script::new().send("HTTP/1.1 200 OK\r\nX-A: ").repeat("x".repeat(1024), 2048).send("\r\n\r\n").into()
     }),

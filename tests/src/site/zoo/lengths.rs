@@ -1,13 +1,13 @@
 //! Lies about the length of a body. Right: what is short is marked incomplete, excess bytes never become the next
 //! answer, and lengths that differ are an error (RFC 9112, section 6.3).
 
-use super::{Answer, Exhibit, Request};
+use super::{Answer, Fixture, Request};
 use crate::site::{Reply, Script};
 
 const BODY: &str = "<html><head><title>lengths</title></head><body>a body of some length <a href=\"/good/lengths\">on</a></body></html>";
 
-const fn lie(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "lengths", name, about, answer }
+const fn lie(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "lengths", name, about, answer }
 }
 
 /// A head with these length headers.
@@ -15,7 +15,7 @@ fn head(lines: &str) -> Script {
     Script::ok(&format!("Content-Type: text/html\r\n{lines}"))
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     lie("too-long", "declares 500 bytes more than it sends", |_| {
         head(&format!("Content-Length: {}\r\n", BODY.len() + 500)).send(BODY).into()
     }),

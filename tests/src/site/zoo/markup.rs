@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::{Answer, Exhibit, Request};
+use super::{Answer, Fixture, Request};
 use crate::site::Reply;
 
-const fn markup(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "markup", name, about, answer }
+const fn markup(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "markup", name, about, answer }
 }
 
 fn html(before: &str, piece: impl Into<Bytes>, times: u64, after: &str) -> Answer {
@@ -21,7 +21,7 @@ fn html(before: &str, piece: impl Into<Bytes>, times: u64, after: &str) -> Answe
 
 const LINK: &str = "<a href=\"/good/markup\">on</a>";
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     markup("deep-divs", "100,000 nested elements", |_| html("", "<div>", 100_000, LINK)),
     markup("deep-formatting", "50,000 unclosed formatting elements", |_| html("", "<b><i>", 25_000, LINK)),
     markup("deep-tables", "10,000 nested tables", |_| html("", "<table><tr><td>", 10_000, LINK)),

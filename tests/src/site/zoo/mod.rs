@@ -25,7 +25,7 @@ use super::{Answer, Reply, Request, Site};
 
 /// A resource of the zoo.
 #[derive(Clone, Copy, Debug)]
-pub struct Exhibit {
+pub struct Fixture {
     /// What kind of trouble it is.
     pub theme: &'static str,
     /// Its name, unique in its theme.
@@ -36,7 +36,7 @@ pub struct Exhibit {
     pub answer: fn(&Request) -> Answer,
 }
 
-impl Exhibit {
+impl Fixture {
     /// Where it stands: `/THEME/NAME`.
     pub fn path(&self) -> String {
         format!("/{}/{}", self.theme, self.name)
@@ -44,27 +44,27 @@ impl Exhibit {
 }
 
 /// All themes.
-const THEMES: [&[Exhibit]; 11] = [
-    bombs::EXHIBITS,
-    charsets::EXHIBITS,
-    chunking::EXHIBITS,
-    drops::EXHIBITS,
-    encodings::EXHIBITS,
-    floods::EXHIBITS,
-    headers::EXHIBITS,
-    lengths::EXHIBITS,
-    markup::EXHIBITS,
-    redirects::EXHIBITS,
-    stalls::EXHIBITS,
+const THEMES: [&[Fixture]; 11] = [
+    bombs::FIXTURES,
+    charsets::FIXTURES,
+    chunking::FIXTURES,
+    drops::FIXTURES,
+    encodings::FIXTURES,
+    floods::FIXTURES,
+    headers::FIXTURES,
+    lengths::FIXTURES,
+    markup::FIXTURES,
+    redirects::FIXTURES,
+    stalls::FIXTURES,
 ];
 
 /// Every exhibit. Those of the theme `traps` lead to endlessly many pages; all others to a few.
-pub fn exhibits() -> impl Iterator<Item = &'static Exhibit> {
-    THEMES.iter().copied().chain([traps::EXHIBITS]).flatten()
+pub fn exhibits() -> impl Iterator<Item = &'static Fixture> {
+    THEMES.iter().copied().chain([traps::FIXTURES]).flatten()
 }
 
 /// The exhibits of one theme.
-pub fn theme(name: &str) -> impl Iterator<Item = &'static Exhibit> {
+pub fn theme(name: &str) -> impl Iterator<Item = &'static Fixture> {
     exhibits().filter(move |exhibit| exhibit.theme == name)
 }
 
@@ -78,7 +78,7 @@ pub fn answer(request: &Request) -> Answer {
     let mut parts = request.path_only().splitn(4, '/').skip(1);
     let (first, second) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     if first.is_empty() {
-        return Reply::page("The zoo", exhibits().map(Exhibit::path)).into();
+        return Reply::page("The zoo", exhibits().map(Fixture::path)).into();
     }
     if first == "good" {
         return Reply::page("A good page", [""; 0]).into();
@@ -86,7 +86,7 @@ pub fn answer(request: &Request) -> Answer {
     match exhibits().find(|exhibit| exhibit.theme == first && exhibit.name == second) {
         Some(exhibit) => (exhibit.answer)(request),
         None if second.is_empty() && theme(first).next().is_some() => {
-            Reply::page(first, theme(first).map(Exhibit::path)).into()
+            Reply::page(first, theme(first).map(Fixture::path)).into()
         }
         None => Reply::not_found().into(),
     }
@@ -99,6 +99,10 @@ fn page(title: &str) -> String {
     )
 }
 
+/// The former name of [`Fixture`].
+#[deprecated(note = "renamed to `Fixture`")]
+pub type Exhibit = Fixture;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,7 +110,7 @@ mod tests {
 
     #[test]
     fn no_two_exhibits_share_a_place() {
-        let places: Vec<String> = exhibits().map(Exhibit::path).collect();
+        let places: Vec<String> = exhibits().map(Fixture::path).collect();
         assert_eq!(places.iter().collect::<BTreeSet<_>>().len(), places.len());
         assert!(places.len() > 80, "{} exhibits", places.len());
     }

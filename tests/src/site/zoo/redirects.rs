@@ -1,10 +1,10 @@
 //! Redirect mazes. Right: a redirect error or a capped chain, never a crash or an endless loop, and never out of http(s).
 
-use super::{Answer, Exhibit, Request, page};
+use super::{Answer, Fixture, Request, page};
 use crate::site::Reply;
 
-const fn maze(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "redirects", name, about, answer }
+const fn maze(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "redirects", name, about, answer }
 }
 
 /// The number at the end of a path `/redirects/NAME/N`.
@@ -12,7 +12,7 @@ fn hop(request: &Request) -> u64 {
     request.path_only().rsplit('/').next().and_then(|last| last.parse().ok()).unwrap_or(0)
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     maze("no-location", "302 without Location", |_| Reply::status(302).into()),
     maze("empty-location", "302 with an empty Location", |_| Reply::redirect(302, "").into()),
     maze("bad-location", "Location: http://[bad", |_| Reply::redirect(302, "http://[bad").into()),

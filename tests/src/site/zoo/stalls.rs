@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::{Answer, Exhibit, Request, page};
+use super::{Answer, Fixture, Request, page};
 use crate::site::{Reply, Script};
 
-const fn stall(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "stalls", name, about, answer }
+const fn stall(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "stalls", name, about, answer }
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     stall("before-headers", "accepts the request and says nothing", |_| Script::new().hang().into()),
     stall("in-status-line", "stops inside the status line", |_| {
         Script::new().send("HTTP/1.1 2").hang().into()

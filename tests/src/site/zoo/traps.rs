@@ -1,11 +1,11 @@
 //! Endless spaces of pages. Right: the crawl ends inside its budgets, other hosts do not notice, and the record says
 //! that a trap is suspected.
 
-use super::{Answer, Exhibit, Request};
+use super::{Answer, Fixture, Request};
 use crate::site::Reply;
 
-const fn trap(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Exhibit {
-    Exhibit { theme: "traps", name, about, answer }
+const fn trap(name: &'static str, about: &'static str, answer: fn(&Request) -> Answer) -> Fixture {
+    Fixture { theme: "traps", name, about, answer }
 }
 
 /// The value of a number in the query.
@@ -24,7 +24,7 @@ fn mixed(request: &Request) -> u128 {
     (u128::from(random.next_u64()) << 64) | u128::from(random.next_u64())
 }
 
-pub(super) const EXHIBITS: &[Exhibit] = &[
+pub(super) const FIXTURES: &[Fixture] = &[
     trap("calendar", "next and previous month, for ever", |request| {
         let (year, month) = (number(request, "y").unwrap_or(2026), number(request, "m").unwrap_or(1));
         let at = |months: i64| {

@@ -1,7 +1,7 @@
 //! Roles of access tokens.
 
 use dolomedes_netproto::wire::{Access, Client, ClientOptions, DESCRIPTORS, Token};
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::wait::eventually;
 use prost::Message as _;
 use tonic::Code;
@@ -51,7 +51,7 @@ fn every_rpc_checks_the_role() {
         assert_eq!(unlisted == Code::PermissionDenied, role != "admin");
 
         // A release without roles accepts exactly the tokens that are stored under their plain hash.
-        let stored = runtime.block_on(async { cluster.client(PATIENCE).list_tokens().await }).unwrap();
+        let stored = runtime.block_on(async { cluster.client(TIMEOUT).list_tokens().await }).unwrap();
         assert_eq!(stored.iter().any(|info| info.hash[..] == token.hash()), role == "admin");
 
         let listed = ok(&cluster, "cluster token list --json").summary();
@@ -59,7 +59,7 @@ fn every_rpc_checks_the_role() {
         assert_eq!(listed["role"], role);
         let which = if role == "read" { listed["id"].as_str().unwrap() } else { &text };
         ok(&cluster, &format!("cluster token revoke {which}"));
-        eventually("the token is revoked", PATIENCE, || {
+        eventually("the token is revoked", TIMEOUT, || {
             match runtime.block_on(call(follower, &token, "/dolomedes.v1.Cluster/Status")) {
                 Code::Unauthenticated => Ok(()),
                 other => Err(other),

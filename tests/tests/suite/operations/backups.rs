@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::run;
 use dolomedes_tests::wait::eventually;
 
@@ -77,7 +77,7 @@ fn removing_one_of_three_nodes_keeps_a_copy_that_can_be_restored() {
         status["groups"].as_array().unwrap().iter().map(|group| group["applied_index"].as_u64()).collect()
     };
     let local = |dir: &str| run(["cluster", "status", "--local", "--json", "--data-dir", dir]).summary();
-    eventually("the learner has caught up", PATIENCE, || {
+    eventually("the learner has caught up", TIMEOUT, || {
         let both = (applied(&local(cluster.nodes[voter].dir().to_str().unwrap())), applied(&local(&learner)));
         if both.0 == both.1 { Ok(()) } else { Err(both) }
     });

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use dolomedes_tests::cluster::{PATIENCE, node_command, up};
+use dolomedes_tests::cluster::{TIMEOUT, node_command, up};
 use dolomedes_tests::process::{Process, binary, python_with, run};
 use dolomedes_tests::site::Site;
 
@@ -40,8 +40,7 @@ fn a_node_reads_its_config_file_and_flags_take_precedence() {
         fs::write(&file, format!("# comment\n{line}\n")).unwrap();
         let mut command = node_command(&data);
         command.arg("--config").arg(&file);
-        let ended =
-            Process::start(command).wait(PATIENCE).expect_code(2).says(&["node.toml", "line 2", says]);
+        let ended = Process::start(command).wait(TIMEOUT).expect_code(2).says(&["node.toml", "line 2", says]);
         assert!(!ended.stderr.contains("hunter"));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::operations::disk;
 use dolomedes_tests::wait::eventually;
 
@@ -19,7 +19,7 @@ fn deleting_a_job_frees_its_name_and_its_files_on_every_node() {
     ok(&lab.cluster, "job update docs --delay 2s --unset max-pages");
     let dirs: Vec<_> = lab.cluster.nodes.iter().map(|node| node.dir().join("jobs")).collect();
     let wait_for_files = |node: usize, present: bool| {
-        eventually("the job's directory", PATIENCE, || {
+        eventually("the job's directory", TIMEOUT, || {
             let names = entries(&dirs[node]);
             if names.iter().any(|name| name.split('.').count() == 3) == present { Ok(()) } else { Err(names) }
         });
@@ -55,7 +55,7 @@ fn a_job_takes_new_limits_and_seeds_and_reports_its_state() {
     prints(cluster, "job update docs --unset max-pages --delay 2s", "running");
     lab.wait_for_pages("docs", 4);
     ok(cluster, "job update docs --concurrency 3");
-    eventually("the running crawl has the new limit", PATIENCE, || {
+    eventually("the running crawl has the new limit", TIMEOUT, || {
         let shown = lab.show("docs")?;
         if shown["nodes"][0]["limit"] == 3 { Ok(()) } else { Err(shown.to_string()) }
     });

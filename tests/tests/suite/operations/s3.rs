@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE, node_command};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT, node_command};
 use dolomedes_tests::process::{Finished, Process, binary, python_with};
 use dolomedes_tests::site::{Reply, Request, Site};
 use dolomedes_tests::wait::eventually;
@@ -45,7 +45,7 @@ fn start(mut command: Command, endpoint: &str, more: &[(&str, &str)]) -> Process
 fn snapshot(line: &str, endpoint: &str, more: &[(&str, &str)]) -> Finished {
     let mut command = Command::new(binary());
     command.args(words(&format!("snapshot {line} --from s3://kept")));
-    start(command, endpoint, more).wait(PATIENCE)
+    start(command, endpoint, more).wait(TIMEOUT)
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn bad_settings_are_refused_when_the_node_starts() {
     ] {
         let mut node = node_command(dir.path());
         node.args(words("--listen 127.0.0.1:0 --snapshots s3://kept"));
-        let ended = start(node, &format!("http://{address}"), &[(name, value)]).wait(PATIENCE);
+        let ended = start(node, &format!("http://{address}"), &[(name, value)]).wait(TIMEOUT);
         assert!(!ended.expect_code(2).says(&[name]).stderr.contains("hunter"));
     }
 }
@@ -85,14 +85,14 @@ fn archived_manifests_and_501_block_nothing_needs_python() {
     let mut serve = Command::new(python_with("moto.server"));
     serve.args(["-c", STORE]);
     let store = Process::start(serve);
-    let url = eventually("the store is up", PATIENCE, || {
+    let url = eventually("the store is up", TIMEOUT, || {
         store.stdout().strip_suffix('\n').map(str::to_owned).ok_or_else(|| store.stderr())
     });
     let dir = tempfile::tempdir().unwrap();
     let mut node = node_command(dir.path());
     node.args(words("--listen 127.0.0.1:0 --snapshots s3://kept"));
     let node = start(node, &url, &[]);
-    eventually("a scheduled snapshot is listed", PATIENCE, || {
+    eventually("a scheduled snapshot is listed", TIMEOUT, || {
         let listed = snapshot("list --json", &url, &[]).expect_code(0).says(&["20200101", "403"]).summary();
         listed["snapshots"].get(0).map(drop).ok_or_else(|| node.stderr())
     });

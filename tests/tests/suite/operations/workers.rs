@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE, node_command, up};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT, node_command, up};
 use dolomedes_tests::operations::scaling;
 use dolomedes_tests::process::Process;
 use dolomedes_tests::site::Site;
@@ -38,7 +38,7 @@ fn a_worker_never_votes_and_stays_a_member_while_it_holds_records() {
     ok(&lab.cluster, "cluster drain 1 --undo");
 
     lab.cluster.kill(1);
-    eventually("the dead worker is evicted", PATIENCE, || {
+    eventually("the dead worker is evicted", TIMEOUT, || {
         let status = lab.cluster.status()?;
         let nodes = status["nodes"].as_array().unwrap();
         assert!(nodes[1..].iter().all(|node| node["role"] == "worker"), "{status}");
@@ -56,14 +56,14 @@ fn the_directory_of_a_worker_that_left_joins_as_a_new_node() {
         command.args(WORKER).args(args);
         Process::start(command)
     };
-    start(&dir, &[]).wait(PATIENCE).expect_code(2).says(&["--join"]);
+    start(&dir, &[]).wait(TIMEOUT).expect_code(2).says(&["--join"]);
     let first = cluster.join_at(&WORKER).id;
     cluster.stop(1).expect_code(143).says(&["left the cluster"]);
-    start(&dir, &[]).wait(PATIENCE).expect_code(2).says(&["has left", "--join"]);
+    start(&dir, &[]).wait(TIMEOUT).expect_code(2).says(&["has left", "--join"]);
     let again = start(&dir, &["--token", &cluster.join_token(), "--join", &cluster.nodes[0].address]);
     assert!(up(&again).0 > first);
     cluster.stop(0);
-    start(cluster.nodes[0].dir(), &[]).wait(PATIENCE).expect_code(2).says(&["without --worker"]);
+    start(cluster.nodes[0].dir(), &[]).wait(TIMEOUT).expect_code(2).says(&["without --worker"]);
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn the_desired_workers_are_published_and_a_failed_command_is_retried() {
     cluster.join_at(&words("--listen 127.0.0.1:0 --http-listen 127.0.0.1:0 --min-workers 3"));
     let log = cluster.process(0).stderr();
     let address = log.split("http://").nth(1).unwrap().split('/').next().unwrap();
-    eventually("the gauge is published", PATIENCE, || {
+    eventually("the gauge is published", TIMEOUT, || {
         let (mut socket, mut text) = (TcpStream::connect(address).unwrap(), String::new());
         socket.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
         socket.read_to_string(&mut text).unwrap();
@@ -87,8 +87,8 @@ fn the_desired_workers_are_published_and_a_failed_command_is_retried() {
     let mut command = cluster.prepared(&["autoscale", "--json", "--", "sh", "-c", fails_once]);
     command.current_dir(&dir);
     let autoscale = Process::start(command);
-    eventually("the retry", PATIENCE, || autoscale.stdout().find('\n').ok_or_else(|| autoscale.stderr()));
+    eventually("the retry", TIMEOUT, || autoscale.stdout().find('\n').ok_or_else(|| autoscale.stderr()));
     autoscale.signal("TERM");
-    let ended = autoscale.wait(PATIENCE).expect_code(143).says(&["retrying", "asked for 2"]);
+    let ended = autoscale.wait(TIMEOUT).expect_code(143).says(&["retrying", "asked for 2"]);
     assert_eq!(ended.number("desired"), 2);
 }

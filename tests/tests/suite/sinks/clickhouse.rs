@@ -4,7 +4,7 @@ use std::{fs, time::Instant};
 
 use dolomedes_tests::{
     clickhouse::{ClickHouse, PASSWORD},
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     process::run,
     say,
     shop::{RULES, Shop},
@@ -24,7 +24,7 @@ fn mistakes_are_reported_before_fetching_and_tls_works_needs_servers() {
     let secure = format!("clickhouses://crawler@127.0.0.1:{}/shop", server.tls_port);
     let refuses = |sink: &str, says: &str| {
         let job = crawl(&site, SMALL, &[sink]);
-        let refused = job.run(PATIENCE).expect_code(1).says(&[says]);
+        let refused = job.run(TIMEOUT).expect_code(1).says(&[says]);
         assert!(!refused.stderr.contains("hunter") && !job.data().exists(), "{}", refused.story());
     };
     refuses(&format!("clickhouse://crawler:hunter3@127.0.0.1:{}", server.port), "login failed");
@@ -37,9 +37,9 @@ fn mistakes_are_reported_before_fetching_and_tls_works_needs_servers() {
     let file = job.dir().join("password");
     fs::write(&file, format!("\u{feff}{PASSWORD}\r\n")).unwrap();
     job.set("--ca-file", server.dir().join("cert.pem").display().to_string());
-    job.through(["env", &format!("CLICKHOUSE_PASSWORD_FILE={}", file.display())]).complete(PATIENCE);
-    job.through(["env", &format!("CLICKHOUSE_PASSWORD={PASSWORD}")]).complete(PATIENCE);
-    job.through(["env"]).run(PATIENCE).expect_code(1).says(&["login failed"]);
+    job.through(["env", &format!("CLICKHOUSE_PASSWORD_FILE={}", file.display())]).complete(TIMEOUT);
+    job.through(["env", &format!("CLICKHOUSE_PASSWORD={PASSWORD}")]).complete(TIMEOUT);
+    job.through(["env"]).run(TIMEOUT).expect_code(1).says(&["login failed"]);
     assert_eq!(SMALL.differences(&server, "shop"), [""; 0]);
     let row = server.query("SELECT name, tags, added, _job FROM shop.items_product WHERE number = 5");
     assert_eq!(row, "=Größe, \"L\"\t['new','new']\t2025-12-24 00:00:00\tcrawl");
@@ -52,14 +52,14 @@ fn mistakes_are_reported_before_fetching_and_tls_works_needs_servers() {
 fn a_crash_between_insert_and_offset_repeats_nothing_needs_servers() {
     let (server, site) = (ClickHouse::start(), Site::start());
     let mut job = crawl(&site, SMALL, &[&server.sink("shop?interval=1h")]);
-    job.set("--max-pages", "1").run(PATIENCE).expect_code(0);
+    job.set("--max-pages", "1").run(TIMEOUT).expect_code(0);
     // The pages are stored, and the insert of the items is still running when the next run starts.
     server.query("ALTER TABLE shop.items_product ADD COLUMN slow UInt8 MATERIALIZED sleepEachRow(0.13)");
     let process = job.unset("--max-pages").start();
     let inserts = "SELECT count() FROM system.processes WHERE match(query, '^INSERT.*dolomedes [0-9].*items') AND elapsed > 0.2";
     until("the items are being inserted", || server.query(inserts) == "1");
     process.kill();
-    job.complete(PATIENCE);
+    job.complete(TIMEOUT);
     assert_eq!(SMALL.differences(&server, "shop"), [""; 0]);
 }
 
@@ -70,7 +70,7 @@ fn a_rejected_row_is_set_aside_with_its_reason_needs_servers() {
         "_stream Int64, _sequence Int64, url String, valid UInt8 MATERIALIZED throwIf(url LIKE '%/7')";
     server.query(&format!("CREATE TABLE pages ({columns}) ENGINE = MergeTree() ORDER BY _sequence"));
     let job = crawl(&site, SMALL, &[&server.sink("default")]);
-    job.complete(PATIENCE).says(&["rejected/"]);
+    job.complete(TIMEOUT).says(&["rejected/"]);
     assert_eq!(
         SMALL.differences(&server, "default"),
         ["pages has 11 rows, 11 of them distinct; expected 12"]
@@ -87,14 +87,14 @@ fn a_full_spool_pauses_the_crawl_and_outlives_a_rule_reload_needs_servers() {
     let rules = job.dir().join("rules.yaml");
     fs::write(&rules, RULES).unwrap();
     job.unset("--rules-text").set("--rules", rules.display().to_string());
-    job.set("--max-pages", "1").run(PATIENCE).expect_code(0);
+    job.set("--max-pages", "1").run(TIMEOUT).expect_code(0);
 
     server.kill();
     job.unset("--max-pages").unset("--quiet").set("--spool-size", "64KiB").set("--concurrency", "4");
     let process = job.start();
     until("the progress line shows the lag", || process.stderr().contains("/shop lag "));
     process.signal("TERM");
-    process.wait(PATIENCE).expect_code(1).says(&["retrying", "parquet lag 0", "stay in the spool"]);
+    process.wait(TIMEOUT).expect_code(1).says(&["retrying", "parquet lag 0", "stay in the spool"]);
     assert!(job.records().len() < 300 && bytes_in(&job.data().join("spool")) >= 64 << 10);
 
     let process = job.start();
@@ -103,7 +103,7 @@ fn a_full_spool_pauses_the_crawl_and_outlives_a_rule_reload_needs_servers() {
     fs::write(&rules, changed).unwrap();
     until("the rules are reloaded", || process.stderr().contains("rules reloaded"));
     server.restart();
-    process.wait(PATIENCE).expect_code(0).says(&["has recovered"]);
+    process.wait(TIMEOUT).expect_code(0).says(&["has recovered"]);
     assert_eq!(shop.differences(&server, "shop"), [""; 0]);
     let filled = r"isNotNull(name) AS old, isNotNull(name__number), isNotNull(`a\`b\\ $1); --`)";
     assert_eq!(

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, process::Command};
 
 use dolomedes_tests::{
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     process::{Process, python_with},
     shop::{RULES, Shop},
     site::{Random, Site},
@@ -48,7 +48,7 @@ fn files_and_a_bucket_hold_each_record_once_after_20_kills_needs_python() {
         "AWS_ACCESS_KEY_ID=a",
         "AWS_SECRET_ACCESS_KEY=b",
     ]);
-    job.run(PATIENCE).expect_code(1).says(&["absent", "does not exist"]);
+    job.run(TIMEOUT).expect_code(1).says(&["absent", "does not exist"]);
     job.set("--sink", "s3://results/a b/c?interval=20ms").flag("--warc").set("--delay", shop.delay_for(8));
     job.add("--sink", "parquet?interval=20ms").add("--sink", "csv?interval=20ms");
 
@@ -76,12 +76,12 @@ fn files_and_a_bucket_hold_each_record_once_after_20_kills_needs_python() {
 fn standard_output_has_only_records() {
     let site = Site::start();
     let mut job = crawl(&site, Shop { pages: 5, items: 2 }, &["-"]);
-    let finished = job.run(PATIENCE).expect_code(0);
+    let finished = job.run(TIMEOUT).expect_code(0);
     let lines: Vec<Value> = finished.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let is_item: Vec<bool> = lines.iter().map(|line| line["rule"] == "product").collect();
     assert_eq!(is_item, [false, true, true].repeat(5));
-    assert_eq!(job.run(PATIENCE).expect_code(0).stdout, "");
-    let items = job.flag("--fresh").set("--sink", "stdout?only=items").run(PATIENCE).expect_code(0).stdout;
+    assert_eq!(job.run(TIMEOUT).expect_code(0).stdout, "");
+    let items = job.flag("--fresh").set("--sink", "stdout?only=items").run(TIMEOUT).expect_code(0).stdout;
     assert_eq!(items, fs::read_to_string(job.out().join("items.jsonl")).unwrap());
 }
 
@@ -90,8 +90,8 @@ fn a_closed_pipe_stops_the_crawl_and_it_can_resume() {
     let site = Site::start();
     let mut job = crawl(&site, Shop { pages: 200, items: 1 }, &["-"]);
     job.through(["bash", "-o", "pipefail", "-c", r#""$@" | head -n 1"#, "bash"]);
-    job.run(PATIENCE).expect_code(1).says(&["standard output", "resume"]);
-    job.through(["env"]).unset("--sink").complete(PATIENCE);
+    job.run(TIMEOUT).expect_code(1).says(&["standard output", "resume"]);
+    job.through(["env"]).unset("--sink").complete(TIMEOUT);
     assert_eq!(job.records().checked().len(), 200);
 }
 
@@ -99,10 +99,10 @@ fn a_closed_pipe_stops_the_crawl_and_it_can_resume() {
 fn new_columns_start_new_files_and_fresh_removes_only_the_crawls_own() {
     let site = Site::start();
     let mut job = crawl(&site, Shop { pages: 9, items: 1 }, &["csv", "parquet"]);
-    job.set("--max-pages", "3").run(PATIENCE).expect_code(0);
+    job.set("--max-pages", "3").run(TIMEOUT).expect_code(0);
     job.unset("--max-pages").set("--rules-text", format!("{RULES}      '=x': {{css: b}}\n"));
-    job.set("--sink", "csv").run(PATIENCE).expect_code(1).says(&["delivers to parquet", "parquet.offset"]);
-    job.add("--sink", "parquet").complete(PATIENCE);
+    job.set("--sink", "csv").run(TIMEOUT).expect_code(1).says(&["delivers to parquet", "parquet.offset"]);
+    job.add("--sink", "parquet").complete(TIMEOUT);
     let out = job.out();
     let csv = |name: &str| fs::read_to_string(out.join("csv").join(name)).unwrap_or_default();
     let lines = || {
@@ -116,7 +116,7 @@ fn new_columns_start_new_files_and_fresh_removes_only_the_crawls_own() {
     );
 
     fs::write(out.join("parquet/pages/mine.parquet"), "").unwrap();
-    job.flag("--fresh").complete(PATIENCE);
+    job.flag("--fresh").complete(TIMEOUT);
     assert_eq!(lines(), [10, 10, 0]);
     let files =
         ["pages", "items/product"].map(|dir| out.join("parquet").join(dir).read_dir().unwrap().count());
@@ -138,7 +138,7 @@ fn a_malformed_sink_is_refused_without_showing_its_password() {
         (&["clickhouse://127.0.0.1/db?password=hunter2"], "unknown parameter `password`"),
     ] {
         let job = crawl(&site, Shop { pages: 1, items: 0 }, sinks);
-        let refused = job.run(PATIENCE).expect_code(2).says(&[says]);
+        let refused = job.run(TIMEOUT).expect_code(2).says(&[says]);
         assert!(!refused.stderr.contains("hunter2") && !job.data().exists(), "{}", refused.story());
     }
 }

@@ -7,7 +7,7 @@ mod files;
 use std::path::Path;
 
 use dolomedes_tests::{
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     process::Job,
     shop::{OPTIONS, Shop},
     site::Site,
@@ -37,5 +37,5 @@ fn bytes_in(dir: &Path) -> u64 {
 
 #[track_caller]
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    eventually(what, PATIENCE, || holds().then_some(()).ok_or("not yet"));
+    eventually(what, TIMEOUT, || holds().then_some(()).ok_or("not yet"));
 }

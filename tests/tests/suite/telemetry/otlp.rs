@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::{Finished, Process, python_with};
 use dolomedes_tests::site::{Reply, Request, Site};
 use dolomedes_tests::wait::eventually;
@@ -39,7 +39,7 @@ impl Receiver {
 
     #[track_caller]
     fn wait_for(&self, wanted: impl Fn(&Value) -> bool) -> Value {
-        eventually("the receiver has a row", PATIENCE, || {
+        eventually("the receiver has a row", TIMEOUT, || {
             self.rows(&wanted).pop().ok_or_else(|| self.0.stderr())
         })
     }
@@ -47,7 +47,7 @@ impl Receiver {
     /// Waits until a trace has all kinds of span, and a parent for each but one root.
     #[track_caller]
     fn connected_trace(&self, id: &str) -> Vec<Value> {
-        eventually("the trace is connected", PATIENCE, || {
+        eventually("the trace is connected", TIMEOUT, || {
             let spans = self.rows(|row| row["trace"] == id && row["span"].is_string());
             let roots: Vec<_> =
                 spans.iter().filter(|span| spans.iter().all(|other| other["id"] != span["parent"])).collect();
@@ -82,7 +82,7 @@ fn distinct<'a>(rows: &'a [Value], key: &str) -> BTreeSet<&'a str> {
 
 fn run_traced(mut command: Command) -> Finished {
     command.env("TRACEPARENT", format!("00-{CALLER_TRACE}-{CALLER_SPAN}-01"));
-    Process::start(command).wait(PATIENCE).expect_code(0)
+    Process::start(command).wait(TIMEOUT).expect_code(0)
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn a_url_retried_on_another_node_has_one_connected_trace_needs_python() {
     cluster.restart(first);
     let lab = crate::jobs::Lab { cluster, site, dir: tempfile::tempdir().unwrap() };
     let out = lab.dir.path().join("out");
-    eventually("the job is exported", PATIENCE, || {
+    eventually("the job is exported", TIMEOUT, || {
         let ended = lab.job(&["export", "flaky", "--out", out.to_str().unwrap()]);
         if ended.code == Some(0) { Ok(()) } else { Err(ended.story()) }
     });
@@ -163,7 +163,7 @@ fn a_crawl_exports_all_signals_and_whole_sampled_traces_needs_python() {
                 "DOLOMEDES_LOG=dolomedes::telemetry=debug",
             ],
         );
-        job.flag("--send-traceparent").complete(PATIENCE);
+        job.flag("--send-traceparent").complete(TIMEOUT);
         let records = job.records();
         let sampled: Vec<_> = records.all.iter().filter(|record| record.title().ends_with("-01")).collect();
         assert!((1..PAGES * 2 / 3).contains(&sampled.len()), "{} sampled", sampled.len());
@@ -197,7 +197,7 @@ fn a_crawl_does_not_wait_for_a_hung_collector_and_sites_get_no_context() {
                 "OTEL_BSP_MAX_QUEUE_SIZE=8",
             ],
         );
-        job.complete(PATIENCE).says(&["did not answer in time"]);
+        job.complete(TIMEOUT).says(&["did not answer in time"]);
         assert_eq!(job.records().all.iter().filter(|record| record.title() == "none").count(), PAGES);
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::Process;
 use dolomedes_tests::site::{Reply, Request, Site};
 use dolomedes_tests::wait::eventually;
@@ -18,7 +18,7 @@ use crate::jobs::Lab;
 
 fn get(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
@@ -27,7 +27,7 @@ fn get(address: &str, path: &str) -> String {
 
 /// The address that follows `prefix` in a process's log.
 fn logged_address(process: &Process, prefix: &str) -> String {
-    eventually("an address is logged", PATIENCE, || {
+    eventually("an address is logged", TIMEOUT, || {
         let log = process.stderr();
         let address = log.split_once(prefix).and_then(|(_, rest)| rest.split_once(['/', '\n']));
         address.map(|(address, _)| address.to_owned()).ok_or(log.clone())
@@ -70,7 +70,7 @@ impl Prometheus {
     #[track_caller]
     fn wait_until(&self, query: &str, accept: impl Fn(&[f64]) -> bool) {
         let encoded: String = url::form_urlencoded::byte_serialize(query.as_bytes()).collect();
-        eventually(query, PATIENCE, || {
+        eventually(query, TIMEOUT, || {
             let text = get(&self.address, &format!("/api/v1/query?query={encoded}"));
             let reply: Value = serde_json::from_str(&text).unwrap_or_default();
             let Some(series) = reply["data"]["result"].as_array() else { return Err(text) };
@@ -173,7 +173,7 @@ fn prometheus_follows_a_crawl_and_alerts_when_two_nodes_die_needs_servers() {
         "peer is back",
         "quorum restored",
     ];
-    let log = eventually("the events are in the default log", PATIENCE, || {
+    let log = eventually("the events are in the default log", TIMEOUT, || {
         let log = lab.cluster.process(0).stderr();
         if events.iter().all(|event| log.contains(event)) { Ok(log) } else { Err(log) }
     });

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::Job;
 use dolomedes_tests::site::Site;
 use dolomedes_tests::wait::eventually;
@@ -90,7 +90,7 @@ fn https_accepts_a_token_under_any_name_and_follows_a_renewal() {
     };
     assert_eq!(get(first).unwrap().status, 200);
     let renewed = issue(&cert, &key);
-    assert_eq!(eventually("the new certificate", PATIENCE, || get(renewed.clone())).status, 200);
+    assert_eq!(eventually("the new certificate", TIMEOUT, || get(renewed.clone())).status, 200);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn bad_options_are_refused_before_anything_is_written() {
     ] {
         let [cert, key] = [cert, key].map(|name| dir.join(name).display().to_string());
         job.set("--http-listen", listen).set("--http-cert", cert).set("--http-key", key);
-        job.run(PATIENCE).expect_code(code).says(&[text]);
+        job.run(TIMEOUT).expect_code(code).says(&[text]);
         assert!(!job.data().exists());
     }
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::{Job, Process, python_with};
 use dolomedes_tests::site::{Reply, Request, Site};
 use dolomedes_tests::wait::eventually;
@@ -68,13 +68,13 @@ fn a_crawl_can_be_paused_resumed_and_redriven() {
     assert_eq!(paused["dead_letters"][0]["url"], site.url("flaky.test", "/flaky"));
     assert_eq!(act("redrive")["redriven"], 1);
     act("resume");
-    eventually("the third attempt", PATIENCE, || match site.log().hits("flaky.test", "/flaky") {
+    eventually("the third attempt", TIMEOUT, || match site.log().hits("flaky.test", "/flaky") {
         3 => Ok(()),
         hits => Err(hits),
     });
     act("pause");
     crawl.signal("TERM");
-    crawl.wait(PATIENCE).expect_code(143);
+    crawl.wait(TIMEOUT).expect_code(143);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_browser_follows_a_job_through_a_leader_kill_needs_python_needs_servers() {
     for (request, victim) in
         [("kill the leader", leader), ("kill a second node", second), ("kill the last node", viewed)]
     {
-        eventually(request, PATIENCE * 2, || {
+        eventually(request, TIMEOUT * 2, || {
             if browser.stdout().contains(request) || !browser.is_running() {
                 Ok(())
             } else {
@@ -122,11 +122,11 @@ fn a_browser_follows_a_job_through_a_leader_kill_needs_python_needs_servers() {
             let shown = cluster.command(&["job", "show", "shop", "--json"]).expect_code(0);
             let group = serde_json::from_str::<Value>(&shown.stdout).unwrap()["group"].as_u64().unwrap();
             let transfer = ["cluster", "transfer", &group.to_string(), &cluster.nodes[leader].address];
-            eventually("the victim leads the job's group", PATIENCE, || {
+            eventually("the victim leads the job's group", TIMEOUT, || {
                 if cluster.leader(group) == leader { Ok(()) } else { Err(cluster.command(&transfer).story()) }
             });
         }
         cluster.kill(victim);
     }
-    browser.wait(PATIENCE).expect_code(0);
+    browser.wait(TIMEOUT).expect_code(0);
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::{Process, binary, run};
 use serde_json::Value;
 
@@ -62,7 +62,7 @@ fn the_cluster_comes_from_the_environment_and_nodes_are_named_by_address() {
     ] {
         let mut command = Command::new(binary());
         command.env("DOLOMEDES_TO", variable).arg("cluster").args(args).arg("--insecure");
-        let ended = Process::start(command).wait(PATIENCE).expect_code(code);
+        let ended = Process::start(command).wait(TIMEOUT).expect_code(code);
         assert!(ended.stdout.contains(text) || ended.stderr.contains(text), "{}", ended.story());
     }
 }

@@ -7,7 +7,7 @@ mod health;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use dolomedes_tests::cluster::{Cluster, PATIENCE};
+use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::Process;
 use dolomedes_tests::wait::eventually;
 use serde_json::Value;
@@ -42,7 +42,7 @@ struct Response {
 
 impl Endpoint {
     fn of(process: &Process) -> Self {
-        eventually("the address is printed", PATIENCE, || {
+        eventually("the address is printed", TIMEOUT, || {
             let stderr = process.stderr();
             let url = stderr.lines().find_map(|line| line.strip_prefix("dashboard and metrics at "));
             let address = url.and_then(|url| url.split_once("://")?.1.strip_suffix('/'));
@@ -52,7 +52,7 @@ impl Endpoint {
 
     fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(&self.0).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream
     }
 
@@ -63,7 +63,7 @@ impl Endpoint {
 
     #[track_caller]
     fn expect_readiness(&self, status: u16, summary: &str) {
-        eventually(summary, PATIENCE, || match self.send("GET /readyz", &[LOCAL]) {
+        eventually(summary, TIMEOUT, || match self.send("GET /readyz", &[LOCAL]) {
             response if response.status == status && response.body.starts_with(summary) => Ok(()),
             response => Err(response),
         });
@@ -72,7 +72,7 @@ impl Endpoint {
     /// Waits until the API's answer satisfies `wanted`.
     #[track_caller]
     fn poll(&self, request: &str, headers: &[&str], wanted: impl Fn(&Value) -> bool) -> Value {
-        eventually(request, PATIENCE, || {
+        eventually(request, TIMEOUT, || {
             let response = self.send(request, &[&[LOCAL, SCRIPTED], headers].concat());
             let json = serde_json::from_str(&response.body).unwrap();
             if response.status == 200 && wanted(&json) { Ok(json) } else { Err(response) }

@@ -10,9 +10,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use dolomedes::{crawl::WindowLimits, politeness::PaceRules};
+use dolomedes::{crawl::SchedulerLimits, politeness::PolitenessRules};
 use dolomedes_raft::{
-    command::{Command, QueueConfig, QueueId, QueueState, RecallFrom, Reply},
+    command::{Command, QueueConfig, QueueId, QueueState, Reply, RequeueFrom},
     machine::read::QueueInfo,
 };
 use tokio::{
@@ -55,7 +55,7 @@ const RETENTION_MS: u64 = 24 * 3_600_000;
 struct Crawl {
     world: Arc<World>,
     queue: QueueId,
-    limits: WindowLimits,
+    limits: SchedulerLimits,
     environment: Mutex<Environment>,
     /// The incarnations that have no work.
     idle_nodes: Mutex<BTreeSet<u64>>,
@@ -76,16 +76,16 @@ impl Crawl {
     async fn create(client: &mut Client) -> Result<Self, Violation> {
         let rng = &mut client.rng;
         let delay_ms = rng.choice([0, 100, 500]).unwrap_or_default();
-        let limits = WindowLimits {
+        let limits = SchedulerLimits {
             concurrency: rng.usize(1..=8),
             robots: true,
             max_crawl_delay_ms: 60 * SECOND_MS,
-            pace: PaceRules {
+            pace: PolitenessRules {
                 delay_ms,
                 per_host: rng.u32(1..=3),
                 breaker_failures: MAX_ATTEMPTS,
                 breaker_min_ms: 10 * SECOND_MS,
-                ..PaceRules::default()
+                ..PolitenessRules::default()
             },
             give_up_probes: PROBES,
             give_up_robots: MAX_ATTEMPTS,
@@ -188,7 +188,7 @@ impl Crawl {
 
     /// Requeues the pages whose records were lost with a node.
     async fn requeue(&self, client: &mut Client, node: u64) -> Result<(), Violation> {
-        let (worker, mut next) = (WORKERS + node, Some(RecallFrom::default()));
+        let (worker, mut next) = (WORKERS + node, Some(RequeueFrom::default()));
         // Fence out the node first, so that its completions in flight are rejected.
         match client.submit_with_retries(&Command::Attach { node: worker }).await {
             Some(Reply::Attached(attached)) if attached.judged_upto == 0 => return Ok(()),

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes::crawl::{Window, WindowLimits};
+use dolomedes::crawl::{HostScheduler, SchedulerLimits};
 use dolomedes_raft::{
     command::{Command, QueueState, Reply},
     machine::read::QueueInfo,
@@ -217,7 +217,7 @@ impl Node {
         };
         Ok(self.context(|context| {
             context.environment.trace.push((context.at, format!("starts on node {}", self.number)));
-            let scheduler = Window::new(WindowLimits { worker, ..self.crawl.limits.clone() });
+            let scheduler = HostScheduler::new(SchedulerLimits { worker, ..self.crawl.limits.clone() });
             Some(Crawler::new(context, queue, &attached, scheduler))
         }))
     }

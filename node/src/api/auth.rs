@@ -1,0 +1,366 @@
+//! Who may call the API of a secure cluster: nodes, by the certificate of their connection, and whoever has an access token.
+//! Everything that is not named here as open is closed. Tokens are asked for at the leader of group 0 and remembered for a
+//! second, so that revoking takes effect at once and calls cost no second one.
+
+use std::{
+    collections::HashMap,
+    future::Future,
+    mem,
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use dolomedes_netproto::{
+    peer::{Member, PeerConnection, identity::Fingerprint},
+    wire::{CALLING_NODE, Token, TokenKind},
+};
+use dolomedes_raft::{
+    cluster::{ClusterNode, META},
+    command,
+};
+use tokio::{sync::Semaphore, time::Instant};
+use tonic::Status;
+
+use super::{LEADER_TIMEOUT, Role, failed};
+
+/// What anybody may call: what tells nothing, and what asks for credentials of its own. A name that ends with a slash is a
+/// whole service.
+const OPEN: [&str; 5] = [
+    "/grpc.health.v1.Health/",
+    "/grpc.reflection.v1.ServerReflection/",
+    "/grpc.reflection.v1alpha.ServerReflection/",
+    "/dolomedes.peer.v1.Peer/",
+    "/dolomedes.v1.Cluster/Enrol",
+];
+/// How long a token is good without asking for it again.
+const FRESH: Duration = Duration::from_secs(1);
+/// How long a call waits to hear whether a token is good still that was a moment ago; the next one goes by what is heard then.
+const KNOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long it is good if nobody can be asked: about as long as it takes to notice that group 0 has no majority.
+const STALE: Duration = Duration::from_secs(60);
+/// Tokens that are remembered: as many as there can be.
+const MAX_KNOWN: usize = dolomedes_raft::machine::limits::TOKENS as usize;
+/// Questions about unknown tokens that are under way at once; others wait for their turn. As many may be about known ones.
+const MAX_FORWARDED_REQUESTS: usize = 16;
+
+/// See the module.
+pub(super) struct Authenticator {
+    node: Arc<ClusterNode>,
+    ca: Fingerprint,
+    known: Mutex<HashMap<[u8; 32], Known>>,
+    questions: Semaphore,
+    confirmations: Arc<Semaphore>,
+}
+
+#[derive(Clone, Copy)]
+struct Known {
+    role: Role,
+    confirmed: Instant,
+    /// When somebody began to ask for it last …
+    asked: Instant,
+    /// … and whether there is no answer yet: one question at a time is enough.
+    asking: bool,
+}
+
+/// See [`Authenticator::look`].
+#[derive(PartialEq, Eq)]
+enum TokenLookup {
+    JustNow(Role),
+    Before(Role),
+    Never,
+}
+
+/// What a call says of who makes it.
+struct Caller {
+    path: String,
+    authorization: Option<String>,
+    node: Option<String>,
+    connection: Option<PeerConnection>,
+}
+
+impl Authenticator {
+    pub(super) fn new(node: Arc<ClusterNode>, ca: Fingerprint) -> Self {
+        Self {
+            node,
+            ca,
+            known: Mutex::default(),
+            questions: Semaphore::new(MAX_FORWARDED_REQUESTS),
+            confirmations: Arc::new(Semaphore::new(MAX_FORWARDED_REQUESTS)),
+        }
+    }
+
+    /// Authenticates and authorizes a call. Returns the caller's role, unless the path is open.
+    async fn admit(self: &Arc<Self>, caller: Caller) -> Result<Option<Role>, Status> {
+        if is_open(&caller.path) {
+            return Ok(None);
+        }
+        if let Some(node) = &caller.node {
+            return self.admit_node(node, caller.connection.as_ref()).map(|()| Some(Role::Admin));
+        }
+        let authorization = caller.authorization.ok_or_else(|| {
+            Status::unauthenticated(
+                "this call needs an access token (`authorization: Bearer …`); `dolomedes cluster token create` makes one",
+            )
+        })?;
+        let role = self.admit_token(&token(&authorization, &self.ca)?).await?;
+        let required = Role::required_for(&caller.path);
+        if role < required {
+            return Err(Status::permission_denied(format!(
+                "this call needs the {0} role, but the token has the {1} role; an administrator can create one with \
+                 `dolomedes cluster token create --role {0}`",
+                required.name(),
+                role.name()
+            )));
+        }
+        Ok(Some(role))
+    }
+
+    fn admit_node(&self, node: &str, connection: Option<&PeerConnection>) -> Result<(), Status> {
+        let number = node.parse().map_err(|_| Status::unauthenticated("the node's number is none"))?;
+        let connection =
+            connection.ok_or_else(|| Status::unauthenticated("this server does not know its connections"))?;
+        let member = Member { cluster: self.node.cluster(), node: number };
+        connection.is_of(member).map_err(Status::unauthenticated)?;
+        // It may pass on what somebody else asked, whom another member can help.
+        self.node.admits(number).map_err(Status::unavailable)
+    }
+
+    async fn admit_token(self: &Arc<Self>, token: &Token) -> Result<Role, Status> {
+        let hash = token.hash();
+        match self.look(hash) {
+            TokenLookup::JustNow(role) => return Ok(role),
+            TokenLookup::Before(role) => return self.confirm(hash, role).await,
+            TokenLookup::Never => {}
+        }
+        // In turn: strings that are no tokens must not keep the leader busy.
+        let turn = tokio::time::timeout(LEADER_TIMEOUT, self.questions.acquire()).await;
+        let _turn = turn.map_err(|_| {
+            Status::resource_exhausted("too many unknown tokens are being looked for; try again")
+        })?;
+        // Somebody may have asked for it meanwhile.
+        if let TokenLookup::JustNow(role) = self.look(hash) {
+            return Ok(role);
+        }
+        self.judge(hash, false).await
+    }
+
+    /// Asks again for a token that was good a moment ago, and so is until something else is heard.
+    async fn confirm(self: &Arc<Self>, hash: [u8; 32], role: Role) -> Result<Role, Status> {
+        let Ok(turn) = self.confirmations.clone().try_acquire_owned() else { return Ok(role) };
+        self.known().entry(hash).and_modify(|known| known.asking = true);
+        let gate = self.clone();
+        let asking = tokio::spawn(async move {
+            let judged = gate.judge(hash, true).await;
+            gate.known().entry(hash).and_modify(|known| known.asking = false);
+            drop(turn);
+            judged
+        });
+        match tokio::time::timeout(KNOWN_TIMEOUT, asking).await {
+            Ok(Ok(Err(status))) if status.code() == tonic::Code::Unauthenticated => Err(status),
+            Ok(Ok(Ok(current))) => Ok(current),
+            // Nobody could be asked, or nobody has answered yet.
+            _ => Ok(role),
+        }
+    }
+
+    /// Asks for a token, and notes what is heard. One that was `known` may have been refused meanwhile, which is newer.
+    async fn judge(&self, hash: [u8; 32], known: bool) -> Result<Role, Status> {
+        if let Some(role) = self.ask(hash).await? {
+            if !known || self.known().contains_key(&hash) {
+                self.note(hash, role);
+            }
+            return Ok(role);
+        }
+        self.known().remove(&hash);
+        Err(refused())
+    }
+
+    /// When a token was heard to be good. Who is told that it was before is the only one to ask for as long as an answer is fresh.
+    fn look(&self, hash: [u8; 32]) -> TokenLookup {
+        let now = Instant::now();
+        let mut known = self.known();
+        let Some(found) = known.get_mut(&hash).filter(|found| now - found.confirmed < STALE) else {
+            return TokenLookup::Never;
+        };
+        if found.asking || now - found.asked < FRESH {
+            return TokenLookup::JustNow(found.role);
+        }
+        found.asked = now;
+        TokenLookup::Before(found.role)
+    }
+
+    /// The role of the token, if it is a valid access token.
+    async fn ask(&self, hash: [u8; 32]) -> Result<Option<Role>, Status> {
+        tokio::time::timeout(LEADER_TIMEOUT, self.node.known_leader(META))
+            .await
+            .map_err(|_| Status::unavailable("group 0, which knows the tokens, has no leader at present"))?;
+        let lookups = Role::ALL.map(|role| self.node.token(role.key(hash)));
+        let found =
+            futures_util::future::try_join_all(lookups).await.map_err(|error| match failed(error) {
+                // Nothing was changed: it may be asked again.
+                status if status.code() == tonic::Code::Unknown => Status::unavailable(status.message()),
+                status => status,
+            })?;
+        let access = found.into_iter().flatten().find(|found| found.kind == command::TokenKind::Access);
+        Ok(access.map(|found| Role::of_key(found.hash)))
+    }
+
+    fn note(&self, hash: [u8; 32], role: Role) {
+        let now = Instant::now();
+        let mut known = self.known();
+        if known.len() >= MAX_KNOWN {
+            known.retain(|_, known| now - known.confirmed < FRESH);
+        }
+        if known.len() < MAX_KNOWN {
+            known.insert(hash, Known { role, confirmed: now, asked: now, asking: false });
+        }
+    }
+
+    fn known(&self) -> MutexGuard<'_, HashMap<[u8; 32], Known>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn is_open(path: &str) -> bool {
+    OPEN.iter().any(|open| if open.ends_with('/') { path.starts_with(open) } else { path == *open })
+}
+
+fn refused() -> Status {
+    Status::unauthenticated("the access token is not known: it was revoked or has expired; make a new one")
+}
+
+/// The access token of this cluster in a header.
+fn token(authorization: &str, ca: &Fingerprint) -> Result<Token, Status> {
+    let (scheme, text) = authorization.split_once(' ').unwrap_or((authorization, ""));
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return Err(Status::unauthenticated("`authorization` has to be `Bearer` and an access token"));
+    }
+    let token: Token = text
+        .parse()
+        .map_err(|error: dolomedes_netproto::wire::TokenError| Status::unauthenticated(error.to_string()))?;
+    if token.kind() != TokenKind::Access {
+        return Err(Status::unauthenticated("this is a join token; calls need an access token"));
+    }
+    if token.ca() != ca {
+        return Err(Status::unauthenticated("the access token is of another cluster"));
+    }
+    Ok(token)
+}
+
+/// Puts the gate in front of all services.
+#[derive(Clone)]
+pub(super) struct AuthLayer(pub(super) Arc<Authenticator>);
+
+impl<S> tower::Layer<S> for AuthLayer {
+    type Service = AuthService<S>;
+
+    fn layer(&self, inner: S) -> AuthService<S> {
+        AuthService { inner, gate: self.0.clone() }
+    }
+}
+
+/// A service behind the gate.
+#[derive(Clone)]
+pub(super) struct AuthService<S> {
+    inner: S,
+    gate: Arc<Authenticator>,
+}
+
+impl<S, B, R> tower::Service<http::Request<B>> for AuthService<S>
+where
+    S: tower::Service<http::Request<B>, Response = http::Response<R>> + Clone + Send + 'static,
+    S::Future: Send,
+    B: Send + 'static,
+    R: Default,
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = Pin<Box<dyn Future<Output = Result<S::Response, S::Error>> + Send>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
+        let header = |name: &str| {
+            // What is not ASCII is no token and no number.
+            request.headers().get(name).map(|value| value.to_str().unwrap_or_default().to_owned())
+        };
+        let caller = Caller {
+            path: request.uri().path().to_owned(),
+            authorization: header("authorization"),
+            node: header(CALLING_NODE),
+            connection: request.extensions().get::<PeerConnection>().cloned(),
+        };
+        let gate = self.gate.clone();
+        // The one that was found ready has to be used.
+        let next = self.inner.clone();
+        let mut inner = mem::replace(&mut self.inner, next);
+        Box::pin(async move {
+            match gate.admit(caller).await {
+                Ok(role) => {
+                    if let Some(role) = role {
+                        request.extensions_mut().insert(role);
+                    }
+                    inner.call(request).await
+                }
+                Err(status) => Ok(status.into_http()),
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_not_named_as_open_is_closed() {
+        for open in [
+            "/grpc.health.v1.Health/Check",
+            "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+            "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+            "/dolomedes.peer.v1.Peer/Call",
+            "/dolomedes.v1.Cluster/Enrol",
+        ] {
+            assert!(is_open(open), "{open}");
+        }
+        for closed in [
+            "",
+            "/",
+            "/dolomedes.v1.Cluster/EnrolAll",
+            "/dolomedes.v1.Cluster/Status",
+            "/dolomedes.v1.Queues/Put",
+            "//grpc.health.v1.Health/Check",
+            "/grpc.health.v1.HealthMore/Check",
+        ] {
+            assert!(!is_open(closed), "{closed}");
+        }
+    }
+
+    #[test]
+    fn only_access_tokens_of_the_cluster_pass() {
+        let access = Token::draw(TokenKind::Access, [7; 32]).unwrap();
+        let join = Token::draw(TokenKind::Join, [7; 32]).unwrap().reveal();
+        let foreign = Token::draw(TokenKind::Access, [8; 32]).unwrap().reveal();
+        let text = access.reveal();
+        for scheme in ["Bearer", "bearer", "BEARER"] {
+            assert_eq!(token(&format!("{scheme} {text}"), &[7; 32]).unwrap(), access);
+        }
+        for (header, says) in [
+            (text.clone(), "`Bearer`"),
+            (format!("Basic {text}"), "`Bearer`"),
+            (String::new(), "`Bearer`"),
+            ("Bearer".to_owned(), "begins with"),
+            (format!("Bearer {}", &text[..50]), "damaged"),
+            (format!("Bearer {join}"), "join token"),
+            (format!("Bearer {foreign}"), "another cluster"),
+        ] {
+            let status = token(&header, &[7; 32]).unwrap_err();
+            assert_eq!(status.code(), tonic::Code::Unauthenticated);
+            assert!(status.message().contains(says) && !status.message().contains(&text), "{status:?}");
+        }
+    }
+}

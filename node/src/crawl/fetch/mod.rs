@@ -1,0 +1,13 @@
+//! Stage 2: sends requests and classifies the responses.
+
+pub(super) mod cause;
+pub(super) mod classify;
+pub(super) mod credentials;
+pub(super) mod hsts;
+pub(super) mod large_sitemaps;
+pub(super) mod preflight;
+pub(super) mod redirect;
+pub(super) mod request;
+pub(super) mod revisit;
+pub(super) mod sender;
+pub(super) mod visit;

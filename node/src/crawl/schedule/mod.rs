@@ -1,0 +1,10 @@
+//! Stage 1: decides which hosts to lease and which request may start next. Pure cores.
+
+pub(super) mod concurrency;
+pub(super) mod host;
+pub(super) mod host_state;
+pub(super) mod scheduler;
+pub(super) mod share;
+#[cfg(test)]
+mod tests;
+pub(super) mod weight;

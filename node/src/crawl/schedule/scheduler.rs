@@ -1,0 +1,527 @@
+//! The crawl's local window on the frontier: which leased host may start its next request now, when more work should be
+//! claimed, what has to be renewed or given back. A core: `now` is handed in (milliseconds of a monotonic clock),
+//! requests to make come out of `poll_start`. It knows hosts, leases and pace, not HTTP.
+//!
+//! Drain after each `handle_*`: [`HostScheduler::poll_return`], [`HostScheduler::poll_start`], then [`HostScheduler::claim_plan`] and
+//! [`HostScheduler::next_timeout`].
+
+mod feedback;
+mod groups;
+mod leases;
+mod steps;
+
+use std::{
+    collections::{BTreeSet, HashMap, VecDeque},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use dolomedes_raft::command::LeaseRef;
+
+pub(crate) use self::feedback::Feedback;
+use self::groups::{GroupEvent, Groups};
+pub use self::steps::{ClaimPlan, HostId, LeaseUpdate, LeasedTask, Returned, Start};
+use super::{
+    concurrency::ConcurrencyLimit,
+    host::{Host, MAX_LOCAL_HOLD_MS, Robots},
+    share::Share,
+    weight::{HealthSignal, WeightChange},
+};
+use crate::{
+    crawl::task::TaskKind,
+    politeness::{BreakerState, FetchResult, HostThrottle, PolitenessRules, RejectionRules},
+    robots::RobotsVerdict,
+};
+
+/// Leases last so long unless told otherwise; renewed at half.
+pub const LEASE_TTL_MS: u64 = 60_000;
+/// No request is started under a lease with less than this left.
+const LEASE_MARGIN_MS: u64 = 5_000;
+/// A host that could be used so soon is kept although its messages here are used up, while there are more.
+const DRY_TIMEOUT_MS: u64 = 100;
+
+/// What bounds the window.
+#[derive(Clone, Debug)]
+pub struct SchedulerLimits {
+    /// Requests at once at most; fewer while node or network do not bear so many.
+    pub concurrency: usize,
+    /// Whether robots.txt is to be fetched and obeyed.
+    pub robots: bool,
+    /// Longest crawl delay that is obeyed, in milliseconds.
+    pub max_crawl_delay_ms: u64,
+    /// How hosts are paced.
+    pub pace: PolitenessRules,
+    /// After so many failed probes a host is given up: its URLs are settled without requests while its breaker is open.
+    pub give_up_probes: u32,
+    /// After so many failed attempts in a row to reach its robots.txt, likewise.
+    pub give_up_robots: u32,
+    /// A URL that was leased at so many crashes is settled without a request: it may be what crashes the crawler.
+    pub max_lost: u32,
+    /// How long leases last, in milliseconds; renewed at half. So long a crashed crawler keeps others from its hosts.
+    pub lease_ms: u64,
+    /// Where others put and work, too: how often to look for work while there is none, in milliseconds.
+    pub poll_ms: Option<u64>,
+    /// This crawler's number, by which the next owner of a host knows whom it turned away.
+    pub worker: u64,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct HostScheduler {
+    limits: SchedulerLimits,
+    hosts: HashMap<HostId, Host>,
+    by_key: HashMap<Bytes, HostId>,
+    /// Hosts with work and a free slot, by the time of their next request; the middle number rotates equals.
+    due: BTreeSet<(u64, u64, HostId)>,
+    turns: HashMap<HostId, u64>,
+    next_turn: u64,
+    next_id: HostId,
+    in_flight: usize,
+    /// Hosts whose messages are to be given back.
+    leaving: Vec<HostId>,
+    /// The frontier may have something that is not here yet.
+    claim_at: Option<u64>,
+    claiming: bool,
+    /// Leases that the running claim asks more for.
+    asked_more: Vec<LeaseRef>,
+    /// Whether the running claim asks for further hosts.
+    asked_keys: bool,
+    /// Hosts that it has brought so far, to stay.
+    brought: usize,
+    /// It has brought hosts that turned this crawler away before, and nobody else: they go back, to the others.
+    passed_on: bool,
+    /// Hosts that went back so, the last first, until they come again.
+    passed_on_before: VecDeque<Bytes>,
+    stopping: bool,
+    /// What node and network bear.
+    limit: ConcurrencyLimit,
+    /// Which hosts fall to this crawler, where others work, too.
+    share: Option<Share>,
+    news: Option<WeightChange>,
+    /// Present if hosts share politeness limits.
+    groups: Option<Groups>,
+    run: u64,
+    rejection_rules: RejectionRules,
+}
+
+impl HostScheduler {
+    /// An empty window that wants to claim.
+    pub fn new(limits: SchedulerLimits) -> Self {
+        Self {
+            hosts: HashMap::new(),
+            by_key: HashMap::new(),
+            due: BTreeSet::new(),
+            turns: HashMap::new(),
+            next_turn: 0,
+            next_id: 1,
+            in_flight: 0,
+            leaving: Vec::new(),
+            claim_at: Some(0),
+            claiming: false,
+            asked_more: Vec::new(),
+            asked_keys: false,
+            brought: 0,
+            passed_on: false,
+            passed_on_before: VecDeque::new(),
+            stopping: false,
+            limit: ConcurrencyLimit::new(limits.concurrency),
+            share: limits.poll_ms.map(Share::new),
+            news: None,
+            groups: None,
+            run: 0,
+            rejection_rules: RejectionRules::default(),
+            limits,
+        }
+    }
+
+    /// Numbers the run of an embedded crawl, from 1. Hosts that another run gave up get a new chance.
+    pub(crate) fn set_run(&mut self, run: u64) {
+        self.run = run;
+    }
+
+    /// The URL that is next in a host's queue.
+    pub(crate) fn next_work(&self, id: HostId) -> Option<&LeasedTask> {
+        self.hosts.get(&id)?.queue.front()
+    }
+
+    /// How long the leases are that it asks for, in milliseconds.
+    pub fn lease_ms(&self) -> u64 {
+        self.limits.lease_ms
+    }
+
+    /// Requests running.
+    pub fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+
+    /// Requests that may run at once now.
+    pub fn slots(&self) -> usize {
+        let part =
+            |share: &Share| usize::try_from(share.part_of(self.limits.concurrency as u64)).unwrap_or(1);
+        self.share.as_ref().map_or(usize::MAX, part).clamp(1, self.limit.now())
+    }
+
+    /// How much of its share this crawler takes, in hundredths.
+    pub fn weight(&self) -> u32 {
+        self.share.as_ref().map_or(100, Share::weight)
+    }
+
+    /// What has become of the weight since the last call.
+    pub fn take_change(&mut self) -> Option<WeightChange> {
+        self.news.take()
+    }
+
+    /// The former name of [`Self::take_change`].
+    #[deprecated(note = "renamed to `take_change`")]
+    pub fn take_news(&mut self) -> Option<WeightChange> {
+        self.take_change()
+    }
+
+    /// Hosts held.
+    pub fn hosts(&self) -> usize {
+        self.hosts.len()
+    }
+
+    /// Whether nothing is held and nothing runs.
+    pub fn is_empty(&self) -> bool {
+        self.hosts.is_empty() && self.in_flight == 0
+    }
+
+    /// Whether no message is held, waiting or in work, and no robots.txt on its way.
+    pub fn holds_nothing(&self) -> bool {
+        self.hosts.values().all(|host| host.queue.is_empty() && host.in_flight == 0)
+    }
+
+    fn crawl_delay(&self, verdict: &RobotsVerdict) -> u64 {
+        let asked =
+            verdict.crawl_delay().map_or(0, |delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+        asked.min(self.limits.max_crawl_delay_ms)
+    }
+
+    fn forget(&mut self, id: HostId, now: u64) {
+        if let Some(host) = self.hosts.remove(&id) {
+            self.update_group(id, GroupEvent::Left(host.pace.in_flight()), now);
+            if let Some(at) = host.due_at {
+                self.due.remove(&(at, self.turns.get(&id).copied().unwrap_or(0), id));
+            }
+            if self.by_key.get(&host.lease.key) == Some(&id) {
+                self.by_key.remove(&host.lease.key);
+            }
+        }
+        self.turns.remove(&id);
+    }
+
+    /// Puts a host where it belongs among those that are due, or off the list.
+    fn reschedule(&mut self, id: HostId, now: u64) {
+        let Some(host) = self.hosts.get_mut(&id) else { return };
+        if let Some(at) = host.due_at.take() {
+            self.due.remove(&(at, self.turns.get(&id).copied().unwrap_or(0), id));
+        }
+        if host.queue.is_empty() {
+            return;
+        }
+        if self.stopping || host.leaving {
+            return self.leaving.push(id);
+        }
+        if matches!(host.robots, Robots::Fetching(_)) {
+            return;
+        }
+        let given_up = host.given_up(&self.limits, now).is_some();
+        let mut at = if given_up {
+            now
+        } else if host.needs_probe() && host.in_flight > 0 {
+            return;
+        } else {
+            match host.pace.next_at(now) {
+                Some(at) => at.max(host.robots_retry_at(now)),
+                None => return,
+            }
+        };
+        if at > now + MAX_LOCAL_HOLD_MS {
+            return self.leaving.push(id);
+        }
+        if let Some(groups) = self.groups.as_ref().filter(|_| !given_up) {
+            let Some(free_at) = groups.next_at(id, now) else { return };
+            at = at.max(free_at);
+        }
+        host.due_at = Some(at);
+        let turn = self.next_turn;
+        self.next_turn += 1;
+        self.turns.insert(id, turn);
+        self.due.insert((at, turn, id));
+    }
+
+    /// The next request to make, if one may be made now.
+    pub fn poll_start(&mut self, now: u64) -> Option<Start> {
+        let slots = self.slots();
+        loop {
+            let &(at, turn, id) = self.due.first()?;
+            if at > now || self.stopping {
+                return None;
+            }
+            if self.in_flight >= slots {
+                self.limit.on_reached();
+                return None;
+            }
+            self.due.remove(&(at, turn, id));
+            let Some(host) = self.hosts.get_mut(&id) else { continue };
+            host.due_at = None;
+            if host.lease_until < now + LEASE_MARGIN_MS {
+                self.leaving.push(id);
+                continue;
+            }
+            let given_up = host.given_up(&self.limits, now);
+            if given_up.is_none()
+                && self.groups.as_ref().is_some_and(|groups| groups.next_at(id, now) != Some(now))
+            {
+                // It was scheduled while it was given up, which does not wait for the group.
+                self.reschedule(id, now);
+                continue;
+            }
+            // The next URL may belong to the broken section that opened the breaker, so it says little about the host.
+            let probe = host.pace.breaker(now) == BreakerState::HalfOpen;
+            let verdict = match &host.robots {
+                _ if given_up.is_some() || !self.limits.robots && !probe => None,
+                Robots::Known(verdict) if verdict.is_fresh(now) && !probe => Some(verdict.clone()),
+                Robots::Fetching(_) => continue,
+                Robots::Known(_) | Robots::Unknown => {
+                    // Others of this host may be in flight under the old verdict; that is what its lifetime allows.
+                    let previous = match &host.robots {
+                        Robots::Known(verdict) => Some(verdict.clone()),
+                        Robots::Unknown | Robots::Fetching(_) => None,
+                    };
+                    host.robots = Robots::Fetching(previous.clone());
+                    host.in_flight += 1;
+                    self.in_flight += 1;
+                    host.pace.on_start(now);
+                    let pause_ms = host.pace.delay_ms();
+                    let key = host.lease.key.clone();
+                    self.update_group(id, GroupEvent::Started, now);
+                    return Some(Start::Robots { host: id, key, previous, pause_ms });
+                }
+            };
+            let Some(work) = host.queue.pop_front() else { continue };
+            host.in_flight += 1;
+            self.in_flight += 1;
+            let lease = host.lease.clone();
+            let forbidden = || {
+                let verdict = verdict.as_ref().filter(|_| obeys_robots(work.task.kind))?;
+                (!verdict.allows(&work.url)).then_some("robots")
+            };
+            let suspect = (work.lost >= self.limits.max_lost).then_some("crashes");
+            let start = match given_up.or(suspect).or_else(forbidden) {
+                Some(reason) => Start::Settle { host: id, lease, work, reason },
+                None => {
+                    host.pace.on_start(now);
+                    let paced = host.pace.delay_ms() > 0;
+                    self.update_group(id, GroupEvent::Started, now);
+                    Start::Fetch { host: id, lease, work, paced }
+                }
+            };
+            self.reschedule(id, now);
+            return Some(start);
+        }
+    }
+
+    /// Takes in that the last request of a host that was started goes out now: its connection is open.
+    pub fn handle_sent(&mut self, id: HostId, now: u64) {
+        if let Some(host) = self.hosts.get_mut(&id) {
+            host.pace.on_sent(now);
+            self.update_group(id, GroupEvent::Sent, now);
+            self.reschedule(id, now);
+        }
+    }
+
+    /// Takes in what robots.txt of a host says. `redirected`: it took more than one request, the last of them just now.
+    pub fn handle_robots(
+        &mut self,
+        id: HostId,
+        verdict: RobotsVerdict,
+        result: FetchResult,
+        redirected: bool,
+        now: u64,
+    ) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.update_group(id, GroupEvent::Ended, now);
+        let verdict = match self.hosts.get(&id).map(|host| &host.robots) {
+            // A failed probe does not shorten the life of the rules.
+            Some(Robots::Fetching(Some(known)))
+                if verdict.failures() > 0 && known.failures() == 0 && known.is_fresh(now) =>
+            {
+                known.clone()
+            }
+            _ => Arc::new(verdict),
+        };
+        let crawl_delay = self.crawl_delay(&verdict);
+        let Some(host) = self.hosts.get_mut(&id) else { return };
+        host.in_flight = host.in_flight.saturating_sub(1);
+        host.note_changed = true;
+        let sign = host.sign(result, self.limits.worker, now);
+        // A probe that could not be sent has failed, or it would be repeated without end.
+        let unsent_probe =
+            result == FetchResult::Abandoned && host.pace.breaker(now) == BreakerState::HalfOpen;
+        host.pace.on_result(now, if unsent_probe { FetchResult::Failed } else { result });
+        host.pace.set_crawl_delay(crawl_delay);
+        if redirected {
+            host.pace.hold(now, host.pace.delay_ms());
+        }
+        host.robots = Robots::Known(verdict);
+        self.take_signal(id, sign, now);
+        self.after_robots(id, now);
+    }
+
+    /// Takes in that robots.txt of a host was not fetched to its end, because the crawl stops.
+    pub fn handle_robots_given_up(&mut self, id: HostId, now: u64) {
+        self.update_group(id, GroupEvent::Ended, now);
+        self.in_flight = self.in_flight.saturating_sub(1);
+        let Some(host) = self.hosts.get_mut(&id) else { return };
+        host.in_flight = host.in_flight.saturating_sub(1);
+        host.pace.on_result(now, FetchResult::Abandoned);
+        host.robots = match std::mem::replace(&mut host.robots, Robots::Unknown) {
+            Robots::Fetching(Some(previous)) => Robots::Known(previous),
+            other => other,
+        };
+        self.after_robots(id, now);
+    }
+
+    /// The host goes on, or back if it was only waited for.
+    fn after_robots(&mut self, id: HostId, now: u64) {
+        self.reschedule(id, now);
+        let goes = |host: &Host| (self.stopping || host.leaving) && host.is_done();
+        if self.hosts.get(&id).is_some_and(goes) {
+            self.leaving.push(id);
+        }
+    }
+
+    /// Lets what a request showed of this node count.
+    fn take_signal(&mut self, id: HostId, sign: Option<HealthSignal>, now: u64) {
+        let Some(sign) = sign else { return };
+        self.limit.on_signal(id, sign);
+        let Some(share) = &mut self.share else { return };
+        let before = share.weight();
+        self.news = share.on_signal(id, sign, now).or(self.news);
+        let gives_way = sign != HealthSignal::Answer && share.gives_way();
+        if share.weight() < before {
+            self.shed(now);
+        }
+        if let Some(host) = self.hosts.get_mut(&id).filter(|_| gives_way) {
+            // Further tries would only make its block longer, for others as well.
+            host.leaving = true;
+        }
+    }
+
+    /// Gives back what is beyond this crawler's share, first the hosts that leave it waiting: they may serve others.
+    fn shed(&mut self, now: u64) {
+        let Some(share) = &self.share else { return };
+        let surplus = self.hosts.len().saturating_sub(share.hosts());
+        let mut hosts: Vec<(bool, HostId)> = self
+            .hosts
+            .iter()
+            .map(|(&id, host)| (host.pace.blocked_until(now).is_none() && host.pace.failures() == 0, id))
+            .collect();
+        hosts.sort_unstable();
+        for (_, id) in hosts.into_iter().take(surplus) {
+            if let Some(host) = self.hosts.get_mut(&id) {
+                host.leaving = true;
+                self.leaving.push(id);
+            }
+        }
+    }
+
+    /// To be called about twice a second, with the time by which the caller was late: adjusts what is done at once.
+    pub fn review(&mut self, lag_ms: u64, now: u64) {
+        self.limit.review(lag_ms, self.in_flight);
+        if let Some(groups) = &mut self.groups {
+            groups.expire(now);
+        }
+        if let Some(share) = &mut self.share {
+            self.news = share.rise(now).or(self.news);
+        }
+    }
+
+    /// Takes in how a request (or a settlement without one: `None`) of a host ended.
+    pub fn handle_result(&mut self, id: HostId, result: Option<FetchResult>, now: u64) -> LeaseUpdate {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        let within_share = self.share.as_ref().is_none_or(|share| self.hosts.len() <= share.hosts());
+        // Forgotten under a lost lease: the frontier will refuse the completion, whatever is said here.
+        let lost = LeaseUpdate { pace: None, release: false };
+        let Some(host) = self.hosts.get_mut(&id) else { return lost };
+        host.in_flight = host.in_flight.saturating_sub(1);
+        if let Some(result) = result {
+            let trouble = |pace: &HostThrottle| (pace.failures(), pace.blocked_until(now));
+            let before = trouble(&host.pace);
+            let sign = host.sign(result, self.limits.worker, now);
+            host.pace.on_result(now, result);
+            host.note_changed |= trouble(&host.pace) != before;
+            self.update_group(id, GroupEvent::Ended, now);
+            self.take_signal(id, sign, now);
+        }
+        let Some(host) = self.hosts.get_mut(&id) else { return lost };
+        // What is left of a host that was given up is settled here, not a few URLs at each of its probes.
+        let settling = host.ready_left > 0 && !host.leaving && host.given_up(&self.limits, now).is_some();
+        // A host that only ran dry here stays: it would go to and fro between nodes that are all at its pace.
+        let ran_dry = within_share
+            && host.wants_more(&self.limits, now)
+            && host.pace.next_at(now).is_some_and(|at| at <= now + DRY_TIMEOUT_MS);
+        let release = host.is_done() && (self.stopping || !settling && !ran_dry);
+        let pace = host.outgoing_pace(&self.limits, now, release);
+        if release {
+            self.forget(id, now);
+            self.want_claim(now);
+        } else {
+            if host.wants_more(&self.limits, now) {
+                self.want_claim(now);
+            }
+            self.reschedule(id, now);
+        }
+        LeaseUpdate { pace: Some(pace), release }
+    }
+
+    /// Tells how many hosts there are with something to do, here and elsewhere, and how many crawlers work on them.
+    pub fn set_share(&mut self, hosts: u64, crawlers: usize) {
+        if let Some(share) = &mut self.share {
+            share.set(hosts, crawlers);
+        }
+    }
+
+    /// As [`HostScheduler::set_share`]. If crawlers have joined, it also releases hosts for them.
+    pub(crate) fn rebalance(&mut self, hosts: u64, crawlers: usize, now: u64) {
+        let joined = self.share.as_ref().is_some_and(|share| share.has_grown_to(crawlers));
+        self.set_share(hosts, crawlers);
+        if joined {
+            self.shed(now);
+        }
+    }
+
+    /// Starts nothing any more and gives everything back that has not been started.
+    pub fn stop(&mut self) {
+        self.stopping = true;
+        self.leaving.extend(self.hosts.keys().copied());
+        self.leaving.sort_unstable();
+    }
+
+    /// When to look again without any event, if ever.
+    pub fn next_timeout(&self) -> Option<u64> {
+        if self.stopping {
+            return None;
+        }
+        let start = (self.in_flight < self.slots()).then(|| self.due.first().map(|&(at, ..)| at)).flatten();
+        let claim = if self.claiming { None } else { self.claim_at };
+        start.into_iter().chain(claim).min()
+    }
+
+    /// A line per host for people, the fullest first.
+    pub fn describe(&self, now: u64, most: usize) -> Vec<String> {
+        let mut hosts: Vec<&Host> = self.hosts.values().collect();
+        hosts.sort_by(|a, b| {
+            let load = |host: &Host| host.ready_left + host.queue.len() as u64 + u64::from(host.in_flight);
+            load(b).cmp(&load(a)).then_with(|| a.lease.key.cmp(&b.lease.key))
+        });
+        hosts.iter().take(most).map(|host| host.describe(now)).collect()
+    }
+}
+
+/// Whether robots.txt applies to a kind of task: a sitemap that robots.txt names was offered by it.
+pub(crate) fn obeys_robots(kind: TaskKind) -> bool {
+    matches!(kind, TaskKind::Page)
+}

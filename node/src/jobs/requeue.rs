@@ -1,0 +1,83 @@
+//! Having pages fetched again whose records a removed node takes with it.
+
+use anyhow::{Context as _, bail};
+use dolomedes_raft::{
+    cluster::Restore,
+    command::{Command, QueueId, QueueState, Reply, RequeueFrom},
+};
+
+use super::{Jobs, spec, worker};
+
+/// Messages that one command recalls at most.
+const AT_ONCE: u32 = 4_096;
+
+/// Makes every page ready again that `node` completed and did not deliver to remote sinks, in all jobs. Returns how many.
+/// May be repeated.
+pub(crate) async fn requeue(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
+    let mut recalled = 0;
+    for group in jobs.node.queue_groups() {
+        let found = jobs.node.queues(group, spec::PREFIX).await;
+        let found = found.with_context(|| format!("the jobs of group {group} cannot be listed"))?;
+        // A cancelled job fetches nothing more. Its counters stay, so that an export can tell what is missing.
+        for info in found.iter().filter(|info| info.state != QueueState::Cancelled) {
+            recalled += requeue_job(jobs, group, &info.name, info.id, node).await?;
+        }
+    }
+    Ok(recalled)
+}
+
+async fn requeue_job(jobs: &Jobs, group: u32, name: &str, queue: QueueId, node: u64) -> anyhow::Result<u64> {
+    let frontier = jobs.frontier(group, name.to_owned());
+    let worker = worker(node, (group, queue));
+    if frontier.judged_upto(worker).await?.is_none() {
+        return Ok(0);
+    }
+    // Whatever it may still hand in is refused from here on, also if that is the first that it does.
+    let attached = match frontier.submit(Command::Attach { node: worker }).await? {
+        Reply::Attached(attached) => attached,
+        other => bail!("`{name}` cannot be taken from node {node}: {other:?}"),
+    };
+    if attached.judged_upto == 0 {
+        return Ok(0);
+    }
+    let (mut recalled, mut next) = (0, Some(RequeueFrom::default()));
+    while let Some(from) = next {
+        match frontier.submit(Command::Recall { queue, worker, from, limit: AT_ONCE }).await? {
+            Reply::Recalled { moved, next: on } => {
+                recalled += moved;
+                next = on;
+            }
+            other => bail!("`{name}` cannot be recalled from node {node}: {other:?}"),
+        }
+    }
+    Ok(recalled)
+}
+
+/// The same for all nodes of a cluster whose snapshot is being restored: none of them takes its records along.
+pub(crate) fn requeue_restored(restored: &mut Restore) -> anyhow::Result<u64> {
+    let nodes = restored.old_nodes()?;
+    let mut recalled = 0;
+    for group in restored.queue_groups() {
+        for info in restored.read(group, |state| state.queues_named(spec::PREFIX, usize::MAX))? {
+            for &node in nodes.iter().filter(|_| info.state != QueueState::Cancelled) {
+                let worker = worker(node, (group, info.id));
+                let known = restored.read(group, |state| state.consumer(worker))?;
+                if known.is_none_or(|known| known.judged_upto == 0) {
+                    continue;
+                }
+                let mut next = Some(RequeueFrom::default());
+                while let Some(from) = next {
+                    let recall = Command::Recall { queue: info.id, worker, from, limit: AT_ONCE };
+                    match restored.apply(group, recall)? {
+                        Reply::Recalled { moved, next: on } => {
+                            recalled += moved;
+                            next = on;
+                        }
+                        other => bail!("`{}` cannot be recalled from node {node}: {other:?}", info.name),
+                    }
+                }
+            }
+        }
+    }
+    Ok(recalled)
+}

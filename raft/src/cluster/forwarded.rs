@@ -1,0 +1,415 @@
+//! What a node asks of the leader of a group, for a part of it that lives on another node: to carry a command out, or how
+//! a queue or a worker stands. The bytes, and the answers as the leader gives them.
+
+use bytes::Bytes;
+use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
+use futures_util::FutureExt as _;
+
+use crate::{
+    codec::{
+        decode_config, decode_entry, decode_kind, decode_reply, decode_state, encode_config, encode_entry,
+        encode_kind, encode_reply, encode_state,
+    },
+    command::{Command, Consumer, Counters, Entry, Reply, TokenHash},
+    group::{Group, SubmitError, WriteBarrier},
+    machine::read::{ConsumerInfo, QueueInfo, State, TokenInfo},
+};
+
+/// Queues that one answer lists at most.
+const MAX_QUEUES: usize = 4_096;
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ForwardedRequest {
+    /// Carry this out.
+    Submit(Box<Command>),
+    /// The queues whose names begin so, by name, with their numbers.
+    Queues(String),
+    /// A queue's numbers and what it keeps for its user.
+    Queue(String),
+    /// What has been judged of a worker.
+    Consumer(u64),
+    /// The token with this hash, unless its time is over.
+    Token(TokenHash),
+    /// Hold new commands back for a moment.
+    WriteBarrier,
+    /// Let them go on again.
+    LiftBarrier(WriteBarrier),
+    /// The value of a checkpoint. Needs cluster version 2.
+    Checkpoint(String),
+}
+
+/// An answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ForwardedResponse {
+    /// The machine's reply.
+    Reply(Box<Reply>),
+    /// To [`ForwardedRequest::Queues`].
+    Queues(Vec<QueueInfo>),
+    /// To [`ForwardedRequest::Queue`].
+    Queue(Option<Box<(QueueInfo, Bytes)>>),
+    /// To [`ForwardedRequest::Consumer`].
+    Consumer(Option<ConsumerInfo>),
+    /// To [`ForwardedRequest::Token`].
+    Token(Option<TokenInfo>),
+    /// To [`ForwardedRequest::WriteBarrier`].
+    Held(WriteBarrier),
+    /// To [`ForwardedRequest::LiftBarrier`]: whether it stood until now.
+    LiftBarrier(bool),
+    /// To [`ForwardedRequest::Checkpoint`].
+    Checkpoint(Option<Bytes>),
+}
+
+impl ForwardedRequest {
+    /// Answers it as a member of the group; with [`SubmitError::NotLeader`] unless this node leads it. What is read is
+    /// as new as anything that was acknowledged before.
+    pub(super) async fn answer(self, group: &Group) -> Result<ForwardedResponse, SubmitError> {
+        match self {
+            Self::Submit(command) => {
+                return group.submit(*command).await.map(|reply| ForwardedResponse::Reply(Box::new(reply)));
+            }
+            // Boxed, or the types of whoever asks anything grow too deep for the compiler.
+            Self::WriteBarrier => return group.hold().boxed().await.map(ForwardedResponse::Held),
+            Self::LiftBarrier(hold) => {
+                return group.let_go(hold).boxed().await.map(ForwardedResponse::LiftBarrier);
+            }
+            _ => {}
+        }
+        group.linearizable().await?;
+        let (number, reading, now) = (group.number(), group.clone(), group.now());
+        let read = move || {
+            reading.view(|reader, generation| {
+                let state = State::new(reader, number, generation);
+                Ok(match &self {
+                    Self::Submit(_) | Self::WriteBarrier | Self::LiftBarrier(_) => None,
+                    Self::Queues(prefix) => {
+                        Some(ForwardedResponse::Queues(state.queues_named(prefix, MAX_QUEUES)?))
+                    }
+                    Self::Queue(name) => {
+                        let found = match state.queue_by_name(name)? {
+                            Some(queue) => state.queue(queue)?.zip(state.spec(queue)?),
+                            None => None,
+                        };
+                        Some(ForwardedResponse::Queue(found.map(Box::new)))
+                    }
+                    Self::Consumer(worker) => Some(ForwardedResponse::Consumer(state.consumer(*worker)?)),
+                    Self::Checkpoint(name) => {
+                        Some(ForwardedResponse::Checkpoint(state.checkpoint(name)?.map(|found| found.value)))
+                    }
+                    Self::Token(hash) => {
+                        let in_time = |token: &TokenInfo| token.expires_at.is_none_or(|end| end > now);
+                        Some(ForwardedResponse::Token(state.token(hash)?.filter(in_time)))
+                    }
+                })
+            })
+        };
+        // A storage that cannot be read ends the node; whoever asked hears that the group is closed.
+        match tokio::task::spawn_blocking(read).await {
+            Ok(Ok(Some(told))) => Ok(told),
+            Ok(Ok(None)) | Err(_) => Err(SubmitError::Closed),
+            Ok(Err(error)) => {
+                tracing::error!(%error, group = number, "the group cannot be read");
+                Err(SubmitError::Closed)
+            }
+        }
+    }
+}
+
+pub(super) fn put_request(to: &mut Encoder, question: &ForwardedRequest) {
+    match question {
+        ForwardedRequest::Submit(command) => {
+            let entry = Entry { stamp: 0, commands: vec![(**command).clone()] };
+            to.u8(1).bytes(&encode_entry(&entry))
+        }
+        ForwardedRequest::Queues(prefix) => to.u8(2).str(prefix),
+        ForwardedRequest::Queue(name) => to.u8(3).str(name),
+        ForwardedRequest::Consumer(worker) => to.u8(4).uint(*worker),
+        ForwardedRequest::Token(hash) => to.u8(5).raw(hash),
+        ForwardedRequest::WriteBarrier => to.u8(6),
+        ForwardedRequest::LiftBarrier(hold) => put_hold(to.u8(7), hold),
+        ForwardedRequest::Checkpoint(name) => to.u8(8).str(name),
+    };
+}
+
+pub(super) fn question(from: &mut Decoder<'_>) -> Result<ForwardedRequest, DecodeError> {
+    Ok(match from.u8()? {
+        1 => {
+            let entry = decode_entry(Bytes::copy_from_slice(from.bytes()?))?;
+            let mut commands = entry.commands.into_iter();
+            match (commands.next(), commands.next()) {
+                (Some(command), None) => ForwardedRequest::Submit(Box::new(command)),
+                _ => return Err(from.error("one command is expected")),
+            }
+        }
+        2 => ForwardedRequest::Queues(from.str()?.to_owned()),
+        3 => ForwardedRequest::Queue(from.str()?.to_owned()),
+        4 => ForwardedRequest::Consumer(from.uint()?),
+        5 => ForwardedRequest::Token(hash(from)?),
+        6 => ForwardedRequest::WriteBarrier,
+        7 => ForwardedRequest::LiftBarrier(hold(from)?),
+        8 => ForwardedRequest::Checkpoint(from.str()?.to_owned()),
+        _ => return Err(from.error("there is no such question about a group")),
+    })
+}
+
+fn put_hold<'a>(to: &'a mut Encoder, hold: &WriteBarrier) -> &'a mut Encoder {
+    to.uint(hold.term).uint(hold.number).uint(hold.applied)
+}
+
+fn hold(from: &mut Decoder<'_>) -> Result<WriteBarrier, DecodeError> {
+    Ok(WriteBarrier { term: from.uint()?, number: from.uint()?, applied: from.uint()? })
+}
+
+pub(super) fn put_response(to: &mut Encoder, told: &Result<ForwardedResponse, SubmitError>) {
+    match told {
+        Ok(ForwardedResponse::Reply(reply)) => _ = to.u8(1).bytes(&encode_reply(reply)),
+        Ok(ForwardedResponse::Queues(queues)) => _ = to.u8(2).list(queues, put_info),
+        Ok(ForwardedResponse::Queue(found)) => {
+            to.u8(3).option(found.as_ref(), |to, found| {
+                put_info(to, &found.0);
+                to.bytes(&found.1);
+            });
+        }
+        Ok(ForwardedResponse::Consumer(found)) => {
+            to.u8(4).option(found.as_ref(), |to, found| {
+                to.uint(found.consumer.node).uint(found.consumer.epoch);
+                to.uint(found.judged_upto).uint(found.released_upto);
+                to.list(&found.refused, |to, refused| _ = to.uint(*refused));
+            });
+        }
+        Ok(ForwardedResponse::Token(found)) => {
+            to.u8(5).option(found.as_ref(), |to, found| {
+                to.raw(&found.hash).u8(encode_kind(found.kind)).str(&found.label).uint(found.made_at);
+                to.option(found.expires_at, |to, end| _ = to.uint(end));
+                to.option(found.uses_left, |to, uses| _ = to.uint(uses.into()));
+            });
+        }
+        Ok(ForwardedResponse::Held(hold)) => _ = put_hold(to.u8(6), hold),
+        Ok(ForwardedResponse::LiftBarrier(stood)) => _ = to.u8(7).bool(*stood),
+        Ok(ForwardedResponse::Checkpoint(value)) => {
+            _ = to.u8(8).option(value.as_ref(), |to, value| _ = to.bytes(value))
+        }
+        Err(SubmitError::Closed) => _ = to.u8(10),
+        Err(SubmitError::NotLeader { leader }) => {
+            to.u8(11).option(*leader, |to, leader| _ = to.uint(leader));
+        }
+        Err(SubmitError::Unknown) => _ = to.u8(12),
+        Err(SubmitError::Overloaded) => _ = to.u8(13),
+        Err(SubmitError::TooLarge { bytes }) => _ = to.u8(14).uint(*bytes as u64),
+    }
+}
+
+pub(super) fn told(from: &mut Decoder<'_>) -> Result<Result<ForwardedResponse, SubmitError>, DecodeError> {
+    Ok(Ok(match from.u8()? {
+        1 => ForwardedResponse::Reply(Box::new(decode_reply(Bytes::copy_from_slice(from.bytes()?))?)),
+        2 => ForwardedResponse::Queues(from.list(info)?),
+        3 => ForwardedResponse::Queue(from.option(|from| {
+            let found = info(from)?;
+            Ok(Box::new((found, Bytes::copy_from_slice(from.bytes()?))))
+        })?),
+        4 => ForwardedResponse::Consumer(from.option(|from| {
+            Ok(ConsumerInfo {
+                consumer: Consumer { node: from.uint()?, epoch: from.uint()? },
+                judged_upto: from.uint()?,
+                released_upto: from.uint()?,
+                refused: from.list(|from| from.uint())?,
+            })
+        })?),
+        5 => ForwardedResponse::Token(from.option(|from| {
+            Ok(TokenInfo {
+                hash: hash(from)?,
+                kind: decode_kind(from)?,
+                label: from.str()?.to_owned(),
+                made_at: from.uint()?,
+                expires_at: from.option(|from| from.uint())?,
+                uses_left: from.option(|from| from.uint32())?,
+            })
+        })?),
+        6 => ForwardedResponse::Held(hold(from)?),
+        7 => ForwardedResponse::LiftBarrier(from.bool()?),
+        8 => ForwardedResponse::Checkpoint(from.option(Decoder::bytes)?.map(Bytes::copy_from_slice)),
+        10 => return Ok(Err(SubmitError::Closed)),
+        11 => return Ok(Err(SubmitError::NotLeader { leader: from.option(|from| from.uint())? })),
+        12 => return Ok(Err(SubmitError::Unknown)),
+        13 => return Ok(Err(SubmitError::Overloaded)),
+        14 => {
+            let bytes = usize::try_from(from.uint()?).unwrap_or(usize::MAX);
+            return Ok(Err(SubmitError::TooLarge { bytes }));
+        }
+        _ => return Err(from.error("there is no such answer about a group")),
+    }))
+}
+
+fn hash(from: &mut Decoder<'_>) -> Result<TokenHash, DecodeError> {
+    let bytes = from.raw(size_of::<TokenHash>())?;
+    bytes.try_into().map_err(|_| from.error("a hash has another length"))
+}
+
+fn put_info(to: &mut Encoder, info: &QueueInfo) {
+    to.uint(info.id).str(&info.name);
+    encode_config(to, &info.config);
+    to.u8(encode_state(info.state));
+    for count in counts(&info.counters) {
+        to.uint(count);
+    }
+    to.uint(info.waiting_keys).uint(info.leased_keys).uint(info.exhausted_keys);
+}
+
+fn info(from: &mut Decoder<'_>) -> Result<QueueInfo, DecodeError> {
+    let (id, name) = (from.uint()?, from.str()?.to_owned());
+    let (config, state) = (decode_config(from)?, decode_state(from)?);
+    let counters = Counters {
+        accepted: from.uint()?,
+        duplicates: from.uint()?,
+        ready: from.uint()?,
+        delayed: from.uint()?,
+        leased: from.uint()?,
+        done: from.uint()?,
+        dead: from.uint()?,
+        retries: from.uint()?,
+        lost: from.uint()?,
+        units: from.uint()?,
+        bytes: from.uint()?,
+        keys: from.uint()?,
+        purged: from.uint()?,
+    };
+    let (waiting_keys, leased_keys, exhausted_keys) = (from.uint()?, from.uint()?, from.uint()?);
+    Ok(QueueInfo { id, name, config, state, counters, waiting_keys, leased_keys, exhausted_keys })
+}
+
+fn counts(counters: &Counters) -> [u64; 13] {
+    let Counters {
+        accepted,
+        duplicates,
+        ready,
+        delayed,
+        leased,
+        done,
+        dead,
+        retries,
+        lost,
+        units,
+        bytes,
+        keys,
+        purged,
+    } = *counters;
+    [accepted, duplicates, ready, delayed, leased, done, dead, retries, lost, units, bytes, keys, purged]
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::command::{QueueConfig, QueueState, RequeueFrom, TokenKind};
+
+    fn an_info() -> impl Strategy<Value = QueueInfo> {
+        (any::<(u64, u32, u64, Option<u64>, bool)>(), ".{0,9}", any::<[u64; 13]>()).prop_map(
+            |((id, attempts, capacity, budget, finishes), name, n)| QueueInfo {
+                id,
+                name,
+                config: QueueConfig {
+                    max_attempts: attempts,
+                    max_lost: attempts,
+                    capacity,
+                    key_delay_ms: capacity,
+                    key_concurrency: id,
+                    retention_ms: id,
+                    unit_budget: budget,
+                    byte_budget: None,
+                    key_unit_budget: budget,
+                    key_byte_budget: None,
+                    finishes,
+                },
+                state: QueueState::Paused,
+                counters: Counters {
+                    accepted: n[0],
+                    duplicates: n[1],
+                    ready: n[2],
+                    delayed: n[3],
+                    leased: n[4],
+                    done: n[5],
+                    dead: n[6],
+                    retries: n[7],
+                    lost: n[8],
+                    units: n[9],
+                    bytes: n[10],
+                    keys: n[11],
+                    purged: n[12],
+                },
+                waiting_keys: n[3],
+                leased_keys: n[5],
+                exhausted_keys: n[7],
+            },
+        )
+    }
+
+    proptest! {
+        #[test]
+        fn questions_and_answers_come_back(
+            infos in proptest::collection::vec(an_info(), 0..3),
+            spec in proptest::collection::vec(any::<u8>(), 0..50),
+            numbers in any::<(u64, u64, u64, Vec<u64>, Option<u64>)>(),
+        ) {
+            let (worker, epoch, upto, refused, leader) = numbers;
+            let held = WriteBarrier { term: worker, number: epoch, applied: upto };
+            let command = Command::Recall { queue: upto, worker, from: RequeueFrom::default(), limit: 7 };
+            for one in [
+                ForwardedRequest::Submit(Box::new(command)),
+                ForwardedRequest::Queues("job/".to_owned()),
+                ForwardedRequest::Queue("job/x".to_owned()),
+                ForwardedRequest::Consumer(worker),
+                ForwardedRequest::Token([worker.to_be_bytes()[7]; 32]),
+                ForwardedRequest::WriteBarrier,
+                ForwardedRequest::LiftBarrier(held),
+            ] {
+                let mut to = Encoder::with_capacity(0);
+                put_request(&mut to, &one);
+                let bytes = to.finish();
+                prop_assert_eq!(question(&mut Decoder::new("test", &bytes)).unwrap(), one);
+            }
+            let consumer = ConsumerInfo {
+                consumer: Consumer { node: worker, epoch },
+                judged_upto: upto,
+                released_upto: upto,
+                refused,
+            };
+            let token = TokenInfo {
+                hash: [7; 32],
+                kind: TokenKind::Access,
+                label: "laptop".to_owned(),
+                made_at: epoch,
+                expires_at: leader,
+                uses_left: leader.map(|_| 3),
+            };
+            let first = infos.first().cloned().map(|info| Box::new((info, Bytes::from(spec))));
+            for one in [
+                Ok(ForwardedResponse::Reply(Box::new(Reply::Redriven(upto)))),
+                Ok(ForwardedResponse::Queues(infos)),
+                Ok(ForwardedResponse::Queue(first)),
+                Ok(ForwardedResponse::Consumer(Some(consumer))),
+                Ok(ForwardedResponse::Consumer(None)),
+                Ok(ForwardedResponse::Token(Some(token))),
+                Ok(ForwardedResponse::Token(None)),
+                Ok(ForwardedResponse::Held(held)),
+                Ok(ForwardedResponse::LiftBarrier(true)),
+                Err(SubmitError::Closed),
+                Err(SubmitError::NotLeader { leader }),
+                Err(SubmitError::Unknown),
+                Err(SubmitError::Overloaded),
+                Err(SubmitError::TooLarge { bytes: 9 }),
+            ] {
+                let mut to = Encoder::with_capacity(0);
+                put_response(&mut to, &one);
+                let bytes = to.finish();
+                prop_assert_eq!(told(&mut Decoder::new("test", &bytes)).unwrap(), one);
+            }
+        }
+
+        #[test]
+        fn garbage_is_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+            let _ = question(&mut Decoder::new("test", &bytes));
+            let _ = told(&mut Decoder::new("test", &bytes));
+        }
+    }
+}

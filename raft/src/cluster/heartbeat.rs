@@ -1,0 +1,327 @@
+//! Who is there. Every node tells the leader of group 0 twice a second that it is; the leader remembers when it heard of
+//! whom, and says where everybody is reached. A node that hears that it was removed stops.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use dolomedes_netproto::peer::{Lane, PeerClient, PeerError, Transport, VersionMismatch};
+use tokio::time::Instant;
+
+use super::{
+    controller,
+    node::{META, Shared},
+    node_config::NodeConfig,
+    secret, upgrade,
+    wire::{self, NodeRequest, NodeResponse},
+};
+use crate::{
+    command::{Command, Incarnation, Refusal, Reply},
+    group::Group,
+};
+
+/// How often a node tells that it is there.
+const EVERY: Duration = Duration::from_millis(500);
+/// How long an answer may take.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node that starts waits for a leader other than itself, at most, and for each answer.
+const WELCOME: Duration = Duration::from_secs(2);
+const WELCOME_ANSWER: Duration = Duration::from_millis(300);
+/// How often it asks.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Members that it asks in one round at most: any of them knows the leader.
+const MAX_ASKED: usize = 6;
+/// How a refusal of a removed node begins, so that the node understands it.
+pub(super) const REMOVED: &str = "removed from the cluster: node ";
+
+/// When which node was heard of last.
+#[derive(Debug)]
+pub(super) struct Heartbeats {
+    since: Mutex<Instant>,
+    nodes: Mutex<HashMap<u64, Instant>>,
+}
+
+impl Default for Heartbeats {
+    fn default() -> Self {
+        Self { since: Mutex::new(Instant::now()), nodes: Mutex::default() }
+    }
+}
+
+impl Heartbeats {
+    /// Begins to count: who was not heard of before is not blamed for that.
+    pub(super) fn begin(&self) {
+        *self.since.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    fn note(&self, node: u64) {
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
+    }
+
+    /// How long nothing was heard of `node`.
+    pub(super) fn silent(&self, node: u64) -> Duration {
+        let since = *self.since.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        nodes.get(&node).copied().unwrap_or(since).max(since).elapsed()
+    }
+
+    /// Forgets who is no member.
+    pub(super) fn keep(&self, members: &BTreeMap<u64, String>) {
+        self.nodes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|node, _| members.contains_key(node));
+    }
+}
+
+/// Tells the leader of group 0 again and again that this node is there.
+pub(super) async fn tell(shared: Arc<Shared>) {
+    let mut every = tokio::time::interval(EVERY);
+    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    // Whom to ask, if nobody is known to lead, or who is thought to does not.
+    let (mut turn, mut doubted) = (0_usize, false);
+    // Who leads, as somebody has just said who does not.
+    let mut hint = None;
+    loop {
+        every.tick().await;
+        // A voter or learner knows the members from its own rows.
+        if let Err(error) = refresh(&shared).await {
+            tracing::warn!(%error, "the nodes cannot be read");
+        }
+        let leader = shared.leader(META);
+        if leader == Some(shared.number) {
+            shared.draining.store(shared.is_to_drain(shared.number), Relaxed);
+            shared.outside.lock().unwrap_or_else(PoisonError::into_inner).clear();
+            continue;
+        }
+        let members: Vec<u64> = {
+            let directory = shared.directory();
+            directory.keys().copied().filter(|node| *node != shared.number).collect()
+        };
+        let hinted = hint.take();
+        let next = || members.get(turn % members.len().max(1)).copied();
+        let Some(to) = hinted.or(leader.filter(|_| !doubted)).or_else(next) else { continue };
+        match ask(&shared, to, shared.presence()).await {
+            Ok(NodeResponse::Known { leader, nodes, leaders: all, outside, draining }) => {
+                doubted = nodes.is_empty();
+                let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+                if doubted {
+                    turn += 1;
+                    // Two who are both wrong may name each other.
+                    hint = leader.filter(|leader| hinted.is_none() && *leader != shared.number);
+                    if hint.is_some() {
+                        every.reset_immediately();
+                    }
+                } else {
+                    *leaders = all;
+                    *shared.outside.lock().unwrap_or_else(PoisonError::into_inner) = outside;
+                    shared.draining.store(draining, Relaxed);
+                }
+                match leader {
+                    Some(leader) => leaders.insert(META, leader),
+                    None => leaders.remove(&META),
+                };
+                drop(leaders);
+                if !nodes.is_empty() {
+                    shared.set_directory(nodes);
+                }
+            }
+            Ok(_) => {
+                (turn, doubted) = (turn + 1, true);
+            }
+            Err(PeerError::Refused { detail, .. }) if detail.contains(REMOVED) => {
+                let reason = format!(
+                    "node {} was removed from the cluster; to join again, begin with an empty data directory",
+                    shared.number
+                );
+                shared.dismissed.send_replace(Some(reason));
+                return;
+            }
+            Err(PeerError::Refused { detail, .. }) if detail.contains(&older(shared.number)) => {
+                shared.dismissed.send_replace(Some(older(shared.number)));
+                return;
+            }
+            Err(error) if VersionMismatch::of(&error) == Some(VersionMismatch::SenderTooOld) => {
+                shared.dismissed.send_replace(Some(error.to_string()));
+                return;
+            }
+            Err(error) => {
+                tracing::debug!(%error, "no answer to a sign of life");
+                shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).remove(&META);
+                (turn, doubted) = (turn + 1, true);
+            }
+        }
+    }
+}
+
+/// Tells those who have lost what they had acknowledged to stop.
+pub(super) async fn warn(shared: Arc<Shared>) {
+    let warn = |group: &Group| {
+        let (mut outdated, shared) = (group.outdated(), shared.clone());
+        async move {
+            while outdated.changed().await.is_ok() {
+                let node = outdated.borrow_and_update().node;
+                tracing::warn!(node, "the node has lost what it had acknowledged");
+                // It is noticed again as long as the node goes on.
+                let _ = ask(&shared, node, NodeRequest::Outdated).await;
+            }
+        }
+    };
+    futures_util::future::join_all(shared.groups.values().map(warn)).await;
+}
+
+async fn refresh(shared: &Arc<Shared>) -> dolomedes_storage::Result<()> {
+    let shared = shared.clone();
+    let reading = tokio::task::spawn_blocking(move || shared.refresh_from_rows().map(drop));
+    reading.await.unwrap_or(Ok(()))
+}
+
+/// Why a node must stop whose disk went back.
+fn older(node: u64) -> String {
+    Refusal::OlderDisk(node).to_string()
+}
+
+/// Asks the others whether this is the newest disk of the node, before it takes part in anything. Who cannot be asked, or knows
+/// of no leader, may be waiting for just this node: then it goes on, and is told later.
+///
+/// # Errors
+/// Why it must not take part.
+pub(super) async fn is_welcome(
+    peers: &PeerClient,
+    own: u64,
+    seat: &NodeConfig,
+    version: &str,
+    life: Incarnation,
+) -> Result<(), String> {
+    let presence =
+        NodeRequest::Presence { address: seat.advertise.clone(), version: version.to_owned(), life };
+    let presence = wire::encode_ask(&presence);
+    let until = Instant::now() + WELCOME;
+    loop {
+        let mut follow_this_one = false;
+        let mut asked = BTreeSet::from([own]);
+        let mut next: Vec<u64> = seat.members.keys().copied().collect();
+        while let Some(to) = next.pop() {
+            if !asked.insert(to) || asked.len() > MAX_ASKED {
+                continue;
+            }
+            match peers.call(to, Lane::Control, presence.clone(), WELCOME_ANSWER).await {
+                Ok(answer) => match wire::decode_answer(&answer) {
+                    Ok(NodeResponse::Known { nodes, .. }) if !nodes.is_empty() => return Ok(()),
+                    Ok(NodeResponse::Known { leader: Some(leader), .. }) if leader == own => {
+                        follow_this_one = true
+                    }
+                    Ok(NodeResponse::Known { leader: Some(leader), .. }) => next.push(leader),
+                    _ => {}
+                },
+                Err(PeerError::Refused { detail, .. }) if detail.contains(&older(own)) => {
+                    return Err(older(own));
+                }
+                Err(error) if VersionMismatch::of(&error) == Some(VersionMismatch::SenderTooOld) => {
+                    return Err(error.to_string());
+                }
+                Err(_) => {}
+            }
+        }
+        // They believe that this node still leads, and are about to elect another one.
+        if !follow_this_one || Instant::now() > until {
+            return Ok(());
+        }
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+    }
+}
+
+/// Notes where a node is reached now, its release, and which start of it this is.
+pub(super) async fn introduce(
+    shared: &Shared,
+    node: u64,
+    address: String,
+    version: String,
+    life: Incarnation,
+) -> Result<(), String> {
+    let meta = shared.meta().ok_or("group 0 is not on this node")?;
+    let moved = Command::SetNode {
+        node,
+        address: Some(address),
+        version: Some(version),
+        wish: None,
+        life: Some(life),
+    };
+    match meta.submit(moved).await {
+        Ok(Reply::Refused(refusal)) => Err(refusal.to_string()),
+        Ok(_) => Ok(()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Notes the same of this node, which leads group 0.
+pub(super) async fn introduce_self(shared: &Shared, address: String) -> Result<(), String> {
+    introduce(shared, shared.number, address, shared.options.version.clone(), shared.life).await
+}
+
+/// Asks a node.
+pub(super) async fn ask(shared: &Shared, to: u64, ask: NodeRequest) -> Result<NodeResponse, PeerError> {
+    ask_within(shared, to, ask, TIMEOUT).await
+}
+
+/// Asks a node, and waits so long for its answer.
+pub(super) async fn ask_within(
+    shared: &Shared,
+    to: u64,
+    ask: NodeRequest,
+    patience: Duration,
+) -> Result<NodeResponse, PeerError> {
+    let answer = shared.peers.call(to, Lane::Control, wire::encode_ask(&ask), patience).await?;
+    wire::decode_answer(&answer).map_err(|error| PeerError::Lost { node: to, detail: error.to_string() })
+}
+
+/// Answers a node.
+pub(super) async fn answer(
+    shared: &Arc<Shared>,
+    from: u64,
+    ask: NodeRequest,
+) -> Result<NodeResponse, String> {
+    match ask {
+        NodeRequest::Presence { address, version, life } => {
+            shared.heard.note(from);
+            let leader = shared.leader(META);
+            let leads = leader == Some(shared.number);
+            let nodes = if leads { shared.directory().clone() } else { BTreeMap::new() };
+            if leads && !nodes.contains_key(&from) {
+                return Err(format!("node {from} is not known to the cluster"));
+            }
+            if leads && (nodes.get(&from) != Some(&address) || !shared.knows_incarnation(from, life)) {
+                introduce(shared, from, address, version, life).await?;
+            }
+            let leaders = if leads {
+                shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).clone()
+            } else {
+                BTreeMap::new()
+            };
+            let outside = if leads { controller::outside(shared, from) } else { BTreeSet::new() };
+            let draining = leads && shared.is_to_drain(from);
+            Ok(NodeResponse::Known { leader, nodes, leaders, outside, draining })
+        }
+        // Who asks may want to have a group led here.
+        NodeRequest::Picture if shared.closing.load(Relaxed) => Err("it is stopping".to_owned()),
+        NodeRequest::Picture if *shared.disk_hangs.borrow() => Err("its disk does not answer".to_owned()),
+        NodeRequest::Picture => Ok(NodeResponse::Picture(controller::own_groups(shared))),
+        NodeRequest::Group { group, question } => {
+            let told = match shared.groups.get(&group) {
+                Some(group) => question.answer(group).await,
+                None => return Err(format!("there is no group {group} here")),
+            };
+            Ok(NodeResponse::Group(told))
+        }
+        NodeRequest::Versions => upgrade::sync_local(shared).await.map(NodeResponse::Versions),
+        NodeRequest::Secret => secret::hand_over(shared, from).map(NodeResponse::Secret),
+        NodeRequest::Outdated => {
+            shared.dismissed.send_replace(Some(older(shared.number)));
+            Ok(NodeResponse::Carried)
+        }
+        NodeRequest::Execute(step) => {
+            controller::execute_locally(shared, step).await.map(|()| NodeResponse::Carried)
+        }
+    }
+}

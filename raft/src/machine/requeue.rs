@@ -1,0 +1,141 @@
+//! Making messages ready again that a worker settled, because what it made of them is lost.
+
+use dolomedes_storage::{Result, engine::Family};
+
+use super::{
+    apply::ApplyContext,
+    limits,
+    records::{Dead, Done, Settled, Stored, take},
+    tables::{Range, Table, parts, tail_id},
+};
+use crate::command::{Consumer, MessageId, QueueId, Refusal, Reply, RequeueFrom};
+
+/// How many messages one scan brings into memory.
+const PAGE: usize = 256;
+
+impl ApplyContext<'_, '_> {
+    pub(super) fn set_delivered(&mut self, consumer: Consumer, upto: u64) -> Result<Reply> {
+        if let Err(refused) = self.check_consumer(consumer)? {
+            return Ok(refused);
+        }
+        let receipts = self.receipts(consumer.node)?;
+        receipts.delivered_upto = receipts.delivered_upto.max(Some(upto.min(receipts.judged_upto)));
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn recall(
+        &mut self,
+        id: QueueId,
+        worker: u64,
+        from: RequeueFrom,
+        limit: u32,
+    ) -> Result<Reply> {
+        if self.queue(id)?.is_none() {
+            return Ok(Reply::Refused(Refusal::NoQueue(id)));
+        }
+        let limit = u64::from(limit.min(limits::REQUEUE_MESSAGES));
+        let (mut moved, mut visits, mut bytes) = (0, 0, 0);
+        let mut place = Some(from);
+        while let Some(at) = place {
+            let (start, end): Range = match at {
+                RequeueFrom::Done { at, id: message } => {
+                    (self.tables.done(id, at, message), self.tables.all_of_queue(Table::Done, id).1)
+                }
+                RequeueFrom::Dead { id: message } => {
+                    (self.tables.dead(id, message), self.tables.all_of_queue(Table::Dead, id).1)
+                }
+            };
+            let found = self.store.rows.first(Family::State, (&start, &end), PAGE)?;
+            let through = found.len() < PAGE;
+            for (row, value) in found {
+                if moved == limit
+                    || visits == limits::REQUEUE_VISITS
+                    || bytes >= limits::PAYLOAD_BYTES_AT_ONCE
+                {
+                    let next = Some(place_of(at, &row)?);
+                    self.settle(id)?;
+                    return Ok(Reply::Recalled { moved, next });
+                }
+                visits += 1;
+                let size = value.len();
+                let recalled = self.requeue_one(id, worker, at, row.clone(), value)?;
+                moved += u64::from(recalled);
+                bytes += if recalled { size } else { 0 };
+                place = Some(after(place_of(at, &row)?));
+            }
+            if through {
+                place = match at {
+                    RequeueFrom::Done { .. } => {
+                        Some(RequeueFrom::Dead { id: MessageId { index: 0, ordinal: 0 } })
+                    }
+                    RequeueFrom::Dead { .. } => None,
+                };
+            }
+        }
+        self.settle(id)?;
+        Ok(Reply::Recalled { moved, next: None })
+    }
+
+    fn requeue_one(
+        &mut self,
+        id: QueueId,
+        worker: u64,
+        table: RequeueFrom,
+        row: Vec<u8>,
+        value: Vec<u8>,
+    ) -> Result<bool> {
+        let now = self.now;
+        let (key, settled, message) = match table {
+            RequeueFrom::Done { .. } => {
+                let done = Done::decode(value)?;
+                (done.key, done.settled, done.message)
+            }
+            RequeueFrom::Dead { .. } => {
+                let dead = Dead::decode(value)?;
+                (dead.key, dead.settled, dead.message)
+            }
+        };
+        let Settled { worker: by, units, bytes, sequence } = settled;
+        if by != worker || (sequence.is_some() && sequence <= self.receipts(worker)?.delivered_upto) {
+            return Ok(false);
+        }
+        let mut place = self.existing_key(id, &key)?;
+        match table {
+            RequeueFrom::Done { .. } => {
+                take(&mut place.queue.counters.done, 1, "messages worked off")?;
+            }
+            RequeueFrom::Dead { .. } => take(&mut place.queue.counters.dead, 1, "dead letters")?,
+        }
+        let message_id = tail_id(&row)?;
+        place.rows.delete(Family::State, row);
+        place.take_back(units, bytes)?;
+        place.check_budget()?;
+        place.add_ready(message_id, &Stored { attempts: 0, lost: 0, free: 0, ..message }, now);
+        Ok(true)
+    }
+}
+
+/// Where a row of the table that `table` names stands.
+fn place_of(table: RequeueFrom, row: &[u8]) -> Result<RequeueFrom> {
+    let id = tail_id(row)?;
+    Ok(match table {
+        RequeueFrom::Done { .. } => {
+            let mut parts = parts(row);
+            parts.u64()?;
+            RequeueFrom::Done { at: parts.u64()?, id }
+        }
+        RequeueFrom::Dead { .. } => RequeueFrom::Dead { id },
+    })
+}
+
+/// The place behind another one.
+fn after(place: RequeueFrom) -> RequeueFrom {
+    let next = |id: MessageId| match id.ordinal.checked_add(1) {
+        Some(ordinal) => MessageId { ordinal, ..id },
+        None => MessageId { index: id.index.saturating_add(1), ordinal: 0 },
+    };
+    match place {
+        RequeueFrom::Done { at, id } => RequeueFrom::Done { at, id: next(id) },
+        RequeueFrom::Dead { id } => RequeueFrom::Dead { id: next(id) },
+    }
+}
