@@ -1,7 +1,7 @@
 //! A crawl of one job on one node: opens the node and the job, takes up what an earlier run left, drives it to its end.
 //! The walk of a URL through these files is in ARCHITECTURE.md.
 
-mod commit;
+pub mod commit;
 mod control;
 mod driver;
 mod fetch;
