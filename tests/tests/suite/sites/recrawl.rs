@@ -1,7 +1,9 @@
 //! `--refresh` and `--every`.
 
 use std::path::Path;
+use std::time::Duration;
 
+use dolomedes_tests::cluster::Cluster;
 use dolomedes_tests::outcome::Records;
 use dolomedes_tests::process::Job;
 use dolomedes_tests::site::{Reply, Request, Site};
@@ -96,4 +98,25 @@ fn a_cluster_revisits_on_schedule() {
     }
     let visits: Vec<_> = lab.site.log().all().into_iter().filter(|seen| seen.path == "/etag").collect();
     assert!(visits.windows(2).all(|pair| (pair[1].at - pair[0].at).as_millis() >= 950));
+}
+
+#[test]
+fn a_scheduled_job_does_not_retain_past_rounds() {
+    let lab = Lab::new(1);
+    let frontier = |cluster: &Cluster| cluster.command(&["queue", "show", "job/j", "--json"]).summary();
+    lab.submit("j", &lab.web(1, 1, 1, Duration::ZERO), &["--every", "1s"]);
+    assert_eq!(frontier(&lab.cluster)["rules"]["keep_ms"], 1_000);
+    lab.job(&["update", "j", "--concurrency", "2"]).expect_code(0);
+    assert_eq!(frontier(&lab.cluster)["rules"]["keep_ms"], 1_000);
+    lab.wait_for_pages("j", 4);
+    lab.job(&["pause", "j"]).expect_code(0);
+
+    // A restore requeues every retained message, so those that stay done had been deleted.
+    let into = lab.dir.path().display().to_string();
+    eventually("past rounds are deleted", DEADLINE, || {
+        lab.cluster.command(&["snapshot", "save", "--into", &into]).expect_code(0);
+        let restored = frontier(&Cluster::restored("latest", lab.dir.path()));
+        assert_eq!(restored["state"], "paused");
+        if restored["done"].as_u64() >= Some(3) { Ok(()) } else { Err(restored) }
+    });
 }
