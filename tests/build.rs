@@ -1,4 +1,4 @@
-//! Makes the Rust code for the part of etcd's API that `bench` uses.
+//! Generates the client for the part of etcd's API that `bench` uses.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=bench/proto");

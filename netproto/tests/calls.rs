@@ -1,4 +1,4 @@
-//! What the client makes of a call that fails: what a member refuses stays refused, and what only its connection did is tried again.
+//! Client retries: transport failures are retried, and a member's rejections are not.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use tonic::Code;
 enum End {
     /// The member resets it.
     Reset(Reason),
-    /// The member breaks the connection off.
+    /// The member closes the connection with GOAWAY.
     GoAway(Reason),
     /// The member gives an answer with this code.
     Said(Code),
-    /// The member says nothing, and its connection is well.
+    /// The member keeps the connection open but never responds.
     Silence,
 }
 
@@ -31,7 +31,7 @@ fn say(mut respond: SendResponse<Bytes>, code: Code) {
     body.send_trailers(HeaderMap::from_iter([("grpc-status".parse().unwrap(), status)])).unwrap();
 }
 
-/// A member that ends the first call about a queue so, and answers all others.
+/// A member that ends the first queue call with `end`, and answers all others.
 async fn serve(listener: TcpListener, end: End) {
     let mut first = Some(end);
     let mut unanswered = Vec::new();
@@ -63,8 +63,8 @@ async fn call(end: End) -> Result<(), ClientError> {
 
 /// gRPC reports some stream resets as INTERNAL, so transport errors are recognised by their source and not by their code.
 #[tokio::test]
-async fn a_connection_that_fails_is_not_the_clusters_refusal() {
-    // All that a process may say on its way out, or a proxy for it (RFC 9113, section 7).
+async fn transport_failures_are_retried() {
+    // Every error code that an exiting process or its proxy may send (RFC 9113, section 7).
     for code in 0..=0xd {
         for end in [End::Reset(code.into()), End::GoAway(code.into())] {
             let answer = call(end).await;
@@ -88,7 +88,7 @@ async fn wait_in_vain(deadline: Duration, patience: Duration) {
 }
 
 #[tokio::test]
-async fn a_member_that_never_answers_is_not_the_first_to_be_asked_again() {
+async fn an_unresponsive_member_is_not_tried_first_again() {
     let (short, long) = (Duration::from_millis(500), Duration::from_secs(60));
     // Whether the client gives up, or its caller.
     wait_in_vain(short, long).await;
@@ -96,7 +96,7 @@ async fn a_member_that_never_answers_is_not_the_first_to_be_asked_again() {
 }
 
 #[tokio::test]
-async fn what_a_member_refuses_is_not_asked_again() {
+async fn a_rejected_call_is_not_retried() {
     for code in [Code::Internal, Code::NotFound, Code::PermissionDenied, Code::InvalidArgument] {
         let answer = call(End::Said(code)).await;
         assert!(

@@ -1,4 +1,4 @@
-//! What the client makes of a claim whose answer never comes.
+//! Client behaviour when a claim gets no response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,7 +24,7 @@ async fn a_claim_is_not_repeated_once_it_may_have_been_granted() {
     let seen = connections.clone();
     let server = tokio::spawn(async move {
         loop {
-            // Taken and hung up on.
+            // Accept the connection and close it.
             drop(listener.accept().await.unwrap());
             seen.fetch_add(1, Ordering::Relaxed);
         }
@@ -34,7 +34,7 @@ async fn a_claim_is_not_repeated_once_it_may_have_been_granted() {
     assert_eq!(connections.load(Ordering::Relaxed), 1);
     server.abort();
     let _ = server.await;
-    // Where nobody listens, nothing was granted.
+    // If the connection is refused, no lease can have been granted.
     let answer = client(address).claim(claim()).await;
     assert!(matches!(answer, Err(ClientError::NoAnswer { .. })), "{answer:?}");
 }

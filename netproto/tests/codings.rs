@@ -1,4 +1,4 @@
-//! Content codings: all of them, broken ones, lying ones, bombs.
+//! Content codings: valid, corrupt and mislabelled streams, and decompression bombs.
 
 use std::io::Write;
 
@@ -100,7 +100,7 @@ async fn e18_headers_that_are_not_exact() {
         ("br\r\nContent-Encoding: Gzip", gzip(&brotli(&body))),
         ("zstd,deflate", zlib(&zstd(&body))),
         ("gzip, gzip", gzip(&gzip(&body))),
-        // Declared, and not there.
+        // Declared as gzip, but not compressed.
         ("gzip", body.clone()),
         ("zstd", body.clone()),
         ("gzip", b"x".to_vec()),
@@ -148,7 +148,7 @@ async fn e19_cut_streams_keep_their_prefix() {
         for keep in [encoded.len() - 1, encoded.len() / 2, 5, 1] {
             let fetched = fetch(name, &encoded[..keep]).await;
             assert!(body.starts_with(&fetched.body) || keep == 1, "{name}");
-            // Too short for the magic is not the coding at all.
+            // A body shorter than the magic number is treated as not encoded.
             if keep > 4 {
                 assert_eq!(fetched.truncated, Some(Cut::Incomplete), "{name} cut to {keep}");
             }
@@ -324,7 +324,7 @@ proptest! {
 }
 
 #[tokio::test]
-async fn every_coding_is_asked_for() {
+async fn accept_encoding_lists_every_coding() {
     let server = web(None, |request| {
         let accept = request.headers()["accept-encoding"].to_str().unwrap().to_owned();
         page(accept)

@@ -1,4 +1,4 @@
-//! The jar: who sees which cookie, and its bounds.
+//! The cookie jar: matching rules and size limits.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ fn sent(jar: &CookieJar, partition: u64, to: &str) -> String {
 }
 
 #[test]
-fn who_sees_what() {
+fn cookies_are_sent_only_to_matching_urls() {
     for (from, cookie, to, expected) in [
         ("http://a.example.com/", "n=v", "http://a.example.com/x", "n=v"),
         ("http://a.example.com/", "n=v", "http://b.example.com/", ""),

@@ -1,4 +1,4 @@
-//! Each phase has a deadline of its own and a failure of its own.
+//! Each phase of a request has its own timeout and error.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -145,7 +145,7 @@ async fn total() {
 }
 
 #[tokio::test]
-async fn least_rate() {
+async fn minimum_rate() {
     let server = raw(drip).await;
     let rate = |bytes| Some(MinRate { bytes, window: SHORT });
     let slow =
@@ -166,8 +166,8 @@ async fn total_covers_waiting_too() {
 }
 
 #[tokio::test]
-async fn waiting_for_room_counts_against_none() {
-    // Large bodies that are held keep all places.
+async fn waiting_for_a_body_slot_does_not_count_towards_timeouts() {
+    // Holding these large bodies occupies all slots.
     let body = vec![b'x'; 2 << 20];
     let server = canned(response("", &body)).await;
     let fetcher = fetcher();

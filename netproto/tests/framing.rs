@@ -1,4 +1,4 @@
-//! HTTP/1.1 as it comes: framing that is broken, heads that are odd, connections that end.
+//! HTTP/1.1 edge cases: broken framing, unusual response heads and closed connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -183,7 +183,7 @@ async fn a_reset_before_and_within_the_response() {
 }
 
 #[tokio::test]
-async fn a_kept_connection_that_the_server_closes_is_no_failure() {
+async fn a_keep_alive_connection_closed_by_the_server_is_not_an_error() {
     // Answers once per connection, and takes the second request only to hang up.
     let server = raw(|mut stream| async move {
         read_head(&mut stream).await;

@@ -1,4 +1,4 @@
-//! Which addresses are refused, in the table and at every door.
+//! The address guard: its table of special addresses, and its checks of URLs and resolved names.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ fn zone(addresses: &[&str]) -> Arc<Zone> {
 }
 
 #[tokio::test]
-async fn names_are_judged_by_what_they_resolve_to() {
+async fn names_are_checked_by_their_resolved_addresses() {
     let resolver = zone(&["10.0.0.1", "169.254.169.254", "::ffff:192.168.0.1"]);
     let fetcher = Fetcher::new(FetcherConfig { resolver: Some(resolver), ..config() }).unwrap();
     let failure = fetcher.fetch(get("http://rebind.example/")).await.unwrap_err();
@@ -118,7 +118,7 @@ async fn names_are_judged_by_what_they_resolve_to() {
 }
 
 #[tokio::test]
-async fn failures_of_the_dns_are_told_apart_and_remembered() {
+async fn dns_failures_are_classified_and_cached() {
     let resolver = zone(&[]);
     let config = FetcherConfig { resolver: Some(Arc::clone(&resolver) as Arc<dyn Resolve>), ..config() };
     let fetcher = Fetcher::new(config).unwrap();

@@ -53,7 +53,7 @@ fn e16_redirect_targets() {
 }
 
 #[test]
-fn e16_redirects_to_nowhere() {
+fn e16_invalid_redirect_targets() {
     let base = url("http://a.test/");
     assert_eq!(location(&base, StatusCode::FOUND, &HeaderMap::new()), Err(RedirectError::Missing));
     assert_eq!(target("http://a.test/", 302, b""), Err(RedirectError::Empty));

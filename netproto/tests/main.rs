@@ -1,4 +1,4 @@
-//! The modules through their public doors, against real servers on the loopback.
+//! Tests of the public API against real servers on loopback.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot set itself up has failed")]
 

@@ -1,4 +1,4 @@
-//! HTTP/1.1 and HTTP/2, with and without TLS; what is sent; connections kept.
+//! HTTP/1.1 and HTTP/2 with and without TLS: negotiation, request headers and connection reuse.
 
 use std::io::Write as _;
 
@@ -144,7 +144,7 @@ fn echo(request: &http::Request<hyper::body::Incoming>) -> String {
 }
 
 #[tokio::test]
-async fn what_is_sent() {
+async fn request_headers() {
     let server = web(None, |request| page(echo(&request))).await;
     let mut own = HeaderMap::new();
     own.insert("accept", HeaderValue::from_static("*/*"));
@@ -246,7 +246,7 @@ async fn http2_bodies_are_decoded_under_the_same_caps() {
     let fetched = fetcher.fetch(get(&server.named("https", "a.test", "/"))).await.unwrap();
     assert!(fetched.truncated.is_some() && fetched.body.len() <= 16 << 20);
     assert!(fetched.body.iter().all(|b| *b == b'x'));
-    // The connection goes on.
+    // The connection remains usable.
     assert!(fetcher.fetch(get(&server.named("https", "a.test", "/"))).await.unwrap().timings.reused);
 }
 

@@ -62,7 +62,7 @@ async fn forwarding_for_http() {
     let fetched = fetcher.fetch(get("http://hidden.example/p")).await.unwrap();
     assert_eq!(String::from_utf8_lossy(&fetched.body), "GET http://hidden.example/p HTTP/1.1");
     assert_eq!(fetched.remote_addr, Some(proxy.addr));
-    // Addresses in URLs are still judged.
+    // IP addresses in URLs are still checked.
     assert_eq!(kind(fetcher.fetch(get("http://127.0.0.1/")).await), "refused_address");
 }
 
@@ -101,7 +101,7 @@ async fn socks_resolves_at_the_proxy() {
 }
 
 #[tokio::test]
-async fn a_proxy_that_is_not_there() {
+async fn an_unreachable_proxy() {
     let gone = {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

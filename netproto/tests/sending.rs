@@ -1,4 +1,4 @@
-//! A request goes out when it is written to a connection, not when it is asked for.
+//! A request is reported as sent when it is written to a connection, not when it is submitted.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use crate::support::{config, fetcher, get, kind, raw, read_head};
 
-/// Looks names up, and sees how many requests have gone out until then.
+/// A resolver that records how many requests were sent before the lookup finished.
 struct Late {
     sent: Arc<AtomicUsize>,
     seen: Arc<AtomicUsize>,
@@ -22,7 +22,7 @@ impl Resolve for Late {
     fn resolve(&self, _: &str) -> Resolving {
         let (sent, seen) = (self.sent.clone(), self.seen.clone());
         Box::pin(async move {
-            // Whoever waits for it gets to run.
+            // Let the task that waits for the notification run.
             for _ in 0..10 {
                 tokio::task::yield_now().await;
             }
@@ -33,7 +33,7 @@ impl Resolve for Late {
 }
 
 #[tokio::test]
-async fn is_told_when_there_is_a_connection() {
+async fn a_request_is_reported_sent_once_connected() {
     let (sent, seen) = <(Arc<AtomicUsize>, Arc<AtomicUsize>)>::default();
     let resolver = Late { sent: sent.clone(), seen: seen.clone() };
     let fetcher = Fetcher::new(FetcherConfig { resolver: Some(Arc::new(resolver)), ..config() }).unwrap();
@@ -55,7 +55,7 @@ async fn is_told_when_there_is_a_connection() {
 }
 
 #[tokio::test]
-async fn is_not_told_without_a_connection() {
+async fn a_request_is_not_reported_sent_without_a_connection() {
     let sent = AtomicUsize::new(0);
     let tell = || _ = sent.fetch_add(1, Ordering::SeqCst);
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -65,7 +65,7 @@ async fn is_not_told_without_a_connection() {
 }
 
 #[tokio::test]
-async fn is_told_when_the_server_takes_the_request() {
+async fn a_request_is_reported_sent_once_a_stream_is_available() {
     let (arrived, answer) = <(Arc<Notify>, Arc<Notify>)>::default();
     let (seen, may) = (arrived.clone(), answer.clone());
     let server = raw(move |stream| {
@@ -87,7 +87,7 @@ async fn is_told_when_the_server_takes_the_request() {
     })
     .await;
     let fetcher = Fetcher::new(FetcherConfig { http: HttpVersions::Http2, ..config() }).unwrap();
-    // The server says how many it takes at once.
+    // Learn the server's limit on concurrent streams.
     fetcher.fetch(get(&server.url("/"))).await.unwrap();
     let (slow, slow_url) = (fetcher.clone(), get(&server.url("/slow")));
     let slow = tokio::spawn(async move { slow.fetch(slow_url).await });
@@ -98,7 +98,7 @@ async fn is_told_when_the_server_takes_the_request() {
     let next = tokio::spawn(async move {
         fetcher.fetch_telling(next_url, &|| _ = tell.fetch_add(1, Ordering::SeqCst)).await
     });
-    // Whoever would tell gets to run.
+    // Let any pending notification run.
     for _ in 0..100 {
         tokio::task::yield_now().await;
     }

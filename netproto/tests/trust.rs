@@ -1,4 +1,4 @@
-//! Whom a client of the API takes for the cluster of its token.
+//! How an API client authenticates the cluster named by its token.
 
 use std::time::Duration;
 
@@ -42,14 +42,14 @@ async fn a_client_trusts_nodes_of_the_ca_that_its_token_names_and_no_others() {
     for access in
         [token(&ca, TokenKind::Access), token(&ca, TokenKind::Join), Access::Node(Box::new(own.clone()))]
     {
-        // It is trusted as far as to be asked for what it does not have.
+        // The handshake succeeds, so the call reaches the node, which lacks this service.
         match ask(&right, access).await {
             Err(ClientError::Refused(status)) => assert_eq!(status.code(), Code::Unimplemented),
             other => panic!("not refused: {other:?}"),
         }
     }
     distrusted(ask(&right, token(&foreign, TokenKind::Access)).await, "another cluster");
-    // The CA's certificate is no secret: to show it proves nothing.
+    // The CA certificate is public, so presenting it proves nothing.
     let forged = Node::start(member(2), security(&ca, &foreign)).await;
     for access in [token(&ca, TokenKind::Access), token(&ca, TokenKind::Join), Access::Node(Box::new(own))] {
         distrusted(ask(&forged, access).await, "not valid");

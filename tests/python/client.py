@@ -1,6 +1,6 @@
-"""A program that knows nothing but the published proto files: it produces, claims, completes, locks and watches while the
-leader dies, and checks that nothing is lost or doubled. Used by the suite; prints `ready` before the deaths may begin, and
-`whole` at the end.
+"""A client built only from the published proto files. It produces, claims, completes, locks and watches across leader
+failures, and checks that nothing is lost or duplicated. It prints `ready` when the test may start killing leaders, and
+`passed` at the end.
 
     client.py CA_FILE TOKEN ADDRESS...
 """
@@ -36,7 +36,7 @@ class Token(grpc.AuthMetadataPlugin):
 
 
 class Cluster:
-    """Asks one member after the other, and repeats what may be repeated."""
+    """Retries transient errors on the next member, round robin."""
 
     def __init__(self, ca, token, addresses):
         credentials = grpc.composite_channel_credentials(
@@ -107,7 +107,7 @@ def consume(cluster, done):
 
 
 def put_over_streams(cluster, name):
-    """Sends all batches at once; those without an answer go again, under the same operation ids."""
+    """Pipelines all batches, and resends unacknowledged ones with the same operation ids."""
     unanswered = [
         queue_pb2.PutRequest(
             queue=name,
@@ -139,7 +139,7 @@ def consume_over_streams(cluster, name, done):
         asks.put(queue_pb2.ConsumeRequest(subscribe=subscription))
         asks.put(queue_pb2.ConsumeRequest(credit=8))
 
-        def judged(verdict, asks=asks, unanswered=unanswered):
+        def on_verdict(verdict, asks=asks, unanswered=unanswered):
             payloads, _ = unanswered.pop(0)
             done.extend(int(payload) for payload, accepted in zip(payloads, verdict.accepted) if accepted)
             asks.put(queue_pb2.ConsumeRequest(credit=len(payloads)))
@@ -149,7 +149,7 @@ def consume_over_streams(cluster, name, done):
         try:
             for reply in queues(cluster.channels[cluster.turn % len(cluster.channels)]).Consume(iter(asks.get, None)):
                 if reply.HasField("completed"):
-                    judged(reply.completed.verdicts[0])
+                    on_verdict(reply.completed.verdicts[0])
                     continue
                 results = [
                     queue_pb2.Result(id=message.id, attempt=message.attempt, done=queue_pb2.Done())
@@ -168,11 +168,11 @@ def consume_over_streams(cluster, name, done):
             cluster.turn += 1
             # The leases have outlived the stream.
             while unanswered:
-                judged(cluster.call(queues, "Complete", unanswered[0][1]).verdicts[0])
+                on_verdict(cluster.call(queues, "Complete", unanswered[0][1]).verdicts[0])
 
 
 def count_under_lock(cluster, times):
-    """Raises a number in the registry under a lock; without exclusion, some raises would be lost."""
+    """Increments a registry counter under a lock. Without mutual exclusion, updates would be lost."""
     locks, registry = lock_pb2_grpc.LocksStub, registry_pb2_grpc.RegistryStub
     opened = cluster.call(
         locks, "OpenSession", lock_pb2.OpenSessionRequest(ttl_ms=30_000, operation=cluster.operation())
@@ -252,7 +252,7 @@ def main():
     assert sorted(done) == list(range(MESSAGES)), f"{len(done)} done, {len(set(done))} distinct"
     assert streamed == list(range(MESSAGES)), f"{len(streamed)} done, {len(set(streamed))} distinct"
     assert seen == list(range(1, 2 * times + 1)), seen
-    print("whole", flush=True)
+    print("passed", flush=True)
 
 
 if __name__ == "__main__":

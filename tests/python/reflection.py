@@ -1,5 +1,4 @@
-"""Learns the API from the server itself, as grpcurl does, by both versions of the reflection service, and calls a method.
-Used by the suite; prints the answers.
+"""Discovers the API through both versions of gRPC reflection, as grpcurl does, calls a method and prints the responses.
 
     reflection.py CA_FILE TOKEN ADDRESS
 """
@@ -13,7 +12,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoRe
 
 
 class Version:
-    """A channel on which the older service's messages, which are the same, go to the service of another version."""
+    """Routes v1alpha reflection calls to another version of the service. The messages are identical."""
 
     def __init__(self, channel, version):
         self.channel, self.version = channel, version

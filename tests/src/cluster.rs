@@ -1,4 +1,4 @@
-//! Clusters of real binaries on loopback: nodes that are started, killed, stopped and started again.
+//! Clusters of real `dolomedes node` processes on loopback, which tests can kill, stop and restart.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +12,7 @@ use crate::process::{Finished, Process, binary, run, tail};
 use crate::say;
 use crate::wait::eventually;
 
-/// How long a cluster may take for what it is asked.
+/// Timeout for any cluster operation.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One node: a directory, and the process if it runs.
@@ -20,52 +20,52 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Node {
     dir: PathBuf,
     process: Option<Process>,
-    /// It runs, and was not started here.
+    /// The node is running under external control.
     elsewhere: bool,
-    /// Where it is reached, `host:port`.
+    /// The node's `host:port`.
     pub address: String,
-    /// Its number.
+    /// The node id.
     pub id: u64,
 }
 
-/// Nodes of one cluster. The first one began it.
+/// The nodes of one cluster. The first node bootstrapped it.
 #[derive(Debug)]
 pub struct Cluster {
     dir: TempDir,
     started: usize,
     insecure: bool,
     token: Option<String>,
-    /// What nodes join with, once one has.
+    /// The join token, created on first use.
     join_token: Option<String>,
-    /// What is done to the command of a node, whose data directory is told, before each start.
+    /// Hook that adjusts a node's command before each start. It also receives the data directory.
     pub prepare: fn(&mut Command, &Path),
-    /// In the order of joining.
+    /// The nodes, in the order in which they joined.
     pub nodes: Vec<Node>,
 }
 
 impl Cluster {
-    /// Starts `nodes` of them and waits until as many vote as there are to be voters.
+    /// Starts a cluster of `nodes` nodes and waits until it has its target number of voters.
     ///
     /// # Panics
-    /// If that does not come about.
+    /// If the cluster does not form.
     #[track_caller]
     pub fn start(nodes: usize) -> Self {
         Self::begin(nodes, false)
     }
 
-    /// The same without TLS and tokens.
+    /// Like [`start`](Self::start), without TLS and tokens.
     ///
     /// # Panics
-    /// If that does not come about.
+    /// If the cluster does not form.
     #[track_caller]
     pub fn insecure(nodes: usize) -> Self {
         Self::begin(nodes, true)
     }
 
-    /// Makes a cluster of one node of a snapshot.
+    /// Restores a snapshot into a single-node cluster.
     ///
     /// # Panics
-    /// If that does not come about.
+    /// If the restore fails or the node does not start.
     #[track_caller]
     pub fn restored(name: &str, from: &Path) -> Self {
         let mut cluster = Self::empty(false);
@@ -77,20 +77,20 @@ impl Cluster {
         cluster
     }
 
-    /// One without nodes yet.
+    /// Creates a cluster without nodes.
     ///
     /// # Panics
-    /// If no directory can be made.
+    /// If the temporary directory cannot be created.
     pub fn empty(insecure: bool) -> Self {
         let dir = tempfile::Builder::new().prefix("dolomedes-test-").tempdir().unwrap();
         let prepare = |_: &mut Command, _: &Path| {};
         Self { dir, started: 0, insecure, token: None, join_token: None, prepare, nodes: Vec::new() }
     }
 
-    /// One that runs already, whose nodes are started and stopped by somebody else: see [`set_running`](Self::set_running).
+    /// Attaches to a running cluster whose nodes are managed externally; see [`set_running`](Self::set_running).
     ///
     /// # Errors
-    /// Why it does not answer.
+    /// If the cluster does not respond.
     pub fn elsewhere(members: &[String], token: Option<String>) -> Result<Self, String> {
         let node = |id, address| Node { dir: PathBuf::new(), process: None, elsewhere: true, address, id };
         let mut cluster = Self::empty(token.is_none());
@@ -104,7 +104,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Notes whether a node runs that is not started and stopped here.
+    /// Records whether an externally managed node is running.
     pub fn set_running(&mut self, place: usize, runs: bool) {
         self.nodes[place].elsewhere = runs;
     }
@@ -134,10 +134,10 @@ impl Cluster {
         self.join_at(&["--listen", "127.0.0.1:0"])
     }
 
-    /// The same with these options that say where it is reached.
+    /// Like [`join`](Self::join), with the given address flags.
     ///
     /// # Panics
-    /// If it does not come up.
+    /// If the node does not start.
     #[track_caller]
     pub fn join_at(&mut self, place: &[&str]) -> &Node {
         let dir = self.next_dir();
@@ -171,10 +171,10 @@ impl Cluster {
         command
     }
 
-    /// A token with which nodes join, made when it is first asked for.
+    /// The join token, created on first use.
     ///
     /// # Panics
-    /// If the cluster makes none.
+    /// If the token cannot be created.
     #[track_caller]
     pub fn join_token(&mut self) -> String {
         if self.join_token.is_none() {
@@ -184,7 +184,7 @@ impl Cluster {
         self.join_token.clone().unwrap_or_default()
     }
 
-    /// The access token that the cluster began with; `None` if it is insecure.
+    /// The initial access token, or `None` for an insecure cluster.
     pub fn token(&self) -> Option<String> {
         self.token.clone()
     }
@@ -200,22 +200,22 @@ impl Cluster {
         Client::new(&members, ClientOptions { access, deadline, ..ClientOptions::default() }).unwrap()
     }
 
-    /// Runs a command of the binary that speaks to the cluster.
+    /// Runs a `dolomedes` subcommand against the cluster.
     #[track_caller]
     pub fn command(&self, args: &[&str]) -> Finished {
         Process::start(self.prepared(args)).wait(TIMEOUT)
     }
 
-    /// That command, to be started.
+    /// Builds the same command as [`command`](Self::command) without running it.
     pub fn prepared(&self, args: &[&str]) -> Command {
         let mut command = Command::new(binary());
         command.args(self.words(args));
-        // Not among the words, which everybody on the machine can read.
+        // Not an argument, because every user on the machine can read those.
         command.envs(self.token().map(|token| ("DOLOMEDES_TOKEN", token)));
         command
     }
 
-    /// The words of a command with those that lead to the cluster, in front of a command of its own behind `--`.
+    /// Adds the cluster's connection flags to `args`, before any `--`.
     fn words(&self, args: &[&str]) -> Vec<String> {
         let at = args.iter().position(|word| *word == "--").unwrap_or(args.len());
         let mut words: Vec<String> = args[..at].iter().map(|word| (*word).to_owned()).collect();
@@ -233,20 +233,20 @@ impl Cluster {
         addresses.join(",")
     }
 
-    /// What `cluster status --json` says.
+    /// The output of `cluster status --json`.
     ///
     /// # Errors
-    /// What it says instead.
+    /// The command's output, if it fails.
     pub fn status(&self) -> Result<Value, String> {
         let finished = self.command(&["cluster", "status", "--json"]);
         if finished.code != Some(0) {
-            return Err(finished.story());
+            return Err(finished.diagnostics());
         }
         serde_json::from_str(&finished.stdout).map_err(|error| format!("{error}: {}", finished.stdout))
     }
 
-    /// Waits until every group has so many voters for good, a leader, and everybody is close behind. Only a sole voter may
-    /// have a learner.
+    /// Waits until every group has a leader and a stable set of `voters` voters that have caught up. Only a sole voter
+    /// may have a learner.
     #[track_caller]
     pub fn wait_for_voters(&self, voters: usize) {
         eventually("the groups have their voters", TIMEOUT, || {
@@ -265,14 +265,14 @@ impl Cluster {
         });
     }
 
-    /// What the status says of a group.
+    /// The status of one group.
     fn group(&self, group: u64) -> Result<Value, String> {
         let status = self.status()?;
         let groups = status["groups"].as_array().into_iter().flatten();
         groups.into_iter().find(|found| found["group"] == group).cloned().ok_or_else(|| format!("{status:#}"))
     }
 
-    /// The place in `nodes` of the one that leads a group.
+    /// The index in `nodes` of a group's leader.
     #[track_caller]
     pub fn leader(&self, group: u64) -> usize {
         eventually("a leader", TIMEOUT, || {
@@ -283,7 +283,7 @@ impl Cluster {
         })
     }
 
-    /// The numbers of the nodes that vote in a group.
+    /// The node ids of a group's voters.
     #[track_caller]
     pub fn voters(&self, group: u64) -> Vec<u64> {
         eventually("voters", TIMEOUT, || {
@@ -304,10 +304,10 @@ impl Cluster {
         self.nodes[place].process.take().unwrap().kill()
     }
 
-    /// Stops a node in good order.
+    /// Stops a node gracefully.
     ///
     /// # Panics
-    /// If it does not run.
+    /// If it is not running.
     #[track_caller]
     pub fn stop(&mut self, place: usize) -> Finished {
         let process = self.nodes[place].process.take().unwrap();
@@ -315,30 +315,30 @@ impl Cluster {
         process.wait(TIMEOUT)
     }
 
-    /// Starts a node again that was killed or stopped, with nothing but its directory.
+    /// Restarts a killed or stopped node from its data directory alone.
     ///
     /// # Panics
-    /// If it does not come up.
+    /// If it does not start.
     #[track_caller]
     pub fn restart(&mut self, place: usize) {
         self.launch(place);
         self.wait_until_up(place);
     }
 
-    /// The same without waiting for it.
+    /// Like [`restart`](Self::restart), without waiting for the node.
     ///
     /// # Panics
-    /// If there is no program to start.
+    /// If the binary is missing.
     #[track_caller]
     pub fn launch(&mut self, place: usize) {
         let process = Process::start(self.node_command(&self.nodes[place].dir));
         self.nodes[place].process = Some(process);
     }
 
-    /// Waits until a node that was launched is up.
+    /// Waits until a launched node is up.
     ///
     /// # Panics
-    /// If it does not come up, or as another one.
+    /// If it does not start, or its identity has changed.
     #[track_caller]
     pub fn wait_until_up(&mut self, place: usize) {
         let (id, address) = up(self.process(place));
@@ -358,47 +358,53 @@ impl Cluster {
         self.nodes[place].process.as_mut().unwrap()
     }
 
-    /// How each node is, and the end of what it said.
-    pub fn stories(&mut self) -> String {
-        let story = |node: &mut Node| {
-            let story = match &mut node.process {
-                None if node.elsewhere => "runs elsewhere".to_owned(),
+    /// The state of each node and the tail of its log.
+    pub fn diagnostics(&mut self) -> String {
+        let describe = |node: &mut Node| {
+            let state = match &mut node.process {
+                None if node.elsewhere => "is managed externally".to_owned(),
                 None => "was stopped".to_owned(),
                 Some(process) => {
-                    let how = if process.is_running() { "runs" } else { "has ended by itself" };
+                    let how = if process.is_running() { "is running" } else { "exited unexpectedly" };
                     format!("{how}:\n{}", tail(&process.stderr()))
                 }
             };
-            format!("--- node {} at {} {story}", node.id, node.address)
+            format!("--- node {} at {} {state}", node.id, node.address)
         };
-        self.nodes.iter_mut().map(story).collect::<Vec<_>>().join("\n")
+        self.nodes.iter_mut().map(describe).collect::<Vec<_>>().join("\n")
     }
 
-    /// Takes the process of a node, to wait for its end.
+    /// The former name of [`Self::diagnostics`].
+    #[deprecated(note = "renamed to `diagnostics`")]
+    pub fn stories(&mut self) -> String {
+        self.diagnostics()
+    }
+
+    /// Takes ownership of a node's process, to wait for its exit.
     ///
     /// # Panics
-    /// If it does not run.
+    /// If it is not running.
     pub fn take(&mut self, place: usize) -> Process {
         self.nodes[place].process.take().unwrap()
     }
 }
 
-/// What the nodes said is of use to whoever reads why a test failed.
+/// Prints the nodes' logs when a test fails.
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            say(self.stories());
+            say(self.diagnostics());
         }
     }
 }
 
 impl Node {
-    /// Whether it is meant to run.
+    /// Whether the node is expected to be running.
     pub fn runs(&self) -> bool {
         self.process.is_some() || self.elsewhere
     }
 
-    /// What a node said that has ended, and was not stopped.
+    /// The node's log, if it exited without being stopped.
     pub fn ended_by_itself(&mut self) -> Option<String> {
         let process = self.process.as_mut()?;
         (!process.is_running()).then(|| tail(&process.stderr()))
@@ -417,12 +423,12 @@ pub fn node_command(dir: &Path) -> Command {
     command
 }
 
-/// Waits until a node says that it is up; returns its number and address.
+/// Waits for a node's startup message, and returns its id and address.
 #[track_caller]
 pub fn up(process: &Process) -> (u64, String) {
     eventually("the node is up", TIMEOUT, || {
         let said = process.stderr();
-        // Whole lines only: the last one may still be on its way.
+        // Complete lines only: the last one may be partly written.
         let mut lines = said.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
         let line = lines.find(|line| line.starts_with("node ")).ok_or_else(|| said.clone())?;
         let id = line.split(' ').nth(1).and_then(|id| id.parse().ok()).ok_or_else(|| said.clone())?;

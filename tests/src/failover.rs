@@ -1,4 +1,4 @@
-//! Ends the leader of a queue's group again and again and measures how long no write is acknowledged.
+//! Repeatedly kills or stops the leader of a queue's group, and measures how long writes are unavailable.
 
 use std::{
     sync::{
@@ -14,42 +14,43 @@ use tokio::runtime::Runtime;
 use crate::cluster::Cluster;
 
 const QUEUE: &str = "failover";
-/// How long a leader has to lead before it counts as one.
+/// How long leadership must be unchanged to count as stable.
 const STEADY: Duration = Duration::from_secs(2);
 /// How long a write may take before it counts as lost.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// How leaders end.
+/// How the leader is terminated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// By SIGKILL.
     Killed,
-    /// By SIGTERM, in good order.
+    /// Gracefully, by SIGTERM.
     Stopped,
 }
 
-/// What came of it.
+/// The measurements.
 #[derive(Debug)]
 pub struct Failover {
-    /// From each kill to the next acknowledged write, or the longest time between two while a node stops; the shortest first.
+    /// Time from each kill to the next acknowledged write, or the slowest write during each graceful stop. Sorted
+    /// ascending.
     pub gaps: Vec<Duration>,
     /// Messages that were acknowledged.
     pub put: u64,
-    /// Messages that are there.
+    /// Messages that the queue stored.
     pub accepted: u64,
 }
 
-/// Ends the node that leads a queue's group, as often as asked, while messages are put one after the other. Then the node is started
-/// again, and the next follows once all are close.
+/// Terminates the leader of a queue's group `times` times while putting messages sequentially. Each time, restarts the
+/// node and waits for all nodes to catch up.
 ///
 /// # Errors
-/// If the queue cannot be made or described.
+/// If the queue cannot be created or described.
 ///
 /// # Panics
 /// If the cluster does not recover.
 pub fn measure(cluster: &mut Cluster, times: u32, how: End) -> anyhow::Result<Failover> {
     let runtime = Runtime::new()?;
-    // The client's connections have their tasks there.
+    // The client spawns its connection tasks on this runtime.
     let _inside = runtime.enter();
     let client = cluster.client(DEADLINE);
     runtime.block_on(client.create_queue(QUEUE, v1::QueueRules::default()))?;
@@ -94,8 +95,8 @@ pub fn measure(cluster: &mut Cluster, times: u32, how: End) -> anyhow::Result<Fa
     Ok(Failover { gaps, put, accepted: counts.accepted })
 }
 
-/// The node that leads the group, once that has not changed for a while: after each death, leaders are spread over the nodes
-/// anew, and the death of one that has just handed over is no failover.
+/// Waits for a stable leader. Leadership is rebalanced after each kill, and killing a node that has just transferred it
+/// would not cause a failover.
 fn steady_leader(cluster: &Cluster, group: u64) -> usize {
     let mut leader = cluster.leader(group);
     let mut since = Instant::now();
@@ -132,7 +133,7 @@ async fn put_one(client: &Client, number: u64) -> u64 {
     }
 }
 
-/// The group in which the queue is: the one whose log grows with it.
+/// Finds the queue's group by watching whose log grows with puts.
 fn group_of_queue(runtime: &Runtime, client: &Client, cluster: &Cluster) -> anyhow::Result<u64> {
     let ends = || -> anyhow::Result<Vec<(u64, u64)>> {
         let status = cluster.status().map_err(anyhow::Error::msg)?;
@@ -155,7 +156,7 @@ fn group_of_queue(runtime: &Runtime, client: &Client, cluster: &Cluster) -> anyh
         if let Some(((group, _), _)) = grown {
             return Ok(group);
         }
-        anyhow::ensure!(Instant::now() < deadline, "the queue's group cannot be told");
+        anyhow::ensure!(Instant::now() < deadline, "cannot determine the queue's Raft group");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -1,5 +1,6 @@
-//! The kill loop: crawls a site with the real binary, kills it with SIGKILL at seeded moments, starts it again each time, and
-//! then compares what came out with an undisturbed crawl, and what the server saw with what the kills can excuse.
+//! The kill loop: crawls a site with the real binary, kills it with SIGKILL at seeded random times and restarts it. The
+//! output must equal that of an uninterrupted crawl, and repeated requests must not outnumber the URLs leased at the
+//! kills.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -18,12 +19,12 @@ use crate::process::Job;
 use crate::site::{Random, Site};
 use crate::warc;
 
-/// How often the server is looked at while a kill is waited for.
+/// How often the request log is polled before a kill.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// What the server saw: moments and URLs (or paths), robots.txt left out, in order.
+/// A server's request log: arrival times and URLs (or paths) in order, excluding robots.txt.
 pub trait Server {
-    /// Everything from the `from`th on.
+    /// The requests from index `from` on.
     fn seen(&self, from: usize) -> Vec<(Instant, String)>;
 }
 
@@ -34,8 +35,8 @@ impl Server for Site {
     }
 }
 
-/// Follows the access log of an nginx (format `combined`, unbuffered) from its end on. The moment of a request is the one at
-/// which its line was read; the URL is the path only.
+/// Tails an nginx access log (format `combined`, unbuffered). A request's time is when its line was read, and its URL is
+/// only the path.
 #[derive(Debug)]
 pub struct AccessLog {
     lines: Arc<Mutex<Vec<(Instant, String)>>>,
@@ -44,7 +45,7 @@ pub struct AccessLog {
 }
 
 impl AccessLog {
-    /// Begins to follow.
+    /// Starts reading at the end of the file.
     ///
     /// # Errors
     /// If the file cannot be read.
@@ -65,7 +66,7 @@ impl AccessLog {
                         }
                         line.clear();
                     }
-                    // The end, or the beginning of a line that goes on: what was read stays in `line`.
+                    // End of file or a partial line, which stays in `line`.
                     Ok(_) => sleep(CHECK_INTERVAL),
                     Err(_) => return,
                 }
@@ -95,20 +96,20 @@ impl Drop for AccessLog {
     }
 }
 
-/// What to do.
+/// Parameters of a kill loop.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Of the moments.
+    /// Random seed for the kill times.
     pub seed: u64,
     /// How many kills.
     pub kills: u32,
-    /// URLs that have to be found; more are reported only. `None`: those of an undisturbed crawl, and exactly these.
+    /// Expected URLs; additional ones are only counted. With `None`, the URLs must equal those of a reference crawl.
     pub truth: Option<BTreeSet<String>>,
-    /// Longest time of the undisturbed crawl, and of the last run.
+    /// Timeout for the reference crawl and for the last run.
     pub deadline: Duration,
 }
 
-/// What came of it.
+/// Results of a kill loop.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// Kills that hit a running crawl.
@@ -117,28 +118,27 @@ pub struct Report {
     pub records: usize,
     /// Pages (status 200) at the end.
     pub pages: usize,
-    /// Pages beyond the truth.
+    /// Pages that were not expected.
     pub extra: usize,
-    /// Requests of URLs that the server had seen before, since each kill.
+    /// Repeated requests after each kill.
     pub repeats: Vec<u64>,
     /// URLs that were leased at each kill, as the next run found them.
     pub leased: Vec<u64>,
-    /// From the start after a kill to the first request of a URL that the server had not seen, in milliseconds. Starts that
-    /// were killed before are left out.
+    /// Milliseconds from each restart to its first request for a new URL. Runs that were killed before that are omitted.
     pub restart_ms: Vec<u64>,
     /// Duration of all runs together.
     pub seconds: f64,
-    /// What must not be.
+    /// Violated guarantees.
     pub violations: Vec<String>,
 }
 
 impl Report {
-    /// All requests of URLs that the server had seen before.
+    /// The total number of repeated requests.
     pub fn repeated(&self) -> u64 {
         self.repeats.iter().sum()
     }
 
-    /// As one object.
+    /// The report as a JSON object.
     pub fn json(&self) -> Value {
         json!({
             "kills": self.kills,
@@ -164,29 +164,29 @@ fn median(values: &[u64]) -> Option<u64> {
     sorted.get(sorted.len() / 2).copied()
 }
 
-/// Carries it out. `reference` and `job` are the same crawl in different directories.
+/// Runs the kill loop. `reference` and `job` are the same crawl in different directories.
 ///
 /// # Errors
-/// If the crawl cannot be run at all. What it does wrong is in the report.
+/// If the crawl cannot run at all. Wrong results are listed in the report instead.
 pub fn run(plan: &Plan, server: &dyn Server, reference: &Job, job: &Job) -> anyhow::Result<Report> {
     let mut report = Report::default();
     let wanted = match &plan.truth {
         Some(truth) => truth.clone(),
         None => {
             let finished = reference.run(plan.deadline);
-            ensure!(finished.code == Some(0), "the undisturbed crawl failed: {}", finished.story());
+            ensure!(finished.code == Some(0), "the reference crawl failed: {}", finished.diagnostics());
             Records::read(&reference.out())?.pages()
         }
     };
     let before = server.seen(0).len();
     let begun = Instant::now();
-    let kills = disturb(plan, server, job, before, wanted.len(), &mut report)?;
+    let kills = run_with_kills(plan, server, job, before, wanted.len(), &mut report)?;
     report.seconds = begun.elapsed().as_secs_f64();
 
     // An access log may be a moment late.
     sleep(Duration::from_millis(200));
-    judge_requests(&server.seen(before), &kills, &mut report);
-    judge_output(plan, job, &wanted, &mut report);
+    check_requests(&server.seen(before), &kills, &mut report);
+    check_output(plan, job, &wanted, &mut report);
     Ok(report)
 }
 
@@ -198,8 +198,8 @@ struct Kill {
     leased: u64,
 }
 
-/// What a run says it found leased at its start; 0 if it was killed before it had ended these leases: then they are
-/// there for the run after it.
+/// The number of leased URLs that a run reported at startup. It is 0 if the run was killed before it released those
+/// leases; the next run then reports them.
 fn found_leased(stderr: &str) -> u64 {
     let line = stderr.lines().find(|line| line.starts_with("resuming: "));
     let number = line.and_then(|line| line.rsplit(", ").next()?.strip_suffix(" were in work"));
@@ -207,7 +207,7 @@ fn found_leased(stderr: &str) -> u64 {
 }
 
 /// Runs the crawl to its end with all the kills.
-fn disturb(
+fn run_with_kills(
     plan: &Plan,
     server: &dyn Server,
     job: &Job,
@@ -220,15 +220,15 @@ fn disturb(
     let mut process = job.start();
     let (mut distinct, mut looked) = (BTreeSet::new(), before);
     for n in 0..plan.kills {
-        // Most kills come at a point of progress, so that they are spread over the whole crawl; every fourth comes at a
-        // point of time after the start, so that recovery is hit as well.
+        // Most kills are triggered by progress, to spread them over the crawl. One in four is triggered by time since
+        // the start, to hit recovery too.
         let by_time = random.below(4) == 0;
         let step = (total / (plan.kills as usize + 1)).max(1);
         let goal = step * (n as usize + 1) + random.below(step);
         let pause = Duration::from_micros(random.below(if by_time { 600_000 } else { 20_000 }) as u64);
-        let patience = Instant::now() + plan.deadline;
+        let deadline = Instant::now() + plan.deadline;
         while !by_time && distinct.len() < goal && process.is_running() {
-            ensure!(Instant::now() < patience, "no progress before kill {n}: {}", process.stderr());
+            ensure!(Instant::now() < deadline, "no progress before kill {n}: {}", process.stderr());
             sleep(CHECK_INTERVAL);
             let news = server.seen(looked);
             looked += news.len();
@@ -243,47 +243,47 @@ fn disturb(
         if let Some(last) = kills.last_mut() {
             last.leased = found_leased(&killed.stderr);
         }
-        // It may have ended by itself in the last moment.
+        // The crawl may have finished just before the kill.
         if killed.signal != Some(9) {
-            ensure!(killed.code == Some(0), "the crawl failed: {}", killed.story());
+            ensure!(killed.code == Some(0), "the crawl failed: {}", killed.diagnostics());
         }
         report.kills += 1;
         process = job.start();
         kills.push(Kill { at, restarted: process.started, leased: 0 });
     }
     let finished = process.wait(plan.deadline);
-    ensure!(finished.code == Some(0), "the last run failed: {}", finished.story());
+    ensure!(finished.code == Some(0), "the last run failed: {}", finished.diagnostics());
     if let Some(last) = kills.last_mut() {
         last.leased = found_leased(&finished.stderr);
     }
     Ok(kills)
 }
 
-fn judge_requests(seen: &[(Instant, String)], kills: &[Kill], report: &mut Report) {
+fn check_requests(seen: &[(Instant, String)], kills: &[Kill], report: &mut Report) {
     let mut known = BTreeSet::new();
     let mut repeats = vec![0_u64; kills.len()];
-    let mut unexcused = Vec::new();
+    let mut before_kills = Vec::new();
     let mut first_new: BTreeMap<usize, u64> = BTreeMap::new();
     for (at, url) in seen {
         // The number of kills before it.
         let after = kills.partition_point(|kill| kill.at < *at);
         let is_new = known.insert(url.as_str());
         match (after.checked_sub(1), is_new) {
-            // What arrives before the new start was sent by the old one.
+            // A request that arrives before the restart came from the killed process.
             (Some(kill), true) if *at < kills[kill].restarted => {}
             (Some(kill), true) => {
                 let since = at.saturating_duration_since(kills[kill].restarted);
                 first_new.entry(kill).or_insert(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
             }
             (Some(kill), false) => repeats[kill] += 1,
-            (None, false) => unexcused.push(url.clone()),
+            (None, false) => before_kills.push(url.clone()),
             (None, true) => {}
         }
     }
     report.restart_ms = first_new.into_values().collect();
     report.repeats = repeats;
     report.leased = kills.iter().map(|kill| kill.leased).collect();
-    // What was leased at one kill may be requested again only after the next, so sums are compared.
+    // A URL leased at one kill might not be refetched until after the next, so compare running totals.
     let (mut repeated, mut leased) = (0, 0);
     for (n, (repeats, kill)) in report.repeats.iter().zip(kills).enumerate() {
         (repeated, leased) = (repeated + repeats, leased + kill.leased);
@@ -295,12 +295,12 @@ fn judge_requests(seen: &[(Instant, String)], kills: &[Kill], report: &mut Repor
             break;
         }
     }
-    if !unexcused.is_empty() {
-        report.violations.push(format!("requested twice before any kill: {unexcused:?}"));
+    if !before_kills.is_empty() {
+        report.violations.push(format!("requested twice before any kill: {before_kills:?}"));
     }
 }
 
-fn judge_output(plan: &Plan, job: &Job, wanted: &BTreeSet<String>, report: &mut Report) {
+fn check_output(plan: &Plan, job: &Job, wanted: &BTreeSet<String>, report: &mut Report) {
     let records = match Records::read(&job.out()) {
         Ok(records) => records,
         Err(error) => {
@@ -340,41 +340,41 @@ pub fn read_truth(path: &PathBuf) -> anyhow::Result<BTreeSet<String>> {
 mod tests {
     use super::*;
 
-    fn judged(requests: &[(u64, &str)], kills: &[(u64, u64, u64)]) -> Report {
+    fn checked(requests: &[(u64, &str)], kills: &[(u64, u64, u64)]) -> Report {
         let zero = Instant::now();
         let at = |ms: u64| zero + Duration::from_millis(ms);
         let seen: Vec<_> = requests.iter().map(|(ms, url)| (at(*ms), (*url).to_owned())).collect();
         let kill = |&(killed, started, leased)| Kill { at: at(killed), restarted: at(started), leased };
         let kills: Vec<_> = kills.iter().map(kill).collect();
         let mut report = Report::default();
-        judge_requests(&seen, &kills, &mut report);
+        check_requests(&seen, &kills, &mut report);
         report
     }
 
     #[test]
     fn repeats_belong_to_the_kill_before_them() {
         let requests = [(1, "a"), (2, "b"), (20, "b"), (25, "c"), (40, "c"), (41, "b"), (50, "d")];
-        let report = judged(&requests, &[(10, 15, 1), (30, 35, 2)]);
+        let report = checked(&requests, &[(10, 15, 1), (30, 35, 2)]);
         assert_eq!(report.repeats, [1, 2]);
         assert_eq!(report.restart_ms, [10, 15]);
         assert!(report.violations.is_empty(), "{:?}", report.violations);
         for leased in [(0, 3), (1, 1)] {
-            assert_eq!(judged(&requests, &[(10, 15, leased.0), (30, 35, leased.1)]).violations.len(), 1);
+            assert_eq!(checked(&requests, &[(10, 15, leased.0), (30, 35, leased.1)]).violations.len(), 1);
         }
-        // What was leased at the first kill may come after the second.
-        assert!(judged(&requests, &[(10, 15, 3), (30, 35, 0)]).violations.is_empty());
+        // URLs leased at the first kill may be refetched after the second.
+        assert!(checked(&requests, &[(10, 15, 3), (30, 35, 0)]).violations.is_empty());
     }
 
     #[test]
-    fn what_was_leased_is_read_from_what_the_next_run_says() {
+    fn the_leased_count_is_parsed_from_the_resume_message() {
         let said = "resuming: 1,024 pages are done, 77 URLs wait, 1,160 were in work\n5 pages, 1/s\n";
         assert_eq!(found_leased(said), 1160);
         assert_eq!(found_leased("5 pages, 1/s\n"), 0);
     }
 
     #[test]
-    fn a_repeat_without_a_kill_has_no_excuse() {
-        assert_eq!(judged(&[(1, "a"), (2, "a")], &[]).violations.len(), 1);
+    fn a_repeat_without_a_kill_is_a_violation() {
+        assert_eq!(checked(&[(1, "a"), (2, "a")], &[]).violations.len(), 1);
     }
 
     #[test]

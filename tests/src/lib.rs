@@ -1,13 +1,9 @@
-//! The testkit: local web sites with a known truth, a zoo of bad ones, the real `dolomedes` binary as a child process,
-//! and readers of what it writes that share no code with it. The end-to-end suites are in `tests/suite`.
+//! The test kit: local sites with known contents, misbehaving sites, the real `dolomedes` binary as a child process, and
+//! output readers that share no code with it. The end-to-end tests are in `tests/suite`.
 //!
-//! Not here: anything that production code uses, and nothing that looks inside the binary. What the suites know of it
-//! is its command line ([`process`]), its files ([`outcome`], [`warc`]) and what arrives at the servers ([`site`]).
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "a failed expectation of the testkit is a failed test"
-)]
+//! Production code does not use this crate. The tests treat the binary as a black box: they see its command line
+//! ([`process`]), its files ([`outcome`], [`warc`]) and its requests ([`site`]).
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic in the test kit fails the test")]
 
 pub mod clickhouse;
 pub mod cluster;

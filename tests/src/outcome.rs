@@ -1,4 +1,4 @@
-//! An independent reader of pages.jsonl, and what has to hold for every such file.
+//! An independent reader of pages.jsonl that checks the file's invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,7 +15,7 @@ const KEYS: [&str; 9] =
 pub struct Record(pub Value);
 
 impl Record {
-    /// A text of it, or empty.
+    /// The string at `key`, or empty.
     pub fn text(&self, key: &str) -> &str {
         self.0[key].as_str().unwrap_or_default()
     }
@@ -40,7 +40,7 @@ impl Record {
         self.text("error")
     }
 
-    /// What became of it.
+    /// The `outcome` field.
     pub fn outcome(&self) -> &str {
         self.text("outcome")
     }
@@ -50,7 +50,7 @@ impl Record {
         self.0["depth"].as_u64()
     }
 
-    /// Whether it says that something is missing or was cut, in any of the ways that it can say so.
+    /// Whether any field marks the record as incomplete or truncated.
     pub fn is_marked(&self) -> bool {
         !self.error().is_empty() || self.0["truncated"] == Value::Bool(true) || self.0["cap"].is_string()
     }
@@ -67,7 +67,7 @@ impl Records {
     /// Reads `OUT/pages.jsonl`.
     ///
     /// # Errors
-    /// If it is missing, a line is no JSON object or the last line is not complete.
+    /// If the file is missing, a line is not a JSON object, or the last line is incomplete.
     pub fn read(out: &Path) -> anyhow::Result<Self> {
         let path = out.join("pages.jsonl");
         let text = std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
@@ -77,8 +77,8 @@ impl Records {
         let mut all = Vec::new();
         for (n, line) in text.lines().enumerate() {
             let value: Value = serde_json::from_str(line)
-                .with_context(|| format!("line {} of {} is no JSON: {line}", n + 1, path.display()))?;
-            ensure!(value.is_object(), "line {} of {} is no object", n + 1, path.display());
+                .with_context(|| format!("line {} of {} is not JSON: {line}", n + 1, path.display()))?;
+            ensure!(value.is_object(), "line {} of {} is not a JSON object", n + 1, path.display());
             all.push(Record(value));
         }
         Ok(Self { all })
@@ -123,7 +123,7 @@ impl Records {
         self.all.is_empty()
     }
 
-    /// What does not hold although it always has to: every URL once, every key there, values that make sense.
+    /// Lists violated invariants: duplicate URLs, missing keys and invalid values.
     pub fn violations(&self) -> Vec<String> {
         let mut violations = Vec::new();
         let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
@@ -158,10 +158,10 @@ impl Records {
         violations
     }
 
-    /// Itself, if all that always has to hold does.
+    /// Asserts that there are no [`violations`](Self::violations).
     ///
     /// # Panics
-    /// Otherwise.
+    /// If there are any.
     #[track_caller]
     pub fn checked(self) -> Self {
         let violations = self.violations();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_found() {
+    fn violations_are_detected() {
         assert!(read(GOOD).is_err(), "a line that is not complete");
         assert!(read("{\n").is_err(), "no JSON");
         let twice = read(&format!("{GOOD}\n{GOOD}\n")).unwrap();

@@ -1,5 +1,5 @@
-//! The real `dolomedes` binary as a child process: started, watched, killed, waited for. Nothing here knows what is
-//! inside of it; [`Job`] knows the names of its flags.
+//! Starts, observes and kills the real `dolomedes` binary as a child process. [`Job`] builds the command line of a
+//! crawl.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
@@ -19,27 +19,27 @@ use crate::wait::{eventually, pause};
 
 /// Bytes of each output that are kept.
 const OUTPUT_LIMIT: usize = 8 << 20;
-/// How often a child is looked at while it is waited for.
+/// How often a child's state is polled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// How long it may take until a child stands still: its system calls have to come to their end.
-const HALTS: Duration = Duration::from_secs(20);
+/// Timeout for suspending a child, whose system calls must return first.
+const SUSPEND_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Where the binary is: `DOLOMEDES_BIN`, or beside the running test or program in the target directory.
+/// The path of the binary: `DOLOMEDES_BIN`, or next to the running executable in the target directory.
 ///
 /// # Panics
-/// If it is not there, with what to do.
+/// If it is missing.
 pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("DOLOMEDES_BIN") {
         let path = PathBuf::from(path);
-        assert!(path.is_file(), "DOLOMEDES_BIN names `{}`, where there is no file", path.display());
+        assert!(path.is_file(), "DOLOMEDES_BIN is `{}`, which is not a file", path.display());
         return path;
     }
     let own = std::env::current_exe().unwrap();
-    // A program lies in `release/`, a test in `release/deps/`.
+    // Binaries are in `release/`, tests in `release/deps/`.
     let found = own.ancestors().skip(1).take(2).map(|dir| dir.join("dolomedes")).find(|path| path.is_file());
     found.unwrap_or_else(|| {
         panic!(
-            "there is no `dolomedes` beside `{}`; build it with `cargo build --release --workspace --bins`, or name it in DOLOMEDES_BIN",
+            "cannot find `dolomedes` next to `{}`; build it with `cargo build --release --workspace --bins`, or set DOLOMEDES_BIN",
             own.display()
         )
     })
@@ -60,8 +60,8 @@ pub fn python_with(modules: &str) -> String {
     python
 }
 
-/// A crawl in directories of its own: flags, starts, and what came out. The defaults suit a site on loopback: no delay, short deadlines,
-/// few attempts.
+/// A crawl with its own temporary directories. The defaults suit a site on loopback: no delay, short timeouts, few
+/// attempts.
 #[derive(Debug)]
 pub struct Job {
     dir: TempDir,
@@ -71,10 +71,10 @@ pub struct Job {
 }
 
 impl Job {
-    /// A crawl of hosts of a site.
+    /// A crawl configured to reach the hosts of `site`.
     ///
     /// # Panics
-    /// If no directory can be made.
+    /// If the temporary directory cannot be created.
     pub fn new(site: &Site) -> Self {
         let dir = tempfile::Builder::new().prefix("dolomedes-test-").tempdir().unwrap();
         let ca = dir.path().join("ca.pem");
@@ -86,10 +86,10 @@ impl Job {
         job
     }
 
-    /// A crawl that knows of no site.
+    /// A crawl that is not configured for a test site.
     ///
     /// # Panics
-    /// If no directory can be made.
+    /// If the temporary directory cannot be created.
     pub fn without_site() -> Self {
         Self::bare(tempfile::Builder::new().prefix("dolomedes-test-").tempdir().unwrap())
     }
@@ -118,7 +118,7 @@ impl Job {
         self
     }
 
-    /// Sets an option, in place of what was there.
+    /// Sets an option, replacing earlier values.
     pub fn set(&mut self, name: &str, value: impl Into<String>) -> &mut Self {
         self.options.insert(name.to_owned(), vec![value.into()]);
         self
@@ -142,13 +142,13 @@ impl Job {
         self
     }
 
-    /// Starts the binary through another program: this, its arguments, and then the binary and its.
+    /// Runs the binary under a wrapper command, which receives the binary and its arguments last.
     pub fn through<S: Into<OsString>>(&mut self, wrapper: impl IntoIterator<Item = S>) -> &mut Self {
         self.wrapper = wrapper.into_iter().map(Into::into).collect();
         self
     }
 
-    /// A directory that goes away with the job.
+    /// A temporary directory that is deleted with the job.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -177,7 +177,7 @@ impl Job {
                 args.push(name.clone());
             }
             for value in values {
-                // One word, so that a value may begin with a dash.
+                // A single argument, so that the value may start with a dash.
                 args.push(format!("{name}={value}"));
             }
         }
@@ -197,28 +197,28 @@ impl Job {
         Process::start(command)
     }
 
-    /// Runs the binary to its end.
+    /// Runs the binary until it exits.
     ///
     /// # Panics
-    /// If it has not ended by itself at the deadline, with what it said.
+    /// On timeout, showing its output.
     #[track_caller]
     pub fn run(&self, deadline: Duration) -> Finished {
         self.start().wait(deadline)
     }
 
-    /// Runs it and expects exit code 0.
+    /// Runs the binary and expects exit code 0.
     ///
     /// # Panics
-    /// If it fails or does not end, with what it said.
+    /// On failure or timeout, showing its output.
     #[track_caller]
     pub fn complete(&self, deadline: Duration) -> Finished {
         self.run(deadline).expect_code(0)
     }
 
-    /// What is in pages.jsonl.
+    /// The records in pages.jsonl.
     ///
     /// # Panics
-    /// If it cannot be read or is not well-formed.
+    /// If the file is unreadable or malformed.
     #[track_caller]
     pub fn records(&self) -> Records {
         Records::read(&self.out()).unwrap()
@@ -312,7 +312,7 @@ impl Process {
         self.stdout.text()
     }
 
-    /// Whether it is still there. Also takes a look at its memory.
+    /// Whether the process is running. Also samples its memory use.
     pub fn is_running(&mut self) -> bool {
         self.look().is_none()
     }
@@ -329,13 +329,13 @@ impl Process {
         memory_of(self.child.id(), "VmRSS:")
     }
 
-    /// Whether it has taken up this file, as programs do with their libraries.
+    /// Whether the process has mapped this file, such as a shared library.
     pub fn has_loaded(&self, file: &Path) -> bool {
         let maps = std::fs::read_to_string(format!("/proc/{}/maps", self.id())).unwrap_or_default();
         maps.lines().any(|line| line.ends_with(&*file.to_string_lossy()))
     }
 
-    /// Addresses that it has taken, in bytes, whether or not there is memory behind them; `None` once it has ended.
+    /// Virtual memory size in bytes; `None` after exit.
     pub fn address_space(&self) -> Option<u64> {
         memory_of(self.child.id(), "VmSize:")
     }
@@ -352,23 +352,23 @@ impl Process {
     /// # Panics
     /// If `kill` cannot be run.
     pub fn signal(&self, name: &str) {
-        // The program, because the system call is unsafe code.
+        // Uses kill(1), because the system call needs unsafe code.
         let status =
             Command::new("kill").arg(format!("-{name}")).arg(self.id().to_string()).status().unwrap();
         assert!(status.success(), "kill -{name} {}: {status}", self.id());
     }
 
-    /// Lets it stand still; returns once no thread of it runs, or is in a system call that cannot be broken off.
+    /// Suspends the process, and waits until no thread is running or in an uninterruptible system call.
     ///
     /// # Panics
-    /// If it does not come to that.
+    /// On timeout.
     #[track_caller]
     pub fn halt(&self) {
         self.signal("STOP");
         let threads = format!("/proc/{}/task", self.id());
-        eventually("the process stands still", HALTS, || {
+        eventually("the process is suspended", SUSPEND_TIMEOUT, || {
             let threads = std::fs::read_dir(&threads).map_err(|error| error.to_string())?;
-            // A thread may end while it is looked at.
+            // A thread may exit during the scan.
             let stats = threads
                 .flatten()
                 .filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
@@ -378,10 +378,10 @@ impl Process {
         });
     }
 
-    /// Waits for it to end by itself.
+    /// Waits for the process to exit.
     ///
     /// # Panics
-    /// At the deadline, after killing it, with what it said.
+    /// On timeout, after killing the process, showing its output.
     #[track_caller]
     pub fn wait(mut self, deadline: Duration) -> Finished {
         let until = Instant::now() + deadline;
@@ -391,7 +391,7 @@ impl Process {
             }
             if Instant::now() >= until {
                 let finished = self.kill();
-                panic!("it had not ended by itself after {deadline:?}; {}", finished.story());
+                panic!("the process did not exit within {deadline:?}; {}", finished.diagnostics());
             }
             pause(CHECK_INTERVAL);
         }
@@ -425,7 +425,7 @@ fn memory_of(id: u32, field: &str) -> Option<u64> {
     Some(line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok()? * 1024)
 }
 
-/// The TCP connections of these processes: for the local port of each and that of its other end, who has it.
+/// Maps each TCP connection of these processes, as `[local port, remote port]`, to its process id.
 pub fn connections(among: &[u32]) -> HashMap<[u16; 2], u32> {
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
     // Second column: local address and port in hexadecimal; third: the other end's; tenth: the socket's inode.
@@ -452,17 +452,17 @@ pub struct Finished {
     pub code: Option<i32>,
     /// The signal that ended it.
     pub signal: Option<i32>,
-    /// All that it wrote there, up to 8 MiB.
+    /// Standard output, up to 8 MiB.
     pub stdout: String,
-    /// Likewise.
+    /// Standard error, up to 8 MiB.
     pub stderr: String,
     /// From start to end.
     pub took: Duration,
-    /// Most resident memory that was seen, in bytes.
+    /// Peak resident memory sampled, in bytes.
     pub peak_memory: u64,
 }
 
-/// The end of a text that may be long, and what it says of panics: their backtraces are longer.
+/// The tail of a log, plus any panic messages, which their backtraces would push out of the tail.
 pub(crate) fn tail(text: &str) -> String {
     let from = text.len().saturating_sub(4000);
     let from = (from..=text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(0);
@@ -474,8 +474,8 @@ pub(crate) fn tail(text: &str) -> String {
 }
 
 impl Finished {
-    /// How it ended and what it said.
-    pub fn story(&self) -> String {
+    /// The exit status and output, for failure messages.
+    pub fn diagnostics(&self) -> String {
         format!(
             "code {:?}, signal {:?}, after {:?}\n--- stdout\n{}\n--- stderr\n{}",
             self.code,
@@ -486,25 +486,35 @@ impl Finished {
         )
     }
 
-    /// Itself, if it ended with this code.
+    /// The former name of [`Self::diagnostics`].
+    #[deprecated(note = "renamed to `diagnostics`")]
+    pub fn story(&self) -> String {
+        self.diagnostics()
+    }
+
+    /// Asserts the exit code.
     ///
     /// # Panics
-    /// Otherwise, with what it said.
+    /// If it differs, showing the output.
     #[track_caller]
     pub fn expect_code(self, code: i32) -> Self {
-        assert_eq!(self.code, Some(code), "{}", self.story());
+        assert_eq!(self.code, Some(code), "{}", self.diagnostics());
         self
     }
 
-    /// Itself, if stderr has each of these words, in any case of letters.
+    /// Asserts that stderr contains each of these strings, ignoring case.
     ///
     /// # Panics
-    /// Otherwise, with what it said.
+    /// If one is missing, showing the output.
     #[track_caller]
     pub fn says(self, words: &[&str]) -> Self {
         let said = self.stderr.to_lowercase();
         for word in words {
-            assert!(said.contains(&word.to_lowercase()), "it does not say {word:?}; {}", self.story());
+            assert!(
+                said.contains(&word.to_lowercase()),
+                "stderr does not contain {word:?}; {}",
+                self.diagnostics()
+            );
         }
         self
     }
@@ -516,7 +526,8 @@ impl Finished {
     #[track_caller]
     pub fn summary(&self) -> serde_json::Value {
         let last = self.stdout.lines().last().unwrap_or_default();
-        serde_json::from_str(last).unwrap_or_else(|error| panic!("no summary ({error}); {}", self.story()))
+        serde_json::from_str(last)
+            .unwrap_or_else(|error| panic!("no summary ({error}); {}", self.diagnostics()))
     }
 
     /// A number of the summary.
@@ -573,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "had not ended by itself")]
+    #[should_panic(expected = "did not exit within")]
     fn a_child_that_does_not_end_is_a_failure() {
         shell("exec sleep 60").wait(Duration::from_millis(50));
     }

@@ -1,33 +1,32 @@
-//! Waiting for a condition with a deadline, instead of sleeping and hoping. Somebody who has started more than this process can
-//! be asked to end by [`interrupt`].
+//! Polls conditions with a timeout. [`interrupt`] aborts all waits, so that a tool can clean up its child processes.
 
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// How long a condition is left alone between two looks at it.
+/// The polling interval.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Lets everybody who waits here, now or later, panic: what they have begun is tidied up on their way out.
+/// Makes all current and future waits panic, so that destructors clean up.
 pub fn interrupt() {
     INTERRUPTED.store(true, Relaxed);
 }
 
-/// Whether that was asked for.
+/// Whether [`interrupt`] was called.
 pub fn is_interrupted() -> bool {
     INTERRUPTED.load(Relaxed)
 }
 
-/// Panics if that was asked for.
+/// Panics if [`interrupt`] was called.
 #[track_caller]
 pub(crate) fn unless_interrupted() {
     assert!(!is_interrupted(), "interrupted");
 }
 
-/// Lets time pass.
+/// Sleeps.
 ///
 /// # Panics
 /// On [`interrupt`].
@@ -40,24 +39,22 @@ pub fn pause(time: Duration) {
     }
 }
 
-/// Looks at something again and again until it is as wanted, and returns it.
-///
-/// `look` answers `Ok(wanted)` or `Err(state)`, where the state is what is there instead.
+/// Polls `look` until it returns `Ok`, and returns that value. An `Err` describes the current state.
 ///
 /// # Panics
-/// After `deadline`, with `what` and the state that was seen last; and on [`interrupt`].
+/// After `deadline`, showing `what` and the last state, and on [`interrupt`].
 #[track_caller]
 pub fn eventually<T, S: Debug>(what: &str, deadline: Duration, look: impl FnMut() -> Result<T, S>) -> T {
     match within(deadline, look) {
         Ok(wanted) => wanted,
-        Err(state) => panic!("{what}: not so after {deadline:?}; last seen: {state:?}"),
+        Err(state) => panic!("{what}: timed out after {deadline:?}; last seen: {state:?}"),
     }
 }
 
-/// The same for what need not come about.
+/// Like [`eventually`], but returns an error on timeout.
 ///
 /// # Errors
-/// The state that was seen last, after `deadline`.
+/// The last state, after `deadline`.
 ///
 /// # Panics
 /// On [`interrupt`].
@@ -77,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn returns_what_was_waited_for() {
+    fn returns_the_awaited_value() {
         let mut looks = 0;
         let found = eventually("three looks", Duration::from_secs(10), || {
             looks += 1;
@@ -87,8 +84,8 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "the impossible: not so after 30ms; last seen: \"nothing\"")]
-    fn says_what_was_seen_last() {
+    #[should_panic(expected = "the impossible: timed out after 30ms; last seen: \"nothing\"")]
+    fn a_timeout_reports_the_last_state() {
         eventually("the impossible", Duration::from_millis(30), || Err::<(), _>("nothing"));
     }
 }

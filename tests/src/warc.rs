@@ -1,5 +1,5 @@
-//! A small independent reader of WARC 1.1 files, one gzip member per record, and what has to hold for them beside a
-//! pages.jsonl (ISO 28500:2017).
+//! An independent reader of WARC 1.1 files (ISO 28500:2017) with one gzip member per record. It also checks them against
+//! pages.jsonl.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -87,8 +87,9 @@ pub fn read(dir: &Path) -> anyhow::Result<Vec<WarcRecord>> {
 }
 
 fn parse(member: &[u8]) -> anyhow::Result<(BTreeMap<String, String>, Vec<u8>)> {
-    let end = member.windows(4).position(|window| window == b"\r\n\r\n").context("no end of the header")?;
-    let head = std::str::from_utf8(&member[..end]).context("a header that is no UTF-8")?;
+    let end =
+        member.windows(4).position(|window| window == b"\r\n\r\n").context("the header is not terminated")?;
+    let head = std::str::from_utf8(&member[..end]).context("the header is not UTF-8")?;
     let mut lines = head.split("\r\n");
     let version = lines.next().unwrap_or_default();
     ensure!(version == "WARC/1.1", "version is `{version}`");
@@ -100,12 +101,12 @@ fn parse(member: &[u8]) -> anyhow::Result<(BTreeMap<String, String>, Vec<u8>)> {
     let length: usize = fields.get("content-length").context("no Content-Length")?.parse()?;
     let block = &member[end + 4..];
     ensure!(block.len() == length + 4, "block of {} bytes, {length} declared", block.len().saturating_sub(4));
-    ensure!(block.ends_with(b"\r\n\r\n"), "a record that does not end in two line ends");
+    ensure!(block.ends_with(b"\r\n\r\n"), "the record does not end in two CRLFs");
     Ok((fields, block[..length].to_vec()))
 }
 
-/// What does not hold although it has to: ids unique, mandatory fields there, digests right, one response or revisit for
-/// every answer in `pages`, and a request for each of these.
+/// Lists violated invariants. Ids must be unique, mandatory fields present and digests correct, and each response in
+/// `pages` needs a request record and one response or revisit record.
 pub fn violations(warc: &[WarcRecord], pages: &Records) -> Vec<String> {
     let mut violations = Vec::new();
     let mut ids = BTreeSet::new();
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_found() {
+    fn violations_are_detected() {
         let (request, response) =
             (record("request", 1, "http://a.test/", "GET"), record("response", 2, "http://a.test/", "HTTP"));
         assert_eq!(found(&[]).unwrap(), ["http://a.test/: in pages.jsonl, without a response"]);

@@ -1,4 +1,4 @@
-//! The life of a connection, with HTTP/3 forced.
+//! The connection lifecycle, with HTTP/3 forced.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

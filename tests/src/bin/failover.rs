@@ -1,5 +1,5 @@
-//! `dolomedes-failover`: measures how long no write is acknowledged when a leader ends.
-#![allow(clippy::print_stdout, reason = "its output is its result")]
+//! `dolomedes-failover`: measures how long writes are unavailable after a leader is killed or stopped.
+#![allow(clippy::print_stdout, reason = "the report goes to stdout")]
 
 use std::{process::ExitCode, time::Duration};
 
@@ -10,15 +10,17 @@ use dolomedes_tests::{
 };
 use serde_json::json;
 
-/// Starts three nodes, puts messages one after the other, and kills the node that leads their group with SIGKILL, as often as asked.
-/// Then the node is started again, and the next follows once all are close.
+/// Measure how long writes are unavailable during a leader failover
+///
+/// Starts three nodes, puts messages sequentially, and kills the leader of the queue's Raft group with SIGKILL. The node
+/// is then restarted, and the next kill follows once all nodes have caught up.
 #[derive(Parser, Debug)]
 #[command(name = "dolomedes-failover")]
 struct Options {
-    /// How often to kill the leader
+    /// Number of times to kill the leader
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
     kills: u32,
-    /// Stop it in good order, with SIGTERM, and measure the longest that a write takes meanwhile
+    /// Stop the leader gracefully with SIGTERM instead, and measure the slowest write during its shutdown
     #[arg(long)]
     stop: bool,
     /// Print one JSON object
@@ -43,8 +45,7 @@ fn main() -> anyhow::Result<ExitCode> {
         println!("{report}");
     } else {
         println!(
-            "{} leaders {}: no acknowledged write for p50 {p50} ms, p99 {p99} ms, worst {worst} ms; \
-             {put} messages acknowledged, {accepted} there",
+            "{} leaders {}: writes unavailable for p50 {p50} ms, p99 {p99} ms, worst {worst} ms; {put} messages acknowledged, {accepted} stored",
             options.kills,
             if options.stop { "stopped" } else { "killed" },
         );

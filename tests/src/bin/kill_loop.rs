@@ -1,6 +1,5 @@
-//! `dolomedes-kill-loop`: crawls a site with the real binary, kills it again and again, and says whether anything was lost
-//! or repeated. What it does is in [`dolomedes_tests::kill_loop`].
-#![allow(clippy::print_stdout, reason = "its output is its result")]
+//! `dolomedes-kill-loop`: the command line of [`dolomedes_tests::kill_loop`].
+#![allow(clippy::print_stdout, reason = "the report goes to stdout")]
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -12,49 +11,49 @@ use dolomedes_tests::kill_loop::{self, AccessLog, Plan, Report, Server};
 use dolomedes_tests::process::Job;
 use dolomedes_tests::site::{Site, Web, WebShape};
 
-/// Kills a crawl with SIGKILL at random moments, resumes it each time, and checks that nothing was lost or repeated.
+/// Kill a crawl with SIGKILL at random times, resume it each time, and check that no record is lost or duplicated
 ///
-/// Without --url it crawls a site of its own. With --url it crawls that one, and needs the access log of its nginx
-/// (format combined), e.g. after `CORPUS_ACCESS_LOG=/tmp/access.log corpus/serve start`:
+/// Crawls a generated site by default. To crawl your own server, pass its URL and its nginx access log (format
+/// `combined`, unbuffered):
 ///
-///   dolomedes-kill-loop --url http://127.0.10.4:8080/ --access-log /tmp/access.log --warc --kills 50
+/// dolomedes-kill-loop --url http://127.0.0.1:8080/ --access-log access.log --warc --kills 50
 #[derive(Parser, Debug)]
 #[command(name = "dolomedes-kill-loop")]
 struct Options {
-    /// How often to kill it
+    /// Number of times to kill the crawl
     #[arg(long, default_value_t = 50)]
     kills: u32,
-    /// Seed of the moments, and of the own site
+    /// Random seed for the kill times and the generated site
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Pages of the own site
+    /// Number of pages in the generated site
     #[arg(long, default_value_t = 2000)]
     pages: usize,
-    /// Milliseconds that the own site thinks about each page
+    /// Response latency of the generated site, in milliseconds
     #[arg(long, default_value_t = 5)]
     think: u64,
-    /// A site that is running already
+    /// Crawl this running site instead of a generated one
     #[arg(long, requires = "access_log")]
     url: Option<String>,
-    /// Access log of that site
+    /// Access log of the site at --url
     #[arg(long)]
     access_log: Option<PathBuf>,
-    /// File of URLs that have to be found, one a line; otherwise an undisturbed crawl is made first
+    /// File of expected URLs, one per line [default: the result of an uninterrupted reference crawl]
     #[arg(long)]
     truth: Option<PathBuf>,
-    /// Requests at the same time, over all and to one host
+    /// Maximum concurrent requests, in total and per host
     #[arg(long, default_value_t = 32)]
     concurrency: u32,
     /// Write and check WARC files as well
     #[arg(long)]
     warc: bool,
-    /// Longest time for one run, in seconds
+    /// Timeout for one run, in seconds
     #[arg(long, default_value_t = 600)]
     deadline: u64,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Further options for the crawl, e.g. `-- --scope=domain`
+    /// Extra options for the crawl, e.g. `-- --scope=domain`
     #[arg(last = true)]
     crawl: Vec<String>,
 }
@@ -89,7 +88,7 @@ fn run(options: &Options) -> anyhow::Result<Report> {
         job.seed(url.as_str());
         job.set("--concurrency", options.concurrency.to_string());
         job.set("--per-host", options.concurrency.to_string());
-        // A server that is short of a core must not look like one that is broken.
+        // Long timeouts, so that a CPU-starved server is not mistaken for a broken one.
         for name in ["--first-byte-timeout", "--idle-timeout", "--total-timeout"] {
             job.set(name, "60000");
         }
@@ -115,7 +114,7 @@ fn run(options: &Options) -> anyhow::Result<Report> {
 
 fn print(report: &Report) {
     println!("{} kills in {:.1} s", report.kills, report.seconds);
-    println!("{} records, {} pages, {} beyond the truth", report.records, report.pages, report.extra);
+    println!("{} records, {} pages, {} of them unexpected", report.records, report.pages, report.extra);
     println!(
         "{} repeated requests, {} after the worst kill; {} URLs were leased at the kills, {} at most",
         report.repeated(),
@@ -130,7 +129,7 @@ fn print(report: &Report) {
         report.restart_ms.iter().max().unwrap_or(&0)
     );
     if report.violations.is_empty() {
-        println!("nothing lost, nothing twice");
+        println!("no record lost or duplicated");
     } else {
         println!("{} violations:", report.violations.len());
         for violation in report.violations.iter().take(50) {

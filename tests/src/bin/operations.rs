@@ -1,5 +1,5 @@
 //! `dolomedes-operations`: the operational scenarios at full size. Prints the measurements as JSON, or fails.
-#![allow(clippy::print_stdout, reason = "its output is its result")]
+#![allow(clippy::print_stdout, reason = "the report goes to stdout")]
 
 use clap::Parser;
 use dolomedes_tests::operations::{disk, scaling};

@@ -31,7 +31,7 @@ pub struct Options {
     pub window: u32,
 }
 
-/// What happened.
+/// The measurements.
 #[derive(Debug)]
 pub struct Burst {
     /// Each number of workers that the scale command was given.

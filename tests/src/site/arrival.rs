@@ -1,4 +1,4 @@
-//! When bytes arrived at the machine, as the kernel notes it: on busy processors a server's thread reads them much later.
+//! Kernel receive timestamps. On a busy machine, the server's thread reads bytes long after they arrive.
 
 use std::io::{self, IoSliceMut};
 use std::net::TcpListener;
@@ -12,16 +12,16 @@ use nix::sys::time::TimeSpec;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Has the kernel note times for all connections of a listener, from their first byte on.
+/// Enables timestamps on all connections of a listener, from their first byte.
 pub(super) fn prepare(listener: &TcpListener) {
     setsockopt(listener, sockopt::ReceiveTimestampns, &true).unwrap();
 }
 
-/// A connection that knows when the bytes read last had arrived.
+/// A connection that records the arrival time of the last bytes read.
 pub(super) struct Stamped {
     stream: TcpStream,
     arrived: Instant,
-    /// Room for one time in a message of the kernel.
+    /// Buffer for the control message that carries the timestamp.
     control: Vec<u8>,
 }
 
@@ -35,7 +35,7 @@ impl Stamped {
         self.arrived
     }
 
-    /// Makes the coming close a reset.
+    /// Makes closing the socket send a TCP reset.
     pub(super) fn arm_reset(&self) {
         // Fails only on a socket that is gone already.
         let _ = self.stream.set_zero_linger();
@@ -70,7 +70,7 @@ impl AsyncRead for Stamped {
     }
 }
 
-/// The moment of a time since 1970; never too early, whatever comes between the two clocks' readings.
+/// Converts a Unix time to an `Instant`. A delay between reading the two clocks can only make the result later.
 fn instant_of(at: Duration) -> Instant {
     let ago = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(at);
     let now = Instant::now();

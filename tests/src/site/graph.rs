@@ -1,7 +1,7 @@
-//! A web generated from a seed: hosts, pages, links, and the truth about what a crawl of it has to find.
+//! A web graph generated from a random seed, with the expected result of crawling it.
 //!
-//! The same seed and shape make the same web. Links are written in the many ways of real pages (relative, absolute,
-//! with fragments, twice), so that a crawler has to resolve and deduplicate.
+//! The same seed and shape give the same graph. Links vary as on real pages (relative, absolute, with fragments,
+//! repeated), so a crawler must resolve and deduplicate them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
@@ -34,7 +34,7 @@ impl Random {
     }
 }
 
-/// How large a web is and how it hangs together.
+/// The size and connectivity of a web graph.
 #[derive(Clone, Debug)]
 pub struct WebShape {
     /// Hosts. They are named `h0.web.test`, `h1.web.test` … and `h0.far.test` for every fourth.
@@ -47,7 +47,7 @@ pub struct WebShape {
     pub cross_links: usize,
     /// Text on every page, in bytes.
     pub text: usize,
-    /// How long the server thinks about each page.
+    /// Response latency for each page.
     pub delay: Duration,
 }
 
@@ -68,7 +68,7 @@ pub struct WebPage {
     pub links: Vec<usize>,
 }
 
-/// What a crawl is allowed to follow; the words of `--scope`.
+/// The crawl scope, as in `--scope`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// The host of the seed.
@@ -149,7 +149,7 @@ impl Web {
         &self.pages
     }
 
-    /// The answer of one of its hosts.
+    /// Responds to a request for one of the hosts.
     pub fn serve(&self, request: &Request) -> Reply {
         let Some(host) = self.host_numbers.get(&request.host) else { return Reply::not_found() };
         if request.path == "/robots.txt" {
@@ -191,7 +191,8 @@ impl Web {
         html
     }
 
-    /// What a crawl from one page finds: depth by URL, where `origin` gives scheme and authority of a host's name.
+    /// The expected result of a crawl from one page, as depth by URL. `origin` maps a host name to its scheme and
+    /// authority.
     pub fn truth(
         &self,
         start: usize,

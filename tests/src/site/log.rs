@@ -1,5 +1,4 @@
-//! The request log of a site: what arrived, when, and how close together. It is the judge of politeness, because what
-//! counts is what a server sees.
+//! A site's request log. Politeness tests use it, because politeness is defined by what the server sees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
@@ -7,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use super::reply::Request;
 
-/// One request that was seen.
+/// A logged request.
 #[derive(Clone, Debug)]
 pub struct Seen {
     /// When its head had arrived at the machine; over HTTP/2, when it had been read.
     pub at: Instant,
-    /// Just before the last bytes of the answer were handed to the socket; `None` while it is being served. A client
-    /// cannot know of the end earlier, so that intervals that overlap did overlap.
+    /// Just before the response's last bytes were written; `None` while it is in progress. The client cannot see the end
+    /// earlier, so overlapping intervals prove concurrent requests.
     pub until: Option<Instant>,
     /// Host name in lower case, without the port.
     pub host: String,
@@ -30,7 +29,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Whether it asks for the rules of the host rather than for a page.
+    /// Whether the request is for robots.txt.
     pub fn is_robots(&self) -> bool {
         self.path == "/robots.txt"
     }
@@ -48,7 +47,7 @@ pub struct RequestLog {
     entries: Mutex<Entries>,
 }
 
-/// Number of an entry of the log, to note its end.
+/// The index of a log entry, used to record the end of its response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ticket(usize);
 
@@ -57,7 +56,7 @@ impl RequestLog {
         self.entries.lock().unwrap()
     }
 
-    /// Notes an arrival and counts the visit.
+    /// Logs a request and counts the visit.
     pub(crate) fn arrived(&self, request: &mut Request) -> Ticket {
         let mut entries = self.lock();
         let visits = entries.visits.entry((request.host.clone(), request.path.clone())).or_insert(0);
@@ -76,7 +75,7 @@ impl RequestLog {
         Ticket(entries.seen.len() - 1)
     }
 
-    /// Notes the end of an answer. Only the first note counts.
+    /// Records the end of a response. Later calls are ignored.
     pub(crate) fn answered(&self, ticket: Ticket) {
         let mut entries = self.lock();
         if let Some(seen) = entries.seen.get_mut(ticket.0) {
@@ -99,7 +98,7 @@ impl RequestLog {
         self.len() == 0
     }
 
-    /// What was seen of one host.
+    /// The requests to one host.
     pub fn of(&self, host: &str) -> Vec<Seen> {
         self.lock().seen.iter().filter(|seen| seen.host == host).cloned().collect()
     }
@@ -132,7 +131,7 @@ impl RequestLog {
         pairs.cloned()
     }
 
-    /// The most requests of a host that were being served at one moment.
+    /// The peak number of concurrent requests to a host.
     pub fn max_in_flight(&self, host: &str) -> usize {
         let mut changes: Vec<(Instant, i32)> = Vec::new();
         for seen in self.of(host) {
@@ -141,7 +140,7 @@ impl RequestLog {
                 changes.push((until.max(seen.at), -1));
             }
         }
-        // At one and the same moment an end comes before a start.
+        // At equal times, an end sorts before a start.
         changes.sort_unstable();
         let (mut now, mut most) = (0_i32, 0_i32);
         for (_, change) in changes {

@@ -1,7 +1,7 @@
-//! Local web sites: many virtual hosts by name behind one plain and one TLS port on loopback, with a request log.
+//! Local test sites: virtual hosts behind one plaintext and one TLS port on loopback, with a request log.
 //!
-//! A [`Site`] speaks HTTP/1.1 with its own few lines, so that it can misbehave to the byte ([`Script`]), and HTTP/2
-//! through hyper. Hosts are reached by a resolver that sends `*.test` to 127.0.0.1; URLs carry the port.
+//! A [`Site`] has its own HTTP/1.1 server, so that it can send arbitrary bytes ([`Script`]), and uses hyper for HTTP/2.
+//! Clients must resolve `*.test` to 127.0.0.1; URLs include the port.
 
 mod arrival;
 mod graph;
@@ -44,7 +44,7 @@ where
 pub(crate) struct Shared {
     /// By exact name.
     hosts: RwLock<HashMap<String, Arc<dyn Host>>>,
-    /// By the end of the name, when no exact one is there.
+    /// By name suffix, if no exact name matches.
     suffixes: RwLock<Vec<(String, Arc<dyn Host>)>>,
     pub(crate) log: RequestLog,
     pub(crate) connections: AtomicU64,
@@ -85,7 +85,7 @@ impl Site {
             handshake_ms: AtomicU64::new(0),
         });
         let authority = Arc::new(tls::Authority::new());
-        // One thread: what is measured beside it should have the other core.
+        // One thread, to leave CPU for the process under test.
         let runtime =
             Builder::new_multi_thread().worker_threads(1).thread_name("site").enable_all().build().unwrap();
         let (plain, port) = listen();
@@ -101,14 +101,14 @@ impl Site {
         self
     }
 
-    /// Lets every TLS handshake wait for so long.
+    /// Delays every TLS handshake.
     pub fn slow_handshakes(&self, by: Duration) -> &Self {
         let ms = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
         self.shared.handshake_ms.store(ms, Ordering::Relaxed);
         self
     }
 
-    /// Serves all hosts whose name ends so (`.farm.test`) and that have no handler of their own.
+    /// Serves all hosts with this suffix (`.farm.test`) that have no handler of their own.
     pub fn hosts_under(&self, suffix: &str, host: impl Host + 'static) -> &Self {
         self.shared.suffixes.write().unwrap().push((suffix.to_ascii_lowercase(), Arc::new(host)));
         self
@@ -156,7 +156,7 @@ impl Site {
         self.authority.pem()
     }
 
-    /// What arrived.
+    /// The request log.
     pub fn log(&self) -> &RequestLog {
         &self.shared.log
     }

@@ -1,5 +1,5 @@
-//! What a local site is asked ([`Request`]) and what it answers: an honest [`Reply`], or a [`Script`] of bytes, waits
-//! and breaks for what an HTTP library would refuse to send.
+//! Requests and responses of a test site. A response is a well-formed [`Reply`], or a [`Script`] of bytes, pauses and
+//! resets that an HTTP library would refuse to send.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,8 @@ pub struct Request {
     pub headers: Vec<(String, String)>,
     /// Number of the connection that it came in by, counted over the whole site.
     pub connection: u64,
-    /// The client's port, which with the listener's tells its process among [`connections`](crate::process::connections).
+    /// The client's port. With the listener's port, it identifies the process in
+    /// [`connections`](crate::process::connections).
     pub client_port: u16,
     /// 1 for the first request of this host and path, then 2, 3 …
     pub visit: u64,
@@ -60,16 +61,16 @@ impl Request {
     }
 }
 
-/// A well-formed answer. Its length is declared and kept, and the connection lives on.
+/// A well-formed response with a correct Content-Length. The connection stays open.
 #[derive(Clone, Debug)]
 pub struct Reply {
     /// Status code.
     pub status: u16,
     /// As sent; values may be any bytes.
     pub headers: Vec<(String, Vec<u8>)>,
-    /// Pieces and how often each is sent, so that a large body costs no memory.
+    /// Chunks with repeat counts, so that a large body needs little memory.
     pub body: Vec<(Bytes, u64)>,
-    /// How long the server thinks before it answers.
+    /// Delay before the response.
     pub delay: Duration,
 }
 
@@ -106,7 +107,7 @@ impl Reply {
         Self::html(html)
     }
 
-    /// A redirect with this status to this place.
+    /// A redirect with this status and location.
     pub fn redirect(status: u16, location: impl AsRef<[u8]>) -> Self {
         Self::status(status).header("Location", location)
     }
@@ -129,7 +130,7 @@ impl Reply {
         self.repeated(piece, 1)
     }
 
-    /// Appends a piece `times` times.
+    /// Appends a chunk `times` times.
     pub fn repeated(mut self, piece: impl Into<Bytes>, times: u64) -> Self {
         self.body.push((piece.into(), times));
         self
@@ -152,7 +153,7 @@ impl Reply {
         self.body.iter().map(|(piece, times)| piece.len() as u64 * times).sum()
     }
 
-    /// Status line and headers of HTTP/1.1, with the true length, up to and with the empty line.
+    /// The HTTP/1.1 status line and headers, including the correct length and the empty line.
     pub(crate) fn head(&self) -> Vec<u8> {
         let mut head = format!("HTTP/1.1 {} Status\r\n", self.status).into_bytes();
         for (name, value) in &self.headers {
@@ -169,11 +170,11 @@ impl Reply {
 /// One step of a [`Script`].
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Sends bytes, so many times over.
+    /// Sends the bytes this many times.
     Send(Bytes, u64),
-    /// Sends bytes one by one, so long apart.
+    /// Sends the bytes one at a time, at this interval.
     Drip(Bytes, Duration),
-    /// Does nothing for so long, or until the client hangs up.
+    /// Pauses for this long, or until the client disconnects.
     Wait(Duration),
     /// Ends the connection with a TCP reset; nothing follows.
     Reset,
@@ -182,7 +183,7 @@ pub enum Step {
 /// Longest wait of a script. It bounds how long a test can be held up by a server that is meant to hang.
 pub const HANG: Duration = Duration::from_secs(90);
 
-/// What is done on the connection, byte by byte. Over HTTP/2 a script ends in a reset stream.
+/// Raw actions on a connection. Over HTTP/2, a script ends in a stream reset.
 #[derive(Clone, Debug, Default)]
 pub struct Script {
     /// In this order.
@@ -192,7 +193,7 @@ pub struct Script {
 }
 
 impl Script {
-    /// Does nothing yet.
+    /// An empty script.
     pub fn new() -> Self {
         Self::default()
     }
@@ -257,12 +258,12 @@ impl Script {
     }
 }
 
-/// What a host answers.
+/// A host's response.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// By the rules.
+    /// A well-formed response.
     Reply(Reply),
-    /// Against them.
+    /// Raw bytes, which may violate the protocol.
     Script(Script),
 }
 

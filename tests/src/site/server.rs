@@ -1,5 +1,5 @@
-//! The listeners of a site: accept, read requests, ask the host, play the answer. HTTP/1.1 is spoken by hand, because
-//! a library would not send what the zoo has to send; HTTP/2 is spoken by hyper.
+//! A site's listeners, which read requests and write the virtual hosts' responses. HTTP/1.1 is implemented here because
+//! a library would not send malformed responses. HTTP/2 uses hyper.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -25,18 +25,18 @@ use super::log::Ticket;
 use super::reply::{Answer, Reply, Request, Script, Step};
 use super::{HANG, Shared};
 
-/// Largest request head that is read; a client that sends more is hung up on.
+/// Maximum size of a request head. A larger one closes the connection.
 const HEAD_LIMIT: usize = 64 * 1024;
 /// Longest time for which an idle connection is kept.
 const IDLE: Duration = Duration::from_secs(60);
 /// Longest time for a TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(20);
-/// Bytes handed to a socket at once when a body repeats a piece.
+/// Size of each write when a body repeats a chunk.
 const WRITE_CHUNK: usize = 64 * 1024;
 
 /// A connection that can be broken on purpose.
 trait Connection: AsyncRead + AsyncWrite + Unpin + Send {
-    /// Makes the coming close a reset.
+    /// Makes closing the socket send a TCP reset.
     fn arm_reset(&self);
     /// When the bytes read last had arrived.
     fn arrived(&self) -> Instant;
@@ -237,7 +237,7 @@ async fn send_reply(
     true
 }
 
-/// Writes a piece many times, and notes the end of the answer before its last bytes.
+/// Writes a chunk repeatedly, and logs the end of the response before its last bytes.
 async fn write_repeated(
     stream: &mut impl Connection,
     piece: &Bytes,
@@ -302,7 +302,7 @@ async fn pause(stream: &mut impl Connection, time: Duration) -> bool {
     let mut byte = [0];
     tokio::select! {
         () = sleep(time.min(HANG)) => true,
-        // A client that pipelines while it waits is not one that these sites serve.
+        // Pipelining is not supported.
         _ = stream.read(&mut byte) => false,
     }
 }

@@ -1,5 +1,4 @@
-//! A certificate authority of one site, and a leaf certificate for every name that a client asks for, made when it is
-//! first asked for: so thousands of hosts need no list.
+//! A site's certificate authority. It issues leaf certificates on demand, so thousands of hosts need no list.
 
 use std::collections::HashMap;
 use std::fmt;

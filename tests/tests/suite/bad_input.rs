@@ -1,5 +1,5 @@
-//! Bad input from the person, the disk and the past: a clear message, exit code 1 or 2, nothing lost, and the crawl goes on
-//! once the cause is gone.
+//! Bad options, damaged data and full disks. Each gives a clear message and exit code 1 or 2, loses nothing, and lets
+//! the crawl resume once the cause is fixed.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -13,18 +13,18 @@ use dolomedes_tests::wait::eventually;
 
 use crate::mini::{self, DEADLINE};
 
-/// A failure that a person can do something about: a message, and no crash.
+/// Asserts an error message instead of a crash.
 #[track_caller]
 fn assert_clear(finished: &Finished, codes: &[i32]) {
-    assert!(finished.code.is_some_and(|code| codes.contains(&code)), "{}", finished.story());
+    assert!(finished.code.is_some_and(|code| codes.contains(&code)), "{}", finished.diagnostics());
     assert!(!finished.stderr.trim().is_empty(), "it says nothing");
     for word in ["panicked", "RUST_BACKTRACE", "internal error"] {
-        assert!(!finished.stderr.contains(word), "{}", finished.story());
+        assert!(!finished.stderr.contains(word), "{}", finished.diagnostics());
     }
 }
 
 #[test]
-fn garbage_on_the_command_line_is_wrong_usage() {
+fn invalid_arguments_are_usage_errors() {
     let cases: [(&[&str], &str); 20] = [
         (&[], "url"),
         (&["http://"], "http://"),
@@ -65,7 +65,7 @@ fn garbage_on_the_command_line_is_wrong_usage() {
 }
 
 #[test]
-fn garbage_in_the_options_file_is_named() {
+fn errors_in_the_config_file_are_reported() {
     let site = Site::start();
     let web = mini::one_host(&site, 70, 5, Duration::ZERO);
     let mut job = Job::new(&site);
@@ -91,7 +91,7 @@ fn garbage_in_the_options_file_is_named() {
 }
 
 #[test]
-fn a_ca_file_that_is_none_is_named() {
+fn an_invalid_ca_file_is_reported() {
     let site = Site::start();
     let web = mini::one_host(&site, 71, 3, Duration::ZERO);
     let mut job = Job::new(&site);
@@ -160,7 +160,7 @@ fn restore(job: &Job, saved: &Path) {
 }
 
 #[test]
-fn damage_is_found_and_never_crawled_over() {
+fn corruption_is_detected_before_the_crawl_resumes() {
     let site = Site::start();
     let (job, _) = half_done(&site, 72);
     let saved = tempfile::tempdir().unwrap();
@@ -187,21 +187,21 @@ fn damage_is_found_and_never_crawled_over() {
         let finished = job.run(DEADLINE);
         let name = victim.file_name().unwrap().to_string_lossy().into_owned();
         if finished.code == Some(0) {
-            // Only right if what was damaged was not needed any more: then the result has to be complete.
+            // Success is only correct if the damaged data was obsolete, so the result must be complete.
             assert_eq!(job.records().checked().pages().len(), 80, "{name} was damaged");
         } else {
             assert_clear(&finished, &[1]);
         }
     }
 
-    // With the undamaged copy in its place it goes on as if nothing had been.
+    // With the intact copy restored, the crawl resumes normally.
     restore(&job, saved.path());
     job.complete(DEADLINE);
     assert_eq!(job.records().checked().pages().len(), 80);
 }
 
 #[test]
-fn a_file_that_is_missing_is_found() {
+fn a_missing_file_is_detected() {
     let site = Site::start();
     let (job, _) = half_done(&site, 73);
     let saved = tempfile::tempdir().unwrap();
@@ -255,7 +255,7 @@ fn a_directory_of_a_newer_release_is_left_alone() {
 }
 
 #[test]
-fn a_data_directory_that_is_something_else_is_left_alone() {
+fn an_unrelated_directory_is_not_modified() {
     let site = Site::start();
     let web = mini::one_host(&site, 75, 3, Duration::ZERO);
     let mut job = Job::new(&site);
@@ -318,7 +318,7 @@ fn a_full_disk_stops_the_crawl_and_loses_nothing() {
             assert_clear(&process.wait(DEADLINE).says(&["space"]), &[1]);
         }
         None => {
-            // No right to mount: a limit on the size of files stands in, with its signal ignored.
+            // Without permission to mount, use a file size limit and ignore its signal.
             job.through(["sh", "-c", "trap '' XFSZ; ulimit -f 64; exec \"$0\" \"$@\""]);
             assert_clear(&job.run(DEADLINE), &[1]);
             job.through([""; 0]);
@@ -371,8 +371,8 @@ fn output_that_vanished_is_noticed() {
     copy(&job.data(), &saved.path().join("data"));
     copy(&job.out(), &saved.path().join("out"));
     fs::remove_dir_all(job.out()).unwrap();
-    // Records that were delivered for good are gone: going on in silence would pass a part off as the whole. Before the
-    // sink's first mark none are; then all of them come again from the spool.
+    // Committed records are gone, so resuming silently would present partial output as complete. Before the sink's first
+    // committed offset, all records are replayed from the spool instead.
     let finished = job.run(DEADLINE);
     if finished.code != Some(0) {
         assert_clear(&finished.says(&["pages.jsonl"]), &[1]);

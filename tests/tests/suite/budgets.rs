@@ -15,7 +15,7 @@ fn parallel(job: &mut Job) -> &mut Job {
 }
 
 #[test]
-fn pages_are_exact_and_a_higher_budget_goes_on() {
+fn the_page_budget_is_exact_and_can_be_raised() {
     let site = Site::start();
     let web = mini::one_host(&site, 30, 300, Duration::from_millis(2));
     let host = &web.hosts()[0];
@@ -72,7 +72,7 @@ fn each_host_has_its_own_budget() {
 }
 
 #[test]
-fn depth_ends_where_it_is_told_to() {
+fn the_crawl_stops_at_max_depth() {
     let site = Site::start();
     let web = mini::one_host(&site, 33, 150, Duration::ZERO);
     let host = &web.hosts()[0];
@@ -86,7 +86,7 @@ fn depth_ends_where_it_is_told_to() {
 }
 
 #[test]
-fn bytes_end_a_crawl() {
+fn the_byte_budget_ends_a_crawl() {
     let site = Site::start();
     let shape = WebShape { pages_per_host: 200, text: 10_000, ..WebShape::default() };
     let web = Arc::new(Web::generate(34, &shape));

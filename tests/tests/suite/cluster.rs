@@ -1,4 +1,4 @@
-//! Clusters of real nodes: forming, losing members, going on. What was acknowledged is there afterwards, once.
+//! Cluster formation, node failures and recovery. Every acknowledged write survives exactly once.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::mini;
 
-/// Clients live on one runtime for as long as their connections.
+/// A client's runtime must outlive its connections.
 pub(crate) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
@@ -22,7 +22,7 @@ pub(crate) fn client(cluster: &Cluster) -> Client {
     cluster.client(TIMEOUT)
 }
 
-/// As who may use the cluster.
+/// Client options with the cluster's credentials.
 pub(crate) fn options(cluster: &Cluster) -> ClientOptions {
     let access = cluster.token().map_or(Access::Insecure, |token| Access::Token(token.parse().unwrap()));
     ClientOptions { access, ..ClientOptions::default() }
@@ -38,7 +38,7 @@ fn message(number: u64) -> v1::NewMessage {
 }
 
 /// Claims and completes until everything is done; returns the payloads in the order of completion.
-async fn work_off(client: &Client, queue: &str) -> Vec<String> {
+async fn drain(client: &Client, queue: &str) -> Vec<String> {
     let consumer = client.attach(queue, 77).await.unwrap();
     let mut done = Vec::new();
     loop {
@@ -88,7 +88,7 @@ fn assert_each_once(done: Vec<String>, messages: u64) {
 }
 
 #[test]
-fn what_was_acknowledged_survives_the_death_of_one_leader_after_the_other() {
+fn acknowledged_writes_survive_successive_leader_kills() {
     let mut cluster = Cluster::start(3);
     let queue = "survivor";
     let runtime = runtime();
@@ -96,7 +96,7 @@ fn what_was_acknowledged_survives_the_death_of_one_leader_after_the_other() {
     runtime.block_on(client.create_queue(queue, v1::QueueRules::default())).unwrap();
     let mut put = 0;
     for round in 0..3_u64 {
-        // The queue is in one of four groups, so one of these deaths hits its leader, and one that of the cluster's own.
+        // There are four groups, so one kill hits the queue's leader and one hits the leader of group 0.
         let victim = cluster.leader(round);
         runtime.block_on(async {
             for number in put..put + 40 {
@@ -116,7 +116,7 @@ fn what_was_acknowledged_survives_the_death_of_one_leader_after_the_other() {
         cluster.restart(victim);
         cluster.wait_for_voters(3);
     }
-    assert_each_once(runtime.block_on(work_off(&client, queue)), put);
+    assert_each_once(runtime.block_on(drain(&client, queue)), put);
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn any_member_answers_and_a_repeated_put_happens_once() {
 }
 
 #[test]
-fn a_node_that_is_stopped_hands_over_and_comes_back_with_its_directory_alone() {
+fn a_stopped_node_transfers_leadership_and_restarts_from_its_directory() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader(0);
     let id = cluster.nodes[leader].id;
@@ -193,7 +193,7 @@ fn a_node_that_is_stopped_hands_over_and_comes_back_with_its_directory_alone() {
 }
 
 #[test]
-fn a_member_that_is_left_alone_says_what_it_sees() {
+fn a_member_without_quorum_reports_its_local_view() {
     let mut cluster = Cluster::start(3);
     cluster.kill(0);
     cluster.kill(1);
@@ -206,7 +206,7 @@ fn a_member_that_is_left_alone_says_what_it_sees() {
 }
 
 #[test]
-fn a_removed_node_stops_for_good_and_a_spare_takes_its_place() {
+fn a_removed_node_exits_permanently_and_a_spare_replaces_it() {
     let mut cluster = Cluster::start(4);
     let status = cluster.status().unwrap();
     let role = |node: u64| {
@@ -226,7 +226,7 @@ fn a_removed_node_stops_for_good_and_a_spare_takes_its_place() {
 }
 
 #[test]
-fn leaders_move_where_they_are_wanted() {
+fn leadership_can_be_transferred() {
     let cluster = Cluster::start(3);
     let from = cluster.nodes[cluster.leader(0)].id;
     cluster.command(&["cluster", "drain", &from.to_string()]).expect_code(0);
@@ -238,19 +238,19 @@ fn leaders_move_where_they_are_wanted() {
     });
     cluster.command(&["cluster", "drain", "--undo", &from.to_string()]).expect_code(0);
     cluster.wait_for_voters(3);
-    // Others may be moving at the same time, since leaders are spread anew.
+    // Leader rebalancing may be running at the same time.
     eventually("a leader is moved", TIMEOUT, || {
         let leader = cluster.nodes[cluster.leader(0)].id;
         let to = cluster.nodes.iter().map(|node| node.id).find(|id| *id != leader).unwrap_or_default();
         let moved = cluster.command(&["cluster", "transfer", "0", &to.to_string()]);
-        if moved.code == Some(0) { Ok(()) } else { Err(moved.story()) }
+        if moved.code == Some(0) { Ok(()) } else { Err(moved.diagnostics()) }
     });
     cluster.command(&["cluster", "transfer", "0", "999"]).expect_code(1).says(&["999"]);
 }
 
-/// A leader that hands over takes no writes any more: the group would stand still until its next election.
+/// A leader rejects writes during a transfer, so the group would stall until its next election.
 #[test]
-fn no_leader_hands_over_to_a_node_that_is_gone() {
+fn leadership_is_not_transferred_to_a_dead_node() {
     let mut cluster = Cluster::start(3);
     let gone = (cluster.leader(0) + 1) % 3;
     let id = cluster.nodes[gone].id.to_string();
@@ -268,7 +268,7 @@ fn no_leader_hands_over_to_a_node_that_is_gone() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_its_reason() {
+fn invalid_operations_are_rejected_with_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let start = |name: &str, args: &[&str]| {
         let mut command = node_command(&dir.path().join(name));

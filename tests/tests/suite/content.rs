@@ -1,4 +1,4 @@
-//! What is taken of a response: ends that are missing, sitemaps that were linked, links that add up to more than the page.
+//! Response bodies: truncation, linked sitemaps, and links whose total size exceeds the page's.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ fn broken_off(html: &str) -> Answer {
 }
 
 #[test]
-fn a_page_that_breaks_off_is_tried_again() {
+fn a_truncated_page_is_retried() {
     let site = Site::start();
     let asked = Arc::new(AtomicUsize::new(0));
     let html = page("Whole", &"<a href='/second'>a page</a>".repeat(20));
@@ -32,7 +32,7 @@ fn a_page_that_breaks_off_is_tried_again() {
 }
 
 #[test]
-fn a_page_that_always_breaks_off_is_kept_as_far_as_it_goes() {
+fn a_page_that_is_always_truncated_keeps_its_prefix() {
     let site = Site::start();
     let html = page("Half", &"<a href='/second'>a page</a>".repeat(20));
     site.host("short.test", move |request: &Request| match request.path.as_str() {
@@ -76,7 +76,7 @@ fn a_sitemap_that_a_page_links_to_is_read() {
 }
 
 #[test]
-fn links_that_add_up_to_more_than_the_page_are_cut_with_a_note() {
+fn oversized_link_lists_are_truncated_and_marked() {
     let site = Site::start();
     let base = format!("http://long.test:{}/{}/", site.port(), "d".repeat(1_500));
     let links: String = (0..15_000).map(|n| format!("<a href={n}>x</a>")).collect();

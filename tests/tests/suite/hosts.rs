@@ -8,7 +8,7 @@ use dolomedes_tests::site::{Scope, Site, Web, WebShape};
 use crate::mini::crawl;
 
 #[test]
-fn two_thousand_hosts_are_crawled_each_for_itself() {
+fn two_thousand_hosts_are_crawled_independently() {
     let site = Site::start();
     let shape = WebShape { hosts: 2000, pages_per_host: 2, links: 1, cross_links: 2, ..WebShape::default() };
     let web = Arc::new(Web::generate(40, &shape));
@@ -16,7 +16,7 @@ fn two_thousand_hosts_are_crawled_each_for_itself() {
     let truth = web.truth(0, Scope::Any, None, |host| site.url(host, ""));
     assert_eq!(truth.len(), 4000);
     let done = crawl(&site, [site.url(&web.hosts()[0], "/")], |job| {
-        // A second between requests of a host, and nobody waits for it but that host.
+        // The one-second politeness delay of a host must not delay other hosts.
         job.set("--scope", "any").set("--delay", "1000").set("--concurrency", "128");
     });
     assert_eq!(done.records.pages(), truth.keys().cloned().collect());

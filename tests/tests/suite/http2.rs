@@ -9,7 +9,7 @@ use dolomedes_tests::site::{Reply, Request, Site, Web, WebShape};
 use crate::mini::{self, DEADLINE, as_is, crawl};
 
 #[test]
-fn http2_is_spoken_where_it_is_offered() {
+fn http2_is_used_when_offered() {
     let site = Site::start();
     let web = mini::one_host(&site, 50, 60, Duration::from_millis(2));
     let host = &web.hosts()[0];
@@ -23,7 +23,7 @@ fn http2_is_spoken_where_it_is_offered() {
 }
 
 #[test]
-fn http1_is_spoken_when_told_to() {
+fn http1_can_be_forced() {
     let site = Site::start();
     let web = mini::one_host(&site, 51, 10, Duration::ZERO);
     let done = crawl(&site, [site.secure_url(&web.hosts()[0], "/")], |job| {
@@ -47,11 +47,11 @@ fn many_secure_hosts_and_both_schemes() {
 }
 
 #[test]
-fn a_certificate_of_a_stranger_is_refused() {
+fn an_untrusted_certificate_is_rejected() {
     let site = Site::start();
     let web = mini::one_host(&site, 53, 3, Duration::ZERO);
     let mut job = Job::new(&site);
-    // Its host is given up after some attempts to reach robots.txt; what counts is that nothing is asked of it.
+    // The host is abandoned after several attempts at robots.txt. No request may reach it.
     job.seed(site.secure_url(&web.hosts()[0], "/")).unset("--ca-file").flag("--ignore-robots");
     job.run(DEADLINE);
     assert!(site.log().is_empty(), "{:?}", site.log().all());
@@ -69,7 +69,7 @@ fn a_redirect_from_plain_to_secure_is_followed() {
         (false, path) => Reply::redirect(301, format!("https://up.test:{tls_port}{path}")),
         (true, _) => Reply::page("Secure", ["/next"]),
     });
-    // Another port is another host key, as it must be in a test and hardly ever is in the world.
+    // A different port is a different host key. Tests need non-default ports; real sites rarely use them.
     let done = crawl(&site, [site.url("up.test", "/")], |job| {
         job.set("--scope", "domain");
     });

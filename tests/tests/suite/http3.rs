@@ -174,7 +174,7 @@ fn a_crawl_moves_to_http3_and_loses_no_page_when_udp_is_dropped_needs_servers_ne
             .arg("when_udp_is_dropped")
             .env(ISOLATED, "1");
         let child = Process::start(command).wait(2 * DEADLINE).expect_code(0);
-        return assert!(child.stdout.contains("1 passed"), "{}", child.story());
+        return assert!(child.stdout.contains("1 passed"), "{}", child.diagnostics());
     }
     let ip = |args: &str| {
         assert!(Command::new("ip").args(args.split(' ')).status().unwrap().success(), "ip {args}")
@@ -219,7 +219,7 @@ fn a_client_certificate_travels_with_a_job_and_its_key_is_never_shown_needs_serv
     assert_eq!((protocols(&records), digests(&records).len()), (vec!["HTTP/3"], PAGES));
     assert!(shown.contains("REDACTED"), "{shown}");
     let secret = fs::read_to_string(key).unwrap();
-    for text in [shown, lab.job(&["list", "--json"]).stdout, warc_text(&out), lab.cluster.stories()] {
+    for text in [shown, lab.job(&["list", "--json"]).stdout, warc_text(&out), lab.cluster.diagnostics()] {
         assert!(secret.lines().all(|line| !text.contains(line)));
     }
 }

@@ -1,4 +1,4 @@
-//! Jobs that a cluster crawls together: every page once, whoever dies; and steering them.
+//! Cluster jobs: exactly-once output despite node failures, and job control.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use serde_json::Value;
 /// Longest time of a job.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 
-/// A cluster, a site for it, and a directory for what comes of it.
+/// A cluster, a test site and a directory for exports.
 pub(crate) struct Lab {
     pub cluster: Cluster,
     pub site: Site,
@@ -54,7 +54,7 @@ impl Lab {
     pub(crate) fn show(&self, name: &str) -> Result<Value, String> {
         let finished = self.job(&["show", name, "--json"]);
         if finished.code != Some(0) {
-            return Err(finished.story());
+            return Err(finished.diagnostics());
         }
         serde_json::from_str(&finished.stdout).map_err(|error| error.to_string())
     }
@@ -108,7 +108,7 @@ fn assert_same(wanted: &BTreeSet<String>, found: &BTreeSet<String>) {
 
 #[track_caller]
 fn prints(finished: &Finished, words: &str) {
-    assert!(finished.stdout.contains(words), "it does not print \"{words}\"; {}", finished.story());
+    assert!(finished.stdout.contains(words), "it does not print \"{words}\"; {}", finished.diagnostics());
 }
 
 /// Whether a node has records of a job.
@@ -129,7 +129,7 @@ fn nodes_crawl_a_job_together_and_every_page_comes_out_once() {
     assert!(lab.site.log().repeats().is_empty(), "{:?}", lab.site.log().repeats());
     let wrong = warc::violations(&warc::read(&out).unwrap(), &Records::read(&out).unwrap());
     assert!(wrong.is_empty(), "{wrong:#?}");
-    // Submitted again it is the same job; another one cannot have its name.
+    // Resubmitting is idempotent, but a different job cannot reuse the name.
     lab.submit("docs", &web, &["--warc"]);
     let other = lab.job(&["submit", "--name", "docs", "--seed", "http://other.test/"]);
     other.expect_code(1).says(&["another job"]);
@@ -153,7 +153,7 @@ fn a_job_outlives_nodes_that_die_and_come_back() {
 }
 
 #[test]
-fn what_a_lost_node_had_is_fetched_again() {
+fn pages_of_a_lost_node_are_refetched() {
     let mut lab = Lab::new(3);
     let web = lab.web(103, 9, 40, Duration::from_millis(5));
     lab.submit("lost", &web, &["--concurrency", "8"]);
@@ -171,7 +171,7 @@ fn what_a_lost_node_had_is_fetched_again() {
 }
 
 #[test]
-fn what_is_exported_is_not_fetched_again_when_its_node_goes() {
+fn exported_pages_are_not_refetched_when_their_node_is_removed() {
     let mut lab = Lab::new(2);
     let web = lab.web(106, 4, 10, Duration::from_millis(5));
     lab.submit("kept", &web, &["--concurrency", "8"]);
@@ -179,13 +179,13 @@ fn what_is_exported_is_not_fetched_again_when_its_node_goes() {
     let place = lab.cluster.nodes.iter().position(|node| has_records(node.dir())).unwrap();
     let id = lab.cluster.nodes[place].id.to_string();
     let removed = lab.cluster.command(&["cluster", "remove", "--exported", &id]).expect_code(0);
-    assert!(!removed.stdout.contains("again"), "{}", removed.story());
+    assert!(!removed.stdout.contains("again"), "{}", removed.diagnostics());
     lab.cluster.nodes.remove(place);
     assert_eq!(lab.show("kept").unwrap()["state"], "finished");
 }
 
 #[test]
-fn jobs_pause_go_on_and_end_when_they_are_told_to() {
+fn jobs_can_be_paused_resumed_and_cancelled() {
     let lab = Lab::new(1);
     let web = lab.web(104, 2, 300, Duration::from_millis(10));
     lab.submit("steered", &web, &["--concurrency", "4"]);
@@ -210,7 +210,7 @@ fn jobs_pause_go_on_and_end_when_they_are_told_to() {
 }
 
 #[test]
-fn jobs_that_cannot_be_are_refused_with_their_reason() {
+fn invalid_jobs_are_rejected_with_a_reason() {
     let lab = Lab::new(1);
     let refused = |args: &[&str], code: i32, says: &str| {
         lab.job(&[&["submit"], args].concat()).expect_code(code).says(&[says]);

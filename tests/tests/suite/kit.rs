@@ -1,4 +1,4 @@
-//! The testkit itself, seen by clients that have nothing to do with the crawler.
+//! Tests of the test kit, using clients that are independent of the crawler.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{Read, Write};
@@ -84,7 +84,7 @@ async fn speaks_http1_over_tls_when_that_is_all_that_is_offered() {
 }
 
 #[test]
-fn a_naive_walk_of_a_web_finds_its_truth() {
+fn a_naive_crawl_finds_the_expected_pages() {
     let site = Site::start();
     let shape = WebShape { hosts: 4, pages_per_host: 15, cross_links: 1, ..WebShape::default() };
     let web = Arc::new(Web::generate(3, &shape));
@@ -109,23 +109,23 @@ fn a_naive_walk_of_a_web_finds_its_truth() {
 }
 
 #[test]
-fn every_exhibit_does_something_and_the_server_survives_it() {
+fn the_server_survives_every_fixture() {
     let site = Site::start();
     zoo::install(&site, "zoo.test");
     zoo::robots::install(&site);
     zoo::sitemaps::install(&site);
     let visits = std::thread::scope(|scope| {
-        let stalled = |exhibit: &&Fixture| exhibit.theme == "stalls";
-        let quick: Vec<_> = zoo::exhibits().filter(|exhibit| !stalled(exhibit)).collect();
-        let slow = zoo::exhibits().filter(stalled);
-        for exhibit in slow {
-            scope.spawn(|| get(&site, "zoo.test", &exhibit.path(), 4096));
+        let stalled = |fixture: &&Fixture| fixture.theme == "stalls";
+        let quick: Vec<_> = zoo::fixtures().filter(|fixture| !stalled(fixture)).collect();
+        let slow = zoo::fixtures().filter(stalled);
+        for fixture in slow {
+            scope.spawn(|| get(&site, "zoo.test", &fixture.path(), 4096));
         }
-        for exhibit in &quick {
-            let answer = get(&site, "zoo.test", &exhibit.path(), 64 * 1024);
-            let silent = ["reset-at-once", "close-at-once", "first-time-only"].contains(&exhibit.name);
-            assert_eq!(answer.is_empty(), silent, "{}", exhibit.path());
-            assert!(!answer.starts_with(b"HTTP/1.1 404"), "{}", exhibit.path());
+        for fixture in &quick {
+            let answer = get(&site, "zoo.test", &fixture.path(), 64 * 1024);
+            let silent = ["reset-at-once", "close-at-once", "first-time-only"].contains(&fixture.name);
+            assert_eq!(answer.is_empty(), silent, "{}", fixture.path());
+            assert!(!answer.starts_with(b"HTTP/1.1 404"), "{}", fixture.path());
         }
         for kind in zoo::robots::HOSTS.iter().filter(|kind| !["timeout", "reset"].contains(&kind.name)) {
             assert!(!get(&site, &kind.host(), "/robots.txt", 4096).is_empty(), "{}", kind.name);
@@ -141,7 +141,7 @@ fn every_exhibit_does_something_and_the_server_survives_it() {
 }
 
 #[test]
-fn what_is_repeated_is_sent_in_full() {
+fn repeated_chunks_are_sent_in_full() {
     let site = Site::start();
     site.host("a.test", |_: &Request| {
         Reply::with("text/plain", "start ").repeated("0123456789", 100_000).body("end")

@@ -24,7 +24,7 @@ async fn put(client: &Client, key: &str, value: &str) -> u64 {
 }
 
 #[test]
-fn a_lock_goes_from_hand_to_hand_in_the_order_of_asking_while_leaders_die() {
+fn a_lock_is_granted_in_fifo_order_across_leader_kills() {
     let mut cluster = Cluster::start(3);
     let runtime = runtime();
     let client = runtime.block_on(async { client(&cluster) });
@@ -41,7 +41,7 @@ fn a_lock_goes_from_hand_to_hand_in_the_order_of_asking_while_leaders_die() {
             told.send((number, lock.fence())).unwrap();
             assert!(lock.release().await.unwrap());
         });
-        // The next asks once this one stands in line.
+        // Start the next waiter only once this one is queued.
         eventually("it stands in line", TIMEOUT, || {
             let found = runtime.block_on(client.describe_lock("one")).map_err(|error| error.to_string())?;
             if found.waiters > number { Ok(()) } else { Err(format!("{found:?}")) }
@@ -60,11 +60,11 @@ fn a_lock_goes_from_hand_to_hand_in_the_order_of_asking_while_leaders_die() {
 }
 
 #[test]
-fn with_a_session_go_its_locks_and_its_keys() {
+fn ending_a_session_releases_its_locks_and_keys() {
     let cluster = Cluster::start(3);
     runtime().block_on(async {
         let client = client(&cluster);
-        // Nobody keeps this one alive.
+        // This session gets no keepalives.
         let opened = client
             .with_members(|channel| async move {
                 let short = v1::OpenSessionRequest { ttl_ms: 1_500, operation: None };
@@ -95,7 +95,7 @@ fn with_a_session_go_its_locks_and_its_keys() {
         let changes = watch.changes().await.unwrap();
         assert!(changes[0].value.is_none(), "{changes:?}");
         assert!(client.get_key("brief").await.unwrap().is_none());
-        // What is held so may be written, what was held so may not.
+        // A write with the current fencing token succeeds, and one with a stale token fails.
         let held = |fence| v1::Condition {
             condition: Some(v1::condition::Condition::Held(v1::LockHeld { lock: "brief".to_owned(), fence })),
         };
@@ -107,7 +107,7 @@ fn with_a_session_go_its_locks_and_its_keys() {
 }
 
 #[test]
-fn a_watch_tells_every_change_once_and_in_order_while_leaders_die() {
+fn a_watch_delivers_every_change_once_in_order_across_leader_kills() {
     const CHANGES: u64 = 120;
     let mut cluster = Cluster::start(3);
     let runtime = runtime();
@@ -140,7 +140,7 @@ fn a_watch_tells_every_change_once_and_in_order_while_leaders_die() {
 
 /// Arithmetic on a caller's revision must not overflow: the retried call would crash one leader after another.
 #[test]
-fn a_watch_from_beyond_all_revisions_waits_and_harms_nobody() {
+fn a_watch_from_a_future_revision_waits_without_crashing_the_leader() {
     let mut cluster = Cluster::start(1);
     runtime().block_on(async {
         let client = client(&cluster);
@@ -151,7 +151,7 @@ fn a_watch_from_beyond_all_revisions_waits_and_harms_nobody() {
         }
         assert!(!waiting.is_finished(), "{:?}", waiting.await);
     });
-    assert!(cluster.is_up(0), "{}", cluster.stories());
+    assert!(cluster.is_up(0), "{}", cluster.diagnostics());
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn checkpoints_are_set_by_version_and_keep_their_history() {
 }
 
 #[test]
-fn a_watch_tells_every_version_of_a_checkpoint_while_leaders_die() {
+fn a_watch_delivers_every_checkpoint_version_across_leader_kills() {
     const VERSIONS: u64 = 40;
     let mut cluster = Cluster::start(3);
     let runtime = runtime();
@@ -213,7 +213,7 @@ fn a_watch_tells_every_version_of_a_checkpoint_while_leaders_die() {
 }
 
 #[test]
-fn a_shell_writes_under_a_lock_and_not_after_it() {
+fn cli_writes_are_fenced_by_the_lock() {
     let cluster = Cluster::start(1);
     for what in ["registry", "checkpoint"] {
         let set =
@@ -244,7 +244,7 @@ fn a_command_runs_under_a_lock_and_is_stopped_when_the_lock_is_lost() {
     let mut cluster = Cluster::start(1);
     cluster.command(&["lock", "run", "job", "--", "sh", "-c", "exit 7"]).expect_code(7);
     let shown = cluster.command(&["lock", "run", "job", "--", "sh", "-c", "echo fence $DOLOMEDES_FENCE"]);
-    assert!(shown.stdout.starts_with("fence "), "{}", shown.story());
+    assert!(shown.stdout.starts_with("fence "), "{}", shown.diagnostics());
     cluster
         .command(&["lock", "run", "job", "--", "/nonexistent/program"])
         .expect_code(1)
@@ -257,7 +257,7 @@ fn a_command_runs_under_a_lock_and_is_stopped_when_the_lock_is_lost() {
     });
     let busy = cluster.command(&["lock", "run", "--wait", "1", "job", "--", "true"]);
     busy.expect_code(1).says(&["timed out", "--wait"]);
-    // Without the cluster nobody knows whether the lock still stands, once its term is over.
+    // With the cluster down, the client must assume that the lock is lost after its TTL.
     cluster.kill(0);
     holding.wait(TIMEOUT).expect_code(1).says(&["lost the lock"]);
 }

@@ -1,7 +1,7 @@
-//! The end-to-end suites: the real binary against the sites of the testkit. One binary, a module for each theme.
+//! End-to-end tests of the real binary against the test kit's sites, with one module per topic.
 //!
-//! Every test has directories and servers of its own and may run beside any other. Deadlines are there to end a test
-//! that hangs, not to measure: they are many times what is needed.
+//! Each test has its own directories and servers, so tests can run in parallel. Timeouts only catch hangs, and are many
+//! times the expected duration.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "these are tests")]
 
 mod api_compatibility;

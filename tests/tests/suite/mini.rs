@@ -1,4 +1,4 @@
-//! Small sites and whole crawls in a line, for the suites.
+//! Helpers that set up a small site or run a crawl in one call.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use dolomedes_tests::site::{Answer, Reply, Request, Site, Web, WebShape};
 /// Longest time of a crawl of a small site.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 
-/// A crawl that has ended, and all that can be looked at.
+/// A finished crawl and its output.
 pub(crate) struct Crawled {
     pub(crate) records: Records,
     pub(crate) finished: Finished,
     pub(crate) job: Job,
 }
 
-/// Crawls to the end, and checks what always has to hold.
+/// Runs a crawl to completion and checks the output's invariants.
 #[track_caller]
 pub(crate) fn crawl<S: Into<String>>(
     site: &Site,
@@ -38,7 +38,7 @@ pub(crate) fn crawl<S: Into<String>>(
 /// Leaves a job as it is.
 pub(crate) fn as_is(_: &mut Job) {}
 
-/// Serves pages of HTML by path; everything else, robots.txt included, is not there.
+/// Serves HTML pages by path. Other paths, including robots.txt, return 404.
 pub(crate) fn serve<S: Into<String>>(
     site: &Site,
     host: &str,
@@ -63,29 +63,29 @@ pub(crate) fn one_host(site: &Site, seed: u64, pages: usize, think: Duration) ->
     web
 }
 
-/// Serves the zoo on every host under `.zoo.test`, so that each exhibit can have a host to itself: what one does to its
-/// host's pace does not delay the others.
+/// Serves the fixtures on every host under `.zoo.test`. With one host each, a fixture that causes backoff does not delay
+/// the others.
 pub(crate) fn serve_zoo(site: &Site) {
     site.hosts_under(".zoo.test", |request: &Request| -> Answer { zoo::answer(request) });
 }
 
-/// The URL of an exhibit on its own host.
-pub(crate) fn exhibit_url(site: &Site, exhibit: &Fixture) -> String {
-    let label = exhibit.name.replace('.', "-");
-    site.url(&format!("{label}.{}.zoo.test", exhibit.theme), &exhibit.path())
+/// The URL of a fixture on its own host.
+pub(crate) fn fixture_url(site: &Site, fixture: &Fixture) -> String {
+    let label = fixture.name.replace('.', "-");
+    site.url(&format!("{label}.{}.zoo.test", fixture.theme), &fixture.path())
 }
 
-/// The URL of an exhibit by its place, `THEME/NAME`, on its own host.
+/// The URL of the fixture `THEME/NAME` on its own host.
 #[track_caller]
-pub(crate) fn exhibit(site: &Site, place: &str) -> String {
-    let found = zoo::exhibits().find(|exhibit| exhibit.path()[1..] == *place);
-    exhibit_url(site, found.unwrap_or_else(|| panic!("there is no exhibit {place}")))
+pub(crate) fn fixture(site: &Site, place: &str) -> String {
+    let found = zoo::fixtures().find(|fixture| fixture.path()[1..] == *place);
+    fixture_url(site, found.unwrap_or_else(|| panic!("there is no fixture {place}")))
 }
 
-/// Crawls exhibits, each on its own host.
+/// Crawls fixtures, each on its own host.
 #[track_caller]
-pub(crate) fn crawl_exhibits(site: &Site, places: &[&str], tweak: impl FnOnce(&mut Job)) -> Crawled {
+pub(crate) fn crawl_fixtures(site: &Site, places: &[&str], tweak: impl FnOnce(&mut Job)) -> Crawled {
     serve_zoo(site);
-    let seeds: Vec<String> = places.iter().map(|place| exhibit(site, place)).collect();
+    let seeds: Vec<String> = places.iter().map(|place| fixture(site, place)).collect();
     crawl(site, seeds, tweak)
 }

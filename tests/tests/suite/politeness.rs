@@ -1,6 +1,6 @@
-//! What a host sees of the crawler's manners, across crashes as well. The judge is the log of the server.
+//! Politeness as measured in the server's request log, including across crashes.
 //!
-//! A server may be late to note a request, so gaps are compared with a good part of what was asked for.
+//! The server may log a request late, so gaps are compared with a margin.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ fn assert_gap(site: &Site, host: &str, least: Duration) {
     assert!(gap >= least, "two requests of {host} only {gap:?} apart: {:#?}", site.log().of(host));
 }
 
-/// Waits until a path of a host was asked for so often.
+/// Waits until a path has been requested `times` times.
 #[track_caller]
 fn wait_for(site: &Site, host: &str, path: &str, times: usize, process: &Process) {
     eventually(path, DEADLINE, || match site.log().hits(host, path) {
@@ -32,7 +32,7 @@ fn times(site: &Site, host: &str, path: &str) -> Vec<Instant> {
 }
 
 #[test]
-fn the_delay_lies_between_any_two_requests_of_a_host() {
+fn the_delay_separates_all_requests_to_a_host() {
     let site = Site::start();
     let web = mini::one_host(&site, 20, 8, Duration::ZERO);
     crawl(&site, [site.url(&web.hosts()[0], "/")], |job| {
@@ -41,7 +41,7 @@ fn the_delay_lies_between_any_two_requests_of_a_host() {
     assert_gap(&site, &web.hosts()[0], Duration::from_millis(300));
 }
 
-/// What takes longer than the delay before a request goes out must not let the next one follow at its heels.
+/// A slow connection setup must not shorten the gap before the next request.
 #[test]
 fn the_delay_counts_from_when_a_request_goes_out() {
     for at_once in ["1", "4"] {
@@ -108,7 +108,7 @@ fn the_delay_outlives_a_kill() {
 }
 
 #[test]
-fn a_crawl_delay_counts_like_an_own_one() {
+fn crawl_delay_in_robots_txt_is_obeyed() {
     let site = Site::start();
     site.host("slow.test", |request: &Request| match request.path.as_str() {
         "/robots.txt" => Reply::text("User-agent: *\nCrawl-delay: 1\n"),
@@ -163,7 +163,7 @@ fn both_forms_of_retry_after_hold_the_whole_host() {
 }
 
 #[test]
-fn a_hold_outlives_a_kill() {
+fn retry_after_survives_a_kill() {
     let site = Site::start();
     pushback::install(&site, "busy.test", 4, || pushback::in_seconds(429, "6"));
     site.host("marker.test", |_: &Request| Reply::page("Free", [""; 0]));
@@ -208,7 +208,7 @@ fn an_absurd_retry_after_holds_one_host_only() {
 }
 
 #[test]
-fn refusals_without_a_time_slow_the_host_down() {
+fn rejections_without_retry_after_cause_backoff() {
     let site = Site::start();
     for (host, status) in [("s429.test", 429), ("s503.test", 503)] {
         pushback::install(&site, host, 2, move || Reply::page("Later", [""; 0]).code(status));

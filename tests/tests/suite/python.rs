@@ -1,5 +1,4 @@
-//! The public API as another language sees it: a Python program with nothing but the published proto files, through the
-//! deaths of leaders.
+//! The public API, used across leader kills by a Python client that has only the published proto files.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,7 +14,7 @@ fn repository() -> PathBuf {
 }
 
 #[test]
-fn a_python_program_loses_and_doubles_nothing_while_leaders_die_needs_python() {
+fn a_python_client_loses_and_duplicates_nothing_across_leader_kills_needs_python() {
     let python = python_with("grpc, grpc_tools");
     let dir = tempfile::Builder::new().prefix("dolomedes-test-").tempdir().unwrap();
     let protos = repository().join("netproto/proto");
@@ -51,11 +50,11 @@ fn a_python_program_loses_and_doubles_nothing_while_leaders_die_needs_python() {
         cluster.wait_for_voters(3);
     }
     let ended = program.wait(TIMEOUT * 2).expect_code(0);
-    assert!(ended.stdout.contains("whole"), "{}", ended.story());
+    assert!(ended.stdout.contains("passed"), "{}", ended.diagnostics());
 }
 
 #[test]
-fn tools_learn_the_interface_from_a_node_needs_python() {
+fn grpc_reflection_describes_the_api_needs_python() {
     let python = python_with("grpc, grpc_reflection");
     let cluster = Cluster::start(1);
     cluster.command(&["checkpoint", "set", "import", "4711"]).expect_code(0);
@@ -67,10 +66,10 @@ fn tools_learn_the_interface_from_a_node_needs_python() {
         .arg(&cluster.nodes[0].address);
     let ended = Process::start(program).wait(TIMEOUT).expect_code(0);
     for version in ["v1alpha", "v1"] {
-        assert!(ended.stdout.contains(&format!("{version} 1 4711\n")), "{}", ended.story());
+        assert!(ended.stdout.contains(&format!("{version} 1 4711\n")), "{}", ended.diagnostics());
         let services = ended.stdout.lines().find(|line| line.starts_with(&format!("{version} ")));
         for service in ["dolomedes.v1.Queues", "dolomedes.v1.Locks", "grpc.health.v1.Health"] {
-            assert!(services.is_some_and(|line| line.contains(service)), "{}", ended.story());
+            assert!(services.is_some_and(|line| line.contains(service)), "{}", ended.diagnostics());
         }
     }
 }

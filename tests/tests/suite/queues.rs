@@ -1,4 +1,4 @@
-//! Queues of a cluster: through the command line, and through streams whose leader dies.
+//! The queue service: the CLI, and streams across leader failures.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -42,7 +42,7 @@ fn fed(mut command: Command, input: &str) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn messages_go_in_and_out_of_a_shell() {
+fn the_cli_puts_and_takes_messages() {
     let cluster = Cluster::start(1);
     said(&cluster, &["queue", "create", "mail", "--keep", "1h"]);
     assert!(said(&cluster, &["queue", "create", "mail"]).contains("already exists"));
@@ -74,7 +74,7 @@ fn messages_go_in_and_out_of_a_shell() {
     assert_eq!(rest.split('\n').collect::<BTreeSet<_>>(), BTreeSet::from(["two", "three", "", "fünf"]));
     assert_eq!(said(&cluster, &["queue", "take", "mail"]), "");
 
-    // What is done is kept, and comes again.
+    // Completed messages are retained and can be replayed.
     let replay = said(&cluster, &["queue", "replay", "mail", "--key", "a", "--since", "10m"]);
     assert_eq!(replay, "requeued 2 messages\n");
     said(&cluster, &["queue", "pause", "mail"]);
@@ -106,7 +106,7 @@ fn messages_go_in_and_out_of_a_shell() {
 }
 
 #[test]
-fn a_full_queue_makes_the_putting_wait() {
+fn a_full_queue_blocks_the_producer() {
     let cluster = Cluster::start(1);
     said(&cluster, &["queue", "create", "small", "--capacity", "2"]);
     let full = cluster.command(&["queue", "put", "small", "--no-wait", "1", "2", "3"]);
@@ -122,7 +122,7 @@ fn a_full_queue_makes_the_putting_wait() {
 }
 
 #[test]
-fn a_command_works_off_messages_and_its_exit_code_decides() {
+fn a_commands_exit_code_decides_the_outcome_of_its_message() {
     let cluster = Cluster::start(1);
     said(&cluster, &["queue", "create", "work", "--max-attempts", "2", "--retry", "1ms"]);
     said(&cluster, &["queue", "put", "work", "--key", "k", "good", "bad", "hopeless"]);
@@ -132,7 +132,7 @@ fn a_command_works_off_messages_and_its_exit_code_decides() {
         cluster.command(&["queue", "take", "work", "--wait", "2s", "--", "sh", "-c", script]).expect_code(0);
     let mut runs: Vec<&str> = worked.stdout.lines().collect();
     runs.sort_unstable();
-    assert_eq!(runs, ["bad k 1", "bad k 2", "good k 1", "hopeless k 1"], "{}", worked.story());
+    assert_eq!(runs, ["bad k 1", "bad k 2", "good k 1", "hopeless k 1"], "{}", worked.diagnostics());
     let dead = lines(&cluster, &["queue", "dead", "work", "--json"]);
     let told = |letter: &Value| {
         (
@@ -153,12 +153,12 @@ fn a_command_works_off_messages_and_its_exit_code_decides() {
     assert_eq!(redriven, "requeued 1 message\n");
     let missing = cluster.command(&["queue", "take", "work", "--", "/nonexistent/program"]);
     missing.expect_code(1).says(&["cannot run"]);
-    // Given back as if nobody had tried it.
+    // The message was released without counting an attempt.
     assert_eq!(said(&cluster, &["queue", "take", "work", "--wait", "10s", "--limit", "1"]), "hopeless\n");
 }
 
 #[test]
-fn a_command_keeps_its_message_for_as_long_as_it_runs_and_is_stopped_without_it() {
+fn a_command_keeps_its_lease_while_running_and_is_stopped_when_it_is_lost() {
     let mut cluster = Cluster::start(1);
     said(&cluster, &["queue", "create", "long"]);
     said(&cluster, &["queue", "put", "long", "--key", "k", "m"]);
@@ -182,7 +182,7 @@ fn a_command_keeps_its_message_for_as_long_as_it_runs_and_is_stopped_without_it(
     working.wait(TIMEOUT).expect_code(0);
     assert_eq!(show(&cluster, "long")["done"], 1);
 
-    // A signal gives the message back untried.
+    // A signal releases the message without counting an attempt.
     said(&cluster, &["queue", "put", "long", "--key", "k", "n"]);
     let stopped = start("echo up; exec sleep 600");
     eventually("the command runs", TIMEOUT, || {
@@ -192,7 +192,7 @@ fn a_command_keeps_its_message_for_as_long_as_it_runs_and_is_stopped_without_it(
     stopped.wait(TIMEOUT).expect_code(143);
     assert_eq!(show(&cluster, "long")["ready"], 1);
 
-    // Unless the command comes to a good end all the same.
+    // Unless the command still exits with 0.
     let done = start("trap 'exit 0' TERM; echo up; while :; do sleep 0.05; done");
     eventually("the command runs", TIMEOUT, || {
         if done.stdout().contains("up") { Ok(()) } else { Err(done.stderr()) }
@@ -202,7 +202,7 @@ fn a_command_keeps_its_message_for_as_long_as_it_runs_and_is_stopped_without_it(
     assert_eq!(show(&cluster, "long")["done"], 2);
     said(&cluster, &["queue", "put", "long", "--key", "k", "o"]);
 
-    // What the command has started ends with it.
+    // The command's child processes are terminated with it.
     let parent = start("sleep 600 & echo $!; wait");
     let child = eventually("the command runs", TIMEOUT, || {
         parent.stdout().trim().parse::<u32>().map_err(|_| parent.stderr())
@@ -214,7 +214,7 @@ fn a_command_keeps_its_message_for_as_long_as_it_runs_and_is_stopped_without_it(
         if state.is_empty() || state.contains(") Z ") { Ok(()) } else { Err(state) }
     });
 
-    // Without the cluster nobody knows whether somebody else has it.
+    // With the cluster down, the client must assume that the lease is lost.
     let lost = start("echo up; exec sleep 600");
     eventually("the command runs", TIMEOUT, || {
         if lost.stdout().contains("up") { Ok(()) } else { Err(lost.stderr()) }
@@ -224,7 +224,7 @@ fn a_command_keeps_its_message_for_as_long_as_it_runs_and_is_stopped_without_it(
 }
 
 #[test]
-fn what_was_kept_for_long_enough_goes_without_anybody_asking() {
+fn completed_messages_expire_after_their_retention() {
     let cluster = Cluster::start(1);
     let applied = || {
         let status: Value = lines(&cluster, &["cluster", "status", "--json"]).remove(0);
@@ -253,7 +253,7 @@ fn what_was_kept_for_long_enough_goes_without_anybody_asking() {
 }
 
 #[test]
-fn a_job_is_not_to_be_changed_as_a_queue() {
+fn job_queues_are_read_only() {
     let cluster = Cluster::start(1);
     let seed = "http://127.0.0.1:1/";
     cluster.command(&["job", "submit", "--name", "docs", "--seed", seed]).expect_code(0);
@@ -269,7 +269,7 @@ fn a_job_is_not_to_be_changed_as_a_queue() {
     ] {
         cluster.command(&[&["queue"], args].concat()).expect_code(1).says(&["dolomedes job"]);
     }
-    // Looking does no harm.
+    // Reads are allowed.
     assert_eq!(show(&cluster, "job/docs")["accepted"], 1);
 }
 
@@ -312,14 +312,14 @@ fn messages_of_any_size_can_be_taken_in_any_number() {
             client.complete("large", consumer, completions).await.unwrap();
         }
     });
-    // Dead letters come in pages that fit, and go back in steps.
+    // Dead letters are listed in pages and redriven in batches.
     let (code, dead, _) = fed(cluster.prepared(&["queue", "dead", "large", "--json"]), "");
     assert_eq!((code, dead.lines().count()), (Some(0), 300));
     assert_eq!(said(&cluster, &["queue", "redrive", "large"]), "requeued 300 messages\n");
 }
 
 #[test]
-fn a_put_that_was_late_is_put_however_many_were_faster() {
+fn a_delayed_put_succeeds_however_many_overtake_it() {
     let cluster = Cluster::start(1);
     runtime().block_on(async {
         let client = client(&cluster);
@@ -345,7 +345,7 @@ fn a_put_that_was_late_is_put_however_many_were_faster() {
 }
 
 #[test]
-fn what_has_waited_for_its_consumer_too_long_is_not_handed_out() {
+fn buffered_grants_with_expired_leases_are_not_delivered() {
     let cluster = Cluster::start(1);
     runtime().block_on(async {
         let client = client(&cluster);
@@ -355,7 +355,7 @@ fn what_has_waited_for_its_consumer_too_long_is_not_handed_out() {
         let options = DeliveryOptions { consumer: 1, in_hand: 3, lease, ..DeliveryOptions::default() };
         let mut slow = client.consume("slow", options).await.unwrap();
         let first = slow.next().await.unwrap();
-        // It takes its time, so that others get what came with it, and then the first one, too.
+        // The consumer is slow, so another receives its buffered messages, and then the first one too.
         let options = DeliveryOptions { consumer: 2, ..options };
         let mut other =
             client.consume("slow", DeliveryOptions { lease: 60 * lease, ..options }).await.unwrap();
@@ -371,7 +371,7 @@ fn what_has_waited_for_its_consumer_too_long_is_not_handed_out() {
 }
 
 #[test]
-fn members_are_told_one_a_line() {
+fn members_are_listed_one_per_line() {
     let cluster = Cluster::start(3);
     let members = lines(&cluster, &["cluster", "members", "--json"]);
     let told =
@@ -408,7 +408,7 @@ fn payloads(grant: &v1::Grant) -> Vec<u64> {
     grant.messages.iter().map(|message| String::from_utf8_lossy(&message.payload).parse().unwrap()).collect()
 }
 
-/// The place among the nodes of the one that leads a queue's group.
+/// The index of the node that leads a queue's group.
 fn leader_of(cluster: &Cluster, runtime: &tokio::runtime::Runtime, client: &Client, queue: &str) -> usize {
     for group in 1..=4 {
         let request = v1::ListQueuesRequest { group };
@@ -423,7 +423,7 @@ fn leader_of(cluster: &Cluster, runtime: &tokio::runtime::Runtime, client: &Clie
 }
 
 #[test]
-fn streams_lose_and_double_nothing_while_leaders_die() {
+fn streams_lose_and_duplicate_nothing_across_leader_kills() {
     const BATCHES: u64 = 300;
     const BATCH: u64 = 5;
     let mut cluster = Cluster::start(3);
@@ -486,7 +486,7 @@ fn streams_lose_and_double_nothing_while_leaders_die() {
 
 /// Consumer numbers are scoped to a queue, because users cannot see which queues share a Raft group.
 #[test]
-fn consumers_of_different_queues_do_not_know_of_each_other() {
+fn consumers_of_different_queues_are_independent() {
     let cluster = Cluster::start(1);
     let queues: Vec<String> = (0..8).map(|number| format!("queue-{number}")).collect();
     runtime().block_on(async {
@@ -539,7 +539,7 @@ fn a_consumer_gets_no_more_than_it_has_credit_for() {
         }
         let leases = grants.iter().filter_map(|grant| grant.lease.clone()).collect::<Vec<_>>();
         assert_eq!(deliveries.renew(leases).await.unwrap(), [true; 7]);
-        // What was asked after them is answered, and nothing else came.
+        // A later request has been answered, and no further grant has arrived.
         let pending = client.pending("credit", Some(9), None).await.unwrap();
         assert_eq!(pending.len(), 7);
         deliveries.complete(grants.drain(..3).map(done).collect()).await.unwrap();
@@ -547,7 +547,7 @@ fn a_consumer_gets_no_more_than_it_has_credit_for() {
             grants.push(deliveries.next().await.unwrap());
         }
         assert_eq!(client.pending("credit", None, None).await.unwrap().len(), 7);
-        // Who takes the same number ends this one, and gets what it had.
+        // A new consumer with the same number fences this one out and receives its messages.
         let mut other = client.consume("credit", options).await.unwrap();
         let error = deliveries.complete(vec![done(grants.remove(0))]).await.unwrap_err();
         assert!(error.to_string().contains("same number"), "{error}");
@@ -563,7 +563,7 @@ fn a_consumer_gets_no_more_than_it_has_credit_for() {
 }
 
 #[test]
-fn a_key_keeps_its_rate_and_its_bound() {
+fn per_key_delay_and_limit_are_enforced() {
     let cluster = Cluster::start(1);
     runtime().block_on(async {
         let client = client(&cluster);
@@ -582,13 +582,13 @@ fn a_key_keeps_its_rate_and_its_bound() {
         };
         let mut grants = client.claim(request(consumer)).await.unwrap().grants;
         assert_eq!(grants.iter().map(|grant| grant.messages.len()).collect::<Vec<_>>(), [2, 2]);
-        // One is given back in good order, the other one is lost with its consumer.
+        // One message is completed, and the other's lease is lost with its consumer.
         client.complete("paced", consumer, vec![done(grants.remove(0))]).await.unwrap();
         let consumer = client.attach("paced", 1).await.unwrap();
         assert_eq!(client.claim(request(consumer)).await.unwrap().grants, []);
         let counts = client.describe_queue("paced").await.unwrap().counts.unwrap();
         assert_eq!((counts.ready, counts.done, counts.leased), (8, 2, 0));
-        // With other rules, what is new is not held.
+        // After the delay is removed, new messages are not held.
         let rules = v1::QueueRules { key_delay_ms: 0, ..rules };
         client.configure_queue("paced", rules).await.unwrap();
         client.put("paced", vec![message("new", 1)]).await.unwrap();
@@ -600,7 +600,7 @@ fn a_key_keeps_its_rate_and_its_bound() {
 }
 
 #[test]
-fn a_name_can_be_given_to_another_queue() {
+fn a_queue_name_can_be_reused() {
     let cluster = Cluster::start(3);
     runtime().block_on(async {
         let client = client(&cluster);

@@ -1,4 +1,4 @@
-//! Stopping, crashing and going on.
+//! Resuming a crawl after a graceful stop or a crash.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ fn kills_lose_and_repeat_nothing() {
 }
 
 #[test]
-fn one_interrupt_stops_cleanly_and_says_how_to_go_on() {
+fn one_interrupt_stops_cleanly_and_explains_how_to_resume() {
     let site = Site::start();
     let (job, host) = slow_job(&site, 150);
     let process = job.start();
@@ -63,7 +63,7 @@ fn one_interrupt_stops_cleanly_and_says_how_to_go_on() {
     process.signal("INT");
     let finished = process.wait(Duration::from_secs(30)).expect_code(130);
     let said = format!("{}{}", finished.stdout, finished.stderr);
-    assert!(said.contains("same command") || said.contains("\"stopped\""), "{}", finished.story());
+    assert!(said.contains("same command") || said.contains("\"stopped\""), "{}", finished.diagnostics());
     // A clean stop leaves nothing in flight, so nothing is asked for twice.
     job.complete(DEADLINE);
     assert_complete(&site, &job, &host, 150);
@@ -79,13 +79,13 @@ fn a_second_interrupt_stops_at_once_and_is_safe() {
     process.signal("INT");
     process.signal("INT");
     let finished = process.wait(Duration::from_secs(30));
-    assert_eq!(finished.code, Some(130), "{}", finished.story());
+    assert_eq!(finished.code, Some(130), "{}", finished.diagnostics());
     job.complete(DEADLINE);
     assert_complete(&site, &job, &host, 100);
 }
 
 #[test]
-fn a_polite_request_to_end_is_like_an_interrupt() {
+fn sigterm_acts_like_an_interrupt() {
     let site = Site::start();
     let (job, host) = slow_job(&site, 60);
     let process = job.start();
@@ -97,7 +97,7 @@ fn a_polite_request_to_end_is_like_an_interrupt() {
 }
 
 #[test]
-fn a_finished_job_says_so_and_asks_for_nothing() {
+fn rerunning_a_finished_crawl_sends_no_requests() {
     let site = Site::start();
     let web = mini::one_host(&site, 12, 20, Duration::ZERO);
     let mut job = Job::new(&site);
@@ -105,13 +105,17 @@ fn a_finished_job_says_so_and_asks_for_nothing() {
     job.complete(DEADLINE);
     let (requests, lines) = (site.log().len(), job.records());
     let again = job.complete(DEADLINE);
-    assert_eq!(again.summary()["already_finished"], true, "{}", again.story());
+    assert_eq!(again.summary()["already_finished"], true, "{}", again.diagnostics());
     assert_eq!(again.number("pages"), 20);
     assert_eq!(site.log().len(), requests);
     assert_eq!(job.records().len(), lines.len());
     job.unset("--json");
     let text = job.complete(DEADLINE);
-    assert!(text.stdout.contains("finished already") && text.stdout.contains("--fresh"), "{}", text.story());
+    assert!(
+        text.stdout.contains("finished already") && text.stdout.contains("--fresh"),
+        "{}",
+        text.diagnostics()
+    );
 }
 
 #[test]
@@ -134,13 +138,17 @@ fn a_second_process_is_refused() {
     let first = job.start();
     wait_for_pages(&site, &host, 5, &first);
     let second = job.run(Duration::from_secs(30)).expect_code(1).says(&["data"]);
-    assert!(second.stderr.contains(&first.id().to_string()), "names the other process; {}", second.story());
+    assert!(
+        second.stderr.contains(&first.id().to_string()),
+        "names the other process; {}",
+        second.diagnostics()
+    );
     first.wait(DEADLINE).expect_code(0);
     assert_complete(&site, &job, &host, 100);
 }
 
 #[test]
-fn what_must_not_change_is_refused_and_what_may_change_may() {
+fn only_mutable_options_can_change_on_resume() {
     let site = Site::start();
     let (mut job, host) = slow_job(&site, 60);
     let process = job.start();

@@ -1,4 +1,4 @@
-//! Who gets into a secure cluster, as a node or as a caller, and what those are told who do not.
+//! Authentication of nodes and clients in a secure cluster, and the errors for rejected ones.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -30,7 +30,7 @@ fn access(token: &str) -> Access {
     Access::Token(token.parse().unwrap())
 }
 
-/// The status with which an answer was refused.
+/// The gRPC status of a rejected call.
 #[track_caller]
 fn refusal<T: std::fmt::Debug>(answer: Result<T, ClientError>) -> (Code, String) {
     match answer {
@@ -39,14 +39,14 @@ fn refusal<T: std::fmt::Debug>(answer: Result<T, ClientError>) -> (Code, String)
     }
 }
 
-/// Makes a token with these words, and returns it.
+/// Creates a token with these arguments.
 #[track_caller]
 fn create(cluster: &Cluster, words: &[&str]) -> String {
     let words = [&["cluster", "token", "create"], words].concat();
     cluster.command(&words).expect_code(0).stdout.trim().to_owned()
 }
 
-/// Starts a node that joins, and waits for its end, which is expected soon.
+/// Starts a joining node and waits for it to exit.
 #[track_caller]
 fn join(dir: &Path, words: &[&str]) -> Finished {
     let mut command = node_command(dir);
@@ -55,7 +55,7 @@ fn join(dir: &Path, words: &[&str]) -> Finished {
 }
 
 #[test]
-fn every_voter_can_let_nodes_in_and_keys_are_private() {
+fn every_voter_can_admit_nodes_and_keys_are_private() {
     let mut cluster = Cluster::start(3);
     let key = |place: usize| cluster.nodes[place].dir().join("tls").join("ca-key.pem");
     eventually("every voter has the CA's key", TIMEOUT, || {
@@ -69,7 +69,7 @@ fn every_voter_can_let_nodes_in_and_keys_are_private() {
             assert_eq!(mode, 0o600, "{file} of node {}", node.id);
         }
     }
-    // The one that made the CA is gone; another lets the next node in.
+    // Kill the node that created the CA, so that another must admit the next node.
     cluster.kill(0);
     let joined = cluster.join().id;
     eventually("the new node is a member", TIMEOUT, || {
@@ -77,12 +77,12 @@ fn every_voter_can_let_nodes_in_and_keys_are_private() {
         let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
         if nodes.iter().any(|node| node["id"] == joined) { Ok(()) } else { Err(format!("{status:#}")) }
     });
-    // With nothing but its directory, the first one is back, and so is whoever joined last.
+    // The first and the last node restart from their data directories alone.
     cluster.restart(0);
     cluster.stop(3).expect_code(143);
     cluster.restart(3);
     cluster.wait_for_voters(3);
-    // What is replicated lets nobody in: neither tokens nor the CA's key are part of it.
+    // The replicated state contains neither tokens nor the CA's key.
     let tokens = [cluster.token().unwrap(), cluster.join_token()];
     let secret =
         |text: &str| BASE32_NOPAD.decode(text[6..].to_ascii_uppercase().as_bytes()).unwrap()[..20].to_vec();
@@ -106,7 +106,7 @@ fn every_voter_can_let_nodes_in_and_keys_are_private() {
         }
     }
     assert!(hashes > 0, "what is looked for cannot be found");
-    // Who may read a node's directory needs no token on its machine.
+    // Read access to a node's data directory replaces a token on that machine.
     for node in &cluster.nodes {
         let dir = node.dir().display().to_string();
         run(["cluster", "status", "--data-dir", &dir]).expect_code(0);
@@ -114,7 +114,7 @@ fn every_voter_can_let_nodes_in_and_keys_are_private() {
 }
 
 #[test]
-fn a_node_is_known_by_its_certificate_wherever_it_is_reached() {
+fn a_node_is_identified_by_its_certificate_at_any_address() {
     let mut cluster = Cluster::start(3);
     let follower = (0..3).find(|place| *place != cluster.leader(0)).unwrap();
     cluster.stop(follower).expect_code(143);
@@ -131,14 +131,14 @@ fn a_node_is_known_by_its_certificate_wherever_it_is_reached() {
         if found { Ok(()) } else { Err(format!("{status:#}")) }
     });
     cluster.wait_for_voters(3);
-    // A client calls it as it likes.
+    // A client may use any name for the node.
     let named = address.replace("127.0.0.1", "localhost");
     let status = run(["cluster", "status", "--to", &named, "--token", &cluster.token().unwrap()]);
     status.expect_code(0);
 }
 
 #[test]
-fn only_a_good_join_token_lets_a_node_in() {
+fn joining_requires_a_valid_join_token() {
     let mut cluster = Cluster::start(1);
     let member = cluster.nodes[0].address.clone();
     let dir = tempfile::tempdir().unwrap();
@@ -172,12 +172,12 @@ fn only_a_good_join_token_lets_a_node_in() {
         let mut words = vec!["--join", member.as_str()];
         words.extend(token.iter().flat_map(|token| ["--token", token]));
         let finished = join(&dir, &words);
-        assert_eq!(finished.code, Some(code), "{what}: {}", finished.story());
+        assert_eq!(finished.code, Some(code), "{what}: {}", finished.diagnostics());
         finished.says(&[says]);
     }
-    // What was about to join begins no cluster of its own for want of a flag.
+    // After a failed join, omitting the flags must not bootstrap a new cluster.
     join(&dir, &[]).expect_code(2).says(&["--token", &member]);
-    // Nothing of all that was in the way.
+    // The failed attempts do not prevent a valid join.
     let mut command = node_command(&dir);
     command.args(["--listen", "127.0.0.1:0", "--join", &member, "--token", &good]);
     let joined = Process::start(command);
@@ -213,7 +213,7 @@ fn calls_need_an_access_token_and_health_needs_none() {
                 })
                 .await;
             assert_eq!(health.unwrap().into_inner().status, 1);
-            // Whoever leads, a token is good at every member.
+            // Every member accepts the token, whether or not it is the leader.
             let somebody = client(member, access(&made));
             somebody.status().await.unwrap();
             somebody.create_queue("q", v1::QueueRules::default()).await.unwrap();
@@ -237,14 +237,14 @@ fn calls_need_an_access_token_and_health_needs_none() {
 }
 
 #[test]
-fn clusters_do_not_take_each_other_for_one() {
+fn separate_clusters_reject_each_other() {
     let (one, mut other) = (Cluster::start(1), Cluster::start(1));
     let dir = tempfile::tempdir().unwrap();
     let token = other.join_token();
     let member = one.nodes[0].address.clone();
     let finished = join(&dir.path().join("n"), &["--join", &member, "--token", &token]);
     finished.expect_code(1).says(&["another cluster", &member]);
-    // A directory that has begun a cluster of its own, because somebody forgot to say --join, does not join another one later.
+    // A node that bootstrapped its own cluster because --join was omitted cannot join another later.
     let mut one = one;
     one.kill(0);
     let founded = one.nodes[0].dir().display().to_string();
@@ -256,7 +256,7 @@ fn clusters_do_not_take_each_other_for_one() {
     let foreign = other.token().unwrap();
     let status = run(["cluster", "status", "--to", &member, "--token", &foreign]);
     status.expect_code(1).says(&["another cluster"]);
-    // Somebody with a CA of his own passes for no node, whatever number he says.
+    // A certificate from another CA is rejected, whichever node id it claims.
     let cluster = u128::from_str_radix(one.status().unwrap()["cluster"].as_str().unwrap(), 16).unwrap();
     let ca = std::fs::read_to_string(one.nodes[0].dir().join("tls").join("ca.pem")).unwrap();
     let forged = ClusterCa::generate(cluster).unwrap().issue(1).unwrap();
@@ -292,7 +292,7 @@ fn secure_and_insecure_refuse_each_other_and_say_why() {
     insecurely.expect_code(1).says(&["TLS only"]);
     let securely = join(&dir.path().join("b"), &["--join", &plain, "--token", &token]);
     securely.expect_code(1).says(&["does not speak TLS"]);
-    // Directories stay what they are.
+    // A data directory cannot switch between secure and insecure.
     let data = |cluster: &Cluster| cluster.nodes[0].dir().display().to_string();
     let (secure_dir, insecure_dir) = (data(&secure), data(&insecure));
     let (mut secure, mut insecure) = (secure, insecure);

@@ -1,5 +1,5 @@
-//! How nodes share a job when some of them do badly, stop or die: hosts move on, budgets stay exact, and whoever waits
-//! hears of it if nobody can work.
+//! Load balancing when nodes are throttled, stopped or killed: hosts move to other nodes, budgets stay exact, and a job
+//! that no node can run is reported as failed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -25,7 +25,7 @@ fn a_node_that_is_refused_leaves_its_hosts_to_the_others() {
     let processes: Vec<u32> = (0..3).map(|place| lab.cluster.process(place).id()).collect();
     let (refused, id) = (processes[1], lab.cluster.nodes[1].id);
     let web = lab.web(111, 12, 12, Duration::from_millis(20));
-    // Every host refuses one of the nodes, as they do who throttle by address.
+    // Every host rejects one node, like a site that rate-limits by IP address.
     let clients: Arc<Mutex<HashMap<u64, bool>>> = Arc::default();
     for host in web.hosts() {
         let (pages, processes, clients) = (web.clone(), processes.clone(), clients.clone());
@@ -41,7 +41,7 @@ fn a_node_that_is_refused_leaves_its_hosts_to_the_others() {
         let shown = lab.show("throttled")?;
         let node = on_node(&shown, id);
         let low = node["weight"].as_f64().is_some_and(|weight| (0.1..0.5).contains(&weight));
-        // With the weight, what it may do at once.
+        // The node's concurrency drops with its weight.
         if low && node["limit"].as_u64() < Some(32) { Ok(()) } else { Err(format!("{shown:#}")) }
     });
     let logs = lab.job(&["logs", "throttled"]).expect_code(0).stdout;
@@ -110,7 +110,7 @@ fn hosts_of_a_stopped_node_are_free_at_once_and_those_of_a_dead_one_soon() {
     assert_eq!((&shown["lost"], &shown["state"]), (&Value::from(0), &Value::from("running")), "{shown:#}");
     lab.cluster.restart(0);
     lab.wait_for_pages("moving", 160);
-    // What was given back did not wait for a lease to run out.
+    // The hosts were released, so no lease expired.
     assert_eq!(lab.show("moving").unwrap()["lost"], 0);
     lab.cluster.kill(1);
     // The others do everything that is left, without it.
@@ -121,7 +121,7 @@ fn hosts_of_a_stopped_node_are_free_at_once_and_those_of_a_dead_one_soon() {
 }
 
 #[test]
-fn a_drained_node_leaves_its_hosts_to_the_others_until_it_may_go_on() {
+fn a_drained_node_releases_its_hosts_until_it_is_resumed() {
     let lab = Lab::new(3);
     let web = lab.web(119, 30, 100, Duration::from_millis(250));
     lab.submit("leaving", &web, &[]);
@@ -141,7 +141,7 @@ fn a_drained_node_leaves_its_hosts_to_the_others_until_it_may_go_on() {
         lab.cluster.command(&["cluster", "drain", "--undo", &node.to_string()]).expect_code(0);
         wait_for_work("it crawls again", true);
     }
-    // Nobody had to wait for a lease to run out.
+    // No lease expired.
     assert_eq!(lab.show("leaving").unwrap()["lost"], 0);
     lab.assert_whole("leaving", &web);
 }
@@ -150,7 +150,7 @@ fn a_drained_node_leaves_its_hosts_to_the_others_until_it_may_go_on() {
 fn a_job_that_no_node_can_work_on_is_failed_until_the_cause_is_gone() {
     let lab = Lab::new(3);
     let web = lab.web(115, 3, 10, Duration::ZERO);
-    // Where the directory of the jobs belongs there is a file.
+    // Block each node's `jobs` directory with a file.
     let places: Vec<_> = lab.cluster.nodes.iter().map(|node| node.dir().join("jobs")).collect();
     places.iter().for_each(|place| std::fs::write(place, "in the way").unwrap());
     lab.submit("stuck", &web, &[]);
@@ -158,7 +158,7 @@ fn a_job_that_no_node_can_work_on_is_failed_until_the_cause_is_gone() {
     assert!(
         waited.stdout.contains("failed") && waited.stdout.contains("cannot create"),
         "{}",
-        waited.story()
+        waited.diagnostics()
     );
     let shown = lab.show("stuck").unwrap();
     assert_eq!(shown["state"], "failed", "{shown:#}");

@@ -1,4 +1,4 @@
-//! The first crawl of a person: what is found, what is written, what is said.
+//! Basic crawls: the pages found, the files written and the messages printed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ fn one_host_is_found_in_full_and_each_page_once() {
 }
 
 #[test]
-fn scopes_go_as_far_as_they_say() {
+fn each_scope_limits_the_crawl() {
     let site = Site::start();
     let shape = WebShape { hosts: 8, pages_per_host: 12, cross_links: 1, ..WebShape::default() };
     let web = Arc::new(Web::generate(5, &shape));
@@ -62,7 +62,7 @@ fn scopes_go_as_far_as_they_say() {
 }
 
 #[test]
-fn patterns_let_in_and_keep_out() {
+fn include_and_exclude_patterns_filter_urls() {
     let site = Site::start();
     let page = |links: &str| mini::page("A page", links);
     let links = "<a href='/in/1.html'>x</a><a href='/in/2.pdf'>x</a><a href='/out/3.html'>x</a>";
@@ -79,7 +79,7 @@ fn patterns_let_in_and_keep_out() {
 }
 
 #[test]
-fn the_summary_is_one_object_and_progress_goes_elsewhere() {
+fn the_summary_is_one_json_object_and_progress_goes_to_stderr() {
     let site = Site::start();
     let web = mini::one_host(&site, 2, 30, Duration::ZERO);
     let done = crawl(&site, [site.url(&web.hosts()[0], "/")], as_is);
@@ -106,7 +106,7 @@ fn private_addresses_are_refused_unless_allowed() {
         .seed(format!("http://127.0.0.1:{}/", site.port()))
         .unset("--allow-net");
     let finished = job.run(DEADLINE);
-    assert!(site.log().is_empty(), "{:?}; {}", site.log().all(), finished.story());
+    assert!(site.log().is_empty(), "{:?}; {}", site.log().all(), finished.diagnostics());
     let records = job.records().checked();
     assert!(records.all.iter().all(|record| record.status().is_none() && !record.error().is_empty()));
 }
@@ -116,8 +116,8 @@ fn a_redirect_into_a_private_network_is_refused() {
     let site = Site::start();
     mini::serve_zoo(&site);
     let mut job = Job::new(&site);
-    job.seed(mini::exhibit(&site, "redirects/to-metadata"))
-        .seed(mini::exhibit(&site, "redirects/to-private"));
+    job.seed(mini::fixture(&site, "redirects/to-metadata"))
+        .seed(mini::fixture(&site, "redirects/to-private"));
     job.set("--scope", "any").run(DEADLINE).expect_code(1);
     let records = job.records().checked();
     let targets: Vec<_> = records.all.iter().filter(|record| record.outcome() != "redirected").collect();
@@ -199,7 +199,7 @@ fn an_archive_has_every_exchange_once() {
 }
 
 #[test]
-fn one_url_can_be_looked_at() {
+fn fetch_shows_a_single_url() {
     let site = Site::start();
     site.host("a.test", |request: &Request| match request.path.as_str() {
         "/" => Reply::redirect(302, "/there"),
@@ -215,5 +215,5 @@ fn one_url_can_be_looked_at() {
         assert!(said.contains(word), "{word} in {said}");
     }
     let refused = process::run(["fetch", &url, "--resolve", "*.test=127.0.0.1"]);
-    assert_eq!(refused.code, Some(1), "{}", refused.story());
+    assert_eq!(refused.code, Some(1), "{}", refused.diagnostics());
 }

@@ -1,4 +1,4 @@
-//! Snapshots of a cluster: one moment of all groups, and new clusters made of them, as often as wanted.
+//! Cluster snapshots: consistency across groups, restore and retention.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::mini;
 
 /// Queues that lie in more than one group; each message goes through them in this order.
 const CHAIN: [&str; 6] = ["one", "two", "three", "four", "five", "six"];
-/// Counts the messages that went through all.
+/// Counts the messages that passed through the whole chain.
 const THROUGH: &str = "through";
 
 fn set(key: &str, session: u64) -> v1::Operation {
@@ -34,7 +34,7 @@ fn message(key: &str) -> v1::NewMessage {
     v1::NewMessage { key: key.to_owned().into(), payload: "x".into(), ..v1::NewMessage::default() }
 }
 
-/// Puts message after message through the chain, and notes each that came through.
+/// Passes messages through the chain one at a time, and records each that completes it.
 async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) -> u64 {
     let (key, counter) = (format!("writer-{writer}"), format!("{THROUGH}-{writer}"));
     let mut through = 0;
@@ -79,7 +79,7 @@ fn restore(name: &str, from: &str, dir: &Path) -> Finished {
 }
 
 #[test]
-fn a_snapshot_is_one_moment_of_all_groups_and_makes_any_number_of_clusters() {
+fn a_snapshot_is_consistent_across_groups_and_can_be_restored_repeatedly() {
     const WRITERS: usize = 4;
     let cluster = Cluster::start(3);
     let places = tempfile::Builder::new().prefix("dolomedes-test-").tempdir().unwrap();
@@ -93,7 +93,7 @@ fn a_snapshot_is_one_moment_of_all_groups_and_makes_any_number_of_clusters() {
         let lock = session.acquire("held", TIMEOUT).await.unwrap().unwrap();
         let keys = vec![set("lasting", 0), set("passing", session.number())];
         assert!(client.txn(Vec::new(), keys).await.unwrap().written);
-        // Somebody has this message in hand when the snapshot is taken.
+        // This message is leased when the snapshot is taken.
         client.create_queue("held", v1::QueueRules::default()).await.unwrap();
         client.put("held", vec![message("a"), message("b")]).await.unwrap();
         let claim = v1::ClaimRequest {
@@ -205,7 +205,7 @@ fn finished_pages(cluster: &Cluster) -> u64 {
 }
 
 #[test]
-fn what_is_damaged_or_unfinished_is_never_taken_for_a_snapshot() {
+fn damaged_or_unfinished_snapshots_are_rejected() {
     let cluster = Cluster::start(1);
     let lab = tempfile::Builder::new().prefix("dolomedes-test-").tempdir().unwrap();
     let (place, dir) = (lab.path().join("kept"), lab.path().join("node"));
@@ -226,14 +226,14 @@ fn what_is_damaged_or_unfinished_is_never_taken_for_a_snapshot() {
     bad[good.len() / 2] ^= 1;
     fs::write(&piece, bad).unwrap();
     restore("latest", &from, &dir).expect_code(1).says(&["checksum does not match"]);
-    // What came of it is no node, and can be begun again.
+    // The failed restore cannot start as a node, and can be retried.
     let mut start = node_command(&dir);
     start.args(["--listen", "127.0.0.1:0"]);
     Process::start(start).wait(TIMEOUT).expect_code(1).says(&["did not come to its end"]);
     fs::write(&piece, good).unwrap();
     restore("latest", &from, &dir).expect_code(0);
     restore("latest", &from, &dir).expect_code(1).says(&["belongs to node"]);
-    // Nor are the snapshots themselves in the way of what they are restored to.
+    // A target directory that contains the snapshots is refused.
     let around = lab.path().join("around");
     std::fs::create_dir(&around).unwrap();
     std::fs::rename(&from, around.join("snapshots")).unwrap();
@@ -247,7 +247,7 @@ fn what_is_damaged_or_unfinished_is_never_taken_for_a_snapshot() {
 }
 
 #[test]
-fn a_cluster_keeps_snapshots_by_itself_and_not_too_many() {
+fn scheduled_snapshots_are_taken_and_pruned() {
     let lab = tempfile::Builder::new().prefix("dolomedes-test-").tempdir().unwrap();
     let place = lab.path().join("kept");
     let mut start = node_command(&lab.path().join("node"));
@@ -264,7 +264,7 @@ fn a_cluster_keeps_snapshots_by_itself_and_not_too_many() {
 }
 
 #[test]
-fn a_bucket_is_as_good_as_a_directory_needs_python() {
+fn snapshots_work_in_an_s3_bucket_needs_python() {
     const SERVE: &str = "from moto.server import ThreadedMotoServer\nimport boto3, threading\n\
         server = ThreadedMotoServer(ip_address='127.0.0.1', port=0, verbose=False); server.start()\n\
         url = 'http://%s:%d' % server.get_host_and_port()\n\

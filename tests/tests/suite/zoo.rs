@@ -1,4 +1,4 @@
-//! The adversarial site: all of the zoo at once beside a good host.
+//! Crawls all misbehaving fixtures together with one healthy host.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use dolomedes_tests::site::{Scope, Site};
 use crate::mini::{self, crawl};
 
 #[test]
-fn the_zoo_ends_by_itself_while_a_good_host_is_crawled() {
+fn misbehaving_hosts_do_not_block_a_healthy_one() {
     let site = Site::start();
     mini::serve_zoo(&site);
     zoo::sitemaps::install(&site);
     let web = mini::one_host(&site, 60, 200, Duration::from_millis(5));
     let good = &web.hosts()[0];
-    let mut seeds: Vec<String> = zoo::exhibits().map(|exhibit| mini::exhibit_url(&site, exhibit)).collect();
+    let mut seeds: Vec<String> = zoo::fixtures().map(|fixture| mini::fixture_url(&site, fixture)).collect();
     seeds.extend(zoo::sitemaps::HOSTS.iter().map(|kind| site.url(&kind.host(), "/")));
     seeds.push(site.url(good, "/"));
-    let exhibits = seeds.len() - 1;
+    let fixtures = seeds.len() - 1;
     let done = crawl(&site, seeds, |job| {
         job.set("--max-pages-per-host", "300").set("--max-depth", "40").set("--max-body", "4194304");
     });
@@ -25,10 +25,10 @@ fn the_zoo_ends_by_itself_while_a_good_host_is_crawled() {
     let found = done.records.pages();
     let missing: Vec<&String> = truth.keys().filter(|url| !found.contains(*url)).collect();
     assert!(missing.is_empty(), "{missing:#?}");
-    assert!(done.records.len() > exhibits, "every exhibit has a record");
-    for exhibit in zoo::exhibits() {
-        let url = mini::exhibit_url(&site, exhibit);
-        assert!(done.records.get(&url).is_some(), "no record of {url}: {}", exhibit.about);
+    assert!(done.records.len() > fixtures, "every fixture has a record");
+    for fixture in zoo::fixtures() {
+        let url = mini::fixture_url(&site, fixture);
+        assert!(done.records.get(&url).is_some(), "no record of {url}: {}", fixture.about);
     }
     assert!(done.finished.peak_memory <= 500 << 20, "{} MiB", done.finished.peak_memory >> 20);
 

@@ -1,7 +1,6 @@
-//! Small bodies that decode to very large ones. Right: decoding stops at the cap, with constant memory, and the record
-//! names the cap.
+//! Decompression bombs. Expected: decoding stops at the limit, memory stays constant, and the record names the limit.
 //!
-//! None of them is ever made in full: each is one compressed piece of zeros that may be repeated.
+//! No bomb is built in full: each repeats one compressed chunk of zeros.
 
 use std::io::Write;
 use std::sync::OnceLock;
@@ -17,17 +16,16 @@ const fn bomb(name: &'static str, about: &'static str, answer: fn(&Request) -> A
     Fixture { theme: "bombs", name, about, answer }
 }
 
-/// Decoded size of a piece.
+/// Decoded size of a chunk.
 const CHUNK: usize = 16 << 20;
-/// Pieces that decode to 10 GiB.
+/// The number of chunks that decode to 10 GiB.
 const TEN_GIB: u64 = 640;
 
 fn html() -> Reply {
     Reply::status(200).header("Content-Type", "text/html")
 }
 
-/// Brotli: the head of a stream, a piece that can follow itself, and the end. Pieces are byte-aligned, because each
-/// ends in a flush.
+/// The start of a Brotli stream and a repeatable chunk. Both end in a flush, so they are byte-aligned.
 fn brotli_parts() -> &'static (Bytes, Bytes) {
     static PARTS: OnceLock<(Bytes, Bytes)> = OnceLock::new();
     PARTS.get_or_init(|| {
@@ -52,7 +50,7 @@ pub fn brotli_zeros(pieces: u64) -> Vec<(Bytes, u64)> {
 }
 
 /// A gzip member of 16 MiB of zeros.
-fn gzip_piece() -> &'static Bytes {
+fn gzip_chunk() -> &'static Bytes {
     static PIECE_OF_GZIP: OnceLock<Bytes> = OnceLock::new();
     PIECE_OF_GZIP.get_or_init(|| gzip(&vec![0; CHUNK]).into())
 }
@@ -74,11 +72,11 @@ pub(super) const FIXTURES: &[Fixture] = &[
         reply.into()
     }),
     bomb("gzip", "10 MB of gzip members, 10 GiB decoded", |_| {
-        html().header("Content-Encoding", "gzip").repeated(gzip_piece().clone(), TEN_GIB).into()
+        html().header("Content-Encoding", "gzip").repeated(gzip_chunk().clone(), TEN_GIB).into()
     }),
     bomb("gzip-in-gzip", "some KB, two layers of gzip, 10 GiB decoded", |_| {
         static BODY: OnceLock<Bytes> = OnceLock::new();
-        let body = BODY.get_or_init(|| gzip(&gzip_piece().repeat(usize::try_from(TEN_GIB).unwrap())).into());
+        let body = BODY.get_or_init(|| gzip(&gzip_chunk().repeat(usize::try_from(TEN_GIB).unwrap())).into());
         html().header("Content-Encoding", "gzip, gzip").body(body.clone()).into()
     }),
     bomb("zstd", "320 KB of Zstandard, 10 GiB decoded", |_| zstd_frame(20, 81_920).into()),
@@ -86,7 +84,7 @@ pub(super) const FIXTURES: &[Fixture] = &[
     bomb("endless", "1 GiB without any coding", |_| {
         html().body("<title>endless</title>").repeated(vec![b'a'; 64 * 1024], 16_384).into()
     }),
-    bomb("one-image", "256 MiB that are said to be an image", |_| {
+    bomb("one-image", "256 MiB that are declared as an image", |_| {
         Reply::status(200).header("Content-Type", "image/png").repeated(vec![0x89; 64 * 1024], 4096).into()
     }),
 ];
@@ -105,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_of_brotli_can_follow_itself() {
+    fn a_brotli_chunk_can_be_repeated() {
         let stream = flat(&brotli_zeros(8));
         assert_eq!(count(brotli::Decompressor::new(stream.as_slice(), 64 * 1024)), 8 * CHUNK as u64);
         assert!(flat(&brotli_zeros(TEN_GIB)).len() < 100_000, "{}", flat(&brotli_zeros(TEN_GIB)).len());

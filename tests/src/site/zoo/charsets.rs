@@ -1,5 +1,5 @@
-//! Charsets, and labels that lie about them. Right: BOM, then header, then meta in the first 1,024 bytes, then a guess
-//! (WHATWG Encoding and HTML standards). The bytes are written out, so that no encoder is trusted.
+//! Charsets, correctly and incorrectly declared. Expected precedence: BOM, header, meta in the first 1,024 bytes, then
+//! detection (WHATWG Encoding and HTML standards). The bytes are literals, so the tests rely on no encoder.
 
 use super::{Answer, Fixture, Request};
 use crate::site::Reply;
@@ -28,13 +28,13 @@ fn utf16(title: &str, big: bool) -> Vec<u8> {
 }
 
 pub(super) const FIXTURES: &[Fixture] = &[
-    charset("shift-jis-header", "Shift_JIS, said in the header", |_| {
+    charset("shift-jis-header", "Shift_JIS, declared in the header", |_| {
         page("text/html; charset=Shift_JIS", &[b"<title>", SHIFT_JIS, b"</title>"])
     }),
-    charset("shift-jis-meta", "Shift_JIS, said in meta", |_| {
+    charset("shift-jis-meta", "Shift_JIS, declared in meta", |_| {
         page("text/html", &[b"<meta charset=\"shift_jis\"><title>", SHIFT_JIS, b"</title>"])
     }),
-    charset("shift-jis-http-equiv", "Shift_JIS, said in the old meta", |_| {
+    charset("shift-jis-http-equiv", "Shift_JIS, declared in the old meta", |_| {
         let meta = b"<META HTTP-EQUIV=Content-Type CONTENT='text/html; CHARSET=x-sjis'>";
         page("text/html", &[meta, b"<title>", SHIFT_JIS, b"</title>"])
     }),
@@ -44,19 +44,19 @@ pub(super) const FIXTURES: &[Fixture] = &[
             &[b"<meta charset=shift_jis><title>", "日本語".as_bytes(), b"</title>"],
         )
     }),
-    charset("gb2312", "said to be gb2312, has a character of GB18030", |_| {
+    charset("gb2312", "declared as gb2312, has a character of GB18030", |_| {
         page("text/html; charset=gb2312", &[b"<title>", GB18030, b"</title>"])
     }),
-    charset("gbk-meta", "said to be gbk in meta, has a character of GB18030", |_| {
+    charset("gbk-meta", "declared as gbk in meta, has a character of GB18030", |_| {
         page("text/html", &[b"<meta charset=gbk><title>", GB18030, b"</title>"])
     }),
-    charset("utf-16le-bom", "UTF-16 with a mark, said to be UTF-8", |_| {
+    charset("utf-16le-bom", "UTF-16 with a BOM, declared as UTF-8", |_| {
         Reply::with("text/html; charset=utf-8", utf16("sixteen é", false)).into()
     }),
     charset("utf-16be-bom", "big-endian UTF-16 with a mark", |_| {
         Reply::with("text/html", utf16("sixteen é", true)).into()
     }),
-    charset("utf-8-bom", "UTF-8 with a mark, said to be Latin-1", |_| {
+    charset("utf-8-bom", "UTF-8 with a BOM, declared as Latin-1", |_| {
         page("text/html; charset=iso-8859-1", &["\u{feff}<title>mark é</title>".as_bytes()])
     }),
     charset("junk-label", "a label with junk behind it", |_| {
@@ -73,13 +73,13 @@ pub(super) const FIXTURES: &[Fixture] = &[
         let script = b"<script>load('/x?charset=gbk&x=1')</script>";
         page("text/html; charset=utf-8", &[script, "<title>script é</title>".as_bytes()])
     }),
-    charset("latin-1", "Latin-1, said to be", |_| {
+    charset("latin-1", "Latin-1, declared correctly", |_| {
         page("text/html; charset=iso-8859-1", &[b"<title>", LATIN_1, b"</title>"])
     }),
     charset("latin-1-unsaid", "Latin-1, not said", |_| {
         page("text/html", &[b"<title>", LATIN_1, b" au lait</title>"])
     }),
-    charset("latin-1-as-utf-8", "Latin-1, said to be UTF-8", |_| {
+    charset("latin-1-as-utf-8", "Latin-1, declared as UTF-8", |_| {
         page("text/html; charset=utf-8", &[b"<title>", LATIN_1, b"</title>"])
     }),
     charset("utf-7", "a label that must not be honoured", |_| {

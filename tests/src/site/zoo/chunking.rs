@@ -1,4 +1,5 @@
-//! Broken and odd chunking. Right: without its last chunk a body is incomplete; extensions and trailers are legal.
+//! Broken and unusual chunked encoding. Expected: a body without its last chunk is incomplete; extensions and trailers
+//! are accepted.
 
 use super::{Answer, Fixture, Request, page};
 use crate::site::Script;
@@ -19,7 +20,7 @@ pub(super) const FIXTURES: &[Fixture] = &[
     chunk("no-last-chunk", "closed before the last chunk", |_| {
         Script::chunked().chunk(page("no-last-chunk")).into()
     }),
-    chunk("bad-size", "a size that is no hexadecimal number", |_| {
+    chunk("bad-size", "a size that is not hexadecimal", |_| {
         Script::chunked().chunk(page("bad-size")).send("xyz\r\nhello\r\n0\r\n\r\n").into()
     }),
     chunk("negative-size", "a negative size", |_| Script::chunked().send("-5\r\nhello\r\n0\r\n\r\n").into()),

@@ -1,4 +1,4 @@
-//! Connections that break. Right: a failed attempt that names the phase; the prefix of a body is not passed off as whole.
+//! Dropped connections. Expected: the attempt fails and names the phase, and a partial body is not reported as complete.
 
 use super::{Answer, Fixture, Request, page};
 use crate::site::{Reply, Script};

@@ -1,4 +1,5 @@
-//! Lies and rarities of Content-Encoding. Right: see E18 and E19; a cut stream keeps its prefix and is marked.
+//! Wrong and unusual Content-Encoding (conformance cases E18 and E19). Expected: a truncated stream keeps its prefix and
+//! is marked.
 
 use std::io::Write;
 

@@ -1,4 +1,5 @@
-//! Pages with too much of what a page may have. Right: caps on links and URL lengths that the record names.
+//! Pages with excessive links and cookies. Expected: link counts and URL lengths are limited, and the record names the
+//! limit.
 
 use std::sync::OnceLock;
 
@@ -44,7 +45,7 @@ pub(super) const FIXTURES: &[Fixture] = &[
         static PAGE: OnceLock<Bytes> = OnceLock::new();
         lines(&PAGE, 100, |n| format!("<a href=\"/good/{n}/{}\">{n}</a>", "x".repeat(64 * 1024)))
     }),
-    flood("odd-urls", "links that are none", |_| {
+    flood("odd-urls", "invalid links", |_| {
         const ODD: [&str; 16] = [
             "http://",
             "http:///",

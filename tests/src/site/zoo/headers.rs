@@ -1,4 +1,4 @@
-//! Heads of answers that are too large or against the grammar. Right: an error of the attempt, or tolerance; never a crash.
+//! Oversized and malformed response heads. Expected: the attempt fails or the fault is tolerated, without a crash.
 
 use super::{Answer, Fixture, Request, page};
 use crate::site::{Reply, Script};

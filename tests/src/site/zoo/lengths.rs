@@ -1,5 +1,5 @@
-//! Lies about the length of a body. Right: what is short is marked incomplete, excess bytes never become the next
-//! answer, and lengths that differ are an error (RFC 9112, section 6.3).
+//! Wrong Content-Length headers. Expected: a short body is marked incomplete, excess bytes never become the next
+//! response, and conflicting lengths are an error (RFC 9112, section 6.3).
 
 use super::{Answer, Fixture, Request};
 use crate::site::{Reply, Script};

@@ -1,4 +1,4 @@
-//! HTML that is hard on a parser. Right: linear time, bounded memory, no overflow of the stack.
+//! Pathological HTML. Expected: linear time, bounded memory and no stack overflow.
 
 use bytes::Bytes;
 
@@ -48,7 +48,7 @@ pub(super) const FIXTURES: &[Fixture] = &[
     markup("entities", "200,000 character references", |_| html("<p>", "&amp;&#x41;&notit;", 66_000, LINK)),
     markup("zeros", "zeros between the letters", |_| html("", "\0<\0p\0>", 10_000, LINK)),
     markup("one-line", "8 MiB without a tag", |_| html("", "x".repeat(1024), 8192, LINK)),
-    markup("binary-as-html", "an image that is said to be HTML", |_| {
+    markup("binary-as-html", "an image that is declared as HTML", |_| {
         let noise: Vec<u8> = (0..65_536_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
         Reply::with("text/html", noise).into()
     }),

@@ -1,9 +1,8 @@
-//! The zoo of bad pages: named resources, each with one thing wrong with it, by theme. A crawler has to survive each
-//! of them with a record that says what was wrong.
+//! Fixtures of misbehaving pages, grouped by theme, each with one fault. The crawler must survive each and write a
+//! record that names the fault.
 //!
-//! Everything is bounded: no exhibit sends for ever, none hangs longer than [`HANG`](super::HANG), and the large ones are
-//! made of repeated pieces. Hosts that are odd as a whole (their robots.txt, their sitemaps, their push-back) are in
-//! [`robots`], [`sitemaps`] and [`pushback`].
+//! All are bounded: none sends forever or hangs longer than [`HANG`](super::HANG), and large ones repeat one chunk.
+//! Faults of a whole host are in [`robots`], [`sitemaps`] and [`pushback`].
 
 pub mod bombs;
 mod charsets;
@@ -23,21 +22,21 @@ mod traps;
 
 use super::{Answer, Reply, Request, Site};
 
-/// A resource of the zoo.
+/// A misbehaving resource.
 #[derive(Clone, Copy, Debug)]
 pub struct Fixture {
-    /// What kind of trouble it is.
+    /// The category of fault.
     pub theme: &'static str,
     /// Its name, unique in its theme.
     pub name: &'static str,
     /// What is wrong with it.
     pub about: &'static str,
-    /// What it answers. Paths below its own are its too.
+    /// The handler, which also serves all paths below the fixture's own.
     pub answer: fn(&Request) -> Answer,
 }
 
 impl Fixture {
-    /// Where it stands: `/THEME/NAME`.
+    /// The path, `/THEME/NAME`.
     pub fn path(&self) -> String {
         format!("/{}/{}", self.theme, self.name)
     }
@@ -58,14 +57,14 @@ const THEMES: [&[Fixture]; 11] = [
     stalls::FIXTURES,
 ];
 
-/// Every exhibit. Those of the theme `traps` lead to endlessly many pages; all others to a few.
-pub fn exhibits() -> impl Iterator<Item = &'static Fixture> {
+/// All fixtures. Those of the theme `traps` lead to infinitely many pages, the others to a few.
+pub fn fixtures() -> impl Iterator<Item = &'static Fixture> {
     THEMES.iter().copied().chain([traps::FIXTURES]).flatten()
 }
 
-/// The exhibits of one theme.
+/// The fixtures of one theme.
 pub fn theme(name: &str) -> impl Iterator<Item = &'static Fixture> {
-    exhibits().filter(move |exhibit| exhibit.theme == name)
+    fixtures().filter(move |fixture| fixture.theme == name)
 }
 
 /// Serves all of them on one host. Its `/` links to each, `/THEME` to those of one theme.
@@ -78,13 +77,13 @@ pub fn answer(request: &Request) -> Answer {
     let mut parts = request.path_only().splitn(4, '/').skip(1);
     let (first, second) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     if first.is_empty() {
-        return Reply::page("The zoo", exhibits().map(Fixture::path)).into();
+        return Reply::page("The zoo", fixtures().map(Fixture::path)).into();
     }
     if first == "good" {
         return Reply::page("A good page", [""; 0]).into();
     }
-    match exhibits().find(|exhibit| exhibit.theme == first && exhibit.name == second) {
-        Some(exhibit) => (exhibit.answer)(request),
+    match fixtures().find(|fixture| fixture.theme == first && fixture.name == second) {
+        Some(fixture) => (fixture.answer)(request),
         None if second.is_empty() && theme(first).next().is_some() => {
             Reply::page(first, theme(first).map(Fixture::path)).into()
         }
@@ -99,6 +98,12 @@ fn page(title: &str) -> String {
     )
 }
 
+/// The former name of [`fixtures`].
+#[deprecated(note = "renamed to `fixtures`")]
+pub fn exhibits() -> impl Iterator<Item = &'static Fixture> {
+    fixtures()
+}
+
 /// The former name of [`Fixture`].
 #[deprecated(note = "renamed to `Fixture`")]
 pub type Exhibit = Fixture;
@@ -109,9 +114,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn no_two_exhibits_share_a_place() {
-        let places: Vec<String> = exhibits().map(Fixture::path).collect();
+    fn fixture_paths_are_unique() {
+        let places: Vec<String> = fixtures().map(Fixture::path).collect();
         assert_eq!(places.iter().collect::<BTreeSet<_>>().len(), places.len());
-        assert!(places.len() > 80, "{} exhibits", places.len());
+        assert!(places.len() > 80, "{} fixtures", places.len());
     }
 }

@@ -1,5 +1,5 @@
-//! Hosts that ask to be left alone: 429 and 503, with and without Retry-After in both of its forms. Right: the whole
-//! host waits as long as it asked for, within a cap, also across a restart.
+//! Rate-limiting hosts: 429 and 503, with either form of Retry-After or none. Expected: the crawler pauses the whole
+//! host for the requested time, up to a limit, even across a restart.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

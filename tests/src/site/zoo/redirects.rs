@@ -1,4 +1,5 @@
-//! Redirect mazes. Right: a redirect error or a capped chain, never a crash or an endless loop, and never out of http(s).
+//! Broken redirects, loops and long chains. Expected: a redirect error or a capped chain. The crawler never crashes,
+//! loops forever or follows a non-HTTP scheme.
 
 use super::{Answer, Fixture, Request, page};
 use crate::site::Reply;
@@ -20,7 +21,7 @@ pub(super) const FIXTURES: &[Fixture] = &[
         "/redirects/raw-utf8" => Reply::redirect(302, "/redirects/raw-utf8/é").into(),
         _ => Reply::html(page("raw-utf8")).into(),
     }),
-    maze("latin-1", "Location with a byte that is no UTF-8", |_| {
+    maze("latin-1", "Location with a byte that is not UTF-8", |_| {
         Reply::redirect(302, b"/good/caf\xe9".as_slice()).into()
     }),
     maze("to-file", "Location: file:///etc/passwd", |_| Reply::redirect(302, "file:///etc/passwd").into()),

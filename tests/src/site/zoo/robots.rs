@@ -1,6 +1,6 @@
-//! Hosts whose robots.txt is of every kind, and what a crawler that follows RFC 9309 does on each.
+//! Hosts with unusual robots.txt files, and the behaviour that RFC 9309 requires for each.
 //!
-//! The host `NAME.robots.test` has a front page that links to all paths that it names as reached or avoided.
+//! The front page of `NAME.robots.test` links to all of its `reached` and `avoided` paths.
 
 use std::time::Duration;
 
@@ -38,11 +38,11 @@ const fn host(
     RobotsHost { name, answer, reached, avoided }
 }
 
-/// No rule holds.
+/// All paths.
 const ALL: &[&str] = &["/", "/open.html", "/private/x.html"];
-/// What lies outside of `/private`.
+/// Paths outside `/private`.
 const OPEN: &[&str] = &["/", "/open.html"];
-/// What lies inside.
+/// Paths inside `/private`.
 const PRIVATE: &[&str] = &["/private/x.html"];
 const NONE: &[&str] = &[];
 /// The usual rules.
@@ -95,7 +95,7 @@ pub const HOSTS: &[RobotsHost] = &[
     host("timeout", |_| Script::new().hang().into(), NONE, ALL),
     host("reset", |_| Script::new().reset().into(), NONE, ALL),
     host("chain-5", |request| chain(request, 5), OPEN, PRIVATE),
-    // RFC 9309, section 2.3.1.2: at least five must be followed; beyond, either is right for what is private.
+    // RFC 9309, section 2.3.1.2, requires five redirects. Beyond that, `/private` may or may not be fetched.
     host("chain-6", |request| chain(request, 6), OPEN, NONE),
     host(
         "loop",

@@ -1,5 +1,5 @@
-//! Hosts whose pages are only known from a sitemap, of every kind. The host `NAME.sitemaps.test` names its sitemap in
-//! its robots.txt, and has a front page without links.
+//! Hosts whose pages are listed only in sitemaps of various formats. `NAME.sitemaps.test` names its sitemap in
+//! robots.txt, and its front page has no links.
 
 use super::encodings::gzip;
 use crate::site::{Answer, Reply, Request, Site};

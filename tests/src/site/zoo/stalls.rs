@@ -1,4 +1,4 @@
-//! Servers that stop talking, or talk too slowly. Right: the deadline of the phase ends it, with its name in the record.
+//! Stalled and slow servers. Expected: the current phase times out, and the record names that timeout.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Endless spaces of pages. Right: the crawl ends inside its budgets, other hosts do not notice, and the record says
-//! that a trap is suspected.
+//! Crawler traps with infinitely many pages. Expected: the crawl ends within its budgets, other hosts are unaffected,
+//! and the record reports a suspected trap.
 
 use super::{Answer, Fixture, Request};
 use crate::site::Reply;
@@ -14,7 +14,7 @@ fn number(request: &Request, name: &str) -> Option<i64> {
     pairs.filter(|(key, _)| *key == name).find_map(|(_, value)| value.parse().ok())
 }
 
-/// The same bits for the same place and visit, different otherwise.
+/// A pseudo-random number determined by the path and the visit count.
 fn mixed(request: &Request) -> u128 {
     let mut seed = request.visit;
     for byte in request.path.bytes() {

@@ -7,7 +7,7 @@ use dolomedes_tests::site::zoo::{self, pushback, sitemaps};
 use dolomedes_tests::site::{Reply, Request, Site};
 use dolomedes_tests::wait::eventually;
 
-use crate::mini::{self, DEADLINE, as_is, crawl, crawl_exhibits, exhibit};
+use crate::mini::{self, DEADLINE, as_is, crawl, crawl_fixtures, fixture};
 
 #[test]
 fn e22_charsets_are_found_in_the_order_of_the_standards() {
@@ -32,9 +32,9 @@ fn e22_charsets_are_found_in_the_order_of_the_standards() {
     ];
     let mut places: Vec<&str> = titles.iter().map(|(place, _)| *place).collect();
     places.push("charsets/utf-7");
-    let done = crawl_exhibits(&site, &places, as_is);
+    let done = crawl_fixtures(&site, &places, as_is);
     for (place, title) in titles {
-        let record = done.records.at(&exhibit(&site, place));
+        let record = done.records.at(&fixture(&site, place));
         assert_eq!(record.title(), title, "{place}: {}", record.0);
     }
     assert_eq!(site.log().hits("utf-7.charsets.zoo.test", "/good/x"), 0, "UTF-7 is never spoken");
@@ -111,19 +111,19 @@ fn e24_sitemaps_of_every_kind_are_read() {
 }
 
 #[test]
-fn e25_traps_end_and_harm_nobody_else() {
+fn e25_traps_end_without_affecting_other_hosts() {
     let site = Site::start();
     mini::serve_zoo(&site);
     let web = mini::one_host(&site, 90, 100, Duration::from_millis(2));
     let traps: Vec<_> = zoo::theme("traps").collect();
-    let mut seeds: Vec<String> = traps.iter().map(|trap| mini::exhibit_url(&site, trap)).collect();
+    let mut seeds: Vec<String> = traps.iter().map(|trap| mini::fixture_url(&site, trap)).collect();
     seeds.push(site.url(&web.hosts()[0], "/"));
     let done = crawl(&site, seeds, |job| {
         job.set("--max-pages-per-host", "150");
     });
     assert_eq!(done.records.pages().iter().filter(|url| url.contains(web.hosts()[0].as_str())).count(), 100);
     for trap in &traps {
-        let url = url::Url::parse(&mini::exhibit_url(&site, trap)).unwrap();
+        let url = url::Url::parse(&mini::fixture_url(&site, trap)).unwrap();
         let requests = site.log().pages(url.host_str().unwrap());
         assert!((1..=150).contains(&requests), "{}: {requests} requests", trap.name);
     }
@@ -134,13 +134,13 @@ fn e25_traps_end_and_harm_nobody_else() {
     for name in ["path", "calendar"] {
         assert!(notes(&format!("{name}.traps.zoo.test")).contains("trap suspected"), "{name}");
     }
-    // The session id is taken off, so that the three pages are known when they come again.
+    // The session id is stripped, so the three pages are deduplicated.
     assert!(site.log().pages("session-path.traps.zoo.test") <= 8);
     assert!(site.log().pages("session-query.traps.zoo.test") <= 8);
 }
 
 #[test]
-fn e25_a_site_of_many_pages_is_no_trap() {
+fn e25_a_large_site_is_not_a_trap() {
     let site = Site::start();
     site.host("archive.test", |request: &Request| match request.path.as_str() {
         "/robots.txt" => Reply::not_found(),

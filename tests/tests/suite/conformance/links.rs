@@ -1,4 +1,4 @@
-//! E06 to E09: where links stand, and which of them count.
+//! E06 to E09: link sources, and which links are followed.
 
 use dolomedes_tests::site::{Reply, Request, Site};
 
@@ -30,7 +30,7 @@ fn e06_srcset_is_split_as_the_html_standard_says() {
 }
 
 #[test]
-fn e07_nofollow_counts_where_it_is_said() {
+fn e07_nofollow_applies_where_it_is_declared() {
     let site = Site::start();
     site.host("e07.test", |request: &Request| match request.path.as_str() {
         "/" => Reply::page("Front", ["/meta", "/header", "/agent", "/other", "/links", "/none"]),
@@ -55,7 +55,7 @@ fn e07_nofollow_counts_where_it_is_said() {
 }
 
 #[test]
-fn e08_meta_refresh_leads_on() {
+fn e08_meta_refresh_is_followed() {
     let site = Site::start();
     let refresh = |content: &str| format!("<meta http-equiv=refresh content=\"{content}\">");
     serve(

@@ -1,5 +1,5 @@
-//! The 25 cases that any crawler should be tried on, each named after its number. A case builds a small site, crawls it
-//! with the real binary and looks at what arrived at the server and at what was written down.
+//! 25 numbered crawler edge cases. Each builds a small site, crawls it with the real binary, and checks the request log
+//! and the output.
 
 mod content;
 mod links;

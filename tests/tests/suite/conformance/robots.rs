@@ -44,10 +44,10 @@ fn e10_a_byte_order_mark_hides_no_rules() {
 }
 
 #[test]
-fn e11_no_rules_allow_and_no_answer_forbids() {
+fn e11_missing_robots_txt_allows_and_unreachable_disallows() {
     check(&["status-404", "status-410", "status-401", "status-403"]);
 
-    // Hosts that do not answer are asked for their rules again, and then given up, beside one that is well.
+    // Unresponsive hosts are retried and then abandoned, while a healthy host is crawled.
     let site = Site::start();
     robots::install(&site);
     let web = mini::one_host(&site, 80, 30, Duration::ZERO);
@@ -66,7 +66,7 @@ fn e11_no_rules_allow_and_no_answer_forbids() {
 }
 
 #[test]
-fn e12_redirects_of_robots_count_for_the_host_that_was_asked() {
+fn e12_redirected_robots_txt_applies_to_the_original_host() {
     let site = Site::start();
     robots::install(&site);
     let names = ["chain-5", "chain-6", "loop", "no-location"];

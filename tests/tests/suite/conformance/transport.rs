@@ -5,20 +5,20 @@ use dolomedes_tests::process::Job;
 use dolomedes_tests::site::{Reply, Request, Site};
 use dolomedes_tests::wait::eventually;
 
-use crate::mini::{DEADLINE, as_is, crawl, crawl_exhibits, exhibit, serve_zoo};
+use crate::mini::{DEADLINE, as_is, crawl, crawl_fixtures, fixture, serve_zoo};
 
 fn record<'a>(site: &Site, records: &'a Records, place: &str) -> &'a Record {
-    records.at(&exhibit(site, place))
+    records.at(&fixture(site, place))
 }
 
-/// Requests of pages at an exhibit's host.
+/// The number of page requests to a fixture's host.
 fn requests(site: &Site, place: &str) -> usize {
-    let url = url::Url::parse(&exhibit(site, place)).unwrap();
+    let url = url::Url::parse(&fixture(site, place)).unwrap();
     site.log().pages(url.host_str().unwrap())
 }
 
 #[test]
-fn e16_redirects_to_nowhere_are_errors() {
+fn e16_invalid_redirects_are_errors() {
     let site = Site::start();
     let broken = [
         "redirects/no-location",
@@ -36,7 +36,7 @@ fn e16_redirects_to_nowhere_are_errors() {
         "redirects/huge-location",
         "redirects/300",
     ];
-    let done = crawl_exhibits(&site, &[broken.as_slice(), &odd].concat(), as_is);
+    let done = crawl_fixtures(&site, &[broken.as_slice(), &odd].concat(), as_is);
     for place in broken {
         let record = record(&site, &done.records, place);
         assert_eq!(record.status(), Some(302), "{place}: {}", record.0);
@@ -49,7 +49,7 @@ fn e16_redirects_to_nowhere_are_errors() {
 }
 
 #[test]
-fn e17_redirect_mazes_end() {
+fn e17_redirect_loops_and_long_chains_end() {
     let site = Site::start();
     let places = [
         "redirects/self",
@@ -60,7 +60,7 @@ fn e17_redirect_mazes_end() {
         "redirects/thousand-hops",
         "redirects/endless-query",
     ];
-    let done = crawl_exhibits(&site, &places, as_is);
+    let done = crawl_fixtures(&site, &places, as_is);
     for place in places {
         assert!((1..=25).contains(&requests(&site, place)), "{place}: {} requests", requests(&site, place));
     }
@@ -107,7 +107,7 @@ fn e17_the_cap_on_hops_outlives_a_kill() {
 }
 
 #[test]
-fn e18_codings_are_undone_as_they_were_done() {
+fn e18_content_codings_are_decoded() {
     let site = Site::start();
     let readable = [
         "encodings/gzip",
@@ -127,7 +127,7 @@ fn e18_codings_are_undone_as_they_were_done() {
         "encodings/empty",
         "encodings/ten-layers",
     ];
-    let done = crawl_exhibits(&site, &[readable.as_slice(), &odd].concat(), as_is);
+    let done = crawl_fixtures(&site, &[readable.as_slice(), &odd].concat(), as_is);
     for place in readable {
         let record = record(&site, &done.records, place);
         assert_eq!(record.title(), &place["encodings/".len()..], "{}", record.0);
@@ -139,12 +139,12 @@ fn e18_codings_are_undone_as_they_were_done() {
 }
 
 #[test]
-fn e19_broken_streams_keep_what_was_good() {
+fn e19_broken_streams_keep_their_valid_prefix() {
     let site = Site::start();
     let whole = ["encodings/two-members", "encodings/trailing-junk", "encodings/trailing-zeros"];
     let broken = ["encodings/cut-gzip", "encodings/wrong-crc"];
     let hopeless = ["encodings/noise", "encodings/cut-in-header"];
-    let done = crawl_exhibits(&site, &[whole.as_slice(), &broken, &hopeless].concat(), as_is);
+    let done = crawl_fixtures(&site, &[whole.as_slice(), &broken, &hopeless].concat(), as_is);
     for place in whole.into_iter().chain(broken) {
         let record = record(&site, &done.records, place);
         assert_eq!(record.title(), &place["encodings/".len()..], "{}", record.0);
@@ -168,7 +168,7 @@ fn e20_bombs_end_at_the_cap_with_constant_memory() {
         "bombs/zstd-window",
         "bombs/endless",
     ];
-    let done = crawl_exhibits(&site, &places, |job| {
+    let done = crawl_fixtures(&site, &places, |job| {
         job.set("--max-body", "8388608").set("--total-timeout", "20000").flag("--warc");
     });
     for place in places {
@@ -181,7 +181,7 @@ fn e20_bombs_end_at_the_cap_with_constant_memory() {
 }
 
 #[test]
-fn e21_framing_is_taken_at_its_word() {
+fn e21_message_framing_is_enforced() {
     let site = Site::start();
     let whole = [
         "chunking/well-formed",
@@ -201,10 +201,10 @@ fn e21_framing_is_taken_at_its_word() {
     let places = [whole.as_slice(), &cut, &["lengths/both"]].concat();
     serve_zoo(&site);
     let kept = ["lengths/smuggled", "lengths/zero-with-body", "lengths/too-short"];
-    let mut seeds: Vec<String> = places.iter().map(|place| exhibit(&site, place)).collect();
+    let mut seeds: Vec<String> = places.iter().map(|place| fixture(&site, place)).collect();
     for place in kept {
-        let url = url::Url::parse(&exhibit(&site, place)).unwrap();
-        // More of the same host, for which excess bytes on the kept connection must not be taken.
+        let url = url::Url::parse(&fixture(&site, place)).unwrap();
+        // More requests to the same host, which must not read the excess bytes as their response.
         seeds.push(url.to_string());
         seeds.extend(["/good/1", "/good/2", "/good/3"].map(|path| url.join(path).unwrap().to_string()));
     }
@@ -223,7 +223,7 @@ fn e21_framing_is_taken_at_its_word() {
     assert!(both.title() == "lengths" || both.is_marked(), "{}", both.0);
     assert!(done.records.all.iter().all(|record| record.title() != "smuggled page"));
     for place in kept {
-        let url = url::Url::parse(&exhibit(&site, place)).unwrap();
+        let url = url::Url::parse(&fixture(&site, place)).unwrap();
         for path in ["/good/1", "/good/2", "/good/3"] {
             let record = done.records.at(url.join(path).unwrap().as_str());
             assert_eq!(record.title(), "A good page", "{place}: {}", record.0);

@@ -1,4 +1,4 @@
-//! E01 to E05: from what stands in a page to a URL.
+//! E01 to E05: URL resolution and canonicalization.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ fn e01_base_is_resolved_and_only_the_first_counts() {
             ("/a/b/", html.to_owned()),
             ("/a/x/y", page("Right", "")),
             ("/a/x/z", page("Right", "")),
-            // A base without href is none (HTML standard, "document base URL").
+            // A base without href is ignored (HTML standard, "document base URL").
             ("/t/", "<base target=_blank><base href='/a/x/'><a href='w'>w</a>".to_owned()),
         ],
     );

@@ -26,7 +26,7 @@ fn ok(cluster: &Cluster, line: &str) -> Finished {
 #[track_caller]
 fn prints(cluster: &Cluster, line: &str, text: &str) {
     let finished = ok(cluster, line);
-    assert!(finished.stdout.contains(text), "expected `{text}`; {}", finished.story());
+    assert!(finished.stdout.contains(text), "expected `{text}`; {}", finished.diagnostics());
 }
 
 fn entries(dir: &Path) -> Vec<String> {

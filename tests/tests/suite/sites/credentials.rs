@@ -34,7 +34,7 @@ fn a_crawl_sends_credentials_to_seeds_and_named_hosts_only() {
     let archive = warc::read(&done.job.out().join("warc")).unwrap();
     let mut output: String = archive.iter().map(|record| String::from_utf8_lossy(&record.block)).collect();
     assert!(output.contains("x-api-key:"));
-    output += &format!("{:?}{}", done.records.all, done.finished.story());
+    output += &format!("{:?}{}", done.records.all, done.finished.diagnostics());
     assert!(!output.contains("hunter2") && !output.contains("bWU6aHVudGVyMg"), "{output}");
 }
 

@@ -7,7 +7,7 @@ use super::{assert_titles, leaf};
 use crate::mini::{DEADLINE, as_is, crawl};
 
 #[test]
-fn a_broken_section_is_no_dead_host() {
+fn a_broken_section_does_not_mark_the_host_dead() {
     for ignore_robots in [false, true] {
         let site = Site::start();
         site.host("a.test", |request: &Request| -> Answer {

@@ -7,7 +7,7 @@ use super::{assert_titles, leaf};
 use crate::mini::{DEADLINE, as_is, crawl};
 
 #[test]
-fn a_cookie_bounce_is_no_loop() {
+fn a_cookie_bounce_is_not_a_loop() {
     for by_refresh in [false, true] {
         let site = Site::start();
         site.host("a.test", move |request: &Request| match request.path.as_str() {

@@ -3,13 +3,13 @@
 use dolomedes_tests::site::{Reply, Request, Site};
 
 use super::{assert_titles, leaf};
-use crate::mini::{as_is, crawl, crawl_exhibits};
+use crate::mini::{as_is, crawl, crawl_fixtures};
 
 #[test]
 fn traps_end_by_themselves_and_the_summary_counts_what_was_skipped() {
     let site = Site::start();
     let traps = ["traps/calendar", "traps/path", "traps/facets", "traps/soft-404"];
-    let done = crawl_exhibits(&site, &traps, |job| _ = job.set("--per-host", "8"));
+    let done = crawl_fixtures(&site, &traps, |job| _ = job.set("--per-host", "8"));
     assert!(done.records.len() < 2_000, "{} records", done.records.len());
     let summary = done.finished.summary();
     let skipped = summary["skipped"].as_object().unwrap();
@@ -27,14 +27,14 @@ fn traps_end_by_themselves_and_the_summary_counts_what_was_skipped() {
 
 #[test]
 fn traps_off_follows_every_link() {
-    let done = crawl_exhibits(&Site::start(), &["traps/path"], |job| {
+    let done = crawl_fixtures(&Site::start(), &["traps/path"], |job| {
         job.set("--traps", "off").set("--max-pages", "50");
     });
     assert_eq!(done.records.len(), 50);
 }
 
 #[test]
-fn the_look_of_a_url_and_error_pages_drop_nothing() {
+fn trap_like_urls_and_error_pages_drop_nothing() {
     let mut paths: Vec<String> = (0..12).map(|n| format!("/show?newsId=202401{n:02}")).collect();
     paths.extend(["/product/48213/01", "/a/a/a/a/a/a", "/gone/500"].map(String::from));
     paths.push("/d".repeat(40));

@@ -48,7 +48,7 @@ fn bad_settings_are_reported_and_do_not_stop_a_crawl() {
     let job = small_crawl(&site, &["OTEL_TRACES_EXPORTER=zipkin", "DOLOMEDES_LOG=dolomedes=loud"]);
     let ended = job.complete(TIMEOUT);
     for problem in ["traces are not exported", "DOLOMEDES_LOG is ignored"] {
-        assert!(ended.stderr.contains(problem), "{}", ended.story());
+        assert!(ended.stderr.contains(problem), "{}", ended.diagnostics());
     }
     assert_eq!(job.records().len(), PAGES);
 }

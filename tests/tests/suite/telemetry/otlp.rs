@@ -118,7 +118,7 @@ fn a_url_retried_on_another_node_has_one_connected_trace_needs_python() {
     let out = lab.dir.path().join("out");
     eventually("the job is exported", TIMEOUT, || {
         let ended = lab.job(&["export", "flaky", "--out", out.to_str().unwrap()]);
-        if ended.code == Some(0) { Ok(()) } else { Err(ended.story()) }
+        if ended.code == Some(0) { Ok(()) } else { Err(ended.diagnostics()) }
     });
     let records = dolomedes_tests::outcome::Records::read(&out).unwrap();
     assert_eq!(records.at(&lab.site.url("a.test", "/")).text("trace_id"), trace);

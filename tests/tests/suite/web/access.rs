@@ -1,4 +1,4 @@
-//! Who may use the endpoint, over which transport, and within which limits.
+//! Authentication, transport rules and limits of the HTTP endpoint.
 
 use std::io::Read as _;
 use std::net::TcpListener;

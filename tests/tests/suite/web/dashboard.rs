@@ -123,7 +123,11 @@ fn a_browser_follows_a_job_through_a_leader_kill_needs_python_needs_servers() {
             let group = serde_json::from_str::<Value>(&shown.stdout).unwrap()["group"].as_u64().unwrap();
             let transfer = ["cluster", "transfer", &group.to_string(), &cluster.nodes[leader].address];
             eventually("the victim leads the job's group", TIMEOUT, || {
-                if cluster.leader(group) == leader { Ok(()) } else { Err(cluster.command(&transfer).story()) }
+                if cluster.leader(group) == leader {
+                    Ok(())
+                } else {
+                    Err(cluster.command(&transfer).diagnostics())
+                }
             });
         }
         cluster.kill(victim);

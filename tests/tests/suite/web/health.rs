@@ -1,4 +1,4 @@
-//! What an operator is told as nodes die, and how commands find the cluster and its nodes.
+//! Health reports when nodes fail, and how commands find the cluster and its nodes.
 
 use std::process::Command;
 use std::time::Duration;
@@ -63,6 +63,6 @@ fn the_cluster_comes_from_the_environment_and_nodes_are_named_by_address() {
         let mut command = Command::new(binary());
         command.env("DOLOMEDES_TO", variable).arg("cluster").args(args).arg("--insecure");
         let ended = Process::start(command).wait(TIMEOUT).expect_code(code);
-        assert!(ended.stdout.contains(text) || ended.stderr.contains(text), "{}", ended.story());
+        assert!(ended.stdout.contains(text) || ended.stderr.contains(text), "{}", ended.diagnostics());
     }
 }
