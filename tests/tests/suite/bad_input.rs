@@ -109,7 +109,7 @@ fn half_done(site: &Site, seed: u64) -> (Job, String) {
     let mut job = Job::new(site);
     job.seed(site.url(&host, "/")).set("--per-host", "4").flag("--warc");
     let process = job.start();
-    eventually("half of it", DEADLINE, || match site.log().pages(&host) {
+    eventually("the crawl is half done", DEADLINE, || match site.log().pages(&host) {
         seen if seen >= 30 => Ok(()),
         seen => Err((seen, process.stderr())),
     });

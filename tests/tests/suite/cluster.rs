@@ -182,7 +182,7 @@ fn a_stopped_node_transfers_leadership_and_restarts_from_its_directory() {
     let leader = cluster.leader(0);
     let id = cluster.nodes[leader].id;
     cluster.stop(leader).expect_code(143);
-    eventually("somebody else leads", TIMEOUT, || {
+    eventually("another node leads", TIMEOUT, || {
         let status = cluster.status()?;
         let groups = status["groups"].as_array().cloned().unwrap_or_default();
         let led = groups.iter().all(|group| group["leader"].as_u64().is_some_and(|leader| leader != id));

@@ -192,7 +192,7 @@ fn jobs_can_be_paused_resumed_and_cancelled() {
     lab.wait_for_pages("steered", 10);
     lab.job(&["pause", "steered"]).expect_code(0);
     lab.wait_for_state("steered", "paused");
-    let rest = eventually("nothing is in work", TIMEOUT, || {
+    let rest = eventually("nothing is leased", TIMEOUT, || {
         let shown = lab.show("steered")?;
         let idle = shown["leased"] == 0 && shown["nodes"][0]["working"] == false;
         if idle { Ok(shown) } else { Err(format!("{shown:#}")) }

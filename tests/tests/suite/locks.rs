@@ -42,7 +42,7 @@ fn a_lock_is_granted_in_fifo_order_across_leader_kills() {
             assert!(lock.release().await.unwrap());
         });
         // Start the next waiter only once this one is queued.
-        eventually("it stands in line", TIMEOUT, || {
+        eventually("the waiter is queued", TIMEOUT, || {
             let found = runtime.block_on(client.describe_lock("one")).map_err(|error| error.to_string())?;
             if found.waiters > number { Ok(()) } else { Err(format!("{found:?}")) }
         });

@@ -112,7 +112,7 @@ fn a_full_queue_blocks_the_producer() {
     let full = cluster.command(&["queue", "put", "small", "--no-wait", "1", "2", "3"]);
     full.expect_code(1).says(&["full", "publishing 2 messages", "--no-wait"]);
     let waiting = Process::start(cluster.prepared(&["queue", "put", "small", "4"]));
-    eventually("it says that it waits", TIMEOUT, || {
+    eventually("the command reports that it is waiting", TIMEOUT, || {
         let said = waiting.stderr();
         if said.contains("waiting for room") { Ok(()) } else { Err(said) }
     });
@@ -168,7 +168,7 @@ fn a_command_keeps_its_lease_while_running_and_is_stopped_when_it_is_lost() {
     let go = dir.path().join("go");
     let begun = Instant::now();
     let working = start(&format!("echo up; until [ -e {} ]; do sleep 0.05; done", go.display()));
-    eventually("it has the message for longer than the lease was to begin with", TIMEOUT, || {
+    eventually("the lease outlasts its first TTL", TIMEOUT, || {
         let pending = lines(&cluster, &["queue", "pending", "long", "--json"]);
         let stands = pending.first().is_some_and(|message| message["left_ms"].as_u64() > Some(0));
         let long = begun.elapsed() > Duration::from_secs(4) && working.stdout().contains("up");
@@ -209,7 +209,7 @@ fn a_command_keeps_its_lease_while_running_and_is_stopped_when_it_is_lost() {
     });
     parent.signal("TERM");
     parent.wait(TIMEOUT).expect_code(143);
-    eventually("what it has started is gone", TIMEOUT, || {
+    eventually("the child process has exited", TIMEOUT, || {
         let state = std::fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();
         if state.is_empty() || state.contains(") Z ") { Ok(()) } else { Err(state) }
     });
@@ -246,7 +246,7 @@ fn completed_messages_expire_after_their_retention() {
     said(&cluster, &["queue", "put", "kept", "m"]);
     said(&cluster, &["queue", "take", "kept"]);
     let before = at_rest();
-    eventually("something is written that nobody asked for", TIMEOUT, || {
+    eventually("the leader writes the expiry", TIMEOUT, || {
         if applied() > before { Ok(()) } else { Err(before) }
     });
     assert_eq!(said(&cluster, &["queue", "replay", "kept"]), "requeued 0 messages\n");
