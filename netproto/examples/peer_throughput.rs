@@ -80,7 +80,7 @@ async fn frames(client: &PeerClient, size: usize) -> Result<(f64, f64), Box<dyn 
         sender.send(frame.clone()).await?;
     }
     drop(sender);
-    let count = frames.recv().await.ok_or("the stream has ended without its count")??;
+    let count = frames.recv().await.ok_or("the stream ended without a count")??;
     let count = u64::from_be_bytes(count.as_ref().try_into()?) as f64;
     let rate = count / start.elapsed().as_secs_f64();
     Ok((rate, rate * size as f64 / f64::from(1 << 20)))

@@ -106,19 +106,19 @@ impl Default for FetcherConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The user agent cannot be sent.
-    #[error("the user agent {0:?} has characters that a header cannot have")]
+    #[error("the user agent {0:?} contains characters that are invalid in a header")]
     UserAgent(String),
     /// The extra authorities cannot be read.
     #[error("the file of CA certificates is not usable: {0}")]
     CaPem(String),
     /// The proxy is not understood.
-    #[error("{0:?} is not a proxy: http://, https:// or socks5h:// with a host is")]
+    #[error("invalid proxy {0:?}; expected an http://, https:// or socks5h:// URL with a host")]
     Proxy(String),
     /// TLS cannot be set up.
-    #[error("TLS cannot be set up: {0}")]
+    #[error("cannot set up TLS: {0}")]
     Tls(String),
     /// The HTTP library refuses.
-    #[error("the HTTP client cannot be set up: {0}")]
+    #[error("cannot set up the HTTP client: {0}")]
     Client(String),
 }
 

@@ -52,7 +52,7 @@ struct Site {
 
 /// A form on disk that is not understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the saved cookies are not readable: line {line} {what}")]
+#[error("cannot read the saved cookies: line {line} {what}")]
 pub struct BadCookies {
     line: usize,
     what: &'static str,
@@ -191,7 +191,7 @@ impl CookieJar {
         let text = std::str::from_utf8(bytes).map_err(|_| bad(0, "is not UTF-8"))?;
         let mut lines = text.lines().enumerate();
         if lines.next().is_none_or(|(_, line)| line != MAGIC) {
-            return Err(bad(0, "is not the header of this version"));
+            return Err(bad(0, "is not a supported format header"));
         }
         for (number, line) in lines {
             let (partition, cookie, url) = parse_line(line).ok_or(bad(number, "is not a cookie"))?;

@@ -137,7 +137,7 @@ impl System {
         });
         let query = query.map_err(|error| ResolveError {
             kind: ResolveErrorKind::NoAddress,
-            message: format!("{name} is not a name of the DNS: {error}"),
+            message: format!("{name} is not a valid DNS name: {error}"),
         })?;
         let _sockets = phase::queue_for_dns(&SOCKETS, self.sockets).await;
         let v4 = pin!(self.records(query.clone(), RecordType::A));
@@ -176,15 +176,15 @@ impl System {
     fn explain(&self, name: &str, error: &NetError) -> ResolveError {
         if let Some(reason) = &self.without_servers {
             let message = format!(
-                "cannot resolve {name}: it is not in the hosts file, and there are no name servers ({reason}); \
-                 write them to /etc/resolv.conf, or name the address by hand"
+                "cannot resolve {name}: it is not in the hosts file, and there are no name servers \
+                 ({reason}); add them to /etc/resolv.conf, or pass --resolve"
             );
             return ResolveError { kind: ResolveErrorKind::Failed, message };
         }
         if error.is_nx_domain() {
             return ResolveError {
                 kind: ResolveErrorKind::NoAddress,
-                message: format!("there is no {name} in the DNS"),
+                message: format!("{name} was not found in DNS"),
             };
         }
         let kind = match error {

@@ -138,7 +138,7 @@ pub(super) fn request_headers(
         match (name, &last) {
             (Some(name), _) => {
                 if matches!(name, header::CONTENT_LENGTH | header::TRANSFER_ENCODING | header::CONNECTION) {
-                    return Err(format!("the header {name} is not the caller's to set"));
+                    return Err(format!("the header {name} is reserved for the HTTP client"));
                 }
                 headers.insert(name.clone(), value);
                 last = Some(name);

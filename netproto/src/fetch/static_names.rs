@@ -14,7 +14,7 @@ pub struct StaticNames {
 
 /// An entry for [`StaticNames`] that is not understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not NAME=ADDRESS or *.NAME=ADDRESS (such as *.test=127.0.0.1)")]
+#[error("invalid mapping {0:?}; expected NAME=ADDRESS or *.NAME=ADDRESS, such as *.test=127.0.0.1")]
 pub struct BadStaticName(String);
 
 impl StaticNames {

@@ -246,7 +246,7 @@ impl JobsApi for JobService {
             let id = (group, info.id);
             if !matches!(info.state, QueueState::Running | QueueState::Paused) {
                 jobs.written_down(&request.name, id).await.map_err(|why| {
-                    Status::unavailable(format!("not all records of the job are written yet: {why}"))
+                    Status::unavailable(format!("some of the job's records are not written yet: {why}"))
                 })?;
             }
             let dir = jobs.place(&request.name, id);
@@ -310,7 +310,8 @@ async fn submit_job(group: Group, request: v1::SubmitJobRequest) -> Result<v1::S
                 return Err(Status::already_exists(cancelled(&name).message()));
             }
             return Err(Status::already_exists(format!(
-                "there is another job `{name}`; choose another name, or use `job add-seeds`, `job update` or `job delete`"
+                "a different job named `{name}` already exists; choose another --name, or use `job \
+                 add-seeds`, `job update` or `job delete`"
             )));
         }
     }

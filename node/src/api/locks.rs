@@ -136,7 +136,7 @@ pub(super) async fn acquire(
         let news = tokio::select! {
             news = place.news() => news,
             _ = status.wait_for(|status| !status.leads) => {
-                return Err(Status::unavailable("this node leads no more; ask again to go on waiting"));
+                return Err(Status::unavailable("this node is no longer the leader; repeat the call to keep waiting"));
             }
             () = tokio::time::sleep_until(end) => LockEvent::Unknown,
         };
@@ -151,7 +151,7 @@ pub(super) async fn acquire(
             }
             LockEvent::Replaced => {
                 return Err(Status::failed_precondition(format!(
-                    "another call of session {session} waits for lock `{lock}` now"
+                    "a newer call of session {session} is now waiting for lock `{lock}`"
                 )));
             }
             LockEvent::Unknown if Instant::now() < end => {}

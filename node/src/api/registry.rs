@@ -143,7 +143,7 @@ async fn tell<C, R>(
         tokio::select! {
             changed = newest.changed() => if changed.is_err() { return },
             () = async { let _ = status.wait_for(|status| !status.leads).await; } => {
-                let _ = to.send(Err(Status::unavailable("this node leads no more; watch on elsewhere"))).await;
+                let _ = to.send(Err(Status::unavailable("this node is no longer the leader; resume the watch on another member"))).await;
                 return;
             }
             () = to.closed() => return,
@@ -160,7 +160,7 @@ async fn look(group: &Group, feed: &Feed, from: u64) -> Result<(bool, Vec<comman
     match read.await {
         Ok(Ok(Events::Events { events, next, newest })) => Ok((next <= newest, events, next)),
         Ok(Ok(Events::Compacted { oldest })) => Err(Status::out_of_range(format!(
-            "compacted: changes before revision {oldest} are not kept any more"
+            "compacted: changes before revision {oldest} are no longer available"
         ))),
         Ok(Err(error)) => Err(Status::internal(error.to_string())),
         Err(_) => Err(Status::unavailable("the node is stopping")),

@@ -23,7 +23,8 @@ pub(super) async fn check_enrolment(
 ) -> Result<TokenHash, Status> {
     if request.token.is_empty() {
         return Err(Status::unauthenticated(
-            "a node joins with a token; `dolomedes cluster token create --join` makes one",
+            "a join token is required; create one with `dolomedes cluster token create --join` and pass it \
+             with --token",
         ));
     }
     let token: wire::Token = request
@@ -31,15 +32,20 @@ pub(super) async fn check_enrolment(
         .parse()
         .map_err(|error: wire::TokenError| Status::invalid_argument(error.to_string()))?;
     if token.kind() != wire::TokenKind::Join {
-        return Err(Status::invalid_argument("this is an access token; a node joins with a join token"));
+        return Err(Status::invalid_argument(
+            "this is an access token, but joining needs a join token; create one with `dolomedes cluster \
+             token create --join`",
+        ));
     }
     if token.ca() != authority.fingerprint() {
-        return Err(Status::permission_denied("the join token is of another cluster"));
+        return Err(Status::permission_denied(
+            "the join token belongs to another cluster; check --join and --token",
+        ));
     }
     check_proof(&request.public_key, authority.fingerprint(), &request.address, &request.proof)
         .map_err(|error| Status::permission_denied(error.to_string()))?;
     if node_uuid(&request.public_key) != uuid {
-        return Err(Status::invalid_argument("the node's own id is not that of its public key"));
+        return Err(Status::invalid_argument("the node's id does not match its public key"));
     }
     let hash = token.hash();
     let (known, found) =
@@ -127,5 +133,5 @@ pub(super) async fn revoke(
 }
 
 fn hash(bytes: &[u8]) -> Result<TokenHash, Status> {
-    bytes.try_into().map_err(|_| Status::invalid_argument("the hash of a token has 32 bytes"))
+    bytes.try_into().map_err(|_| Status::invalid_argument("the token hash must be 32 bytes long"))
 }

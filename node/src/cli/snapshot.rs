@@ -67,7 +67,10 @@ enum SnapshotCommand {
 
 /// How many snapshots are to be kept: the newest one always is.
 pub(super) fn keep(text: &str) -> Result<usize, String> {
-    text.parse().ok().filter(|keep| *keep > 0).ok_or_else(|| "expected a number from 1 on".to_owned())
+    text.parse()
+        .ok()
+        .filter(|keep| *keep > 0)
+        .ok_or_else(|| "expected a whole number of at least 1".to_owned())
 }
 
 /// Runs the command.
@@ -115,10 +118,11 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
                     .to_string()
             } else {
                 let dir = data_dir.display();
-                let mut said = format!("`{dir}` is node {node} of the new cluster {cluster}, made of {name}");
+                let mut said =
+                    format!("`{dir}` is node {node} of the new cluster {cluster}, restored from {name}");
                 if restored.recalled > 0 {
                     said += &format!(
-                        "; {} URLs are queued again, since their records are not in it",
+                        "; {} URLs are requeued, because snapshots do not contain records",
                         restored.recalled
                     );
                 }
@@ -129,7 +133,7 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
                     );
                 }
                 if let Some(token) = restored.token {
-                    said += &format!("\n`{}` has an access token for it", token.display());
+                    said += &format!("\nits access token is in `{}`", token.display());
                 }
                 let flag = if options.insecure { " --insecure" } else { "" };
                 said + &format!("\nstart it with: dolomedes node --data-dir {dir} --listen HOST:PORT{flag}")

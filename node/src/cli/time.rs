@@ -18,7 +18,7 @@ pub fn time(text: &str) -> Result<u64, String> {
 /// The same, or 0 for no time at all.
 pub(super) fn time_or_none(text: &str) -> Result<u64, String> {
     if text.parse::<u64>().is_ok_and(|number| number > 0) {
-        return Err(format!("`{text}` is no time span without a unit; add ms, s, m, h or d, as in {text}s"));
+        return Err(format!("the duration `{text}` needs a unit; add ms, s, m, h or d, as in {text}s"));
     }
     units::duration(text)
 }

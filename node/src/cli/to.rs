@@ -78,7 +78,8 @@ impl To {
     pub(super) fn members(&self) -> anyhow::Result<String> {
         match &self.data_dir {
             Some(dir) if self.to.is_empty() => {
-                let seat = NodeConfig::load(dir)?.context("the directory has no node any more")?;
+                let seat =
+                    NodeConfig::load(dir)?.context("--data-dir no longer contains a node; pass --to")?;
                 Ok(seat.advertise)
             }
             _ => Ok(self.addresses()?.join(",")),
@@ -91,7 +92,8 @@ impl To {
             Access::Token(token) => Ok(*token.ca()),
             Access::Node(node) => Ok(fingerprint_of(&node.ca)?),
             Access::Insecure => {
-                Err(Usage(anyhow!("an insecure cluster asks for no tokens, so it makes none")).into())
+                Err(Usage(anyhow!("an insecure cluster does not use tokens; connect to it with --insecure"))
+                    .into())
             }
         }
     }
@@ -112,7 +114,8 @@ impl To {
                 }
             }
             (None, None) => Err(Usage(anyhow!(
-                "an access token is needed: --token, or DOLOMEDES_TOKEN in the environment; on the machine of a node --data-dir does instead, and for an insecure cluster --insecure"
+                "an access token is needed: pass --token or set DOLOMEDES_TOKEN. On a node's machine you \
+                 can pass --data-dir instead; for an insecure cluster, pass --insecure"
             ))
             .into()),
         }
@@ -123,7 +126,11 @@ impl To {
 fn local(dir: &Path) -> anyhow::Result<(String, Option<NodeAccess>)> {
     let seat = NodeConfig::load(dir)?;
     let (Some(seat), Some(identity)) = (seat, DataDir::look(dir)?) else {
-        return Err(Usage(anyhow!("--data-dir `{}`: no node of a cluster has it", dir.display())).into());
+        return Err(Usage(anyhow!(
+            "--data-dir `{}` is not the data directory of a cluster node",
+            dir.display()
+        ))
+        .into());
     };
     let keys = Keys::of(dir);
     let member = Member { cluster: identity.cluster, node: identity.node_id };

@@ -95,7 +95,7 @@ async fn create(
         true => (TokenKind::Join, v1::TokenKind::Join, Some(ttl.unwrap_or(JOIN_TTL_MS))),
         false => (TokenKind::Access, v1::TokenKind::Access, ttl),
     };
-    let token = Token::draw(kind, to.ca()?).context("cannot draw a random number")?;
+    let token = Token::draw(kind, to.ca()?).context("cannot generate a random token")?;
     let request = v1::CreateTokenRequest {
         hash: token.hash().to_vec().into(),
         kind: wire_kind as i32,
@@ -114,15 +114,13 @@ async fn create(
     let id = short(&token.hash());
     if join {
         let uses = uses.map_or(String::new(), |uses| format!(" and {uses} nodes"));
-        eprintln!(
-            "join token {id}, good {lasts}{uses}. On the new machine, with the token in place of TOKEN:"
-        );
+        eprintln!("join token {id}, valid {lasts}{uses}. Run this on the new machine, replacing TOKEN:");
         eprintln!(
             "  dolomedes node --data-dir DIR --listen HOST:PORT --join {} --token TOKEN",
             to.members()?
         );
     } else {
-        eprintln!("access token {id}, good {lasts}; give it as DOLOMEDES_TOKEN or with --token");
+        eprintln!("access token {id}, valid {lasts}; pass it with --token or set DOLOMEDES_TOKEN");
         match role {
             Some(role) => eprintln!("it has the {} role", role.name()),
             None => eprintln!(
@@ -138,17 +136,17 @@ fn named(tokens: &[v1::TokenInfo], name: &str) -> anyhow::Result<[u8; 32]> {
     let name = name.to_ascii_lowercase();
     if name.len() < LEAST_ID || name.bytes().any(|byte| !byte.is_ascii_hexdigit()) {
         return Err(Usage(anyhow!(
-            "`{name}` is no token and no id of one; `dolomedes cluster token list` shows the ids"
+            "`{name}` is not a token or a token id; `dolomedes cluster token list` shows the ids"
         ))
         .into());
     }
     let mut found = tokens.iter().filter(|token| HEXLOWER.encode(&token.hash).starts_with(&name));
     match (found.next(), found.next()) {
         (Some(token), None) => {
-            <[u8; 32]>::try_from(token.hash.as_ref()).ok().context("the cluster's answer makes no sense")
+            <[u8; 32]>::try_from(token.hash.as_ref()).ok().context("the cluster sent an invalid token hash")
         }
-        (None, _) => bail!("there is no token {name}; `dolomedes cluster token list` shows those there are"),
-        (Some(_), Some(_)) => bail!("more than one token begins with {name}; name more of it"),
+        (None, _) => bail!("there is no token {name}; `dolomedes cluster token list` shows the ids"),
+        (Some(_), Some(_)) => bail!("more than one token id starts with {name}; use a longer prefix"),
     }
 }
 
@@ -192,7 +190,7 @@ fn as_text(tokens: &[v1::TokenInfo]) -> String {
         "{:<width$}  {:<6}  {:<12}  {:<9}  {:<5}  label",
         "id",
         "kind",
-        "good for",
+        "expires in",
         "uses left",
         "role",
         width = SHORT_ID
@@ -202,7 +200,7 @@ fn as_text(tokens: &[v1::TokenInfo]) -> String {
             "{}  {:<6}  {:<12}  {:<9}  {:<5}  {}",
             short(&token.hash),
             kind(token),
-            token.left_ms.map_or("ever".to_owned(), span),
+            token.left_ms.map_or("never".to_owned(), span),
             token.uses_left.map_or("any".to_owned(), |uses| uses.to_string()),
             role(token).unwrap_or("-"),
             token.label,
@@ -220,7 +218,9 @@ mod tests {
         let token = |first: u8| v1::TokenInfo { hash: vec![first; 32].into(), ..v1::TokenInfo::default() };
         let tokens = [token(0xab), token(0xac)];
         assert_eq!(named(&tokens, "ABAB").unwrap(), [0xab; 32]);
-        for (name, says) in [("abc0", "no token"), ("ab", "no id"), ("xyzxyz", "no id"), ("", "no id")] {
+        for (name, says) in
+            [("abc0", "no token"), ("ab", "not a token"), ("xyzxyz", "not a token"), ("", "not a token")]
+        {
             let error = named(&tokens, name).unwrap_err().to_string();
             assert!(error.contains(says), "{name}: {error}");
         }

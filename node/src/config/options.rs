@@ -88,7 +88,7 @@ impl std::str::FromStr for StaticName {
             text.split_once('=').ok_or_else(|| format!("`{text}` is not of the form NAME=ADDRESS"))?;
         let address = address.parse().map_err(|_| format!("`{address}` is not an IP address"))?;
         if pattern.is_empty() {
-            return Err(format!("`{text}` names no host"));
+            return Err(format!("`{text}` has no host name"));
         }
         Ok(Self { pattern: pattern.to_ascii_lowercase(), address })
     }

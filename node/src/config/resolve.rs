@@ -343,7 +343,7 @@ pub fn seed(text: &str) -> anyhow::Result<Url> {
         shown(),
         url.scheme()
     );
-    ensure!(url.host_str().is_some_and(|host| !host.is_empty()), "`{}` names no host", shown());
+    ensure!(url.host_str().is_some_and(|host| !host.is_empty()), "`{}` has no host name", shown());
     ensure!(url.as_str().len() <= MAX_SEED_BYTES, "`{}` is over the length limit for URLs", shown());
     Ok(url)
 }
@@ -430,8 +430,8 @@ fn bounded(flag: &str, value: Option<u32>, default: u32, most: u32) -> anyhow::R
 }
 
 fn absolute(path: &Path) -> anyhow::Result<PathBuf> {
-    ensure!(!path.as_os_str().is_empty(), "a directory's name cannot be empty");
-    std::path::absolute(path).with_context(|| format!("cannot tell where `{}` is", path.display()))
+    ensure!(!path.as_os_str().is_empty(), "--out and --data-dir cannot be empty");
+    std::path::absolute(path).with_context(|| format!("cannot resolve the path `{}`", path.display()))
 }
 
 impl JobSpec {
@@ -453,8 +453,8 @@ impl JobSpec {
             changed.iter().filter(|(_, differs)| *differs).map(|(flag, _)| *flag).collect();
         ensure!(
             changed.is_empty(),
-            "the data directory holds a crawl that was started with another {}; run it with the same, use --fresh to \
-             start over, or another --data-dir",
+            "the data directory holds a crawl that was started with another {}; repeat the original \
+             options, pass --fresh to start over, or choose another --data-dir",
             changed.join(", ")
         );
         Ok(())

@@ -132,9 +132,9 @@ impl HostThrottle {
     /// Takes over what the last owner of the key left with [`encode`](Self::encode). Waits that the rules cannot have
     /// made (a clock was wrong) are cut to the longest that they can.
     pub fn restore(rules: PolitenessRules, note: &[u8], now_ms: u64) -> Result<Self, DecodeError> {
-        let mut input = Decoder::new("host pace", note);
+        let mut input = Decoder::new("host throttle", note);
         if input.u8()? != FORMAT {
-            return Err(input.error("the format is not known to this version"));
+            return Err(input.error("unknown format version"));
         }
         let mut pace = Self::new(rules);
         pace.crawl_delay_ms = input.uint()?;

@@ -270,7 +270,7 @@ impl RobotsVerdict {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut input = Decoder::new("robots verdict", bytes);
         if input.u8()? != FORMAT {
-            return Err(input.error("the format is not known to this version"));
+            return Err(input.error("unknown format version"));
         }
         let kind = match input.u8()? {
             0 => VerdictKind::Rules,
@@ -278,7 +278,7 @@ impl RobotsVerdict {
             2 => VerdictKind::Forbidden,
             3 => VerdictKind::Unreachable,
             4 => VerdictKind::Stale,
-            _ => return Err(input.error("there is no such kind")),
+            _ => return Err(input.error("unknown verdict kind")),
         };
         let (since_ms, expires_ms, failures) = (input.uint()?, input.uint()?, input.uint32()?);
         let crawl_delay = input.option(Decoder::uint)?.map(Duration::from_millis);

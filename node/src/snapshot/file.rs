@@ -17,7 +17,7 @@ pub(super) fn compress(piece: &[u8]) -> std::io::Result<Vec<u8>> {
 
 /// Appends a compressed piece to a file.
 pub(super) fn append(file: &mut Vec<u8>, piece: &[u8]) -> anyhow::Result<()> {
-    let length = u32::try_from(piece.len()).context("a piece of the snapshot is too long")?;
+    let length = u32::try_from(piece.len()).context("a snapshot chunk is too large")?;
     file.extend_from_slice(&length.to_le_bytes());
     file.extend_from_slice(piece);
     Ok(())
@@ -25,11 +25,11 @@ pub(super) fn append(file: &mut Vec<u8>, piece: &[u8]) -> anyhow::Result<()> {
 
 /// Takes the first piece off a file that is not empty.
 pub(super) fn take_first(file: &mut Bytes) -> anyhow::Result<Bytes> {
-    ensure!(file.len() >= HEAD, "a file of the snapshot ends within a piece");
+    ensure!(file.len() >= HEAD, "a snapshot file is truncated");
     let length = file.get_u32_le() as usize;
-    ensure!(file.len() >= length, "a file of the snapshot ends within a piece");
+    ensure!(file.len() >= length, "a snapshot file is truncated");
     let piece = zstd::bulk::decompress(&file.split_to(length), CHUNK_BYTES);
-    Ok(piece.context("a piece of the snapshot cannot be unpacked")?.into())
+    Ok(piece.context("cannot decompress a snapshot chunk")?.into())
 }
 
 #[cfg(test)]

@@ -67,7 +67,8 @@ impl Manifest {
     }
 
     pub(super) fn text(&self) -> anyhow::Result<String> {
-        let body = format!("{}\n", serde_json::to_string_pretty(self).context("the manifest has no text")?);
+        let body =
+            format!("{}\n", serde_json::to_string_pretty(self).context("cannot serialize the manifest")?);
         Ok(format!("{HEADER} {} {}\n{body}", self.format(), blake3::hash(body.as_bytes()).to_hex()))
     }
 
@@ -81,7 +82,7 @@ impl Manifest {
         let format: u32 = format.parse().context("its first line is damaged")?;
         check_format(format)?;
         ensure!(digest == blake3::hash(body.as_bytes()).to_hex().as_str(), "its checksum does not match");
-        let manifest: Self = serde_json::from_str(body).context("it makes no sense")?;
+        let manifest: Self = serde_json::from_str(body).context("its content is invalid")?;
         // The first release's client writes its own format whatever the cluster version is.
         ensure!([MIN_FORMAT, manifest.format()].contains(&format), "its first line is damaged");
         check_format(manifest.format())?;

@@ -76,7 +76,7 @@ pub(crate) async fn restore(
     let dir = dir.to_owned();
     let built = tokio::task::spawn_blocking(move || build(&manifest, receiver, &dir, options)).await;
     fetching.abort();
-    built.context("restoring broke off")?
+    built.context("the restore was interrupted")?
 }
 
 async fn fetch(place: &SnapshotStore, name: &str, file: &FileInfo) -> anyhow::Result<Bytes> {
@@ -101,7 +101,7 @@ fn build(
     let keys = Keys::of(dir);
     ensure!(
         !insecure || !keys.are_there(),
-        "`{}` has the keys of a secure node; name an empty directory",
+        "`{}` has the keys of a secure node; pass an empty directory as --data-dir",
         dir.display()
     );
     let mut restore = Restore::begin(dir)?;
@@ -164,7 +164,7 @@ impl Chunks<'_> {
                 return Ok(None);
             }
             self.left -= 1;
-            self.file = self.files.blocking_recv().context("fetching the snapshot broke off")??;
+            self.file = self.files.blocking_recv().context("the snapshot download was interrupted")??;
         }
         file::take_first(&mut self.file).map(Some)
     }

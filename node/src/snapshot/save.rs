@@ -30,13 +30,13 @@ pub(crate) async fn save(
     keep: Option<usize>,
 ) -> anyhow::Result<Saved> {
     let Some(Part::Head(head)) = next(&mut parts).await? else {
-        bail!("the cluster's answer makes no sense: a snapshot has to begin with its head");
+        bail!("the cluster sent a snapshot without a header");
     };
     let mut writing = SnapshotWriter::begin(place, &head).await?;
     if let Err(error) = write(&mut writing, &mut parts).await {
         // What is there of it would be in the way of the next try, where there is little room.
         if let Err(also) = place.remove(&writing.name).await {
-            tracing::warn!(error = format!("{also:#}"), "what there is of a broken snapshot stays");
+            tracing::warn!(error = format!("{also:#}"), "cannot remove an incomplete snapshot");
         }
         return Err(error);
     }
@@ -44,7 +44,7 @@ pub(crate) async fn save(
     let removed = match keep {
         Some(keep) => retain(place, &name, &manifest, keep)
             .await
-            .context("the snapshot is saved, but old ones are not removed")?,
+            .context("saved the snapshot, but cannot remove old ones")?,
         None => 0,
     };
     Ok(Saved { name, manifest, removed })
@@ -55,9 +55,9 @@ async fn write(
     parts: &mut (impl Stream<Item = Result<SnapshotPart, Status>> + Unpin),
 ) -> anyhow::Result<()> {
     loop {
-        match next(parts).await?.context("the snapshot broke off")? {
+        match next(parts).await?.context("the snapshot was interrupted")? {
             Part::Piece(piece) => writing.add(piece.group, &piece.data).await?,
-            Part::Head(_) => bail!("the cluster's answer makes no sense: a snapshot has two heads"),
+            Part::Head(_) => bail!("the cluster sent a snapshot with two headers"),
             Part::End(_) => return writing.finish().await,
         }
     }
@@ -70,9 +70,9 @@ async fn next(
         None => Ok(None),
         Some(Ok(SnapshotPart { part: Some(part) })) => Ok(Some(part)),
         Some(Ok(SnapshotPart { part: None })) => {
-            bail!("the cluster speaks of parts that this release does not know")
+            bail!("the cluster sent an unknown kind of snapshot part; use the cluster's release of dolomedes")
         }
-        Some(Err(status)) => bail!("the snapshot broke off: {}", status.message()),
+        Some(Err(status)) => bail!("the snapshot was interrupted: {}", status.message()),
     }
 }
 
@@ -105,7 +105,12 @@ impl<'a> SnapshotWriter<'a> {
     }
 
     async fn add(&mut self, group: u32, piece: &[u8]) -> anyhow::Result<()> {
-        while self.manifest.groups.get(self.at).context("a piece is of a group that was not announced")?.group
+        while self
+            .manifest
+            .groups
+            .get(self.at)
+            .context("the cluster sent a chunk for a group that is not in the snapshot header")?
+            .group
             != group
         {
             self.flush().await?;

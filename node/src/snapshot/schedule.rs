@@ -24,10 +24,7 @@ pub(crate) async fn run(taker: Snapshotter, place: SnapshotStore, every: Duratio
         let pause = match next(&taker, &place, every, keep, &mut saved_at).await {
             Ok(pause) => pause,
             Err(error) => {
-                tracing::error!(
-                    error = format!("{error:#}"),
-                    "no snapshot of the cluster was saved; trying again"
-                );
+                tracing::error!(error = format!("{error:#}"), "cannot save the scheduled snapshot; retrying");
                 REST.min(every)
             }
         };

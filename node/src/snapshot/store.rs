@@ -58,7 +58,7 @@ impl SnapshotStore {
         };
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if bucket.is_empty() {
-            return Err(usage(anyhow::anyhow!("`{named}` names no bucket: expected s3://BUCKET/PREFIX")));
+            return Err(usage(anyhow::anyhow!("`{named}` has no bucket: expected s3://BUCKET/PREFIX")));
         }
         Ok(Self {
             store: s3::open(bucket)?,
@@ -113,7 +113,11 @@ impl SnapshotStore {
             self.restrict(&name, "", 0o700);
             return Ok(name);
         }
-        bail!("the names from {} on are taken in `{}`", name_at(taken_at_ms), self.named)
+        bail!(
+            "the snapshot name {} and those after it are already used in `{}`",
+            name_at(taken_at_ms),
+            self.named
+        )
     }
 
     pub(super) async fn put(&self, name: &str, file: &str, bytes: Bytes) -> anyhow::Result<()> {
@@ -201,13 +205,16 @@ impl SnapshotStore {
         ensure!(
             is_name(name),
             Usage(anyhow::anyhow!(
-                "`{name}` is no snapshot's name, as in {}; `latest` is the newest",
+                "`{name}` is not a snapshot name; expected a name such as {}, or `latest`",
                 name_at(0)
             ))
         );
         match self.manifest(name).await? {
             Some(manifest) => Ok((name.to_owned(), manifest?)),
-            None => bail!("there is no whole snapshot `{name}` in `{}`", self.named),
+            None => bail!(
+                "there is no complete snapshot `{name}` in `{}`; see `dolomedes snapshot list`",
+                self.named
+            ),
         }
     }
 

@@ -59,7 +59,7 @@ impl Snapshotter {
     ) -> Result<ReceiverStream<Result<SnapshotPart, Status>>, Status> {
         let turn = self.turns.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
-                "{AT_ONCE} snapshots are being taken already; try again later"
+                "{AT_ONCE} snapshots are already in progress; try again later"
             ))
         })?;
         // As one type: what is within it is too deep for the compiler where services are put together.
@@ -92,7 +92,7 @@ impl Snapshotter {
                 next = match pieces.recv().await {
                     Some(Ok(Some((group, rows)))) => pack(group, rows).await,
                     Some(Ok(None)) => Ok(Part::End(SnapshotEnd {})),
-                    None => Err(Status::unavailable("reading the snapshot broke off")),
+                    None => Err(Status::unavailable("reading the snapshot was interrupted")),
                     Some(Err(error)) => Err(Status::data_loss(error.to_string())),
                 };
             }

@@ -56,7 +56,7 @@ impl fmt::Display for ScopeKind {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeError {
     /// Not a kind of scope.
-    #[error("there is no scope `{0}`; use host, domain, prefix or any")]
+    #[error("unknown scope `{0}`; use host, domain, prefix or any")]
     Kind(String),
     /// A pattern does not compile, or compiles to something too big.
     #[error("the {list} pattern `{pattern}` cannot be used: {why}")]

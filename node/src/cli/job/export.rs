@@ -43,7 +43,7 @@ impl ExportCounts {
     }
 
     pub(super) fn text(&self) -> String {
-        let note = if self.has_ended() { "" } else { "; the job has not ended, so there will be more" };
+        let note = if self.has_ended() { "" } else { "; the job has not ended, so more records will follow" };
         let (records, bytes) = (HumanCount(self.records), HumanBytes(self.bytes));
         let mut lines = vec![format!(
             "{records} records, {bytes} in {} files under {}{note}",
@@ -90,7 +90,7 @@ pub(super) async fn gather(
     for file in [PAGES, ITEMS].map(|name| out.join(name)) {
         ensure!(
             replace || !file.exists(),
-            "`{}` exists; name another --out, or --replace it",
+            "`{}` exists; choose another --out, or pass --replace",
             file.display()
         );
     }
@@ -103,9 +103,9 @@ pub(super) async fn gather(
         } else if let Err(why) = receive(client, name, id, &mut files).await? {
             ensure!(
                 partial,
-                "the records of node {id} cannot be had: {why}; wait until it is back, pass --partial to export the \
-                 rest, or, if it is lost for good, remove it (`dolomedes cluster remove {id}`), and its pages are \
-                 fetched again"
+                "the records of node {id} are unavailable: {why}; wait until it is back, or pass --partial \
+                 to export the rest. If it is permanently lost, `dolomedes cluster remove {id}` requeues \
+                 its pages"
             );
             files.roll_back(before)?;
             missing.push((id, why));
@@ -113,7 +113,7 @@ pub(super) async fn gather(
     }
     ensure!(
         missing.is_empty() || !out.join(PAGES).exists(),
-        "the earlier export may be the only copy of a missing node's records; name another --out"
+        "the earlier export may be the only copy of a missing node's records; choose another --out"
     );
     let (records, bytes) = files.complete()?;
     if replace {

@@ -40,7 +40,7 @@ pub(super) async fn on_nodes(
     let nodes = client.status().await?.nodes;
     let asked = nodes.into_iter().map(|node| async move {
         if node.silent_ms > SILENT_MS {
-            return (node.id, Err(format!("not heard of for {} s", node.silent_ms / 1_000)));
+            return (node.id, Err(format!("no heartbeat for {} s", node.silent_ms / 1_000)));
         }
         let reply = client.job_on_node(name, node.id, lines).await;
         (node.id, reply.map_err(|error| error.to_string()))
@@ -91,7 +91,7 @@ fn state(job: &v1::Job) -> &'static str {
 fn line(job: &v1::Job) -> String {
     let counts = job.counts.unwrap_or_default();
     format!(
-        "{} {}: {} pages, {}, {} URLs known, {} wait, {} in work, {} given up, {} hosts{}",
+        "{} {}: {} pages, {}, {} URLs known, {} queued, {} leased, {} failed, {} hosts{}",
         job.name,
         state(job),
         HumanCount(counts.pages),
@@ -108,10 +108,10 @@ fn line(job: &v1::Job) -> String {
 pub(super) fn text(shown: &JobView) -> String {
     let mut text = line(&shown.job);
     if shown.job.budget_reached {
-        text.push_str("; a budget is used up");
+        text.push_str("; budget reached");
     }
     if shown.job.state() == v1::JobState::Failed {
-        text.push_str("; no node can work on it. They go on trying: see to the cause, or cancel the job");
+        text.push_str("; it fails on every node. The nodes keep retrying: fix the cause, or cancel the job");
     }
     for v1::OpenBreaker { host, reason, next_probe_in_ms } in
         shown.job.open_breakers.iter().take(MAX_BREAKERS)
@@ -123,18 +123,18 @@ pub(super) fn text(shown: &JobView) -> String {
         // Writing to a string cannot fail.
         let _ = match reply {
             Ok(reply) if !reply.trouble.is_empty() => {
-                write!(text, "\n  node {node}: trouble: {}", reply.trouble)
+                write!(text, "\n  node {node}: error: {}", reply.trouble)
             }
             Ok(reply) if reply.working => write!(
                 text,
-                "\n  node {node}: {} pages, {} hosts, {} of {} requests under way, weight {}",
+                "\n  node {node}: {} pages, {} hosts, {} of {} requests in flight, weight {}",
                 HumanCount(reply.pages),
                 reply.hosts,
                 reply.in_flight,
                 reply.limit,
                 reply.weight
             ),
-            Ok(_) => write!(text, "\n  node {node}: does nothing for it"),
+            Ok(_) => write!(text, "\n  node {node}: idle"),
             Err(error) => write!(text, "\n  node {node}: {error}"),
         };
         text.extend(reply.iter().map(sinks::text));

@@ -498,7 +498,7 @@ impl Visitor {
         let line = match record.page.to_line_with(&record.optional) {
             Ok(line) => line,
             Err(reason) => {
-                tracing::error!(url = record.page.url, %reason, "a record cannot be written as JSON");
+                tracing::error!(url = record.page.url, %reason, "cannot serialize a record as JSON");
                 let reduced = PageRecord {
                     url: record.page.url.clone(),
                     outcome: "failed".into(),

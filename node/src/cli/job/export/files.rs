@@ -41,7 +41,7 @@ impl Files {
         }
         ensure!(
             !name.is_empty() && Path::new(name).components().all(|part| matches!(part, Component::Normal(_))),
-            "a node names a file `{name}`, which is not below --out"
+            "a node sent the file name `{name}`, which is outside --out"
         );
         let path = self.staged(name);
         let created = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create(&path));
@@ -51,7 +51,7 @@ impl Files {
     }
 
     pub(super) fn append(&mut self, name: &str, data: &[u8]) -> anyhow::Result<()> {
-        *self.lengths.get_mut(name).context("a file was not begun")? += data.len() as u64;
+        *self.lengths.get_mut(name).context("a node sent data without a file name")? += data.len() as u64;
         self.with_file(name, |mut file| file.write_all(data))
     }
 
