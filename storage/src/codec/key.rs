@@ -11,29 +11,34 @@ pub struct KeyBuilder {
 
 impl KeyBuilder {
     /// An empty key.
+    #[inline]
     pub fn new() -> Self {
-        Self { bytes: Vec::with_capacity(48) }
+        Self { bytes: Vec::with_capacity(80) }
     }
 
     /// One byte: a table's tag or a small number.
+    #[inline]
     pub fn u8(mut self, value: u8) -> Self {
         self.bytes.push(value);
         self
     }
 
     /// A 32-bit integer.
+    #[inline]
     pub fn u32(mut self, value: u32) -> Self {
         self.bytes.extend_from_slice(&value.to_be_bytes());
         self
     }
 
     /// A 64-bit integer.
+    #[inline]
     pub fn u64(mut self, value: u64) -> Self {
         self.bytes.extend_from_slice(&value.to_be_bytes());
         self
     }
 
     /// A 128-bit integer.
+    #[inline]
     pub fn u128(mut self, value: u128) -> Self {
         self.bytes.extend_from_slice(&value.to_be_bytes());
         self
@@ -41,9 +46,9 @@ impl KeyBuilder {
 
     /// A byte string of any length, with its terminator.
     pub fn bytes(mut self, value: &[u8]) -> Self {
-        for &byte in value {
-            self.bytes.push(byte);
-            if byte == 0 {
+        for run in value.split_inclusive(|&byte| byte == 0) {
+            self.bytes.extend_from_slice(run);
+            if run.ends_with(&[0]) {
                 self.bytes.push(0xff);
             }
         }
@@ -52,6 +57,7 @@ impl KeyBuilder {
     }
 
     /// The finished key.
+    #[inline]
     pub fn build(self) -> Vec<u8> {
         self.bytes
     }
@@ -74,6 +80,7 @@ pub struct KeyReader<'a> {
 
 impl<'a> KeyReader<'a> {
     /// Reads `bytes` from their start.
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: 0 }
     }
@@ -91,21 +98,25 @@ impl<'a> KeyReader<'a> {
     }
 
     /// One byte.
+    #[inline]
     pub fn u8(&mut self) -> Result<u8, DecodeError> {
         Ok(self.take::<1>()?[0])
     }
 
     /// A 32-bit integer.
+    #[inline]
     pub fn u32(&mut self) -> Result<u32, DecodeError> {
         Ok(u32::from_be_bytes(self.take()?))
     }
 
     /// A 64-bit integer.
+    #[inline]
     pub fn u64(&mut self) -> Result<u64, DecodeError> {
         Ok(u64::from_be_bytes(self.take()?))
     }
 
     /// A 128-bit integer.
+    #[inline]
     pub fn u128(&mut self) -> Result<u128, DecodeError> {
         Ok(u128::from_be_bytes(self.take()?))
     }

@@ -28,7 +28,9 @@ pub struct Encoder {
 impl Encoder {
     /// Starts a value of format `version`.
     pub fn versioned(version: u8) -> Self {
-        Self { bytes: vec![version] }
+        let mut encoder = Self::with_capacity(64);
+        encoder.u8(version);
+        encoder
     }
 
     /// Starts with `capacity` bytes reserved and no version byte.
@@ -37,17 +39,20 @@ impl Encoder {
     }
 
     /// One byte.
+    #[inline]
     pub fn u8(&mut self, value: u8) -> &mut Self {
         self.bytes.push(value);
         self
     }
 
     /// A truth value, as 0 or 1.
+    #[inline]
     pub fn bool(&mut self, value: bool) -> &mut Self {
         self.u8(u8::from(value))
     }
 
     /// An unsigned integer in 1 to 10 bytes (LEB128).
+    #[inline]
     pub fn uint(&mut self, mut value: u64) -> &mut Self {
         while value >= 0x80 {
             self.bytes.push((value as u8) | 0x80);
@@ -58,12 +63,14 @@ impl Encoder {
     }
 
     /// A 128-bit value in 16 bytes, big endian.
+    #[inline]
     pub fn u128(&mut self, value: u128) -> &mut Self {
         self.bytes.extend_from_slice(&value.to_be_bytes());
         self
     }
 
     /// Bytes behind their length.
+    #[inline]
     pub fn bytes(&mut self, value: &[u8]) -> &mut Self {
         self.uint(value.len() as u64);
         self.bytes.extend_from_slice(value);
@@ -94,6 +101,7 @@ impl Encoder {
     }
 
     /// Bytes as they are, without a length.
+    #[inline]
     pub fn raw(&mut self, value: &[u8]) -> &mut Self {
         self.bytes.extend_from_slice(value);
         self
@@ -135,11 +143,13 @@ impl<'a> Decoder<'a> {
     }
 
     /// Bytes not read yet.
+    #[inline]
     pub fn remaining(&self) -> usize {
         self.bytes.len() - self.at
     }
 
     /// `count` bytes as they are.
+    #[inline]
     pub fn raw(&mut self, count: usize) -> Result<&'a [u8], DecodeError> {
         if count > self.remaining() {
             return Err(self.error("the value ends early"));
@@ -150,11 +160,13 @@ impl<'a> Decoder<'a> {
     }
 
     /// One byte.
+    #[inline]
     pub fn u8(&mut self) -> Result<u8, DecodeError> {
         Ok(self.raw(1)?[0])
     }
 
     /// A truth value.
+    #[inline]
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         match self.u8()? {
             0 => Ok(false),
@@ -164,6 +176,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// An unsigned integer.
+    #[inline]
     pub fn uint(&mut self) -> Result<u64, DecodeError> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
@@ -180,11 +193,13 @@ impl<'a> Decoder<'a> {
     }
 
     /// An unsigned integer of at most 32 bits.
+    #[inline]
     pub fn uint32(&mut self) -> Result<u32, DecodeError> {
         u32::try_from(self.uint()?).map_err(|_| self.error("an integer exceeds 32 bits"))
     }
 
     /// A 128-bit value.
+    #[inline]
     pub fn u128(&mut self) -> Result<u128, DecodeError> {
         let mut bytes = [0; 16];
         bytes.copy_from_slice(self.raw(16)?);
@@ -192,6 +207,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Bytes behind their length.
+    #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let count = self.uint()?;
         let count = usize::try_from(count).map_err(|_| self.error("the value ends early"))?;

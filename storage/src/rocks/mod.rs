@@ -3,6 +3,7 @@
 //! Not here: when to sync, compact or checkpoint, and what the rows mean.
 
 mod compact;
+mod host_memory;
 mod options;
 mod write_stats;
 

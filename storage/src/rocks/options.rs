@@ -38,6 +38,21 @@ impl Default for RocksOptions {
     }
 }
 
+impl RocksOptions {
+    /// The defaults for a cluster node. Its block cache may grow to an eighth of the memory of the machine or cgroup.
+    pub fn for_server() -> Self {
+        let defaults = Self::default();
+        let memory = super::host_memory::limit(|path| std::fs::read_to_string(path).ok());
+        let share = memory.and_then(|bytes| usize::try_from(bytes / 8).ok()).unwrap_or(0);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Self {
+            cache_bytes: share.max(defaults.cache_bytes),
+            background_jobs: i32::try_from(cores / 2).unwrap_or(i32::MAX).clamp(2, 8),
+            ..defaults
+        }
+    }
+}
+
 /// RocksDB's share of the limit on open files. It does not go below 20 itself; the upper bound is for memory.
 fn open_files(limit: Option<u64>) -> i32 {
     limit.and_then(|limit| i32::try_from(limit / 8).ok()).unwrap_or(i32::MAX).clamp(20, 4096)
@@ -131,7 +146,9 @@ pub(super) fn family(family: Family, bounds: &RocksOptions, cache: Option<&Cache
             options.set_target_file_size_base(32 << 20);
             options.set_max_bytes_for_level_base(128 << 20);
             // A queue is consumed at its front: without this, scans wade through the tombstones of what was taken.
-            options.add_compact_on_deletion_collector_factory(4096, 2048, 0.5);
+            // Only the ratio over a whole file counts. Nearly every flush contains some run of tombstones, so a sliding
+            // window would rewrite the next level after each one.
+            options.add_compact_on_deletion_collector_factory(0, 0, 0.5);
             blocks.set_block_size(8 << 10);
             filters(&mut blocks);
         }
@@ -151,11 +168,11 @@ pub(super) fn family(family: Family, bounds: &RocksOptions, cache: Option<&Cache
     options
 }
 
-/// Whole-key filters in partitions, so that only the parts in use take room in the cache. Files of level 0 live
-/// briefly and get Bloom filters, which are quick to build; the others get Ribbon filters, a third smaller.
+/// Partitioned whole-key filters, so that only the parts in use occupy the cache. Ribbon filters would be a third smaller,
+/// but building them takes a sixth of the CPU time of a compaction.
 fn filters(blocks: &mut BlockBasedOptions) {
     blocks.set_whole_key_filtering(true);
-    blocks.set_hybrid_ribbon_filter(10.0, 1);
+    blocks.set_bloom_filter(10.0, false);
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     blocks.set_partition_filters(true);
     blocks.set_metadata_block_size(4 << 10);
