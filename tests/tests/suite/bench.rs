@@ -13,6 +13,12 @@ use crate::cluster::{client, runtime};
 async fn is_there(client: &Client, bench: &str, process: u32) -> bool {
     match bench {
         "queue" => client.describe_queue(&format!("bench-{process}-0")).await.is_ok(),
+        "frontier" => client
+            .list_queues()
+            .await
+            .unwrap()
+            .iter()
+            .any(|queue| queue.name.starts_with(&format!("bench-{process}-"))),
         "lock" => client.describe_lock(&format!("bench-{process}-0")).await.unwrap().fence != 0,
         _ => {
             let all =
@@ -29,6 +35,7 @@ fn benches_measure_and_leave_nothing() {
     let client = runtime.block_on(async { client(&cluster) });
     for bench in [
         ["queue", "--producers=4", "--consumers=2", "--queues=2"].as_slice(),
+        &["frontier", "--clients=2", "--hosts=50", "--seeds=300", "--links=2", "--duplicates=3"],
         &["lock", "--clients=4", "--locks=2"],
         &["watch", "--writers=3", "--watchers=2"],
     ] {
@@ -47,6 +54,10 @@ fn benches_measure_and_leave_nothing() {
         );
         match bench[0] {
             "queue" => assert_eq!(number("completed"), number("messages"), "{result}"),
+            "frontier" => {
+                assert_eq!(number("urls"), 300.0 + 2.0 * number("pages"), "{result}");
+                assert_eq!(number("duplicates"), 3.0 * number("pages"), "{result}");
+            }
             "watch" => assert_eq!(number("deliveries"), 2.0 * number("changes"), "{result}"),
             _ => assert_eq!(number("locks"), 2.0, "{result}"),
         }
@@ -59,7 +70,7 @@ fn a_bench_that_is_stopped_removes_what_it_made() {
     let cluster = Cluster::start(1);
     let runtime = runtime();
     let client = runtime.block_on(async { client(&cluster) });
-    for bench in ["queue", "lock", "watch"] {
+    for bench in ["queue", "frontier", "lock", "watch"] {
         let process = Process::start(cluster.prepared(&["bench", bench, "--seconds=600"]));
         let id = process.id();
         eventually("the bench has begun", TIMEOUT, || {

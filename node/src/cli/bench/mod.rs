@@ -1,6 +1,7 @@
 //! `dolomedes bench`: how fast a cluster is, measured from outside through its public API, as `redis-benchmark` and
 //! `etcdctl check perf` do for theirs. What each bench does is in its own file; here is what they share.
 
+mod frontier;
 mod lock;
 mod queue;
 mod sink;
@@ -38,6 +39,8 @@ pub(super) struct BenchArgs {
 enum BenchCommand {
     /// Benchmark publishing and, with --consumers, consuming
     Queue(queue::QueueBench),
+    /// Benchmark the frontier of one crawl job: claim, put links and complete, without fetching
+    Frontier(frontier::FrontierBench),
     /// Benchmark acquiring and releasing locks
     Lock(lock::LockBench),
     /// Benchmark registry writes and watch delivery
@@ -56,6 +59,7 @@ pub(super) fn run(args: BenchArgs) -> anyhow::Result<Exit> {
     let ending = runtime.block_on(async {
         match args.command {
             BenchCommand::Queue(bench) => queue::run(bench).await,
+            BenchCommand::Frontier(bench) => frontier::run(bench).await,
             BenchCommand::Lock(bench) => lock::run(bench).await,
             BenchCommand::Sink(bench) => sink::run(bench).await,
             BenchCommand::Watch(bench) => watch::run(bench).await,

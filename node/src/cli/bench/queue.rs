@@ -71,11 +71,7 @@ pub(super) async fn run(mut bench: QueueBench) -> anyhow::Result<Exit> {
     let names: Vec<String> = (0..bench.queues).map(|n| format!("bench-{run}-{n}")).collect();
     let cleanup = async {
         for name in &names {
-            match client.drop_queue(name).await {
-                // It had not been created yet.
-                Err(ClientError::Refused(status)) if status.code() == Code::NotFound => {}
-                dropped => dropped.context("cannot drop the queue")?,
-            }
+            drop_queue(&client, name).await?;
         }
         Ok(())
     };
@@ -167,7 +163,8 @@ async fn produce(
             flights.push(async move {
                 let since = Instant::now();
                 let status = if bench.no_batching {
-                    let statuses = client.put(queue, vec![message]).await.map_err(|error| error.to_string());
+                    let statuses =
+                        Box::pin(client.put(queue, vec![message])).await.map_err(|error| error.to_string());
                     statuses.map(|statuses| statuses.first().copied().unwrap_or_default())
                 } else {
                     producer.put(message).await
@@ -207,24 +204,7 @@ async fn consume(client: &Client, queue: &str, number: u64, stop: &AtomicBool) -
             }
             claimed => claimed.context("cannot lease messages")?,
         };
-        let completions: Vec<v1::Completion> = claimed
-            .grants
-            .into_iter()
-            .map(|grant| v1::Completion {
-                lease: grant.lease,
-                results: grant
-                    .messages
-                    .into_iter()
-                    .map(|message| v1::Result {
-                        id: message.id,
-                        attempt: message.attempt,
-                        outcome: Some(v1::result::Outcome::Done(v1::Done {})),
-                    })
-                    .collect(),
-                release: true,
-                hold_ms: None,
-            })
-            .collect();
+        let completions = complete_all(claimed.grants);
         if completions.is_empty() {
             continue;
         }
@@ -235,6 +215,30 @@ async fn consume(client: &Client, queue: &str, number: u64, stop: &AtomicBool) -
         }
     }
     Ok(samples)
+}
+
+/// Completions that mark all granted messages as done and release their keys.
+pub(super) fn complete_all(grants: Vec<v1::Grant>) -> Vec<v1::Completion> {
+    let done = |message: v1::Message| v1::Result {
+        id: message.id,
+        attempt: message.attempt,
+        outcome: Some(v1::result::Outcome::Done(v1::Done {})),
+    };
+    let complete = |grant: v1::Grant| v1::Completion {
+        lease: grant.lease,
+        results: grant.messages.into_iter().map(done).collect(),
+        release: true,
+        hold_ms: None,
+    };
+    grants.into_iter().map(complete).collect()
+}
+
+/// Drops a queue, which may not have been created yet.
+pub(super) async fn drop_queue(client: &Client, name: &str) -> anyhow::Result<()> {
+    match client.drop_queue(name).await {
+        Err(ClientError::Refused(status)) if status.code() == Code::NotFound => Ok(()),
+        dropped => dropped.context("cannot drop the queue"),
+    }
 }
 
 /// Waits until all messages are consumed.
