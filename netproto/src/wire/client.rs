@@ -21,7 +21,7 @@ use super::{
     operations::{Operation, Operations},
     v1::{self, queues_client::QueuesClient},
 };
-use crate::peer::SecurityError;
+use crate::{backoff::Backoff, peer::SecurityError};
 
 /// First pause after all members have failed; doubled up to the longest.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -205,8 +205,9 @@ impl Client {
         let Shared { members, options, .. } = &*self.shared;
         let begun = Instant::now();
         let end = begun + options.deadline;
+        let mut backoff = Backoff::new(ELECTION_PAUSE * 2, MAX_PAUSE);
         let mut pause = PAUSE;
-        let mut last = "nobody was asked".to_owned();
+        let mut last = String::new();
         // A member's own reason, such as a lost quorum, says more than a failed connection to another member.
         let mut explained: Option<(usize, String)> = None;
         let all = members.all();
@@ -231,7 +232,8 @@ impl Client {
                 if electing && failed && all.len() > 1 && far.load(Ordering::Relaxed) {
                     continue;
                 }
-                match timeout_at(end, call(connection.clone())).await {
+                // Boxed: the future has kilobytes, which every enclosing future would copy.
+                match timeout_at(end, Box::pin(call(connection.clone()))).await {
                     Ok(Ok(answer)) => {
                         far.store(false, Ordering::Relaxed);
                         asked.answered = true;
@@ -269,7 +271,7 @@ impl Client {
                 return Err(self.no_answer(explained.map_or(last, |(_, reason)| reason)));
             }
             sleep(pause).await;
-            pause = (pause * 2).min(if electing { ELECTION_PAUSE } else { MAX_PAUSE });
+            pause = if electing { ELECTION_PAUSE } else { backoff.next_delay() };
         }
     }
 
@@ -397,6 +399,12 @@ of_queue! {
     RedriveRequest: queue,
     ReplayRequest: queue,
     PurgeRequest: queue,
+}
+
+impl QueueScoped for v1::ListQueuesPageRequest {
+    fn queue(&self) -> &str {
+        ""
+    }
 }
 
 impl QueueScoped for v1::ListQueuesRequest {

@@ -85,6 +85,10 @@ async fn pack(
         let mut bytes = size(&taken.0);
         let (mut messages, mut answers) = (vec![taken.0], vec![taken.1]);
         let end = tokio::time::Instant::now() + options.linger;
+        // Wait for a free slot first, so that messages that arrive meanwhile join this request.
+        if flights.len() >= options.in_flight.max(1) {
+            let _ = flights.join_next().await;
+        }
         while messages.len() < options.messages {
             let next = match receiver.try_recv() {
                 Ok(next) => next,
@@ -100,9 +104,6 @@ async fn pack(
             bytes += size(&next.0);
             messages.push(next.0);
             answers.push(next.1);
-        }
-        if flights.len() >= options.in_flight.max(1) {
-            let _ = flights.join_next().await;
         }
         let (client, queue) = (client.clone(), queue.clone());
         flights.spawn(async move {

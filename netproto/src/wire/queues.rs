@@ -147,6 +147,27 @@ impl Client {
 
     /// All queues with their rules and numbers.
     pub async fn list_queues(&self) -> Result<Vec<QueueDescription>, ClientError> {
+        let (mut queues, mut cursor) = (Vec::new(), 0);
+        loop {
+            let request = v1::ListQueuesPageRequest { cursor };
+            let page = self
+                .queues(request, |mut client, request| async move { client.list_queues_page(request).await });
+            let page = match page.await {
+                Err(ClientError::Refused(status)) if status.code() == Code::Unimplemented => {
+                    return self.list_queues_unpaged().await;
+                }
+                page => page?,
+            };
+            queues.extend(page.queues);
+            if page.next == 0 {
+                return Ok(queues);
+            }
+            cursor = page.next;
+        }
+    }
+
+    /// For members that run the first release.
+    async fn list_queues_unpaged(&self) -> Result<Vec<QueueDescription>, ClientError> {
         let request = ListQueuesRequest { group: 0 };
         let reply = self
             .queues(request, |mut client, request| async move { client.list_queues(request).await })

@@ -2,6 +2,7 @@
 
 mod consumers;
 mod leases;
+mod listing;
 mod names;
 mod put;
 mod rows;
@@ -21,7 +22,7 @@ use self::{
     names::{own_queue, queue_id},
     rows::MAX_ROWS,
 };
-use super::{Api, MESSAGE_BYTES, read, submit, unexpected};
+use super::{Api, MESSAGE_BYTES, page::PAGE_BYTES, submit, unexpected};
 
 pub(super) struct QueueService(pub(super) Api);
 
@@ -32,10 +33,10 @@ fn client(channel: tonic::transport::Channel) -> QueuesClient<tonic::transport::
         .max_encoding_message_size(MESSAGE_BYTES)
 }
 
-/// Passes a call on as it is.
-macro_rules! there {
+/// Forwards a call unchanged. The future is boxed, so that calls served locally do not carry its size.
+macro_rules! forward {
     ($method:ident) => {
-        |channel, request| async move { client(channel).$method(request).await }
+        |channel, request| Box::pin(async move { client(channel).$method(request).await })
     };
 }
 
@@ -46,7 +47,7 @@ impl Queues for QueueService {
         request: Request<v1::CreateQueueRequest>,
     ) -> Result<Response<v1::CreateQueueReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().name);
-        self.0.serve(group, request, rules::create_queue, there!(create_queue)).await
+        self.0.serve(group, request, rules::create_queue, forward!(create_queue)).await
     }
 
     async fn configure_queue(
@@ -54,7 +55,7 @@ impl Queues for QueueService {
         request: Request<v1::ConfigureQueueRequest>,
     ) -> Result<Response<v1::ConfigureQueueReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
-        self.0.serve(group, request, rules::configure_queue, there!(configure_queue)).await
+        self.0.serve(group, request, rules::configure_queue, forward!(configure_queue)).await
     }
 
     async fn describe_queue(
@@ -62,34 +63,26 @@ impl Queues for QueueService {
         request: Request<v1::DescribeQueueRequest>,
     ) -> Result<Response<v1::QueueDescription>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
-        self.0.serve(group, request, rules::describe_queue, there!(describe_queue)).await
+        self.0.serve(group, request, rules::describe_queue, forward!(describe_queue)).await
     }
 
     async fn list_queues(
         &self,
         request: Request<v1::ListQueuesRequest>,
     ) -> Result<Response<v1::ListQueuesReply>, Status> {
-        // Every group keeps its own queues, so each is asked, wherever it is led.
-        let (metadata, _, v1::ListQueuesRequest { group: only }) = request.into_parts();
-        let mut queues = Vec::new();
-        for group in self.0.node.queue_groups().filter(|group| only == 0 || only == *group) {
-            let here = |group: Group, _: v1::ListQueuesRequest| async move {
-                let found = read(&group, |state| {
-                    let mut found = Vec::new();
-                    for info in state.queues()? {
-                        let spec = state.spec(info.id)?;
-                        found.push(rules::describe(info, spec.as_ref()));
-                    }
-                    Ok(found)
-                })
-                .await?;
-                Ok(v1::ListQueuesReply { queues: found })
-            };
-            let mut one = Request::new(v1::ListQueuesRequest { group });
-            *one.metadata_mut() = metadata.clone();
-            queues.extend(self.0.serve(group, one, here, there!(list_queues)).await?.into_inner().queues);
-        }
+        let only = request.get_ref().group;
+        let groups = self.0.node.queue_groups().filter(|group| only == 0 || only == *group).collect();
+        let queues = listing::list(&self.0, request.metadata(), groups, usize::MAX).await?.queues;
         Ok(Response::new(v1::ListQueuesReply { queues }))
+    }
+
+    async fn list_queues_page(
+        &self,
+        request: Request<v1::ListQueuesPageRequest>,
+    ) -> Result<Response<v1::ListQueuesPageReply>, Status> {
+        let cursor = request.get_ref().cursor;
+        let groups = self.0.node.queue_groups().filter(|group| u64::from(*group) >= cursor).collect();
+        listing::list(&self.0, request.metadata(), groups, PAGE_BYTES).await.map(Response::new)
     }
 
     async fn set_queue_state(
@@ -115,7 +108,7 @@ impl Queues for QueueService {
             wakes.wake(group.number(), queue);
             Ok(v1::SetQueueStateReply {})
         };
-        self.0.serve(group, request, here, there!(set_queue_state)).await
+        self.0.serve(group, request, here, forward!(set_queue_state)).await
     }
 
     async fn drop_queue(
@@ -128,7 +121,7 @@ impl Queues for QueueService {
             submit(&group, Command::DropQueue { queue }, request.operation).await?;
             Ok(v1::DropQueueReply {})
         };
-        self.0.serve(group, request, here, there!(drop_queue)).await
+        self.0.serve(group, request, here, forward!(drop_queue)).await
     }
 
     async fn put(&self, request: Request<v1::PutRequest>) -> Result<Response<v1::PutReply>, Status> {
@@ -137,26 +130,25 @@ impl Queues for QueueService {
         let context = crate::telemetry::MessageContext::current(&self.0.node);
         let here =
             |group: Group, request| async move { put::put(&group, context.attach(request), &wakes).await };
-        self.0.serve(group, request, here, there!(put)).await
+        self.0.serve(group, request, here, forward!(put)).await
     }
 
     async fn attach(&self, request: Request<v1::AttachRequest>) -> Result<Response<v1::AttachReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
         let here = |group: Group, request| async move { consumers::attach(&group, request).await };
-        self.0.serve(group, request, here, there!(attach)).await
+        self.0.serve(group, request, here, forward!(attach)).await
     }
 
     async fn claim(&self, request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
-        let wakes = self.0.wakes.clone();
-        let here = |group: Group, request| async move { leases::claim(&group, request, &wakes).await };
-        self.0.serve(group, request, here, there!(claim)).await
+        let here = |group: Group, request| async move { leases::claim(&self.0, &group, request).await };
+        self.0.serve(group, request, here, forward!(claim)).await
     }
 
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
         let here = |group: Group, request| async move { leases::renew(&group, request).await };
-        self.0.serve(group, request, here, there!(renew)).await
+        self.0.serve(group, request, here, forward!(renew)).await
     }
 
     async fn complete(
@@ -166,12 +158,12 @@ impl Queues for QueueService {
         let group = self.0.node.group_of(&request.get_ref().queue);
         let wakes = self.0.wakes.clone();
         let here = |group: Group, request| async move { leases::complete(&group, request, &wakes).await };
-        self.0.serve(group, request, here, there!(complete)).await
+        self.0.serve(group, request, here, forward!(complete)).await
     }
 
     async fn dead(&self, request: Request<v1::DeadRequest>) -> Result<Response<v1::DeadReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
-        self.0.serve(group, request, rows::dead, there!(dead)).await
+        self.0.serve(group, request, rows::dead, forward!(dead)).await
     }
 
     async fn redrive(
@@ -189,7 +181,7 @@ impl Queues for QueueService {
             wakes.wake(group.number(), queue);
             Ok(v1::RedriveReply { redriven })
         };
-        self.0.serve(group, request, here, there!(redrive)).await
+        self.0.serve(group, request, here, forward!(redrive)).await
     }
 
     async fn pending(
@@ -197,19 +189,19 @@ impl Queues for QueueService {
         request: Request<v1::PendingRequest>,
     ) -> Result<Response<v1::PendingReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
-        self.0.serve(group, request, rows::pending, there!(pending)).await
+        self.0.serve(group, request, rows::pending, forward!(pending)).await
     }
 
     async fn replay(&self, request: Request<v1::ReplayRequest>) -> Result<Response<v1::ReplayReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
         let wakes = self.0.wakes.clone();
         let here = |group: Group, request| async move { rows::replay(&group, request, &wakes).await };
-        self.0.serve(group, request, here, there!(replay)).await
+        self.0.serve(group, request, here, forward!(replay)).await
     }
 
     async fn purge(&self, request: Request<v1::PurgeRequest>) -> Result<Response<v1::PurgeReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
-        self.0.serve(group, request, rows::purge, there!(purge)).await
+        self.0.serve(group, request, rows::purge, forward!(purge)).await
     }
 
     type PutStreamStream = stream::Replies<v1::PutReply>;

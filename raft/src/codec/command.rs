@@ -50,6 +50,7 @@ mod tag {
     pub(super) const SET_VOTERS: u8 = 30;
     pub(super) const RECALL: u8 = 31;
     pub(super) const FORGET_KEYS: u8 = 42;
+    pub(super) const CLAIM_BOUNDED: u8 = 43;
     pub(super) const DELIVERED: u8 = 32;
 }
 
@@ -70,6 +71,11 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
         }
         Command::DropQueue { queue } => {
             to.u8(tag::DROP_QUEUE).uint(*queue);
+        }
+        Command::ClaimBounded { queue, consumer, keys, per_key, ttl_ms, bytes } => {
+            to.u8(tag::CLAIM_BOUNDED).uint(*queue);
+            encode_consumer(to, consumer);
+            to.uint((*keys).into()).uint((*per_key).into()).uint(*ttl_ms).uint((*bytes).into());
         }
         Command::ForgetKeys { queue, keys } => {
             to.u8(tag::FORGET_KEYS).uint(*queue).list(keys, |to, key| _ = to.bytes(key));
@@ -228,6 +234,14 @@ fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
             Command::ForgetKeys { queue: from.decoder.uint()?, keys: from.list(Source::bytes)? }
         }
         tag::PUT => Command::Put { queue: from.decoder.uint()?, messages: from.list(decode_message)? },
+        tag::CLAIM_BOUNDED => Command::ClaimBounded {
+            queue: from.decoder.uint()?,
+            consumer: decode_consumer(&mut from.decoder)?,
+            keys: from.decoder.uint32()?,
+            per_key: from.decoder.uint32()?,
+            ttl_ms: from.decoder.uint()?,
+            bytes: from.decoder.uint32()?,
+        },
         tag::CLAIM => Command::Claim {
             queue: from.decoder.uint()?,
             consumer: decode_consumer(&mut from.decoder)?,

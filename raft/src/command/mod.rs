@@ -381,6 +381,21 @@ pub enum Command {
         /// The candidates.
         keys: Vec<Bytes>,
     },
+    /// A [`Command::Claim`] of new leases with a limit on the size of the reply. Needs cluster version 2. → [`Reply::Claimed`]
+    ClaimBounded {
+        /// The queue.
+        queue: QueueId,
+        /// The consumer.
+        consumer: Consumer,
+        /// Maximum number of keys.
+        keys: u32,
+        /// Maximum number of messages per key.
+        per_key: u32,
+        /// Lease TTL in milliseconds.
+        ttl_ms: u64,
+        /// The claim ends with the message at which the granted keys and stored messages reach this size.
+        bytes: u32,
+    },
     /// Which nodes shall vote in a group: the controller's plan. → [`Reply::Done`]
     SetVoters {
         /// 0 to the number of groups.

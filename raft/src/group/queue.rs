@@ -10,7 +10,7 @@ use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 use futures_util::{StreamExt, stream::FuturesOrdered};
 use openraft::{errors::ClientWriteError, impls::ProgressResponder, raft::ClientWriteResult};
 use tokio::{
-    sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
+    sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
     time::{Instant, sleep, sleep_until},
 };
 
@@ -38,8 +38,10 @@ const ENTRY_COMMANDS: usize = 1024;
 const WORTHWHILE_BYTES: usize = 64 << 10;
 /// … or once its first command has waited so long.
 const LINGER: Duration = Duration::from_millis(1);
+/// The linger of a batch that holds only puts. An entry costs every replica far more than a small put does.
+const PUT_LINGER: Duration = Duration::from_millis(8);
 /// How long what was on its way when a leadership ended may still take to be answered.
-const LAST_ANSWERS: Duration = Duration::from_millis(500);
+const STEP_DOWN_GRACE: Duration = Duration::from_millis(500);
 
 /// Why a command has no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -83,6 +85,8 @@ pub(super) struct Queue {
     gate: Mutex<()>,
     room: Arc<Semaphore>,
     sender: mpsc::Sender<Queued>,
+    /// Wakes a proposer that is lingering. Small puts do not, which saves a thread switch for each.
+    wake: Arc<Notify>,
     barrier: BarrierState,
 }
 
@@ -91,6 +95,7 @@ impl Queue {
     /// applied or not.
     pub(super) async fn submit(&self, command: Command) -> Answer {
         let bytes = weight(&command)?;
+        let wakes = !is_small_put(&command, bytes);
         let receiver = {
             let _turn = self.gate.lock().await;
             let room = self.room.clone().acquire_many_owned(bytes as u32).await;
@@ -100,6 +105,9 @@ impl Queue {
             self.sender.send(queued).await.map_err(|_| SubmitError::Closed)?;
             receiver
         };
+        if wakes {
+            self.wake.notify_one();
+        }
         receiver.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
@@ -109,6 +117,7 @@ impl Queue {
         command: Command,
     ) -> Result<impl Future<Output = Answer> + use<>, SubmitError> {
         let bytes = weight(&command)?;
+        let wakes = !is_small_put(&command, bytes);
         let receiver = {
             let _turn = self.gate.try_lock().map_err(|_| SubmitError::Overloaded)?;
             let room = self.room.clone().try_acquire_many_owned(bytes as u32);
@@ -120,6 +129,9 @@ impl Queue {
             })?;
             receiver
         };
+        if wakes {
+            self.wake.notify_one();
+        }
         Ok(async { receiver.await.unwrap_or(Err(SubmitError::Unknown)) })
     }
 
@@ -137,12 +149,13 @@ impl Queue {
 /// The queue's other end, for [`Proposer::run`].
 pub(super) struct Proposer {
     receiver: mpsc::Receiver<Queued>,
+    wake: Arc<Notify>,
     raft: Consensus,
     clock: Clock,
     status: watch::Receiver<GroupStatus>,
     in_flight: usize,
     barrier: BarrierState,
-    initiative: LeadershipSwitch,
+    leadership: LeadershipSwitch,
 }
 
 /// A queue, and the proposer that empties it into `raft` with at most `in_flight` entries on their way.
@@ -150,29 +163,36 @@ pub(super) fn queue(
     raft: Consensus,
     clock: Clock,
     status: watch::Receiver<GroupStatus>,
-    (in_flight, initiative): (usize, LeadershipSwitch),
+    (in_flight, leadership): (usize, LeadershipSwitch),
 ) -> (Queue, Proposer) {
     let (sender, receiver) = mpsc::channel(QUEUED_COMMANDS);
     let room = Arc::new(Semaphore::new(QUEUED_BYTES));
-    let barrier = BarrierState::default();
+    let (barrier, wake) = (BarrierState::default(), Arc::new(Notify::new()));
     (
-        Queue { gate: Mutex::new(()), room, sender, barrier: barrier.clone() },
-        Proposer { receiver, raft, clock, status, in_flight: in_flight.max(1), barrier, initiative },
+        Queue { gate: Mutex::new(()), room, sender, wake: wake.clone(), barrier: barrier.clone() },
+        Proposer { receiver, wake, raft, clock, status, in_flight: in_flight.max(1), barrier, leadership },
     )
 }
 
-/// An entry that is being gathered.
+/// An entry that is being batched.
 struct EntryBatch {
     commands: Vec<Command>,
     replies: Vec<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>,
     bytes: usize,
     since: Instant,
-    urgent: bool,
+    /// How long after `since` the batch is proposed even though other entries are in flight.
+    linger: Duration,
 }
 
 impl EntryBatch {
     fn new() -> Self {
-        Self { commands: Vec::new(), replies: Vec::new(), bytes: 0, since: Instant::now(), urgent: false }
+        Self {
+            commands: Vec::new(),
+            replies: Vec::new(),
+            bytes: 0,
+            since: Instant::now(),
+            linger: PUT_LINGER,
+        }
     }
 
     fn push(&mut self, queued: Queued) {
@@ -180,11 +200,11 @@ impl EntryBatch {
             self.since = Instant::now();
         }
         self.bytes += queued.bytes;
-        let command = match &queued.command {
-            Command::Once { command, .. } => command,
-            command => command,
-        };
-        self.urgent |= matches!(command, Command::Release { .. });
+        self.linger = self.linger.min(match inner(&queued.command) {
+            Command::Release { .. } => Duration::ZERO,
+            Command::Put { .. } => PUT_LINGER,
+            _ => LINGER,
+        });
         self.commands.push(queued.command);
         self.replies.push((queued.reply, queued._room));
     }
@@ -213,13 +233,12 @@ impl Proposer {
             let worthwhile = flights.is_empty()
                 || batch.bytes >= WORTHWHILE_BYTES
                 || batch.is_full()
-                || batch.urgent
-                || batch.since.elapsed() >= LINGER;
+                || batch.since.elapsed() >= batch.linger;
             let mut held = false;
             if waiting && worthwhile && flights.len() < self.in_flight {
                 if let Ok(passing) = self.barrier.clone().try_read_owned() {
-                    let gathered = std::mem::replace(&mut batch, EntryBatch::new());
-                    let flight = self.propose(gathered).await;
+                    let batched = std::mem::replace(&mut batch, EntryBatch::new());
+                    let flight = self.propose(batched).await;
                     flights.push_back(async move {
                         flight.await;
                         drop(passing);
@@ -238,28 +257,29 @@ impl Proposer {
                     self.receiver.close();
                 }
                 Some(()) = flights.next(), if !flights.is_empty() => {}
-                queued = self.receiver.recv(), if open && !batch.is_full() => match queued {
+                () = self.wake.notified(), if waiting && !batch.is_full() => {}
+                queued = self.receiver.recv(), if open && !waiting => match queued {
                     Some(queued) => batch.push(queued),
                     None => open = false,
                 },
                 _ = self.barrier.read(), if held => {}
-                () = sleep_until(batch.since + LINGER), if waiting && !held && flights.len() < self.in_flight => {}
+                () = sleep_until(batch.since + batch.linger), if waiting && !held && flights.len() < self.in_flight => {}
             }
         }
     }
 
     /// Proposes an entry; the future that is returned is done when its replies are distributed.
-    async fn propose(&self, gathered: EntryBatch) -> impl Future<Output = ()> + use<> {
-        let entry = Entry { stamp: (self.clock)(), commands: gathered.commands };
+    async fn propose(&self, batched: EntryBatch) -> impl Future<Output = ()> + use<> {
+        let entry = Entry { stamp: (self.clock)(), commands: batched.commands };
         let proposal = Proposal(codec::encode_entry(&entry).into());
         let (responder, receiver) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();
-        let taken = match self.initiative.is_allowed() {
+        let taken = match self.leadership.is_allowed() {
             true => {
                 self.raft.client_write_ff(proposal, Some(responder)).await.map_err(|_| SubmitError::Closed)
             }
             false => Err(SubmitError::NotLeader { leader: None }),
         };
-        let replies = gathered.replies;
+        let replies = batched.replies;
         let mut status = self.status.clone();
         async move {
             if let Err(why) = taken {
@@ -272,7 +292,7 @@ impl Proposer {
                 if !led || status.wait_for(|status| !status.leads || !status.heard).await.is_err() {
                     std::future::pending::<()>().await;
                 }
-                sleep(LAST_ANSWERS).await;
+                sleep(STEP_DOWN_GRACE).await;
             };
             let answer = tokio::select! {
                 biased;
@@ -293,6 +313,18 @@ impl Proposer {
             }
         }
     }
+}
+
+/// The command inside an idempotent request, or `command` itself.
+fn inner(command: &Command) -> &Command {
+    match command {
+        Command::Once { command, .. } => command,
+        command => command,
+    }
+}
+
+fn is_small_put(command: &Command, bytes: usize) -> bool {
+    bytes < WORTHWHILE_BYTES && matches!(inner(command), Command::Put { .. })
 }
 
 fn refuse(replies: Vec<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>, why: SubmitError) {
@@ -365,6 +397,7 @@ fn command_weight(command: &Command) -> usize {
         | Command::DropQueue { .. }
         | Command::Attach { .. }
         | Command::Tick
+        | Command::ClaimBounded { .. }
         | Command::Recall { .. }
         | Command::Delivered { .. }
         | Command::OpenSession { .. }

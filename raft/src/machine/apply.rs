@@ -56,7 +56,10 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Command::ForgetKeys { queue, keys } => self.forget_keys(*queue, keys),
             Command::Put { queue, messages } => self.put(*queue, messages),
             Command::Claim { queue, consumer, keys, per_key, more, ttl_ms } => {
-                self.claim(*queue, *consumer, (*keys, *per_key), more, *ttl_ms)
+                self.claim(*queue, *consumer, (*keys, *per_key), more, *ttl_ms, None)
+            }
+            Command::ClaimBounded { queue, consumer, keys, per_key, ttl_ms, bytes } => {
+                self.claim(*queue, *consumer, (*keys, *per_key), &[], *ttl_ms, Some(*bytes as usize))
             }
             Command::Renew { queue, consumer, leases, ttl_ms } => {
                 self.renew(*queue, *consumer, leases, *ttl_ms)

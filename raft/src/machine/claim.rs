@@ -28,6 +28,8 @@ struct Claim {
     /// Messages that it may still be granted, and bytes of them.
     left: u64,
     bytes: usize,
+    /// Whether keys count towards `bytes`.
+    counts_keys: bool,
 }
 
 /// What is wrong with a lease's term.
@@ -59,6 +61,7 @@ impl ApplyContext<'_, '_> {
         (keys, per_key): (u32, u32),
         more: &[LeaseRefill],
         ttl_ms: u64,
+        max_bytes: Option<usize>,
     ) -> Result<Reply> {
         if let Some(refused) = bad_ttl(ttl_ms).or_else(|| too_many_leases(more.len())) {
             return Ok(refused);
@@ -74,7 +77,8 @@ impl ApplyContext<'_, '_> {
             consumer,
             expires_at: self.now.saturating_add(ttl_ms),
             left: limits::CLAIM_MESSAGES,
-            bytes: limits::PAYLOAD_BYTES_AT_ONCE,
+            bytes: max_bytes.unwrap_or(usize::MAX).min(limits::PAYLOAD_BYTES_AT_ONCE),
+            counts_keys: max_bytes.is_some(),
         };
         let mut steps = limits::CATCH_UP_STEPS;
         self.promote(id, &mut steps)?;
@@ -181,6 +185,9 @@ impl ApplyContext<'_, '_> {
         place.begin_lease(claim.consumer, index, claim.expires_at)?;
         let messages = place.grant(per_key.min(claim.left).min(place.room()), &mut claim.bytes)?;
         claim.left -= messages.len() as u64;
+        if claim.counts_keys {
+            claim.bytes = claim.bytes.saturating_sub(name.len());
+        }
         let (fence, delay_ms) = (place.key.last_fence, place.key.delay_ms);
         let (ready_left, noted) = (place.ready_left(), place.key.noted);
         let note = if noted {

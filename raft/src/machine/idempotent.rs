@@ -7,7 +7,7 @@ use dolomedes_storage::{Error, Result, engine::Family};
 use super::{
     apply::ApplyContext,
     limits,
-    records::{Client, Record, take},
+    records::{Client, take},
     tables::parts,
 };
 use crate::{
@@ -39,7 +39,7 @@ impl ApplyContext<'_, '_> {
         }
         facts.clients.added(at);
         self.store.rows.put(Family::State, self.tables.client_end(at, id), Vec::new());
-        self.store_client(id, Client { used_at: now, ..Client::default() });
+        self.store_client(id, Client { used_at: now, ..Client::default() })?;
         Ok(Reply::Done)
     }
 
@@ -47,6 +47,7 @@ impl ApplyContext<'_, '_> {
         let fit = !matches!(
             command,
             Command::Claim { .. }
+                | Command::ClaimBounded { .. }
                 | Command::Attach { .. }
                 | Command::KeepAlive { .. }
                 | Command::Tick
@@ -71,7 +72,7 @@ impl ApplyContext<'_, '_> {
         let remembered =
             if sequence > client.high { None } else { self.store.rows.get(Family::State, &row)? };
         if let Some(reply) = remembered {
-            self.store_client(id, client);
+            self.store_client(id, client)?;
             return Ok(decode_reply(reply.into())?);
         }
         let reply = self.run(command)?;
@@ -80,7 +81,7 @@ impl ApplyContext<'_, '_> {
         client.high = client.high.max(sequence);
         self.store.rows.put(Family::State, row, bytes);
         self.forget_replies(id, &mut client)?;
-        self.store_client(id, client);
+        self.store_client(id, client)?;
         Ok(reply)
     }
 
@@ -148,7 +149,7 @@ impl ApplyContext<'_, '_> {
                 self.store.rows.put(Family::State, self.tables.client_end(at, id), Vec::new());
             } else {
                 self.store.rows.delete_range(Family::State, self.tables.all_remembered(id));
-                self.store.rows.delete(Family::State, self.tables.client(id));
+                self.store.clients.delete(&mut self.store.rows, &id);
             }
         }
         let clients = &mut self.facts()?.clients;
@@ -156,12 +157,13 @@ impl ApplyContext<'_, '_> {
         Ok(())
     }
 
-    fn client(&self, id: ClientId) -> Result<Option<Client>> {
-        let found = self.store.rows.get(Family::State, &self.tables.client(id))?;
-        found.map(|bytes| Client::decode(&bytes)).transpose()
+    fn client(&mut self, id: ClientId) -> Result<Option<Client>> {
+        Ok(self.store.clients.look(&self.store.rows, id, |&id| self.tables.client(id))?.copied())
     }
 
-    fn store_client(&mut self, id: ClientId, client: Client) {
-        self.store.rows.put(Family::State, self.tables.client(id), client.encode());
+    fn store_client(&mut self, id: ClientId, client: Client) -> Result<()> {
+        *self.store.clients.get_or(&self.store.rows, id, |&id| self.tables.client(id), Client::default)? =
+            client;
+        Ok(())
     }
 }

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use dolomedes_storage::{Error, Result, engine::Family};
 
 use super::{
+    cache::Cache,
     limits,
-    overlay::Cache,
     records::{Dead, Delivery, Done, Key, Lease, Leased, Queue, Settled, Stored, take},
     rows::Rows,
     tables::{Table, Tables, tail_id, under},

@@ -3,6 +3,7 @@
 //! chunks. Not here: the log, consensus, snapshots ([`crate`]'s glue).
 
 mod apply;
+mod cache;
 mod checkpoint;
 mod claim;
 mod cluster;

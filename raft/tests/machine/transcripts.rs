@@ -218,6 +218,9 @@ impl Scenario {
                     (number(keys), number(per_key))
                 };
                 let ttl_ms = words.option("ttl").map_or(10_000, number);
+                if let Some(bytes) = words.option("bytes").map(number) {
+                    return Command::ClaimBounded { queue, consumer, keys, per_key, ttl_ms, bytes };
+                }
                 let more = words.rest().into_iter().map(|word| {
                     let (messages, of) = word.split_once(':').unwrap();
                     LeaseRefill { lease: lease(of), messages: number(messages) }

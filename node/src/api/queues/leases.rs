@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dolomedes_netproto::wire::v1;
+use dolomedes_netproto::{backoff::Backoff, wire::v1};
 use dolomedes_raft::{
     command::{
         Claimed, Command, Completion, CompletionVerdict, Grant, LeaseRef, Message, MessageId, MessageResult,
@@ -15,7 +15,7 @@ use tonic::Status;
 
 use super::{
     super::{submit, unexpected},
-    Wakes,
+    Api, Wakes,
     consumers::inside,
     names::{check_own, named_queue, own_queue, queue_id},
     or,
@@ -38,23 +38,30 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Longest wait between two attempts of a message.
 const MAX_RETRY_MS: u64 = 3_600_000;
 
+/// Bytes of keys and payloads at which a claim ends. The rest of a default client's 4 MiB is for the last message (64 KiB),
+/// and for the other fields of 16,384 messages and 4,096 grants (at most 40 and 50 bytes each).
+const CLAIM_BYTES: u32 = 3 << 20;
+
+/// The cluster version that introduced [`Command::ClaimBounded`].
+const BOUNDED_SINCE: u32 = 2;
+
 pub(super) async fn claim(
+    api: &Api,
     group: &Group,
     request: v1::ClaimRequest,
-    wakes: &Wakes,
 ) -> Result<v1::ClaimReply, Status> {
     let queue = own_queue(group, &request.queue).await?;
-    let command = Command::Claim {
-        queue,
-        consumer: inside(queue, request.consumer)?,
-        keys: request.keys.clamp(1, MAX_KEYS),
-        per_key: request.per_key.clamp(1, MAX_PER_KEY),
-        more: Vec::new(),
-        ttl_ms: or(request.lease_ms, DEFAULT_LEASE_MS),
+    let consumer = inside(queue, request.consumer)?;
+    let (keys, per_key) = (request.keys.clamp(1, MAX_KEYS), request.per_key.clamp(1, MAX_PER_KEY));
+    let ttl_ms = or(request.lease_ms, DEFAULT_LEASE_MS);
+    let command = if api.node.cluster_version() >= BOUNDED_SINCE {
+        Command::ClaimBounded { queue, consumer, keys, per_key, ttl_ms, bytes: CLAIM_BYTES }
+    } else {
+        Command::Claim { queue, consumer, keys, per_key, more: Vec::new(), ttl_ms }
     };
     let end = Instant::now() + Duration::from_millis(request.wait_ms).min(MAX_WAIT);
     // Without one, it looks now and then.
-    let wake = wakes.of(group.number(), queue).unwrap_or_default();
+    let wake = api.wakes.of(group.number(), queue).unwrap_or_default();
     loop {
         let mut woken = std::pin::pin!(wake.notified());
         // Registered before the claim, so that nothing that comes between is missed. Use `enable` and not a manual poll:
@@ -151,8 +158,7 @@ fn message_result(result: v1::Result, retry_ms: u64) -> Result<MessageResult, St
 
 /// The wait after attempt number `attempt`: 2, 6, 18 … seconds with the usual rules.
 fn tripled(first_ms: u64, attempt: u32) -> u64 {
-    let factor = 3_u64.saturating_pow(attempt.saturating_sub(1).min(20));
-    first_ms.saturating_mul(factor).min(MAX_RETRY_MS)
+    Backoff::from_millis(first_ms, MAX_RETRY_MS).with_factor(3).delay_ms(attempt.saturating_sub(1))
 }
 
 /// Varies a wait by up to a fifth, so that what failed together does not come back together.

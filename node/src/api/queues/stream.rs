@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    Api, Wakes, client,
+    Api, client,
     leases::{MAX_WAIT, claim, complete, renew},
     put::put as put_batch,
 };
@@ -93,11 +93,15 @@ pub(super) async fn consume(
         return Err(Status::invalid_argument("the first request of a consumer has to be `subscribe`"));
     };
     let group = api.node.group_of(&subscription.queue);
-    let wakes = api.wakes.clone();
     let here = |group: Group, (_, requests): Requests<v1::ConsumeRequest>| async move {
         let (sender, receiver) = mpsc::channel(AHEAD);
-        let serving =
-            ConsumerStream { group, wakes, subscription, credit: Semaphore::new(0), replies: sender };
+        let serving = ConsumerStream {
+            group,
+            api: api.clone(),
+            subscription,
+            credit: Semaphore::new(0),
+            replies: sender,
+        };
         // Ends with the leadership, or with whoever consumes.
         tokio::spawn(serving.run(requests));
         let replies: Replies<_> = ReceiverStream::new(receiver).boxed();
@@ -114,7 +118,7 @@ pub(super) async fn consume(
 /// One consumer's stream.
 struct ConsumerStream {
     group: Group,
-    wakes: Arc<Wakes>,
+    api: Api,
     subscription: v1::Subscription,
     /// A permit for each message that may still be granted.
     credit: Semaphore,
@@ -166,7 +170,7 @@ impl ConsumerStream {
                 Some(Ask::Complete(request)) => {
                     let request =
                         v1::CompleteRequest { queue: queue.clone(), consumer: *consumer, ..request };
-                    Reply::Completed(complete(&self.group, request, &self.wakes).await?)
+                    Reply::Completed(complete(&self.group, request, &self.api.wakes).await?)
                 }
                 Some(Ask::Subscribe(_)) => {
                     return Err(Status::invalid_argument("a stream is one subscription"));
@@ -193,7 +197,7 @@ impl ConsumerStream {
                 lease_ms: *lease_ms,
                 wait_ms: MAX_WAIT.as_millis() as u64,
             };
-            let claimed = claim(&self.group, request, &self.wakes).await?;
+            let claimed = claim(&self.api, &self.group, request).await?;
             let granted: usize = claimed.grants.iter().map(|grant| grant.messages.len()).sum();
             self.credit.add_permits(credit.saturating_sub(granted));
             for grant in claimed.grants {

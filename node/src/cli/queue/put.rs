@@ -11,6 +11,7 @@ use std::{
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
+use dolomedes_netproto::backoff::Backoff;
 use dolomedes_netproto::wire::{Client, v1};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -142,7 +143,7 @@ impl PutArgs {
         mut batch: Vec<v1::NewMessage>,
         tally: &mut Tally,
     ) -> anyhow::Result<()> {
-        let mut pause = PAUSE;
+        let mut backoff = Backoff::new(PAUSE, MAX_PAUSE);
         loop {
             let statuses = client.put(&self.queue, batch.clone()).await?;
             let mut left = Vec::new();
@@ -170,8 +171,7 @@ impl PutArgs {
                 eprintln!("dolomedes: queue `{}` is full; waiting for room", self.queue);
                 tally.said_full = true;
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            tokio::time::sleep(backoff.next_delay()).await;
             batch = left;
         }
     }

@@ -54,6 +54,10 @@ impl Record for Leased {
         Ok(Self(messages.into_iter().collect()))
     }
 
+    fn is_leased(&self) -> bool {
+        !self.0.is_empty()
+    }
+
     fn is_void(&self) -> bool {
         self.0.is_empty()
     }

@@ -43,6 +43,11 @@ pub(super) trait Record: Sized {
     fn is_void(&self) -> bool {
         false
     }
+
+    /// Whether the record belongs to a lease, and so will be needed again soon.
+    fn is_leased(&self) -> bool {
+        false
+    }
 }
 
 /// Starts reading a record of the kind `what`.
@@ -320,6 +325,10 @@ impl Key {
 }
 
 impl Record for Key {
+    fn is_leased(&self) -> bool {
+        self.lease.is_some()
+    }
+
     fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::with_capacity(64);
         to.u8(VERSION_2).uint(self.ready).uint(self.delayed).uint(self.leased);
