@@ -8,4 +8,5 @@ pub mod embedded;
 pub mod group;
 pub mod machine;
 pub mod stamp;
+pub mod timer;
 pub mod version;

@@ -70,7 +70,7 @@ impl ScalingService {
             } else {
                 stabilizer.hold(self.api.node.now_ms());
             }
-            tokio::time::sleep(INTERVAL).await;
+            dolomedes_raft::timer::next_tick(INTERVAL).await;
         }
     }
 
@@ -92,7 +92,7 @@ impl ScalingService {
     async fn running_jobs(&self) -> Result<Vec<v1::JobDemand>, Status> {
         let (node, mut jobs) = (&self.api.node, Vec::new());
         for group in node.queue_groups() {
-            for info in node.queues(group, PREFIX).await.map_err(failed)? {
+            for info in self.jobs.poll_listing(group).await.map_err(failed)?.iter() {
                 if info.state == QueueState::Running
                     && let Some((info, spec)) = node.queue(group, &info.name).await.map_err(failed)?
                 {

@@ -1,5 +1,6 @@
 //! The health of a cluster as one node sees it. Each second the node asks every member for its local status and makes a
-//! linearizable read in every group, so the result needs no leader and is as good on a worker as on a voter.
+//! linearizable read in every group, so the result needs no leader and is as good on a worker as on a voter. The read
+//! is skipped while a group stays idle and all members respond: its Raft heartbeats already show that it has a quorum.
 
 mod assess;
 mod stall;
@@ -50,10 +51,16 @@ impl Monitor {
             v1::HealthReply { summary: STARTING.into(), answered_by: node.number(), ..Default::default() };
         let (publish, latest) = watch::channel(Arc::new(starting));
         let mut assessor = Assessor::new(node.number());
-        let mut prober = Prober { node, security, channels: BTreeMap::new(), stalls: BTreeMap::new() };
+        let mut prober = Prober {
+            node,
+            security,
+            channels: BTreeMap::new(),
+            stalls: BTreeMap::new(),
+            read_at: BTreeMap::new(),
+        };
         tokio::spawn(async move {
             while publish.send(Arc::new(assessor.assess(&prober.round().await))).is_ok() {
-                tokio::time::sleep(INTERVAL).await;
+                dolomedes_raft::timer::next_tick(INTERVAL).await;
             }
         });
         Self(latest)
@@ -86,12 +93,14 @@ struct Prober {
     /// By node and address. `None`: the address is invalid.
     channels: BTreeMap<(u64, String), Option<Channel>>,
     stalls: BTreeMap<u32, StallDetector>,
+    /// The idle index of each group before its last read, if that succeeded.
+    read_at: BTreeMap<u32, u64>,
 }
 
 impl Prober {
     async fn round(&mut self) -> Round {
         self.follow_membership();
-        let node = &self.node;
+        let (node, read_at) = (&self.node, &self.read_at);
         let groups = || std::iter::once(META).chain(node.queue_groups());
         let probes = join_all(self.channels.iter().map(|((id, address), channel)| async move {
             let view = match channel {
@@ -102,9 +111,17 @@ impl Prober {
             Probe { node: *id, address: address.clone(), view }
         }));
         let reads = join_all(groups().map(|group| async move {
-            (group, timeout(PROBE_TIMEOUT, serves_reads(node, group)).await.unwrap_or(false))
+            let index = node.group(group).and_then(|group| group.idle_index());
+            let unchanged = index.is_some() && index.as_ref() == read_at.get(&group);
+            let served =
+                unchanged || timeout(PROBE_TIMEOUT, serves_reads(node, group)).await.unwrap_or(false);
+            (group, served, index)
         }));
         let (probes, reads) = tokio::join!(probes, reads);
+        let all_up = probes.iter().all(|probe| probe.view.is_some());
+        let confirmed = reads.iter().filter(|(_, served, _)| *served && all_up);
+        self.read_at = confirmed.filter_map(|&(group, _, index)| Some((group, index?))).collect();
+        let reads = reads.into_iter().map(|(group, served, _)| (group, served)).collect();
         let mut disk_stalled = *node.disk_hangs().borrow();
         for group in groups().filter_map(|group| node.group(group)) {
             disk_stalled |= self.stalls.entry(group.number()).or_default().observe(&group.metrics());

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_raft::command::QueueId;
+use dolomedes_raft::{command::QueueId, timer};
 
 use super::{JobId, Jobs, PREFIX, spec::check_name};
 
@@ -39,7 +39,7 @@ impl Jobs {
 /// Runs until the node stops.
 pub(super) async fn run(jobs: Arc<Jobs>) {
     let mut pause = INTERVAL;
-    while jobs.stopping.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
+    while jobs.stopping.run_until_cancelled(timer::next_tick(pause)).await.is_some() {
         pause = INTERVAL;
         if let Err(error) = sweep(&jobs).await {
             tracing::error!(%error, dir = %jobs.dir.display(), "cannot remove the files of deleted jobs");

@@ -5,6 +5,7 @@
 mod cleanup;
 mod departure;
 pub(crate) mod files;
+mod listing;
 mod load;
 mod requeue;
 mod runner;
@@ -24,7 +25,7 @@ use dolomedes_raft::{
     command::{QueueId, QueueState},
     machine::read::QueueInfo,
 };
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::{
@@ -62,6 +63,7 @@ pub(crate) struct Jobs {
     /// Where the jobs' files are.
     dir: PathBuf,
     table: Mutex<BTreeMap<JobId, Entry>>,
+    listings: listing::Listings,
     /// Nothing is begun any more.
     stopping: CancellationToken,
     /// Nobody is waited for any more.
@@ -117,6 +119,7 @@ impl Jobs {
             clock,
             dir,
             table: Mutex::default(),
+            listings: listing::Listings::default(),
             stopping: CancellationToken::new(),
             closing: CancellationToken::new(),
         })
@@ -125,8 +128,7 @@ impl Jobs {
     /// Looks jobs up and works on them until [`stop`](Self::stop).
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::spawn(cleanup::run(self.clone()));
-        let mut every = tokio::time::interval(EVERY);
-        every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut every = dolomedes_raft::timer::interval(EVERY);
         loop {
             tokio::select! {
                 _ = every.tick() => {}
@@ -134,10 +136,10 @@ impl Jobs {
             }
             for group in self.node.queue_groups() {
                 // Whoever cannot be asked now is asked again soon.
-                if let Ok(found) = self.node.queues(group, spec::PREFIX).await {
+                if let Ok(found) = self.poll_listing(group).await {
                     self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
-                    for info in found {
-                        self.attend(group, &info);
+                    for info in found.iter() {
+                        self.attend(group, info);
                     }
                 }
             }
@@ -149,6 +151,11 @@ impl Jobs {
         let Some(name) = info.name.strip_prefix(spec::PREFIX) else { return };
         let id = (group, info.id);
         let mut table = self.table();
+        if info.state != QueueState::Running
+            && table.get(&id).is_some_and(|entry| entry.rested && entry.working.is_none())
+        {
+            return;
+        }
         let at_work = table.values().filter(|entry| entry.working.is_some()).count();
         if !table.contains_key(&id) && table.len() >= MAX_REMEMBERED {
             table.retain(|_, entry| entry.working.is_some() || !entry.rested);

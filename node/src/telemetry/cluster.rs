@@ -23,10 +23,15 @@ pub(crate) fn observe_node(node: &ClusterNode, monitor: Monitor) -> Vec<Sampler>
         std::iter::once(META).chain(node.queue_groups()).filter_map(|group| node.group(group)).collect();
     let storage = observe_storage(groups.clone(), node.dir().path());
 
-    let mut replicas: Vec<_> = groups.iter().map(|group| (group.clone(), JobEvents::default())).collect();
+    let mut replicas: Vec<_> =
+        groups.iter().map(|group| (group.clone(), JobEvents::default(), None)).collect();
     let jobs = Sampler::start(move |_| {
-        for (group, events) in &mut replicas {
-            if let Some(queues) = read_queues(group) {
+        for (group, events, read_at) in &mut replicas {
+            let applied = Some(*group.applied().borrow());
+            if applied != *read_at
+                && let Some(queues) = read_queues(group)
+            {
+                *read_at = applied;
                 events.observe(&queues);
             }
         }

@@ -14,17 +14,21 @@ use super::{
     wire::{NodeRequest, NodeResponse},
     worker::is_worker,
 };
-use crate::{command::DesiredState, machine::read::NodeInfo};
+use crate::{command::DesiredState, group::Group, machine::read::NodeInfo};
 
 /// How often the controller looks.
-const EVERY: Duration = Duration::from_millis(250);
+const EVERY: Duration = Duration::from_millis(200);
+/// Rounds that are skipped in a row while the cluster is stable and no log changes.
+const IDLE_ROUNDS: u32 = 4;
+/// A node that has been silent for longer may need a step soon.
+const MAX_STABLE_SILENCE_MS: u64 = 1_000;
 /// How long a node may take to say that it is there before it is handed a leadership.
 const STILL_THERE: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(shared: Arc<Shared>) {
-    let mut every = tokio::time::interval(EVERY);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut every = crate::timer::interval(EVERY);
     let mut led = false;
+    let (mut last_indexes, mut skippable) = (None, 0);
     loop {
         every.tick().await;
         let leads = shared.leader(META) == Some(shared.number);
@@ -38,6 +42,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if !leads {
             continue;
         }
+        let indexes: Option<Vec<u64>> = shared.groups.values().map(Group::idle_index).collect();
+        if skippable > 0 && indexes.is_some() && indexes == last_indexes {
+            skippable -= 1;
+            continue;
+        }
+        (last_indexes, skippable) = (indexes, 0);
         let reading = shared.clone();
         let nodes = match tokio::task::spawn_blocking(move || reading.refresh_from_rows()).await {
             Ok(Ok(nodes)) => nodes,
@@ -64,8 +74,18 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 // It is planned anew from what is then seen.
                 tracing::info!(?step, reason, "a step was not carried out");
             }
+        } else if is_stable(&states, &groups) {
+            skippable = IDLE_ROUNDS;
         }
     }
+}
+
+/// Whether all nodes respond, and all groups have a leader and no lag.
+fn is_stable(nodes: &BTreeMap<u64, NodeState>, groups: &BTreeMap<u32, GroupState>) -> bool {
+    let in_sync = |group: &GroupState| {
+        group.leader.is_some() && !group.changing && group.behind.values().all(|lag| *lag == 0)
+    };
+    nodes.values().all(|node| node.silent_ms < MAX_STABLE_SILENCE_MS) && groups.values().all(in_sync)
 }
 
 /// The groups of which a node was no member when the controller looked last.

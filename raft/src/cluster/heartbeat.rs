@@ -77,19 +77,25 @@ impl Heartbeats {
 
 /// Tells the leader of group 0 again and again that this node is there.
 pub(super) async fn tell(shared: Arc<Shared>) {
-    let mut every = tokio::time::interval(EVERY);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut every = crate::timer::interval(EVERY);
     // Whom to ask, if nobody is known to lead, or who is thought to does not.
     let (mut turn, mut doubted) = (0_usize, false);
     // Who leads, as somebody has just said who does not.
-    let mut hint = None;
+    let mut hint: Option<u64> = None;
+    let mut refreshed_at = None;
     loop {
-        every.tick().await;
-        // A voter or learner knows the members from its own rows.
-        if let Err(error) = refresh(&shared).await {
-            tracing::warn!(%error, "the nodes cannot be read");
+        if hint.is_none() {
+            every.tick().await;
         }
-        let leader = shared.leader(META);
+        // A voter or learner knows the members from its own rows.
+        let applied = shared.meta().map(|meta| *meta.applied().borrow());
+        if applied != refreshed_at {
+            match refresh(&shared).await {
+                Ok(()) => refreshed_at = applied,
+                Err(error) => tracing::warn!(%error, "the nodes cannot be read"),
+            }
+        }
+        let (leader, hinted) = (shared.leader(META), hint.take());
         if leader == Some(shared.number) {
             shared.draining.store(shared.is_to_drain(shared.number), Relaxed);
             shared.outside.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -99,7 +105,6 @@ pub(super) async fn tell(shared: Arc<Shared>) {
             let directory = shared.directory();
             directory.keys().copied().filter(|node| *node != shared.number).collect()
         };
-        let hinted = hint.take();
         let next = || members.get(turn % members.len().max(1)).copied();
         let Some(to) = hinted.or(leader.filter(|_| !doubted)).or_else(next) else { continue };
         match ask(&shared, to, shared.presence()).await {
@@ -110,9 +115,6 @@ pub(super) async fn tell(shared: Arc<Shared>) {
                     turn += 1;
                     // Two who are both wrong may name each other.
                     hint = leader.filter(|leader| hinted.is_none() && *leader != shared.number);
-                    if hint.is_some() {
-                        every.reset_immediately();
-                    }
                 } else {
                     *leaders = all;
                     *shared.outside.lock().unwrap_or_else(PoisonError::into_inner) = outside;

@@ -44,7 +44,11 @@ async fn tick(number: u32, group: &Group) {
             });
             // A storage that cannot be read ends the node by itself.
             if !matches!(any.await, Ok(Ok(true))) {
-                tokio::time::sleep(look).await;
+                crate::timer::next_tick(look).await;
+                if number == META {
+                    // Only a log entry can open a session.
+                    let _ = tokio::time::timeout(LOOK_AT_QUEUES, status.changed()).await;
+                }
                 continue;
             }
             let pause = match group.submit(Command::Tick).await {

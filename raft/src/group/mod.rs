@@ -9,6 +9,7 @@ mod barrier;
 pub mod chunks;
 pub mod format;
 mod generation;
+mod idle;
 mod leadership_switch;
 pub mod log;
 mod members;
@@ -170,7 +171,7 @@ struct Inner {
     stopping: watch::Sender<bool>,
     failure: watch::Receiver<Option<String>>,
     proposer: Mutex<Option<JoinHandle<()>>>,
-    background: [JoinHandle<()>; 3],
+    background: [JoinHandle<()>; 4],
     status: watch::Receiver<GroupStatus>,
     endpoint: Arc<Endpoint>,
     outdated: watch::Sender<Outdated>,
@@ -234,7 +235,7 @@ impl Group {
         let (stopping, stopped) = watch::channel(false);
         let (failed, failure) = watch::channel(None);
         let (telling, status) = watch::channel(GroupStatus::default());
-        tokio::spawn(watch_over(raft.clone(), stopped.clone(), failed));
+        let reporting = report_failure(raft.clone(), stopped.clone(), failed);
         let following = MetricsWatcher {
             raft: raft.clone(),
             shared: shared.clone(),
@@ -243,7 +244,10 @@ impl Group {
             patience: times.election_max * QUORUM_TIMEOUT,
             begun,
         };
-        let following = tokio::spawn(following.run());
+        // One task, because both wake on every heartbeat, and a second task would wake a second thread.
+        let following = tokio::spawn(async move {
+            futures_util::future::join(following.run(), reporting).await;
+        });
         let retention = tokio::spawn(retention::keep_bounded(raft.clone(), log.clone(), options.clone()));
         let raising = tokio::spawn(mark.clone().keep_raised());
         let stamping = stamper.clone();
@@ -255,8 +259,17 @@ impl Group {
             let mut stopped = stopped;
             let _ = stopped.wait_for(|stopping| *stopping).await;
         }));
+        let contact = Arc::new(idle::Contact::new(times));
+        let idling = tokio::spawn(idle::run(raft.clone(), contact.clone(), initiative.clone()));
         let inner = Inner {
-            endpoint: Arc::new(Endpoint::new(group, raft.clone(), transport, snapshots, stamper.clone())),
+            endpoint: Arc::new(Endpoint::new(
+                group,
+                raft.clone(),
+                transport,
+                snapshots,
+                stamper.clone(),
+                contact,
+            )),
             outdated,
             raft,
             shared,
@@ -267,7 +280,7 @@ impl Group {
             stopping,
             failure,
             proposer: Mutex::new(Some(proposer)),
-            background: [retention, raising, following],
+            background: [retention, raising, following, idling],
             status,
             mark,
             stamper,
@@ -488,7 +501,11 @@ async fn begin(
 }
 
 /// Reports the end of consensus unless it was asked for.
-async fn watch_over(raft: Consensus, stopping: watch::Receiver<bool>, failed: watch::Sender<Option<String>>) {
+async fn report_failure(
+    raft: Consensus,
+    stopping: watch::Receiver<bool>,
+    failed: watch::Sender<Option<String>>,
+) {
     let mut metrics = raft.metrics();
     drop(raft);
     let reason = loop {

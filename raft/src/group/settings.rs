@@ -57,8 +57,9 @@ pub(super) fn settings(group: u32, times: GroupTimeouts) -> Result<Arc<Config>, 
         heartbeat_interval: millis(times.heartbeat),
         election_timeout_min: millis(times.election_min),
         election_timeout_max: millis(times.election_max),
-        // A follower that has just acknowledged entries needs no heartbeat.
-        heartbeat_min_interval: Some(millis(times.heartbeat)),
+        // A follower that has just acknowledged entries needs no heartbeat. Short, because it adds to the gap between
+        // the heartbeats of an idle group.
+        heartbeat_min_interval: Some(millis(times.heartbeat) / 5),
         enable_pre_vote: Some(true),
         // Entries are acknowledged by others before they are durable here. A leader that came back in its old term
         // after losing such entries would give their ids to new ones. It must win a new term instead.

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 
 use super::{Consensus, log_time, runtime::blocking, stamper::Stamper, state::Shared, types::Types};
 
-/// How often a leader looks whether its followers still answer.
-const EVERY: Duration = Duration::from_millis(50);
+/// Minimum time between two checks for a lost quorum while the metrics do not change.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Names one membership: term and index of the entry that brought it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -147,9 +147,10 @@ impl MetricsWatcher {
     pub(super) async fn run(mut self) {
         let mut watched = self.raft.metrics();
         loop {
-            let (status, preparing) = {
+            let (status, preparing, silence) = {
                 let seen = watched.borrow_watched();
-                (self.status_of(&seen), self.preparing(&seen))
+                let silence = seen.last_quorum_acked.as_ref().map_or(Duration::ZERO, |at| at.elapsed());
+                (self.status_of(&seen), self.preparing(&seen), silence)
             };
             // Another one may have led in between without being seen here.
             if !status.leads || self.begun.is_some_and(|begun| begun.term != status.term) {
@@ -160,10 +161,11 @@ impl MetricsWatcher {
             }
             self.status.send_if_modified(|present| std::mem::replace(present, status) != status);
             let changed = if status.leads {
+                let remaining = self.patience.saturating_sub(silence).max(MIN_CHECK_INTERVAL);
                 tokio::select! {
                     biased;
                     changed = watched.changed() => changed,
-                    () = tokio::time::sleep(EVERY) => Ok(()),
+                    () = tokio::time::sleep(remaining) => Ok(()),
                 }
             } else {
                 watched.changed().await

@@ -103,7 +103,7 @@ impl Sampler {
         let task = tokio::spawn(async move {
             while let Some(poll) = weak.upgrade() {
                 let _ = tokio::task::spawn_blocking(move || lock(&poll)()).await;
-                tokio::time::sleep(INTERVAL).await;
+                dolomedes_raft::timer::next_tick(INTERVAL).await;
             }
         });
         Self { poll, poll_at_end: false, _task: AbortOnDropHandle::new(task) }

@@ -20,6 +20,7 @@ use tokio::{
 use super::{
     super::{
         Consensus, Group,
+        idle::Contact,
         runtime::blocking,
         stamper::Stamper,
         types::{Snapshot, SnapshotMeta, Types, Vote},
@@ -123,6 +124,7 @@ pub(in crate::group) struct Endpoint {
     incoming: tokio::sync::Mutex<Option<Transfer>>,
     runtime: Handle,
     succession: Failover,
+    pub(in crate::group) contact: Arc<Contact>,
     stamper: Arc<Stamper>,
     /// Held for reading by every request with entries until it is answered.
     gate: Arc<RwLock<()>>,
@@ -137,6 +139,7 @@ impl Endpoint {
         transport: Arc<dyn Transport>,
         snapshots: PathBuf,
         stamper: Arc<Stamper>,
+        contact: Arc<Contact>,
     ) -> Self {
         Self {
             group,
@@ -144,6 +147,7 @@ impl Endpoint {
             raft,
             snapshots,
             stamper,
+            contact,
             incoming: tokio::sync::Mutex::new(None),
             runtime: Handle::current(),
             gate: Arc::new(RwLock::new(())),
@@ -174,18 +178,20 @@ impl Endpoint {
         match request {
             Request::Append(request, log_time) => {
                 let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-                let prev = request.prev_log_id;
+                let (prev, committed) = (request.prev_log_id, request.leader_commit.map(|id| id.index));
                 let _pass = if request.entries.is_empty() { None } else { Some(self.gate.read().await) };
                 let response = self.raft.append_entries(request).await.map_err(|error| error.to_string())?;
                 let answer = response.into_stream_result(prev, last);
                 if answer.is_ok() {
                     self.stamper.hear(log_time);
+                    self.contact.on_heartbeat(committed);
                 }
                 Ok(wire::encode_appended(&answer))
             }
             Request::Vote(request) => Self::voted(self.raft.vote(request).await),
             Request::PreVote(request) => Self::voted(self.raft.pre_vote(request).await),
             Request::Transfer(request) => {
+                self.contact.on_transfer();
                 let response = self.raft.handle_transfer_leader(request).await;
                 response.map(|response| wire::encode_transferred(&response)).map_err(stopped)
             }
