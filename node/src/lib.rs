@@ -24,6 +24,7 @@ pub mod seeds;
 pub mod sink;
 pub mod sitemap;
 mod snapshot;
+mod startup;
 mod telemetry;
 pub mod totals;
 pub mod trap;

@@ -8,10 +8,10 @@ use tokio::sync::{Semaphore, watch};
 use tonic::metadata::MetadataMap;
 
 use super::Security;
-use super::backoff::Backoff;
 use super::bounds::{CONTROL_CALLS, SNAPSHOT_CALLS, STREAMS_PER_PEER};
 use super::hello::{self, Hello, Member};
 use super::link::{Link, SendError};
+use super::reconnect::ReconnectTimer;
 
 #[derive(Debug)]
 pub(super) struct Line {
@@ -30,7 +30,7 @@ pub(super) struct Line {
 #[derive(Debug)]
 struct Inner {
     state: State,
-    backoff: Backoff,
+    backoff: ReconnectTimer,
     /// Why it failed last; said again while it is too early to try again.
     failure: SendError,
 }
@@ -68,7 +68,7 @@ impl Line {
             room: Arc::new(Semaphore::new(room)),
             inner: Mutex::new(Inner {
                 state: State::Idle,
-                backoff: Backoff::default(),
+                backoff: ReconnectTimer::default(),
                 failure: SendError::Unsent("it was not tried yet".to_owned()),
             }),
         }

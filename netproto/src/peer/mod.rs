@@ -5,7 +5,6 @@
 //! certificates with which both know each other. [`memory`] is a network without sockets. The protocol is `proto/dolomedes/peer/v1/peer.proto`.
 
 mod admission;
-mod backoff;
 mod bounds;
 mod client;
 mod connection;
@@ -16,6 +15,7 @@ pub(crate) mod link;
 pub mod memory;
 pub(crate) mod pinned;
 mod rate;
+mod reconnect;
 pub(crate) mod security;
 mod server;
 mod service;

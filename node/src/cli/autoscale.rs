@@ -4,7 +4,10 @@ use std::{io::Write as _, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use dolomedes_netproto::wire::{ClientError, v1::Demand};
+use dolomedes_netproto::{
+    backoff::Backoff,
+    wire::{ClientError, v1::Demand},
+};
 use serde_json::json;
 use tokio::process::Command;
 
@@ -12,6 +15,7 @@ use super::{
     Exit,
     child::{Running, Supervised},
     outdated,
+    scaling::PolicyArgs,
     signals::Signals,
     time::time,
     to::To,
@@ -38,11 +42,11 @@ pub(super) struct AutoscaleArgs {
     #[arg(last = true)]
     command: Vec<String>,
     #[command(flatten)]
-    policy: Policy,
+    policy: PolicyArgs,
 }
 
 pub(super) fn run(args: &AutoscaleArgs) -> anyhow::Result<Exit> {
-    args.policy.check()?;
+    let policy = args.policy.policy()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -50,27 +54,29 @@ pub(super) fn run(args: &AutoscaleArgs) -> anyhow::Result<Exit> {
     runtime.block_on(async {
         let mut signals = Signals::listen()?;
         tokio::select! {
-            failed = control(args) => failed,
+            failed = control(args, policy) => failed,
             signal = signals.next() => Ok(Exit::Stopped(signal)),
         }
     })
 }
 
 /// Returns only with an error that retrying cannot fix.
-async fn control(args: &AutoscaleArgs) -> anyhow::Result<Exit> {
+async fn control(args: &AutoscaleArgs, policy: Policy) -> anyhow::Result<Exit> {
     let (client, clock) = (args.to.client()?, Clock::start());
     let mut demand = client.demand().await.map_err(outdated::explain("autoscale"))?;
-    let (mut stabilizer, mut applied, mut pause) = (Stabilizer::new(args.policy), None, INTERVAL);
+    let (mut stabilizer, mut applied, mut pause) = (Stabilizer::new(policy), None, INTERVAL);
+    let mut backoff = Backoff::new(INTERVAL * 2, MAX_BACKOFF);
     loop {
         let desired = stabilizer.observe(&demand, clock.now_ms());
         if applied != Some(desired) {
             match finish(start(&args.command, desired)?, args.command_timeout).await {
                 Ok(()) => {
                     (applied, pause) = (Some(desired), INTERVAL);
+                    backoff.reset();
                     report(&demand, desired, clock.now_ms(), args.json)?;
                 }
                 Err(error) => {
-                    (applied, pause) = (None, (pause * 2).min(MAX_BACKOFF));
+                    (applied, pause) = (None, backoff.next_delay());
                     eprintln!(
                         "cannot scale to {desired} workers: {error:#}; retrying in {} s",
                         pause.as_secs()

@@ -22,6 +22,7 @@ mod redundancy;
 mod reference;
 mod registry;
 mod rules;
+mod scaling;
 mod signals;
 mod snapshot;
 pub mod time;

@@ -1,9 +1,7 @@
 //! `dolomedes node`: one member of a cluster, from its data directory to its last word. Who it is and how it comes to be
-//! a member is in `seat`.
+//! a member is in `startup`.
 
-mod bootstrap;
 mod config;
-mod worker;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -18,9 +16,12 @@ use dolomedes_storage::rocks::RocksOptions;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use self::bootstrap::{StartupConfig, is_address, prepare};
 pub(super) use self::config::arguments;
-use super::{Exit, Usage, time::time};
+use super::{
+    Exit, Usage,
+    scaling::{HEADING, PolicyArgs},
+    time::time,
+};
 use crate::{
     api,
     clock::Clock,
@@ -29,6 +30,7 @@ use crate::{
     keys::random,
     scaling,
     snapshot::{SnapshotStore, Snapshotter, schedule},
+    startup::{self, StartupConfig, is_address, prepare, worker},
     web,
 };
 
@@ -84,18 +86,10 @@ pub(super) struct NodeArgs {
     #[command(flatten)]
     http: web::HttpArgs,
     #[command(flatten)]
-    scaling: scaling::Policy,
+    scaling: PolicyArgs,
     /// Remove a worker that is silent for this long, and fetch its undelivered pages again; set it on every voter
-    #[arg(long, value_name = "TIME", value_parser = time, help_heading = scaling::HEADING)]
+    #[arg(long, value_name = "TIME", value_parser = time, help_heading = HEADING)]
     evict_workers_after: Option<u64>,
-}
-
-impl NodeArgs {
-    /// The release that the node reports.
-    fn release(&self) -> String {
-        let release = env!("CARGO_PKG_VERSION");
-        if self.worker { dolomedes_raft::cluster::worker::release(release) } else { release.to_owned() }
-    }
 }
 
 /// Runs the command.
@@ -111,7 +105,7 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
             return Err(Usage(anyhow::anyhow!("{flag} `{address}`: expected HOST:PORT")).into());
         }
     }
-    args.scaling.check()?;
+    args.scaling.policy()?;
     if args.evict_workers_after.is_some_and(|ms| ms < MIN_EVICTION_MS) {
         return Err(Usage(anyhow::anyhow!(
             "--evict-workers-after: expected at least {}s",
@@ -132,16 +126,19 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
     ending
 }
 
-async fn serve(mut args: NodeArgs) -> anyhow::Result<Exit> {
+async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
     let place = args.snapshots.as_deref().map(|place| SnapshotStore::open(place, true)).transpose()?;
     let http = web::Server::start(&args.http).await?;
-    let dir = worker::open_directory(&mut args)?;
-    let StartupConfig { seat, listener, start, security, authority, first_access } =
-        prepare(&args, &dir).await?;
+    let NodeArgs { data_dir, listen, advertise, join, token, worker, insecure, groups, voters, .. } = args;
+    let mut startup =
+        startup::Options { data_dir, listen, advertise, join, token, worker, insecure, groups, voters };
+    let dir = worker::open_directory(&mut startup)?;
+    let StartupConfig { config, listener, start, security, authority, first_access } =
+        prepare(&startup, &dir).await?;
     let clock = Clock::start();
-    if seat.starts == 0 {
+    if config.starts == 0 {
         crate::jobs::keep_leftovers(dir.path(), clock.now_ms())
             .with_context(|| format!("cannot move the old job files in `{}`", dir.path().display()))?;
     }
@@ -152,11 +149,11 @@ async fn serve(mut args: NodeArgs) -> anyhow::Result<Exit> {
         security: security.clone(),
         secret: authority.clone().map(|authority| authority as Arc<dyn SecretStore>),
         first_access,
-        plan: PlanRules { voters: seat.voters, ..PlanRules::default() },
-        version: args.release(),
+        plan: PlanRules { voters: config.voters, ..PlanRules::default() },
+        version: startup.release(),
     };
-    let advertise = seat.advertise.clone();
-    let node = Arc::new(ClusterNode::open(dir, seat, start, options).await?);
+    let advertise = config.advertise.clone();
+    let node = Arc::new(ClusterNode::open(dir, config, start, options).await?);
     let jobs = Jobs::new(node.clone(), clock);
     let taker = Snapshotter::new(node.clone());
     let monitor = Monitor::start(node.clone(), security.clone());
@@ -167,7 +164,7 @@ async fn serve(mut args: NodeArgs) -> anyhow::Result<Exit> {
         random()?,
         security.clone(),
         authority,
-        args.scaling,
+        args.scaling.policy()?,
     );
     let routes = routes.await?;
     if let Some(http) = &http {
@@ -204,7 +201,7 @@ async fn serve(mut args: NodeArgs) -> anyhow::Result<Exit> {
             std::process::exit(1);
         });
     }
-    if args.worker && ending.is_ok() {
+    if startup.worker && ending.is_ok() {
         Box::pin(worker::leave(&node, &jobs)).await;
     }
     // What the crawls hold is given back first: that takes leaders. A node that was removed has lost it already.

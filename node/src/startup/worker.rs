@@ -10,8 +10,8 @@ use dolomedes_netproto::{
 use dolomedes_raft::cluster::{ClusterNode, NodeConfig};
 use dolomedes_storage::{directory::DataDir, file};
 
-use super::{NodeArgs, Usage};
-use crate::{jobs::Jobs, keys::Keys, telemetry::notice};
+use super::Options;
+use crate::{config::Usage, jobs::Jobs, keys::Keys, telemetry::notice};
 
 /// Marks the directory of a worker.
 const WORKER: &str = "WORKER";
@@ -21,27 +21,27 @@ const LEFT: &str = "LEFT";
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(80);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Opens the data directory, and sets `args.worker` if it is a worker's.
-pub(super) fn open_directory(args: &mut NodeArgs) -> anyhow::Result<DataDir> {
-    let (path, place) = (&args.data_dir, args.data_dir.display());
+/// Opens the data directory, and sets `options.worker` if it is a worker's.
+pub(crate) fn open_directory(options: &mut Options) -> anyhow::Result<DataDir> {
+    let (path, place) = (&options.data_dir, options.data_dir.display());
     if path.join(LEFT).exists() {
         ensure!(
-            !args.join.is_empty(),
+            !options.join.is_empty(),
             Usage(anyhow!("the worker in `{place}` has left its cluster; pass --join to join as a new node"))
         );
         reset(path).with_context(|| format!("cannot clear `{place}`"))?;
     }
     let dir = DataDir::open(path)?;
     if path.join(WORKER).exists() {
-        args.worker = true;
-    } else if args.worker {
+        options.worker = true;
+    } else if options.worker {
         ensure!(
             dir.identity().is_none() && NodeConfig::load(path)?.is_none(),
             Usage(anyhow!(
                 "`{place}` was first used without --worker; start a worker with an empty --data-dir"
             ))
         );
-        ensure!(!args.join.is_empty(), needs_join());
+        ensure!(!options.join.is_empty(), needs_join());
         file::replace(&path.join(WORKER), b"this node never votes\n")?;
     }
     Ok(dir)
@@ -67,7 +67,7 @@ fn reset(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Stops crawling, and leaves the cluster unless that would lose records.
-pub(super) async fn leave(node: &ClusterNode, jobs: &Jobs) {
+pub(crate) async fn leave(node: &ClusterNode, jobs: &Jobs) {
     let id = node.number();
     match try_leave(node, jobs).await {
         Ok(()) => notice!("worker {id} has delivered its records and left the cluster"),

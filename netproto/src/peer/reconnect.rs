@@ -2,26 +2,24 @@
 
 use std::time::Duration;
 
-/// The wait after the first failure; it doubles with each further one.
-const FIRST_WAIT: Duration = Duration::from_millis(50);
+use crate::backoff::Backoff;
 
-/// The longest wait: a peer that has come back is found within it.
-const MAX_WAIT: Duration = Duration::from_millis(800);
+/// A peer that comes back is found within the longest delay.
+const BACKOFF: Backoff = Backoff::from_millis(50, 800);
 
 #[derive(Debug, Default)]
-pub(super) struct Backoff {
+pub(super) struct ReconnectTimer {
     failures: u32,
     until: Duration,
 }
 
-impl Backoff {
+impl ReconnectTimer {
     pub(super) fn allows(&self, now: Duration) -> bool {
         now >= self.until
     }
 
     pub(super) fn failed(&mut self, now: Duration) {
-        let doubled = FIRST_WAIT.saturating_mul(1 << self.failures.min(16));
-        self.until = now.saturating_add(doubled.min(MAX_WAIT));
+        self.until = now.saturating_add(BACKOFF.delay(self.failures));
         self.failures = self.failures.saturating_add(1);
     }
 
@@ -36,7 +34,7 @@ mod tests {
 
     #[test]
     fn waits_double_up_to_the_longest_and_end_with_success() {
-        let mut backoff = Backoff::default();
+        let mut backoff = ReconnectTimer::default();
         let mut now = Duration::from_secs(100);
         assert!(backoff.allows(now));
         for wait in [50, 100, 200, 400, 800, 800, 800] {
@@ -47,12 +45,12 @@ mod tests {
         }
         backoff.succeeded();
         backoff.failed(now);
-        assert!(backoff.allows(now + FIRST_WAIT));
+        assert!(backoff.allows(now + Duration::from_millis(50)));
     }
 
     #[test]
     fn no_number_of_failures_overflows() {
-        let mut backoff = Backoff { failures: u32::MAX, until: Duration::ZERO };
+        let mut backoff = ReconnectTimer { failures: u32::MAX, until: Duration::ZERO };
         backoff.failed(Duration::MAX);
         assert!(!backoff.allows(Duration::from_secs(1)));
     }

@@ -1,0 +1,37 @@
+//! The autoscaling flags that `node` and `autoscale` share.
+
+use anyhow::{anyhow, ensure};
+
+use super::time::time;
+use crate::{config::Usage, scaling::Policy};
+
+pub(super) const HEADING: &str = "Autoscaling";
+
+#[derive(clap::Args, Clone, Copy, Debug)]
+pub(super) struct PolicyArgs {
+    /// Lower bound of the desired number of workers
+    #[arg(long, value_name = "N", default_value_t = 2, help_heading = HEADING)]
+    min_workers: u32,
+    /// Upper bound of the desired number of workers
+    #[arg(long, value_name = "N", default_value_t = 20, help_heading = HEADING)]
+    max_workers: u32,
+    /// Ask for enough workers to fetch the backlog in this time, as far as politeness allows
+    #[arg(long, value_name = "TIME", value_parser = time, default_value = "1m", help_heading = HEADING)]
+    backlog_target: u64,
+    /// Scale down only after fewer workers were enough for this long
+    #[arg(long, value_name = "TIME", value_parser = time, default_value = "5m", help_heading = HEADING)]
+    stabilization_window: u64,
+}
+
+impl PolicyArgs {
+    pub(super) fn policy(self) -> anyhow::Result<Policy> {
+        let Self { min_workers, max_workers, backlog_target, stabilization_window } = self;
+        ensure!(
+            min_workers <= max_workers,
+            Usage(anyhow!(
+                "--min-workers {min_workers} exceeds --max-workers {max_workers}; change one of them"
+            ))
+        );
+        Ok(Policy { min_workers, max_workers, backlog_target, stabilization_window })
+    }
+}

@@ -1,0 +1,149 @@
+//! Prepares a node's start: its listener, identity and certificates. These come from the data directory or, on the first
+//! start, from bootstrapping a cluster or joining one.
+
+mod bootstrap;
+mod join;
+mod listen;
+pub(crate) mod worker;
+
+use std::{path::PathBuf, sync::Arc};
+
+use anyhow::{Context as _, anyhow, bail};
+use dolomedes_netproto::peer::{Member, Security};
+use dolomedes_raft::cluster::{ClusterStart, FIRST_NODE, NodeConfig};
+use dolomedes_storage::directory::DataDir;
+use tokio::net::TcpListener;
+
+use crate::{
+    config::Usage,
+    keys::{Authority, Keys},
+};
+
+/// The operator's settings, named after the flags of `dolomedes node`. `None` means the stored value or the default.
+pub(crate) struct Options {
+    pub data_dir: PathBuf,
+    pub listen: Option<String>,
+    pub advertise: Option<String>,
+    pub join: Vec<String>,
+    pub token: Option<String>,
+    pub worker: bool,
+    pub insecure: bool,
+    pub groups: Option<u32>,
+    pub voters: Option<usize>,
+}
+
+impl Options {
+    /// The release that the node reports.
+    pub(crate) fn release(&self) -> String {
+        let release = env!("CARGO_PKG_VERSION");
+        if self.worker { dolomedes_raft::cluster::worker::release(release) } else { release.to_owned() }
+    }
+}
+
+/// What a node starts with.
+pub(crate) struct StartupConfig {
+    pub config: NodeConfig,
+    pub listener: TcpListener,
+    pub start: ClusterStart,
+    pub security: Security,
+    /// `None` in an insecure cluster.
+    pub authority: Option<Arc<Authority>>,
+    /// The hash of the access token that a new cluster begins with.
+    pub first_access: Option<[u8; 32]>,
+}
+
+fn usage(error: anyhow::Error) -> anyhow::Error {
+    Usage(error).into()
+}
+
+pub(crate) fn is_address(address: &str) -> bool {
+    address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+}
+
+/// Finds out who this node is and where it listens; enrols it if it is to join.
+pub(crate) async fn prepare(options: &Options, dir: &DataDir) -> anyhow::Result<StartupConfig> {
+    let stored = NodeConfig::load(dir.path())?;
+    let keys = Keys::of(dir.path());
+    if dir.identity().is_some() && stored.is_none() {
+        bail!(
+            "`{}` belongs to a crawl, not to a cluster's node; use another --data-dir",
+            options.data_dir.display()
+        );
+    }
+    let place = options.data_dir.display();
+    match (options.insecure, keys.are_there()) {
+        (true, true) => {
+            return Err(usage(anyhow!(
+                "`{place}` belongs to a secure cluster, which requires TLS: leave --insecure away, or use another --data-dir"
+            )));
+        }
+        (false, false) if dir.identity().is_some() => {
+            return Err(usage(anyhow!(
+                "`{place}` belongs to an insecure cluster: pass --insecure, or bootstrap a secure cluster in another --data-dir"
+            )));
+        }
+        _ => {}
+    }
+    if options.insecure && options.token.is_some() {
+        return Err(usage(anyhow!("an insecure cluster takes no token: omit --token or --insecure")));
+    }
+    let (listener, mut config) = listen::bind(options, stored).await?;
+    let mut start = ClusterStart::Again;
+    if dir.identity().is_some() {
+        if !options.join.is_empty() {
+            join::check_same_cluster(options, dir, &keys)?;
+        }
+        config.save(dir.path())?;
+    } else {
+        start = first_start(options, dir, &keys, &mut config).await?;
+    }
+    let (mut security, mut authority, mut first_access) = (Security::Insecure, None, None);
+    if !options.insecure {
+        let member = member(dir, start)?;
+        let access = keys.access(member)?;
+        security = Security::mutual(&access.ca, &access.identity)
+            .with_context(|| format!("the certificates in `{place}` cannot be used"))?;
+        authority = Some(Arc::new(keys.authority(member.cluster)?));
+        if member.node == FIRST_NODE {
+            first_access = keys.operator_hash()?;
+        }
+        if matches!(start, ClusterStart::Bootstrap { .. }) {
+            crate::telemetry::notice!(
+                "bootstrapped a new cluster; its access token is in `{}`, and local commands can use `--data-dir {place}` instead",
+                keys.operator_token().display()
+            );
+        }
+    }
+    Ok(StartupConfig { config, listener, start, security, authority, first_access })
+}
+
+fn member(dir: &DataDir, start: ClusterStart) -> anyhow::Result<Member> {
+    Ok(match start {
+        ClusterStart::Bootstrap { cluster } => Member { cluster, node: FIRST_NODE },
+        ClusterStart::Enrolled { cluster, node } => Member { cluster, node },
+        ClusterStart::Again => {
+            let identity = dir.identity().context("the directory has no identity any more")?;
+            Member { cluster: identity.cluster, node: identity.node_id }
+        }
+    })
+}
+
+/// Begins a cluster or joins one.
+async fn first_start(
+    options: &Options,
+    dir: &DataDir,
+    keys: &Keys,
+    config: &mut NodeConfig,
+) -> anyhow::Result<ClusterStart> {
+    let members = match &options.join[..] {
+        // A crash came between its number and its identity.
+        [] if config.joining.is_empty() => config.members.values().cloned().collect(),
+        [] => config.joining.clone(),
+        join => join.to_vec(),
+    };
+    if members.is_empty() {
+        bootstrap::bootstrap(options, keys, config)
+    } else {
+        join::join(options, dir, keys, config, members).await
+    }
+}
