@@ -2,4 +2,5 @@
 
 mod changes;
 mod elections;
+mod idle;
 mod nodes;
