@@ -23,7 +23,7 @@ use dolomedes_raft::{
 use tokio::{sync::Semaphore, time::Instant};
 use tonic::Status;
 
-use super::{LEADER_TIMEOUT, Role, failed};
+use super::{FORWARDED, LEADER_TIMEOUT, Role, failed};
 
 /// What anybody may call: what tells nothing, and what asks for credentials of its own. A name that ends with a slash is a
 /// whole service.
@@ -34,6 +34,9 @@ const OPEN: [&str; 5] = [
     "/dolomedes.peer.v1.Peer/",
     "/dolomedes.v1.Cluster/Enrol",
 ];
+const REMOVE_NODE: &str = "/dolomedes.v1.Cluster/RemoveNode";
+/// The reply to a removed node that calls [`REMOVE_NODE`]. Departing workers match this text, so it must not change.
+pub(crate) const CALLER_REMOVED: &str = "the calling node was removed from the cluster; use an access token";
 /// How long a token is good without asking for it again.
 const FRESH: Duration = Duration::from_secs(1);
 /// How long a call waits to hear whether a token is good still that was a moment ago; the next one goes by what is heard then.
@@ -77,6 +80,7 @@ struct Caller {
     path: String,
     authorization: Option<String>,
     node: Option<String>,
+    forwarded: bool,
     connection: Option<PeerConnection>,
 }
 
@@ -97,7 +101,7 @@ impl Authenticator {
             return Ok(None);
         }
         if let Some(node) = &caller.node {
-            return self.admit_node(node, caller.connection.as_ref()).map(|()| Some(Role::Admin));
+            return self.admit_node(node, &caller).map(|()| Some(Role::Admin));
         }
         let authorization = caller.authorization.ok_or_else(|| {
             Status::unauthenticated(
@@ -117,14 +121,21 @@ impl Authenticator {
         Ok(Some(role))
     }
 
-    fn admit_node(&self, node: &str, connection: Option<&PeerConnection>) -> Result<(), Status> {
+    fn admit_node(&self, node: &str, caller: &Caller) -> Result<(), Status> {
         let number = node.parse().map_err(|_| Status::unauthenticated("the node's number is none"))?;
-        let connection =
-            connection.ok_or_else(|| Status::unauthenticated("this server does not know its connections"))?;
+        let connection = caller
+            .connection
+            .as_ref()
+            .ok_or_else(|| Status::unauthenticated("this server does not know its connections"))?;
         let member = Member { cluster: self.node.cluster(), node: number };
         connection.is_of(member).map_err(Status::unauthenticated)?;
-        // It may pass on what somebody else asked, whom another member can help.
-        self.node.admits(number).map_err(Status::unavailable)
+        self.node.admits(number).map_err(|reason| {
+            if caller.path == REMOVE_NODE && !caller.forwarded {
+                return Status::permission_denied(CALLER_REMOVED);
+            }
+            // The node may be forwarding for a client, which should try another member.
+            Status::unavailable(reason)
+        })
     }
 
     async fn admit_token(self: &Arc<Self>, token: &Token) -> Result<Role, Status> {
@@ -292,6 +303,7 @@ where
             path: request.uri().path().to_owned(),
             authorization: header("authorization"),
             node: header(CALLING_NODE),
+            forwarded: request.headers().contains_key(FORWARDED),
             connection: request.extensions().get::<PeerConnection>().cloned(),
         };
         let gate = self.gate.clone();

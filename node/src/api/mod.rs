@@ -43,7 +43,7 @@ use tonic::{
     transport::Channel,
 };
 
-pub(crate) use self::{jobs::describe as describe_job, roles::Role};
+pub(crate) use self::{auth::CALLER_REMOVED, jobs::describe as describe_job, roles::Role};
 use crate::{
     health::{Monitor, explain_outage},
     jobs::Jobs,

@@ -134,7 +134,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let NodeArgs { data_dir, listen, advertise, join, token, worker, insecure, groups, voters, .. } = args;
     let mut startup =
         startup::Options { data_dir, listen, advertise, join, token, worker, insecure, groups, voters };
-    let dir = worker::open_directory(&mut startup)?;
+    let dir = worker::open_directory(&mut startup).await?;
     let StartupConfig { config, listener, start, security, authority, first_access } =
         prepare(&startup, &dir).await?;
     let clock = Clock::start();

@@ -1,20 +1,20 @@
 //! `node --worker`: remembers the mode in the data directory, and leaves the cluster on shutdown.
 
-use std::{fs, io::ErrorKind, path::Path, time::Duration};
+use std::{collections::BTreeSet, fs, io::ErrorKind, path::Path, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
-use dolomedes_netproto::{
-    peer::Member,
-    wire::{Access, Client, ClientOptions},
-};
-use dolomedes_raft::cluster::{ClusterNode, NodeConfig};
+use dolomedes_netproto::wire::{Access, Client, ClientError, ClientOptions};
+use dolomedes_raft::cluster::{ClusterNode, ClusterStart, NodeConfig};
 use dolomedes_storage::{directory::DataDir, file};
 
-use super::Options;
-use crate::{config::Usage, jobs::Jobs, keys::Keys, telemetry::notice};
+use super::{Options, member};
+use crate::{api::CALLER_REMOVED, config::Usage, jobs::Jobs, keys::Keys, telemetry::notice};
 
 /// Marks the directory of a worker.
 const WORKER: &str = "WORKER";
+/// Marks the directory of a worker that has delivered everything and asked to be removed. The request may still take effect
+/// and requeues no pages, so the worker must not crawl under this identity again.
+const LEAVING: &str = "LEAVING";
 /// Marks the directory of a worker that has left. It holds nothing that the remote sinks lack.
 const LEFT: &str = "LEFT";
 /// With the next timeout, this fits the two minutes that the systemd unit and the Kubernetes manifests allow.
@@ -22,8 +22,14 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(80);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Opens the data directory, and sets `options.worker` if it is a worker's.
-pub(crate) fn open_directory(options: &mut Options) -> anyhow::Result<DataDir> {
+pub(crate) async fn open_directory(options: &mut Options) -> anyhow::Result<DataDir> {
     let (path, place) = (&options.data_dir, options.data_dir.display());
+    if path.join(LEAVING).exists() {
+        notice!("completing the interrupted departure of the worker in `{place}`");
+        remove_self(&DataDir::open(path)?, &options.join).await.context(
+            "cannot confirm that the worker has left; start it again when its cluster is reachable",
+        )?;
+    }
     if path.join(LEFT).exists() {
         ensure!(
             !options.join.is_empty(),
@@ -69,28 +75,49 @@ fn reset(dir: &Path) -> anyhow::Result<()> {
 /// Stops crawling, and leaves the cluster unless that would lose records.
 pub(crate) async fn leave(node: &ClusterNode, jobs: &Jobs) {
     let id = node.number();
-    match try_leave(node, jobs).await {
-        Ok(()) => notice!("worker {id} has delivered its records and left the cluster"),
-        Err(error) => notice!(
+    if let Err(error) = prepare_departure(node, jobs).await {
+        notice!(
             "worker {id} stays a member: {error:#}; start it again, or run `dolomedes cluster remove {id}` to have its \
              pages fetched again"
+        );
+        return;
+    }
+    let members: Vec<String> = node.members().into_values().collect();
+    match remove_self(node.dir(), &members).await {
+        Ok(()) => notice!("worker {id} has delivered its records and left the cluster"),
+        Err(error) => notice!(
+            "worker {id} has delivered its records, but its removal was not confirmed: {error:#}; its next start \
+             completes it, as does `dolomedes cluster remove {id} --exported`"
         ),
     }
 }
 
-async fn try_leave(node: &ClusterNode, jobs: &Jobs) -> anyhow::Result<()> {
+async fn prepare_departure(node: &ClusterNode, jobs: &Jobs) -> anyhow::Result<()> {
     let delivered = tokio::time::timeout(DELIVERY_TIMEOUT, jobs.deliver_all()).await;
     delivered.ok().context("the sinks or the cluster did not answer in time")??;
-    let (dir, id) = (node.dir().path(), node.number());
-    let keys = Keys::of(dir);
+    Ok(file::replace(&node.dir().path().join(LEAVING), b"the next start joins as a new node\n")?)
+}
+
+/// Removes the worker from its cluster, through the stored members or `more_members`, and marks it as left. Idempotent.
+async fn remove_self(dir: &DataDir, more_members: &[String]) -> anyhow::Result<()> {
+    let (path, worker) = (dir.path(), member(dir, ClusterStart::Again)?);
+    let config = NodeConfig::load(path)?.context("the NODE file is missing")?;
+    let mut members: BTreeSet<String> = config.members.into_values().collect();
+    let keys = Keys::of(path);
     let mut options = ClientOptions { deadline: REMOVAL_TIMEOUT, ..ClientOptions::default() };
     if keys.are_there() {
-        options.access = Access::Node(Box::new(keys.access(Member { cluster: node.cluster(), node: id })?));
+        options.access = Access::Node(Box::new(keys.access(worker)?));
+        // Without TLS, these could belong to another cluster that has a node with the same number.
+        members.extend(more_members.iter().cloned());
     }
-    let mut others = node.members();
-    others.remove(&id);
-    let client = Client::new(&others.into_values().collect::<Vec<_>>(), options)?;
+    members.remove(&config.advertise);
     // Everything is delivered, so the cluster need not search for pages to requeue.
-    client.remove_node(id, true).await.context("its removal was not confirmed")?;
-    Ok(file::replace(&dir.join(LEFT), b"the next start joins as a new node\n")?)
+    match Client::new(&Vec::from_iter(members), options)?.remove_node(worker.node, true).await {
+        Ok(_) => {}
+        // An earlier attempt succeeded, so the certificate is no longer accepted.
+        Err(ClientError::Refused(status)) if status.message() == CALLER_REMOVED => {}
+        Err(error) => return Err(error.into()),
+    }
+    fs::rename(path.join(LEAVING), path.join(LEFT))?;
+    Ok(fs::File::open(path)?.sync_all()?)
 }

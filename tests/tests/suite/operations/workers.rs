@@ -67,6 +67,41 @@ fn the_directory_of_a_worker_that_left_joins_as_a_new_node() {
 }
 
 #[test]
+fn a_worker_completes_an_unconfirmed_departure_at_its_next_start() {
+    for (insecure, removed) in [(false, true), (false, false), (true, true)] {
+        let mut cluster = if insecure { Cluster::insecure(1) } else { Cluster::start(1) };
+        let dir = cluster.next_dir();
+        let first = cluster.join_at(&WORKER).id;
+        if removed {
+            // The reply was lost: receiving it only renames the marker.
+            cluster.stop(1).expect_code(143).says(&["left the cluster"]);
+            std::fs::rename(dir.join("LEFT"), dir.join("LEAVING")).unwrap();
+            eventually("the voter rejects the old identity", TIMEOUT, || {
+                let health = cluster.command(&words("cluster health")).stdout;
+                if health.contains("1 of 1") { Ok(()) } else { Err(health) }
+            });
+        } else {
+            // The request was lost.
+            cluster.kill(1);
+            std::fs::write(dir.join("LEAVING"), "").unwrap();
+        }
+        let mut command = node_command(&dir);
+        command.args(WORKER).args(["--join", &cluster.nodes[0].address]);
+        if insecure {
+            command.arg("--insecure");
+        } else {
+            command.args(["--token", &cluster.join_token()]);
+        }
+        let worker = Process::start(command);
+        let (second, _) = up(&worker);
+        assert!(second > first, "{}", worker.stderr());
+        let status = cluster.status().unwrap();
+        let members = status["nodes"].as_array().unwrap().iter().map(|node| node["id"].as_u64().unwrap());
+        assert_eq!(members.collect::<Vec<_>>(), [1, second]);
+    }
+}
+
+#[test]
 fn the_desired_workers_are_published_and_a_failed_command_is_retried() {
     let (mut cluster, dir) = (Cluster::empty(false), tempfile::tempdir().unwrap());
     cluster.join_at(&words("--listen 127.0.0.1:0 --http-listen 127.0.0.1:0 --min-workers 3"));
