@@ -49,6 +49,7 @@ pub(super) struct Batch {
     pub range: RangeInclusive<u64>,
     /// The stem of the batch's file names.
     pub name: String,
+    /// Empty if the sink needs only `tables`.
     pub records: Vec<Record>,
     /// The records as rows, if the sink has columns. No table is empty.
     pub tables: Vec<Table>,
@@ -65,7 +66,8 @@ impl Batch {
     ) -> anyhow::Result<Self> {
         let has_columns = !matches!(spec.target, Target::Stdout | Target::S3(Bucket { parquet: false, .. }));
         let mut tables = Tables::new(stream, !matches!(spec.target, Target::Csv));
-        let mut records = Vec::with_capacity(entries.len());
+        let needs_records = matches!(spec.target, Target::Stdout | Target::S3(_));
+        let mut records = Vec::new();
         for entry in entries {
             let (envelope, items) = Envelope::decode_with_items(&entry.body)?;
             let page = spec.pages.then(|| envelope.line.clone());
@@ -73,7 +75,9 @@ impl Batch {
             if has_columns {
                 tables.add(entry.seq.cast_signed(), &record)?;
             }
-            records.push(record);
+            if needs_records {
+                records.push(record);
+            }
         }
         let Tables { pages, items, rejected, .. } = tables;
         let tables = [pages].into_iter().chain(items);

@@ -12,7 +12,9 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow};
-use dolomedes_storage::spool::{SpoolHold, SpoolReader};
+use dolomedes_netproto::backoff::Backoff;
+use dolomedes_storage::spool::{SpoolEntry, SpoolHold, SpoolReader};
+use futures_util::FutureExt as _;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -27,8 +29,7 @@ use super::{
 
 const POLL: Duration = Duration::from_millis(50);
 const READ_BYTES: usize = 1 << 20;
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(4);
+const BACKOFF: Backoff = Backoff::from_millis(100, 4_000);
 const MAX_ERROR_CHARS: usize = 600;
 
 pub(super) struct Pipeline {
@@ -70,23 +71,36 @@ impl Pipeline {
 
     async fn run(mut self, spool: SpoolReader) -> anyhow::Result<Infallible> {
         let (spec, stream, progress) = (self.spec.clone(), self.stream.clone(), self.progress.clone());
-        let mut reader = Reader { spool, spec, stream, progress };
+        let reader = Box::new(Reader { spool, spec, stream, progress });
         let state = &self.offset.state;
         let interrupted = (state.begun > state.committed).then_some(state.begun);
-        let mut batch = reader.batch(state.committed + 1, interrupted).await?;
+        let (mut reader, mut batch) = reader.batch(state.committed + 1, interrupted, None).await?;
+        let mut delivered = None;
         loop {
-            let (next, ()) =
-                tokio::try_join!(biased; reader.batch(batch.range.end() + 1, None), self.deliver(&batch))?;
-            batch = next;
+            let last = *batch.range.end();
+            let mut next = tokio::spawn(reader.batch(last + 1, None, delivered.take()));
+            if self.offset.state.begun != last {
+                self.offset.state.begun = last;
+                self.offset.store()?;
+            }
+            let rejected = self.write(&batch).await?;
+            self.set_aside(&batch, &rejected)?;
+            (reader, batch) = if let Some(ready) = (&mut next).now_or_never() {
+                // Under load, one write of the offset commits this batch and begins the next.
+                let (reader, following) = ready??;
+                self.offset.state.begun = *following.range.end();
+                self.commit(last)?;
+                delivered = Some(batch);
+                (reader, following)
+            } else {
+                self.commit(last)?;
+                drop(batch);
+                next.await??
+            };
         }
     }
 
-    async fn deliver(&mut self, batch: &Batch) -> anyhow::Result<()> {
-        let last = *batch.range.end();
-        self.offset.state.begun = last;
-        self.offset.store()?;
-        let rejected = self.write(batch).await?;
-        self.set_aside(batch, &rejected)?;
+    fn commit(&mut self, last: u64) -> anyhow::Result<()> {
         self.offset.state.committed = last;
         self.offset.store()?;
         self.hold.release(last)?;
@@ -98,7 +112,7 @@ impl Pipeline {
 
     /// Retries a remote sink until it succeeds. A local error ends the run, since a failed fsync cannot be repeated.
     async fn write(&mut self, batch: &Batch) -> anyhow::Result<Vec<Rejection>> {
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = BACKOFF;
         loop {
             match self.destination.write(batch, &mut self.offset).await {
                 Err(error) if self.spec.is_remote() => {
@@ -108,8 +122,7 @@ impl Pipeline {
                 }
                 result => return result,
             }
-            tokio::time::sleep(backoff.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            tokio::time::sleep(backoff.next_delay().mul_f64(0.5 + fastrand::f64() / 2.0)).await;
         }
     }
 
@@ -147,32 +160,70 @@ struct Reader {
     progress: Progress,
 }
 
+/// A batch that is still being collected.
+#[derive(Default)]
+struct Pending {
+    first: u64,
+    /// Set if the batch repeats an interrupted one.
+    last: Option<u64>,
+    next: u64,
+    entries: Vec<SpoolEntry>,
+    bytes: usize,
+    since: Option<Instant>,
+}
+
 impl Reader {
-    /// Collects records from `first` up to `last`, or else until the batch is due.
-    async fn batch(&mut self, first: u64, last: Option<u64>) -> anyhow::Result<Batch> {
-        let (mut entries, mut next, mut bytes, mut begun) = (Vec::new(), first, 0, None);
-        while last.map_or(bytes < self.spec.batch_bytes, |last| next <= last) {
+    /// Collects records from `first` up to `last`, or else until the batch is due. Reading, decoding and freeing the
+    /// `delivered` batch happen off the writing thread.
+    async fn batch(
+        mut self: Box<Self>,
+        first: u64,
+        last: Option<u64>,
+        mut delivered: Option<Batch>,
+    ) -> anyhow::Result<(Box<Self>, Batch)> {
+        let mut pending = Pending { first, last, next: first, ..Pending::default() };
+        loop {
+            while pending.since.is_none() && delivered.is_none() && self.progress.lock().judged < first {
+                tokio::time::sleep(POLL).await;
+            }
+            let delivered = delivered.take();
+            let step = move || {
+                drop(delivered);
+                (self.collect(&mut pending), self, pending)
+            };
+            let batch;
+            (batch, self, pending) = tokio::task::spawn_blocking(step).await?;
+            match batch? {
+                Some(batch) => return Ok((self, batch)),
+                None => tokio::time::sleep(POLL).await,
+            }
+        }
+    }
+
+    /// Reads the records that are available, and returns the batch if it is due.
+    fn collect(&mut self, pending: &mut Pending) -> anyhow::Result<Option<Batch>> {
+        let Pending { first, last, next, entries, bytes, since } = pending;
+        while last.map_or(*bytes < self.spec.batch_bytes, |last| *next <= last) {
             let (judged, flush) = {
                 let shared = self.progress.lock();
-                (shared.judged, shared.flush_upto >= first)
+                (shared.judged, shared.flush_upto >= *first)
             };
             let upto = judged.min(last.unwrap_or(u64::MAX));
-            let read = self.spool.read(next, upto, READ_BYTES.min(self.spec.batch_bytes))?;
+            let read = self.spool.read(*next, upto, READ_BYTES.min(self.spec.batch_bytes))?;
             if let Some(newest) = read.last() {
-                next = newest.seq + 1;
-                bytes += read.iter().map(|entry| entry.body.len()).sum::<usize>();
-                begun.get_or_insert_with(Instant::now);
+                *next = newest.seq + 1;
+                *bytes += read.iter().map(|entry| entry.body.len()).sum::<usize>();
+                since.get_or_insert_with(Instant::now);
                 let shared = self.progress.lock();
                 entries.extend(read.into_iter().filter(|entry| !shared.refused.contains(&entry.seq)));
             } else if last.is_none()
-                && begun.is_some_and(|begun| flush || begun.elapsed() >= self.spec.interval)
+                && since.is_some_and(|since| flush || since.elapsed() >= self.spec.interval)
             {
                 break;
             } else {
-                tokio::time::sleep(POLL).await;
+                return Ok(None);
             }
         }
-        let (spec, stream) = (self.spec.clone(), self.stream.clone());
-        tokio::task::spawn_blocking(move || Batch::decode(first..=next - 1, entries, &spec, &stream)).await?
+        Batch::decode(*first..=*next - 1, std::mem::take(entries), &self.spec, &self.stream).map(Some)
     }
 }

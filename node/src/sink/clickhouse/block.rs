@@ -14,13 +14,20 @@ use crate::sink::table::{Cell, Table};
 const DATE_TIME_64: Range<i64> = -2_208_988_800_000..10_413_792_000_000;
 const DATE_TIME: Range<i64> = 0..4_291_747_200_000;
 
+/// Builds each block only when it is needed.
+pub(super) fn blocks(
+    table: &Table,
+    rows: &[usize],
+    layout: &Layout,
+    block_rows: usize,
+) -> impl Iterator<Item = Block> + Send {
+    rows.chunks(block_rows).map(|rows| block(table, rows, layout))
+}
+
 pub(super) fn block(table: &Table, rows: &[usize], layout: &Layout) -> Block {
-    let mut columns: Vec<Vec<Value>> = layout.iter().map(|_| Vec::with_capacity(rows.len())).collect();
-    for &row in rows {
-        for ((cell, (_, kind)), column) in table.row(row).iter().zip(layout).zip(&mut columns) {
-            column.push(value(table, cell, kind));
-        }
-    }
+    let rows: Vec<&[Cell]> = rows.iter().map(|&row| table.row(row)).collect();
+    let columns =
+        layout.iter().enumerate().map(|(at, (_, kind))| values(table, rows.iter().map(|row| &row[at]), kind));
     Block {
         info: BlockInfo::default(),
         rows: rows.len() as u64,
@@ -29,15 +36,24 @@ pub(super) fn block(table: &Table, rows: &[usize], layout: &Layout) -> Block {
     }
 }
 
+fn values<'a>(table: &Table, cells: impl Iterator<Item = &'a Cell>, kind: &Type) -> Vec<Value> {
+    match kind {
+        Type::Array(inner) => cells.map(|cell| array(table, cell, inner)).collect(),
+        Type::Nullable(inner) => cells.map(|cell| scalar(table, cell, inner)).collect(),
+        _ => cells.map(|cell| scalar(table, cell, kind)).collect(),
+    }
+}
+
+fn array(table: &Table, cell: &Cell, element: &Type) -> Value {
+    let Cell::List(cells) = cell else { return Value::Array(Vec::new()) };
+    let values = cells.iter().map(|cell| scalar(table, cell, element));
+    Value::Array(values.filter(|value| !matches!(value, Value::Null)).collect())
+}
+
 /// In a column that is not nullable, klickhouse writes null as the type's default.
-fn value(table: &Table, cell: &Cell, kind: &Type) -> Value {
-    let kind = if let Type::Nullable(inner) = kind { &**inner } else { kind };
+#[inline(always)]
+fn scalar(table: &Table, cell: &Cell, kind: &Type) -> Value {
     match (cell, kind) {
-        (Cell::List(cells), Type::Array(inner)) => {
-            let values = cells.iter().map(|cell| value(table, cell, inner));
-            Value::Array(values.filter(|value| !matches!(value, Value::Null)).collect())
-        }
-        (_, Type::Array(_)) => Value::Array(Vec::new()),
         (Cell::Text(range), _) => Value::String(table.text(range).into()),
         (&Cell::Integer(number), _) => Value::Int64(number),
         (&Cell::Number(number), _) => Value::Float64(number),

@@ -7,14 +7,15 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::TryStreamExt as _;
 use klickhouse::{Client, ClientOptions, KlickhouseError, Value, block::Block};
 use rustls::pki_types::ServerName;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, DuplexStream},
     net::TcpStream,
     sync::{mpsc, oneshot},
 };
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
@@ -127,19 +128,22 @@ impl Connection {
         self.confirm().await.map(|()| rows)
     }
 
-    /// Sends the block only after the server has answered the statement. So an insert that can still take effect is always
+    /// Sends the blocks only after the server has answered the statement. So an insert that can still take effect is always
     /// listed in `system.processes`.
-    pub(super) async fn insert(&self, sql: &str, block: Option<Block>) -> anyhow::Result<()> {
+    pub(super) async fn insert(&self, sql: &str, blocks: impl Iterator<Item = Block>) -> anyhow::Result<()> {
         let (header, resume) = intercept(&self.intercepts)?;
-        let (start, started) = oneshot::channel();
-        let accepted = async {
+        let (sender, receiver) = mpsc::channel(1);
+        let accepted = async move {
             if let Some(refusal) = Exception::parse(&header.await.map_err(|_| lost())?) {
                 return Err(anyhow::Error::new(refusal));
             }
-            start.send(block).map_err(|_| lost())
+            for block in blocks {
+                sender.send(block).await.map_err(|_| lost())?;
+            }
+            Ok(())
         };
         let inserted = async {
-            let blocks = stream::once(started).flat_map(flatten);
+            let blocks = ReceiverStream::new(receiver);
             let replies = self.client.insert_native_raw(sql, blocks, None).await.map_err(explain)?;
             drop(resume);
             replies.try_collect::<Vec<Block>>().await.map_err(explain)
@@ -165,10 +169,6 @@ impl Connection {
     }
 }
 
-fn flatten<E>(block: Result<Option<Block>, E>) -> stream::Iter<std::option::IntoIter<Block>> {
-    stream::iter(block.ok().flatten())
-}
-
 fn intercept(
     to: &mpsc::Sender<Intercept>,
 ) -> anyhow::Result<(oneshot::Receiver<Vec<u8>>, oneshot::Sender<()>)> {
@@ -184,7 +184,8 @@ async fn relay(
     mut intercepts: mpsc::Receiver<Intercept>,
 ) {
     let (mut from_server, mut to_server) = tokio::io::split(socket);
-    let (mut from_client, mut to_client) = tokio::io::split(client);
+    let (from_client, mut to_client) = tokio::io::split(client);
+    let mut from_client = BufReader::with_capacity(BUFFER, from_client);
     let replies = async {
         let mut buffer = vec![0; BUFFER];
         while let Ok(length @ 1..) = from_server.read(&mut buffer).await {
@@ -200,7 +201,7 @@ async fn relay(
     tokio::select! {
         biased;
         () = replies => {}
-        _ = tokio::io::copy(&mut from_client, &mut to_server) => {}
+        _ = tokio::io::copy_buf(&mut from_client, &mut to_server) => {}
     }
 }
 

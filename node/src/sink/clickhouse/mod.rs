@@ -34,6 +34,8 @@ const BAD_ROW: [i32; 14] = [6, 26, 27, 32, 38, 41, 69, 70, 72, 131, 153, 349, 39
 /// How often, and at what interval, a new connection looks whether an earlier insert has ended.
 const SETTLE_ATTEMPTS: usize = 20;
 const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
+/// Blocks of this size stay in the CPU cache while they are encoded. The server joins them into one part.
+const BLOCK_ROWS: usize = 512;
 const MAX_CACHED_LAYOUTS: usize = 1_024;
 
 pub(super) struct ClickHouse {
@@ -65,6 +67,7 @@ impl Destination for ClickHouse {
             let statement = sql.insert(&layout, self.stream);
             // An insert with a bad row is halved until that row is alone.
             let mut parts = vec![Vec::from_iter(0..table.sources.len())];
+            let mut block_rows = BLOCK_ROWS;
             while let Some(mut rows) = parts.pop() {
                 if uncertain {
                     session.retain_missing(&sql, table, &mut rows).await?;
@@ -72,13 +75,19 @@ impl Destination for ClickHouse {
                 if rows.is_empty() {
                     continue;
                 }
-                let block = block::block(table, &rows, &layout);
-                let Err(error) = session.connection.insert(&statement, Some(block)).await else { continue };
-                if !error.downcast_ref::<Exception>().is_some_and(|error| BAD_ROW.contains(&error.code)) {
+                let blocks = block::blocks(table, &rows, &layout, block_rows);
+                let Err(error) = session.connection.insert(&statement, blocks).await else { continue };
+                let code = error.downcast_ref::<Exception>().map(|error| error.code);
+                // A server that refuses one block may reset the connection on the next, which loses its error message.
+                let message_lost = code.is_none() && rows.len() > block_rows;
+                if !message_lost && !code.is_some_and(|code| BAD_ROW.contains(&code)) {
                     return Err(error);
                 }
                 (session, uncertain) = (Session::open(&self.server, &self.ca, self.stream).await?, true);
-                if let [row] = rows[..] {
+                if message_lost {
+                    block_rows = usize::MAX;
+                    parts.push(rows);
+                } else if let [row] = rows[..] {
                     rejected
                         .push(Rejection { line: table.sources[row].line.clone(), reason: error.to_string() });
                 } else {
@@ -100,7 +109,7 @@ pub(super) async fn check(server: &Server, ca: &[u8], schemas: &[Schema]) -> any
         let sql = TableSql::new(server, schema);
         let layout = session.layout(&sql, schema).await?;
         session.connection.query(&sql.keys(stream, 0, 0)).await?;
-        session.connection.insert(&sql.insert(&layout, stream), None).await?;
+        session.connection.insert(&sql.insert(&layout, stream), std::iter::empty()).await?;
     }
     Ok(())
 }

@@ -1,19 +1,29 @@
-//! Walks the members of a JSON object without building a tree.
+//! Reads a JSON object into a row without building a tree.
 
 use std::{borrow::Cow, fmt};
 
 use serde::{
-    Deserialize, Deserializer as _,
-    de::{Error as _, MapAccess, Visitor},
+    Deserializer,
+    de::{DeserializeSeed, Error, MapAccess, Visitor},
 };
 use serde_json::value::RawValue;
 
-/// Calls `visit` with each key and the JSON text of its value.
-pub(super) fn members(
-    object: &str,
-    visit: &mut dyn FnMut(&str, &str) -> serde_json::Result<()>,
-) -> serde_json::Result<()> {
-    serde_json::Deserializer::from_str(object).deserialize_map(Members(visit))
+use super::{Cell, Column, convert, schema::DATA};
+
+/// A row that is being filled.
+pub(super) struct Row<'a> {
+    pub columns: &'a [Column],
+    pub cells: &'a mut [Cell],
+    pub text: &'a mut String,
+    /// The column that probably comes next.
+    pub next: usize,
+}
+
+impl Row<'_> {
+    /// Sets the cells of the columns below `parent` from `object`.
+    pub(super) fn read(&mut self, parent: &'static str, object: &str) -> serde_json::Result<()> {
+        Object { row: self, parent }.deserialize(&mut serde_json::Deserializer::from_str(object))
+    }
 }
 
 /// The content of a JSON string, or the JSON text of any other value.
@@ -33,12 +43,21 @@ pub(super) fn elements(value: &str) -> Vec<&str> {
     }
 }
 
-#[derive(Deserialize)]
-struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
+struct Object<'a, 'r> {
+    row: &'a mut Row<'r>,
+    /// The object's key; empty for the whole line.
+    parent: &'static str,
+}
 
-struct Members<'a>(&'a mut dyn FnMut(&str, &str) -> serde_json::Result<()>);
+impl<'de> DeserializeSeed<'de> for Object<'_, '_> {
+    type Value = ();
 
-impl<'de> Visitor<'de> for Members<'_> {
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
+        from.deserialize_map(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Object<'_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -46,9 +65,75 @@ impl<'de> Visitor<'de> for Members<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some((key, value)) = map.next_entry::<Key<'de>, &RawValue>()? {
-            (self.0)(&key.0, value.get()).map_err(A::Error::custom)?;
+        let Self { row, parent } = self;
+        while let Some(member) = map.next_key_seed(Key { row, parent })? {
+            if let Member::Nested(parent) = member {
+                map.next_value_seed(Object { row, parent })?;
+                continue;
+            }
+            let value = map.next_value::<&RawValue>()?.get();
+            if let Member::Column(at) | Member::Data(Some(at)) = member {
+                row.cells[at] = convert(value, &row.columns[at], row.text);
+                row.next = at + 1;
+            }
+            if matches!(member, Member::Data(_)) && value.starts_with('{') {
+                row.read(DATA, value).map_err(A::Error::custom)?;
+            }
         }
         Ok(())
+    }
+}
+
+/// Where the value of a key goes.
+#[derive(Clone, Copy)]
+enum Member {
+    Column(usize),
+    /// An object whose members have columns.
+    Nested(&'static str),
+    /// An item's fields, which may also have one column for all of them.
+    Data(Option<usize>),
+    Unknown,
+}
+
+/// Looks a key up without copying it.
+struct Key<'a, 'r> {
+    row: &'a Row<'r>,
+    parent: &'static str,
+}
+
+impl<'de> DeserializeSeed<'de> for Key<'_, '_> {
+    type Value = Member;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Member, D::Error> {
+        from.deserialize_str(self)
+    }
+}
+
+impl Visitor<'_> for Key<'_, '_> {
+    type Value = Member;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a key")
+    }
+
+    #[inline]
+    fn visit_str<E: Error>(self, key: &str) -> Result<Member, E> {
+        let (columns, top_level) = (self.row.columns, self.parent.is_empty());
+        let matches = |column: &Column| {
+            column.key == key
+                && if top_level { column.parent.is_empty() } else { column.parent == self.parent }
+        };
+        if top_level && key == DATA {
+            return Ok(Member::Data(columns.iter().position(matches)));
+        }
+        for at in (self.row.next..columns.len()).chain(0..self.row.next) {
+            if matches(&columns[at]) {
+                return Ok(Member::Column(at));
+            }
+            if top_level && !key.is_empty() && columns[at].parent == key {
+                return Ok(Member::Nested(columns[at].parent));
+            }
+        }
+        Ok(Member::Unknown)
     }
 }

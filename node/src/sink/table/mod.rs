@@ -36,65 +36,52 @@ pub(super) struct Source {
 pub(super) struct Table {
     pub schema: Schema,
     pub sources: Vec<Source>,
-    /// Row by row.
-    cells: Vec<Cell>,
+    /// One allocation per row. The allocator would map and unmap a single large one for every batch.
+    rows: Vec<Box<[Cell]>>,
     /// The text of all cells, which saves an allocation for each.
     text: String,
-    /// The values that a row has before its line is read.
-    template: Vec<Cell>,
+    /// The column of the job's name, which an item's line lacks, and the name's range in `text`.
+    job: Option<(usize, Range<usize>)>,
 }
 
 impl Table {
     pub(super) fn new(schema: Schema, job: &str) -> Self {
-        let initial =
-            |column: &Column| if column.name == "_job" { Cell::Text(0..job.len()) } else { Cell::Null };
-        let template = schema.columns.iter().map(initial).collect();
-        Self { schema, sources: Vec::new(), cells: Vec::new(), text: job.to_owned(), template }
+        let text = job.to_owned();
+        let job = schema.columns.iter().position(|column| column.name == "_job").map(|at| (at, 0..job.len()));
+        Self { schema, sources: Vec::new(), rows: Vec::new(), text, job }
     }
 
     /// Adds a row. Adds nothing if the line is not a JSON object.
     pub(super) fn push(&mut self, source: Source) -> anyhow::Result<()> {
         let line = std::str::from_utf8(&source.line)?;
-        let start = self.cells.len();
-        self.cells.extend_from_slice(&self.template[..self.template.len() - self.schema.key.len()]);
-        self.cells.extend(source.key.into_iter().take(self.schema.key.len()).map(Cell::Integer));
-        self.fill(start, "", line, &mut 0).inspect_err(|_| self.cells.truncate(start))?;
+        let Schema { columns, key, .. } = &self.schema;
+        let mut cells = Vec::with_capacity(columns.len());
+        cells.resize_with(columns.len() - key.len(), || Cell::Null);
+        cells.extend(source.key.into_iter().take(key.len()).map(Cell::Integer));
+        if let Some((at, name)) = &self.job {
+            cells[*at] = Cell::Text(name.clone());
+        }
+        json::Row { columns, cells: &mut cells, text: &mut self.text, next: 0 }.read("", line)?;
+        self.rows.push(cells.into());
         self.sources.push(source);
         Ok(())
     }
 
-    /// Sets the cells of the row at `start` from `object`. `next` is the column that probably comes next.
-    fn fill(&mut self, start: usize, parent: &str, object: &str, next: &mut usize) -> serde_json::Result<()> {
-        json::members(object, &mut |key, value| {
-            if parent.is_empty() && value.starts_with('{') {
-                self.fill(start, key, value, next)?;
-                if key != schema::DATA {
-                    return Ok(());
-                }
-            }
-            let columns = &self.schema.columns;
-            let mut order = (*next..columns.len()).chain(0..*next);
-            if let Some(at) = order.find(|&at| columns[at].key == key && columns[at].parent == parent) {
-                self.cells[start + at] = convert(value, &columns[at], &mut self.text);
-                *next = at + 1;
-            }
-            Ok(())
-        })
-    }
-
     pub(super) fn row(&self, index: usize) -> &[Cell] {
-        &self.cells[index * self.template.len()..][..self.template.len()]
+        &self.rows[index]
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = &[Cell]> {
-        self.cells.chunks(self.template.len())
+        self.rows.iter().map(|row| &**row)
     }
 
+    #[inline]
     pub(super) fn text(&self, range: &Range<usize>) -> &str {
         &self.text[range.clone()]
     }
 }
 
+#[inline]
 fn convert(value: &str, column: &Column, text: &mut String) -> Cell {
     if column.shape != Shape::List {
         return scalar(value, column.kind, text).unwrap_or(Cell::Null);
@@ -104,6 +91,7 @@ fn convert(value: &str, column: &Column, text: &mut String) -> Cell {
     )
 }
 
+#[inline]
 fn scalar(value: &str, kind: Kind, text: &mut String) -> Option<Cell> {
     match kind {
         _ if value == "null" => None,
