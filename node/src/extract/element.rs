@@ -40,6 +40,7 @@ pub enum Element {
 
 impl Element {
     /// The element of this name, in any case.
+    #[inline]
     pub(super) fn of(name: &[u8]) -> Element {
         use Element::*;
         if name.len() > 8 {
@@ -76,6 +77,7 @@ impl Element {
     }
 
     /// The name to close it with, for those whose content is not markup.
+    #[inline]
     pub(super) fn raw_name(self) -> Option<&'static [u8]> {
         use Element::*;
         Some(match self {

@@ -263,7 +263,8 @@ impl<'b> PlainBase<'b> {
             if let Some(after) = rest.strip_prefix("../") {
                 rest = after;
                 // The root's parent is the root.
-                let parent = directory[..directory.len() - 1].rfind('/').map_or(0, |at| at) + 1;
+                let parent =
+                    directory[..directory.len() - 1].bytes().rposition(|byte| byte == b'/').unwrap_or(0) + 1;
                 directory = &directory[..parent];
             } else if let Some(after) = rest.strip_prefix("./") {
                 rest = after;
@@ -272,8 +273,9 @@ impl<'b> PlainBase<'b> {
             }
         }
         // A colon in the first segment would make it a scheme.
-        let first = rest.split(['/', '?']).next().unwrap_or_default();
-        if first.contains(':') || !is_plain_path(rest.as_bytes()) {
+        if rest.bytes().find(|byte| matches!(byte, b'/' | b'?' | b':')) == Some(b':')
+            || !is_plain_path(rest.as_bytes())
+        {
             return false;
         }
         out.push_str(self.origin);

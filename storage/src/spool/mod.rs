@@ -33,13 +33,13 @@ pub struct SpoolOptions {
     pub segment_bytes: u64,
     /// From this total size on the spool says that it [is full](Spool::is_full). Default 1 GiB.
     pub max_bytes: u64,
-    /// Appended bytes collected in memory between writes. Default 1 MiB.
+    /// Appended bytes collected in memory between writes. Default 256 KiB, which stays in the CPU cache.
     pub buffer_bytes: usize,
 }
 
 impl Default for SpoolOptions {
     fn default() -> Self {
-        Self { segment_bytes: 64 << 20, max_bytes: 1 << 30, buffer_bytes: 1 << 20 }
+        Self { segment_bytes: 64 << 20, max_bytes: 1 << 30, buffer_bytes: 256 << 10 }
     }
 }
 

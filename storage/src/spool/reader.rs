@@ -4,12 +4,12 @@
 use std::{
     collections::VecDeque,
     fs::{self, File},
-    os::unix::fs::FileExt,
+    io::{self, Read as _, Seek as _, SeekFrom},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 use super::segment::{self, HEADER, RECORD_HEADER};
 use crate::{Error, Result};
@@ -130,6 +130,8 @@ struct Cursor {
     span: Span,
     next: u64,
     offset: u64,
+    /// Bytes from `offset` on that have been loaded but not returned.
+    ahead: Bytes,
 }
 
 impl SpoolReader {
@@ -201,7 +203,14 @@ impl SpoolReader {
                 let path = self.shared.path(span.first);
                 let file =
                     File::open(&path).map_err(|source| Error::io("open the segment", &path, source))?;
-                *cursor = Some(Cursor { file, path, span, next: span.first, offset: HEADER as u64 });
+                *cursor = Some(Cursor {
+                    file,
+                    path,
+                    span,
+                    next: span.first,
+                    offset: HEADER as u64,
+                    ahead: Bytes::new(),
+                });
             }
         }
         Ok(())
@@ -216,44 +225,59 @@ impl Cursor {
         budget: usize,
         entries: &mut Vec<SpoolEntry>,
     ) -> Result<usize> {
-        /// The least stretch worth a system call.
-        const LEAST: u64 = 16 << 10;
-        let left = self.span.bytes.saturating_sub(self.offset);
-        let mut chunk = self.load(left.min(LEAST.max(budget as u64)) as usize)?;
-        let first = segment::record_size(&chunk).map_err(|detail| self.damaged(detail))?;
-        if first > chunk.len() {
-            if first as u64 > left {
-                return Err(self.damaged("a record ends early"));
-            }
-            chunk = self.load(first)?;
+        let next_size = segment::record_size(&self.ahead).ok();
+        if !entries.is_empty() && next_size.is_some_and(|size| size > budget) {
+            return Ok(0);
         }
-        let chunk = Bytes::from(chunk);
-        let (mut at, mut kept) = (0, 0);
-        // The last record of the stretch may be cut off by the stretch's end; the next call begins with it.
+        if next_size.is_none_or(|size| size > self.ahead.len()) {
+            self.ahead = self.load_chunk(budget.max(next_size.unwrap_or(0)))?.into();
+        }
+        let mut kept = 0;
+        // The chunk may end within a record, which the next call then loads whole.
         while self.next <= upto
-            && let Ok(size) = segment::record_size(&chunk[at..])
-            && size <= chunk.len() - at
+            && let Ok(size) = segment::record_size(&self.ahead)
+            && size <= self.ahead.len()
             && (entries.is_empty() || kept + size <= budget)
         {
-            segment::parse_record(&chunk[at..], self.span.salt, self.next)
+            segment::parse_record(&self.ahead, self.span.salt, self.next)
                 .map_err(|detail| self.damaged(detail))?;
             if self.next >= from {
                 kept += size;
-                entries.push(SpoolEntry { seq: self.next, body: chunk.slice(at + RECORD_HEADER..at + size) });
+                entries.push(SpoolEntry { seq: self.next, body: self.ahead.slice(RECORD_HEADER..size) });
             }
-            at += size;
+            self.ahead.advance(size);
             self.next += 1;
             self.offset += size as u64;
+        }
+        if self.ahead.is_empty() {
+            // An empty slice would still keep the chunk in memory.
+            self.ahead = Bytes::new();
         }
         Ok(kept)
     }
 
+    /// Loads about `wanted` bytes, and at least one whole record.
+    fn load_chunk(&self, wanted: usize) -> Result<Vec<u8>> {
+        /// The smallest read that is worth a system call.
+        const MIN_READ: usize = 16 << 10;
+        let left = self.span.bytes.saturating_sub(self.offset);
+        let chunk = self.load(left.min(wanted.max(MIN_READ) as u64) as usize)?;
+        match segment::record_size(&chunk).map_err(|detail| self.damaged(detail))? {
+            size if size <= chunk.len() => Ok(chunk),
+            size if size as u64 <= left => self.load(size),
+            _ => Err(self.damaged("a record ends early")),
+        }
+    }
+
+    /// Uses `read_to_end` because it does not zero the buffer first.
     fn load(&self, count: usize) -> Result<Vec<u8>> {
-        let mut chunk = vec![0; count];
-        self.file
-            .read_exact_at(&mut chunk, self.offset)
-            .map_err(|source| Error::io("read the segment", &self.path, source))?;
-        Ok(chunk)
+        let read = |mut file: &File| -> io::Result<Vec<u8>> {
+            let mut chunk = Vec::with_capacity(count);
+            file.seek(SeekFrom::Start(self.offset))?;
+            file.take(count as u64).read_to_end(&mut chunk)?;
+            if chunk.len() == count { Ok(chunk) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+        };
+        read(&self.file).map_err(|source| Error::io("read the segment", &self.path, source))
     }
 
     fn damaged(&self, detail: &str) -> Error {

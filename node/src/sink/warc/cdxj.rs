@@ -26,19 +26,14 @@ pub(super) struct Entry<'a> {
 /// The line, with its line feed, of a record that takes `length` bytes from `offset` on in `file`.
 pub(super) fn line(entry: &Entry<'_>, offset: u64, length: u64, file: &str) -> String {
     let time: String = rfc3339_ms(entry.fetched_at_ms)[..19].chars().filter(char::is_ascii_digit).collect();
-    let mut fields = vec![("url", entry.url.clone())];
     let mime = if entry.revisit { Some("warc/revisit".into()) } else { content_type(entry.response_head) };
-    fields.extend(mime.map(|mime| ("mime", mime)));
-    fields.push(("status", status(entry.response_head)));
-    fields.push(("digest", entry.digest.clone()));
-    fields.push(("length", length.to_string()));
-    fields.push(("offset", offset.to_string()));
-    fields.push(("filename", file.to_owned()));
-    let json: Vec<_> = fields
-        .into_iter()
-        .map(|(name, value)| format!("\"{name}\": {}", serde_json::Value::from(value)))
-        .collect();
-    format!("{} {time} {{{}}}\n", surt(&entry.url), json.join(", "))
+    let quoted = |text: &str| serde_json::to_string(text).unwrap_or_default();
+    let mime = mime.map_or_else(String::new, |mime| [r#""mime": "#, &quoted(&mime), ", "].concat());
+    let [url, status, file] = [entry.url.as_str(), &status(entry.response_head), file].map(quoted);
+    let (key, digest) = (surt(&entry.url), &entry.digest);
+    let position = format_args!(r#""length": "{length}", "offset": "{offset}", "filename": {file}"#);
+    format!(r#"{key} {time} {{"url": {url}, {mime}"status": {status}, "digest": "{digest}", {position}}}"#)
+        + "\n"
 }
 
 fn status(head: &[u8]) -> String {

@@ -1,52 +1,94 @@
-//! Gzip members (RFC 1952), one per WARC record. The compressor is kept and reset: making one costs more than compressing a
-//! small record.
+//! Writes one gzip member (RFC 1952) per WARC record. The compressor is reused, because creating one costs more than
+//! compressing a small record.
 
 use std::io;
 
 use flate2::{Compress, Compression, FlushCompress, Status};
 
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
+/// At level 1, shorter records are stored: resetting the compressor clears 128 KiB, to save about 150 bytes.
+const MIN_COMPRESSED: usize = 1 << 10;
+/// The capacity that the output buffer keeps after a huge record.
+const MAX_RETAINED: usize = 4 << 20;
+/// The minimum free space that the compressor is given.
+const MIN_SPARE: usize = 16 << 10;
 
 pub(super) struct Members {
     deflate: Compress,
+    /// Whether speed matters more than size.
+    fast: bool,
     out: Vec<u8>,
 }
 
 impl Members {
     pub(super) fn new(level: u32) -> Self {
-        Self { deflate: Compress::new(Compression::new(level.min(9)), false), out: Vec::new() }
+        Self {
+            deflate: Compress::new(Compression::new(level.min(9)), false),
+            fast: level <= 1,
+            out: Vec::new(),
+        }
     }
 
-    /// One member that holds `parts`, one behind the other. Valid until the next call.
+    /// A member that holds the concatenation of `parts`.
     pub(super) fn member(&mut self, parts: &[&[u8]]) -> io::Result<&[u8]> {
-        /// Room for output asked for at least.
-        const ROOM: usize = 16 << 10;
-        self.deflate.reset();
         self.out.clear();
-        // One huge record should not keep its memory for ever.
-        self.out.shrink_to(4 << 20);
+        self.out.shrink_to(MAX_RETAINED);
         self.out.extend_from_slice(&HEADER);
+        let length: usize = parts.iter().map(|part| part.len()).sum();
+        if self.fast && length < MIN_COMPRESSED {
+            self.store(parts, length as u16);
+        } else {
+            self.compress(parts)?;
+        }
         let mut crc = crc32fast::Hasher::new();
-        let mut length = 0usize;
+        parts.iter().for_each(|part| crc.update(part));
+        self.out.extend_from_slice(&crc.finalize().to_le_bytes());
+        self.out.extend_from_slice(&(length as u32).to_le_bytes());
+        Ok(&self.out)
+    }
+
+    /// Writes a final stored block (RFC 1951, section 3.2.4).
+    fn store(&mut self, parts: &[&[u8]], length: u16) {
+        self.out.push(1);
+        self.out.extend_from_slice(&length.to_le_bytes());
+        self.out.extend_from_slice(&(!length).to_le_bytes());
+        parts.iter().for_each(|part| self.out.extend_from_slice(part));
+    }
+
+    fn compress(&mut self, parts: &[&[u8]]) -> io::Result<()> {
+        self.deflate.reset();
         for part in parts {
-            crc.update(part);
-            length += part.len();
             let mut rest = *part;
             while !rest.is_empty() {
-                self.out.reserve(ROOM.max(rest.len() / 4));
+                self.out.reserve(MIN_SPARE.max(rest.len() / 4));
                 let before = self.deflate.total_in();
                 self.deflate.compress_vec(rest, &mut self.out, FlushCompress::None)?;
                 rest = &rest[(self.deflate.total_in() - before) as usize..];
             }
         }
         loop {
-            self.out.reserve(ROOM);
+            self.out.reserve(MIN_SPARE);
             if self.deflate.compress_vec(&[], &mut self.out, FlushCompress::Finish)? == Status::StreamEnd {
-                break;
+                return Ok(());
             }
         }
-        self.out.extend_from_slice(&crc.finalize().to_le_bytes());
-        self.out.extend_from_slice(&(length as u32).to_le_bytes());
-        Ok(&self.out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_and_compressed_members_decode() {
+        for level in [0, 1, 6] {
+            let mut members = Members::new(level);
+            for length in [0, MIN_COMPRESSED, MIN_COMPRESSED - 1, 100_000, 1] {
+                let text = "a".repeat(length);
+                let (head, tail) = text.as_bytes().split_at(length / 2);
+                let member = members.member(&[head, &[], tail]).unwrap();
+                assert_eq!(io::read_to_string(flate2::read::GzDecoder::new(member)).unwrap(), text);
+            }
+        }
     }
 }

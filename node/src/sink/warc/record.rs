@@ -1,7 +1,7 @@
 //! The bytes of WARC records. Pure, and the same each time for the same envelope: a record that is written again after a
 //! crash has the same id.
 
-use std::fmt::Display;
+use std::borrow::Cow;
 
 use sha1::{Digest as _, Sha1};
 
@@ -50,7 +50,7 @@ pub(super) fn warcinfo(
         push(&mut block, &one_line(name), one_line(value));
     }
     let id = urn(&uuid(&[file_name.as_bytes(), first.url.as_bytes(), &first.fetched_at_ms.to_be_bytes()]));
-    let mut header = begin("warcinfo", &id, first.fetched_at_ms);
+    let mut header = begin("warcinfo", &id, &rfc3339_ms(first.fetched_at_ms));
     push(&mut header, "WARC-Filename", file_name);
     push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&block])));
     end(&mut header, "application/warc-fields", block.len());
@@ -76,8 +76,14 @@ pub(super) fn fetch<'a>(
         ])
     };
     let response_id = id_of("response");
-    let about =
-        CommonHeaders { exchange, url: one_word(&exchange.url), info_id, response: urn(&response_id) };
+    let about = CommonHeaders {
+        exchange,
+        url: one_word(&exchange.url),
+        date: rfc3339_ms(exchange.fetched_at_ms),
+        ip: exchange.remote_ip.map(|ip| ip.to_string()),
+        info_id,
+        response: urn(&response_id),
+    };
     let request_id = urn(&id_of("request"));
     let metadata_id = urn(&id_of("metadata"));
     let response = response(&about, response_id, &request_id, seen);
@@ -88,15 +94,17 @@ pub(super) fn fetch<'a>(
 struct CommonHeaders<'a, 'b> {
     exchange: &'a Exchange,
     url: String,
+    date: String,
+    ip: Option<String>,
     info_id: Option<&'b str>,
     response: String,
 }
 
 impl CommonHeaders<'_, '_> {
     fn begin(&self, kind: &str, id: &str) -> Vec<u8> {
-        let mut header = begin(kind, id, self.exchange.fetched_at_ms);
+        let mut header = begin(kind, id, &self.date);
         push(&mut header, "WARC-Target-URI", &self.url);
-        if let Some(ip) = self.exchange.remote_ip {
+        if let Some(ip) = &self.ip {
             push(&mut header, "WARC-IP-Address", ip);
         }
         if let Some(id) = self.info_id {
@@ -126,7 +134,8 @@ fn response<'a>(
     let mut header = about.begin(if original.is_some() { "revisit" } else { "response" }, &about.response);
     about.protocols(&mut header);
     push(&mut header, "WARC-Concurrent-To", request_id);
-    push(&mut header, "WARC-Payload-Digest", sha1_text(&payload));
+    let digest = sha1_text(&payload);
+    push(&mut header, "WARC-Payload-Digest", &digest);
     let body: &[u8] = if original.is_some() { &[] } else { &exchange.body };
     push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&exchange.response_head, body])));
     match &original {
@@ -151,7 +160,7 @@ fn response<'a>(
         url: about.url.clone(),
         fetched_at_ms: exchange.fetched_at_ms,
         response_head: &exchange.response_head,
-        digest: sha1_text(&payload),
+        digest,
         revisit: original.is_some(),
     };
     Written { header, block: Block::Shared(&exchange.response_head, body), entry: Some(entry) }
@@ -169,12 +178,12 @@ fn request<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> Written<'a> {
 
 fn metadata<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> Written<'a> {
     let exchange = about.exchange;
-    let mut block = Vec::new();
+    let mut block = Vec::with_capacity(256);
     if let Some(via) = &exchange.via {
         push(&mut block, "via", one_line(via));
     }
-    push(&mut block, "depth", exchange.depth);
-    push(&mut block, "fetchTimeMs", exchange.took_ms);
+    push(&mut block, "depth", exchange.depth.to_string());
+    push(&mut block, "fetchTimeMs", exchange.took_ms.to_string());
     if let Some(digest) = &exchange.decoded_digest {
         push(&mut block, "decodedDigest", one_line(digest));
     }
@@ -185,34 +194,40 @@ fn metadata<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> Written<'a> {
     Written { header, block: Block::Own(block), entry: None }
 }
 
-fn begin(kind: &str, id: &str, unix_ms: u64) -> Vec<u8> {
+fn begin(kind: &str, id: &str, date: &str) -> Vec<u8> {
     let mut header = Vec::with_capacity(768);
     header.extend_from_slice(b"WARC/1.1\r\n");
     push(&mut header, "WARC-Type", kind);
     push(&mut header, "WARC-Record-ID", id);
-    push(&mut header, "WARC-Date", rfc3339_ms(unix_ms));
+    push(&mut header, "WARC-Date", date);
     header
 }
 
 fn end(header: &mut Vec<u8>, content_type: &str, length: usize) {
     push(header, "Content-Type", content_type);
-    push(header, "Content-Length", length);
+    push(header, "Content-Length", length.to_string());
     header.extend_from_slice(b"\r\n");
 }
 
-fn push(out: &mut Vec<u8>, name: &str, value: impl Display) {
-    use std::io::Write;
-    // Writing to a vector does not fail.
-    let _ = write!(out, "{name}: {value}\r\n");
+fn push(out: &mut Vec<u8>, name: &str, value: impl AsRef<str>) {
+    for part in [name, ": ", value.as_ref(), "\r\n"] {
+        out.extend_from_slice(part.as_bytes());
+    }
 }
 
 /// Text that can stand in a field: no control characters, so no end of a line.
-fn one_line(text: &str) -> String {
+fn one_line(text: &str) -> Cow<'_, str> {
+    if is_printable_word(text) {
+        return text.into();
+    }
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 /// A URL that can stand in a field and in a line of the index. Canonical URLs pass unchanged.
 fn one_word(url: &str) -> String {
+    if is_printable_word(url) {
+        return url.to_owned();
+    }
     let mut word = String::with_capacity(url.len());
     for c in url.chars() {
         match c {
@@ -226,6 +241,10 @@ fn one_word(url: &str) -> String {
     word
 }
 
+fn is_printable_word(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
 fn sha1(parts: &[&[u8]]) -> Digest {
     let mut hasher = Sha1::new();
     parts.iter().for_each(|part| hasher.update(part));
@@ -233,7 +252,7 @@ fn sha1(parts: &[&[u8]]) -> Digest {
 }
 
 fn sha1_text(digest: &Digest) -> String {
-    format!("sha1:{}", data_encoding::BASE32.encode(digest))
+    ["sha1:", &data_encoding::BASE32.encode(digest)].concat()
 }
 
 /// A UUID of version 8 (RFC 9562) made of the parts, each of which counts with its length.
@@ -252,5 +271,6 @@ fn uuid(parts: &[&[u8]]) -> [u8; 16] {
 
 fn urn(id: &[u8; 16]) -> String {
     let hex = data_encoding::HEXLOWER.encode(id);
-    format!("<urn:uuid:{}-{}-{}-{}-{}>", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
+    ["<urn:uuid:", &hex[..8], "-", &hex[8..12], "-", &hex[12..16], "-", &hex[16..20], "-", &hex[20..], ">"]
+        .concat()
 }
