@@ -1,6 +1,6 @@
-//! Character references (`&amp;`, `&#x41;`) in attribute values and RCDATA text, with the newline and NUL
-//! rules that the tokenizer applies on the way. It is not a tokenizer: the value's ends are found before,
-//! which is equivalent because no delimiter of a value can be part of a reference.
+//! Decodes character references (`&amp;`, `&#x41;`) in attribute values and RCDATA text, and applies the tokenizer's
+//! newline and NUL rules. The caller finds the value's boundaries first, which is equivalent because a reference cannot
+//! contain a delimiter.
 //!
 //! Source: WHATWG HTML 13.2.5.72–80; the table of names is html5ever's.
 
@@ -9,8 +9,8 @@ use std::borrow::Cow;
 use html5ever::data::{C1_REPLACEMENTS, NAMED_ENTITIES};
 use memchr::memchr3;
 
-/// Where a reference stands: in attribute values a name without its semicolon that is followed by `=` or an
-/// alphanumeric is left alone, so that `?a=1&copy=2` survives.
+/// The context of a reference. In attribute values, a name without a semicolon is not decoded if `=` or an alphanumeric
+/// follows, so that `?a=1&copy=2` survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Context {
     /// The value of an attribute.
@@ -55,13 +55,13 @@ pub fn decode(raw: &str, context: Context) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Reads one reference from the text after its `&`: the bytes it takes and what it stands for.
+/// Reads one reference from the text after its `&`. Returns its length and its replacement.
 fn reference(rest: &str, context: Context) -> Option<(usize, char, Option<char>)> {
     let bytes = rest.as_bytes();
     match bytes.first()? {
         b'#' => numeric(bytes).map(|(len, c)| (len, c, None)),
         b if b.is_ascii_alphanumeric() => {
-            // What most pages use, without walking the table's prefixes.
+            // Fast path for the most common names.
             if bytes.starts_with(b"amp;") { Some((4, '&', None)) } else { named(rest, context) }
         }
         _ => None,

@@ -1,5 +1,5 @@
-//! Bytes to text: which encoding a document is in, and its text in UTF-8, borrowed where the bytes are that
-//! already. Content codings (gzip and the like) are removed before.
+//! Detects a document's encoding and decodes it to UTF-8, without copying if it is UTF-8 already. The caller removes
+//! content codings such as gzip first.
 //!
 //! The order: byte order mark, `charset` of the HTTP header, declaration in the document's first 1,024 bytes,
 //! a later `meta` element, guess. A label that names no encoding counts as absent. Labels mean what the Encoding standard says:
@@ -12,7 +12,7 @@ use encoding_rs::{Encoding, UTF_8};
 
 use super::prescan;
 
-/// Bytes that a guess is made from.
+/// The maximum number of bytes used to guess an encoding.
 pub const GUESS_BYTES: usize = 64 * 1024;
 
 /// How the encoding was found.
@@ -24,7 +24,7 @@ pub enum CharsetSource {
     Header,
     /// A `meta` element or an XML declaration.
     Document,
-    /// The bytes.
+    /// A guess from the content.
     Guess,
 }
 
@@ -33,22 +33,22 @@ pub enum CharsetSource {
 pub struct Decoded<'a> {
     /// The text, without a byte order mark.
     pub text: Cow<'a, str>,
-    /// What it was decoded from; `encoding.name()` is its label.
+    /// The source encoding; `encoding.name()` is its label.
     pub encoding: &'static Encoding,
-    /// How that was found.
+    /// How the encoding was found.
     pub source: CharsetSource,
-    /// Whether bytes that the encoding has no meaning for became U+FFFD.
+    /// Whether malformed bytes were replaced with U+FFFD.
     pub replaced: bool,
 }
 
-/// What is known about a document beside its bytes.
+/// Information from outside the document that helps to find its encoding.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CharsetHints<'h> {
     /// The `charset` parameter of the `Content-Type` field.
     pub header: Option<&'h str>,
-    /// The host's last label, which tips the guess.
+    /// The top-level domain, which biases the guess.
     pub tld: Option<&'h str>,
-    /// XML: only the XML declaration counts, and UTF-8 is what is meant without one.
+    /// In XML only the XML declaration counts, and the default is UTF-8.
     pub is_xml: bool,
 }
 
@@ -84,19 +84,19 @@ fn find(body: &[u8], hints: CharsetHints<'_>) -> (&'static Encoding, CharsetSour
 }
 
 fn guess(body: &[u8], tld: Option<&str>) -> &'static Encoding {
-    // Escape begins the shifts of ISO-2022-JP, which is all ASCII bytes.
+    // ISO-2022-JP is valid ASCII, but has escape sequences.
     let valid = Encoding::utf8_valid_up_to(body);
     if valid == body.len() && memchr::memchr(0x1b, body).is_none() {
         return UTF_8;
     }
-    // The guess is about bytes beyond ASCII, so it begins near the first of them.
+    // Only non-ASCII bytes inform the guess, so the sample starts near the first one.
     let start = Encoding::ascii_valid_up_to(body).saturating_sub(64);
     let start = if memchr::memchr(0x1b, &body[..start]).is_some() { 0 } else { start };
     let sample = &body[start..];
     let sample = &sample[..sample.len().min(GUESS_BYTES)];
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Allow);
     detector.feed(sample, start + sample.len() == body.len());
-    // The detector refuses, by panic, what is no lower-case label.
+    // The detector panics unless this is a lower-case DNS label.
     let tld = tld
         .filter(|tld| !tld.is_empty() && tld.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-')))
         .map(str::as_bytes);

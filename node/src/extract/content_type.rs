@@ -1,12 +1,11 @@
-//! What kind of document a body is, from its `Content-Type` and, where that says nothing, its first bytes.
-//! Decoding is not done here.
+//! Classifies a body by its `Content-Type` or, if that is missing or unknown, by its first bytes.
 //!
 //! Source: WHATWG MIME Sniffing 4.4 (parsing) and 7.1 (unknown types, the part about text), bounded to
 //! [`SNIFF_BYTES`].
 
 use super::prescan::{starts_ignoring_case, trim_start_spaces};
 
-/// Bytes of the body that are looked at.
+/// The number of bytes used for sniffing.
 pub const SNIFF_BYTES: usize = 1445;
 
 /// A parsed `Content-Type`.
@@ -14,11 +13,11 @@ pub const SNIFF_BYTES: usize = 1445;
 pub struct ContentType {
     /// `type/subtype`, lower case.
     pub essence: String,
-    /// The first `charset` parameter as written; any junk is possible.
+    /// The first `charset` parameter, not validated.
     pub charset: Option<String>,
 }
 
-/// What a crawler does with a body.
+/// The type of a document, which decides how it is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DocumentKind {
     /// HTML: scan for links.
@@ -84,8 +83,8 @@ impl ContentType {
 }
 
 impl DocumentKind {
-    /// The kind of a body that begins with `head`. Bytes decide only where the type is missing or says
-    /// nothing (`application/octet-stream` says binary), and which XML it is.
+    /// Classifies a body that starts with `head`. Sniffs only if the type is missing or unknown, and to tell XML
+    /// formats apart. `application/octet-stream` counts as binary.
     pub fn of(content_type: Option<&ContentType>, head: &[u8]) -> DocumentKind {
         let head = &head[..head.len().min(SNIFF_BYTES)];
         let essence = content_type.map_or("", |parsed| parsed.essence.as_str());
@@ -132,7 +131,7 @@ fn parameter_value(text: &str) -> (String, &str) {
     (value, "")
 }
 
-/// A body of unknown type.
+/// Classifies a body of unknown type.
 fn sniff(head: &[u8]) -> DocumentKind {
     const TAGS: [&[u8]; 16] = [
         b"<!DOCTYPE HTML",
@@ -180,7 +179,7 @@ fn is_binary(b: u8) -> bool {
     matches!(b, 0x00..=0x08 | 0x0b | 0x0e..=0x1a | 0x1c..=0x1f)
 }
 
-/// Which XML: by the root element, behind declarations, comments and the doctype.
+/// Classifies XML by its root element, skipping declarations, comments and the doctype.
 fn sniff_xml(head: &[u8]) -> DocumentKind {
     let mut rest = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head);
     loop {

@@ -1,5 +1,4 @@
-//! The elements that the scanner knows by name, and how it knows them quickly. What their attributes mean is
-//! not here.
+//! Fast lookup of the element names that the scanner recognizes.
 
 /// Elements that the scanner knows by name: those that carry links or page data, and those that change its
 /// state.
@@ -39,7 +38,7 @@ pub enum Element {
 }
 
 impl Element {
-    /// The element of this name, in any case.
+    /// Looks up a name, ignoring case.
     #[inline]
     pub(super) fn of(name: &[u8]) -> Element {
         use Element::*;
@@ -76,7 +75,7 @@ impl Element {
         }
     }
 
-    /// The name to close it with, for those whose content is not markup.
+    /// The end tag's name, for elements with raw text content.
     #[inline]
     pub(super) fn raw_name(self) -> Option<&'static [u8]> {
         use Element::*;
@@ -95,9 +94,8 @@ impl Element {
     }
 }
 
-/// A name of at most eight letters as a number. `| 0x20` maps no other byte onto a lower-case letter than the
-/// two cases of that letter, so for names made of letters equality of keys is equality without regard to
-/// ASCII case.
+/// Packs a name of at most eight letters into a number. `| 0x20` maps only the two cases of a letter to that letter, so
+/// comparing with the key of an alphabetic name ignores exactly ASCII case.
 pub(super) const fn key(name: &[u8]) -> u64 {
     let mut key = 0u64;
     let mut i = 0;
@@ -127,7 +125,7 @@ impl ElementSet {
     /// Every element, also [`Element::Other`].
     pub const ALL: ElementSet = ElementSet(u32::MAX);
 
-    /// The set of these.
+    /// Creates a set.
     pub const fn of(elements: &[Element]) -> ElementSet {
         let mut bits = 0;
         let mut i = 0;
@@ -138,7 +136,7 @@ impl ElementSet {
         ElementSet(bits)
     }
 
-    /// What is in either.
+    /// The union of both sets.
     pub const fn union(self, other: ElementSet) -> ElementSet {
         ElementSet(self.0 | other.0)
     }

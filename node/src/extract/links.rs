@@ -1,5 +1,5 @@
-//! One pass over a page: its links, and what it says about itself. Links are as written; [`super::resolve`]
-//! makes them absolute. Whether a link may be followed is the caller's.
+//! Extracts a page's links and metadata in one pass. Links are returned as written; [`super::resolve`] makes them
+//! absolute. The caller decides which to follow.
 
 use std::borrow::Cow;
 
@@ -8,22 +8,22 @@ use super::element::{Element, ElementSet, key};
 use super::tokenizer::{Attribute, Syntax, Tag, Tokenizer};
 use super::{MetaRobots, refresh, srcset};
 
-/// Links kept of one page unless the options say otherwise.
+/// The default limit on links per page.
 pub const MAX_LINKS: usize = 20_000;
-/// Bytes of an attribute value that is looked at: a longer one counts as absent and is flagged.
+/// The maximum length of an attribute value in bytes. A longer one is ignored and flagged.
 pub const MAX_VALUE: usize = 64 * 1024;
-/// Bytes of a title as written that are read, and bytes of it that are kept.
+/// The maximum length of a decoded title in bytes.
 pub const MAX_TITLE: usize = 1024;
 const MAX_RAW_TITLE: usize = 8 * MAX_TITLE;
 
-/// What to look for.
+/// Options for [`scan`].
 #[derive(Clone, Copy, Debug)]
 pub struct ScanOptions<'o> {
     /// HTML or XHTML.
     pub syntax: Syntax,
     /// Whether images, media, scripts, style sheets and the like are wanted too.
     pub assets: bool,
-    /// Product token whose `<meta name>` addresses this crawler beside `robots`, in any case.
+    /// The product token that a `<meta name>` can use instead of `robots`. Case-insensitive.
     pub agent: &'o str,
     /// Links kept; further ones are only counted.
     pub max_links: usize,
@@ -44,7 +44,7 @@ pub enum LinkKind {
     Area,
     /// `iframe src`, `frame src`
     Frame,
-    /// `link rel=canonical`: a hint at the page's better URL
+    /// `link rel=canonical`: the page's preferred URL
     Canonical,
     /// `link rel=alternate`: translations, feeds
     Alternate,
@@ -81,7 +81,7 @@ impl LinkKind {
 pub struct Rel {
     /// `nofollow`
     pub nofollow: bool,
-    /// `ugc`: content of users
+    /// `ugc`: user-generated content
     pub ugc: bool,
     /// `sponsored`
     pub sponsored: bool,
@@ -104,7 +104,7 @@ impl Rel {
 pub struct Link<'a> {
     /// The reference; may be empty, relative, or of any scheme.
     pub href: Cow<'a, str>,
-    /// Where it stands.
+    /// The element or relation that it came from.
     pub kind: LinkKind,
     /// Its qualifiers.
     pub rel: Rel,
@@ -115,7 +115,7 @@ pub struct Link<'a> {
 pub struct Refresh<'a> {
     /// Seconds to wait.
     pub delay: u32,
-    /// Where to, as written.
+    /// The target, as written.
     pub href: Cow<'a, str>,
     /// Inside `noscript`: meant for clients that run no scripts.
     pub in_noscript: bool,
@@ -128,13 +128,13 @@ pub struct Capped {
     pub links: bool,
     /// A tag had more than [`super::tokenizer::MAX_ATTRIBUTES`].
     pub attributes: bool,
-    /// A value longer than [`MAX_VALUE`] was passed over.
+    /// A value longer than [`MAX_VALUE`] was ignored.
     pub values: bool,
     /// The title was cut to [`MAX_TITLE`].
     pub title: bool,
 }
 
-/// What a page says.
+/// The links and metadata of a page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PageScan<'a> {
     /// `href` of the first `base` that has one, as written.
@@ -289,7 +289,7 @@ impl<'a> Scanner<'a, '_> {
         let (mut href, mut rel) = (None, None);
         for attribute in self.tokenizer.attributes() {
             let name = attribute.raw_name.as_bytes();
-            // An HTML link in an SVG picture may be written the XLink way.
+            // A link inside SVG may use `xlink:href`.
             let is_xlink = || self.svg_depth > 0 && name.eq_ignore_ascii_case(b"xlink:href");
             if name.len() == 4 && key(name) == HREF || is_xlink() {
                 href = href.or(Some(attribute));
@@ -358,7 +358,7 @@ impl<'a> Scanner<'a, '_> {
                     .map(|(delay, url)| (delay, url.map(|url| Cow::Owned(url.to_owned())))),
             };
             let Some((delay, href)) = parsed else { return };
-            // Only the first refresh of a page has effect, also one that merely reloads.
+            // Only a page's first refresh counts, even if it just reloads.
             self.refresh_seen = true;
             let in_noscript = self.noscript_depth > 0;
             self.page.refresh = href.map(|href| Refresh { delay, href: strip(href), in_noscript });
@@ -392,8 +392,8 @@ impl<'a> Scanner<'a, '_> {
     }
 }
 
-/// The relation that a `link` is kept for. A style sheet wins over `alternate`: together they mean an
-/// alternative one.
+/// Classifies a `link` element. `stylesheet` takes precedence over `alternate`, since together they mean an alternative
+/// style sheet.
 fn link_kind(rel: &str) -> Option<LinkKind> {
     const KINDS: [(&str, LinkKind); 10] = [
         ("canonical", LinkKind::Canonical),

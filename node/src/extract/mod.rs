@@ -1,9 +1,8 @@
-//! What a fetched body says: its type, its text, its links and its page-level directives. All of it is pure
-//! and one pass: the crawler's hot path. It does not follow, filter or canonicalise links, and it builds no
-//! tree.
+//! Extracts a fetched body's type, text, links and page-level directives. This is the crawler's hot path: a core that
+//! makes one pass and builds no tree. It does not follow, filter or canonicalise links.
 //!
-//! The walk: [`content_type`] says what a body is, [`charset`] makes text of it, [`links`] scans the text
-//! with the [`tokenizer`], [`resolve`] makes absolute URLs of what was found.
+//! [`content_type`] classifies the body, [`charset`] decodes it, [`links`] scans it with the [`tokenizer`], and
+//! [`resolve`] makes the links absolute.
 
 pub mod char_ref;
 pub mod charset;

@@ -65,8 +65,7 @@ pub(super) fn declared_late(body: &[u8]) -> Option<&'static Encoding> {
     }
 }
 
-/// What was just read as ASCII cannot be UTF-16, and what says `x-user-defined` in a `meta` means
-/// windows-1252.
+/// A declaration that was readable as ASCII cannot be UTF-16, and `x-user-defined` in a `meta` means windows-1252.
 fn usable(encoding: &'static Encoding) -> &'static Encoding {
     if encoding == UTF_16BE || encoding == UTF_16LE {
         UTF_8
@@ -101,7 +100,7 @@ fn meta(head: &[u8]) -> Option<&'static Encoding> {
     while at < head.len() {
         let rest = &head[at..];
         if rest.starts_with(b"<!--") {
-            // The two dashes may be those of the beginning.
+            // The closing dashes may overlap those of `<!--`.
             at += 2 + memmem::find(&rest[2..], b"-->")? + 3;
         } else if starts_ignoring_case(rest, b"<meta")
             && rest.get(5).is_some_and(|b| is_space(*b) || *b == b'/')

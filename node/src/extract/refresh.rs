@@ -1,5 +1,4 @@
-//! The value of `<meta http-equiv=refresh>` and of a `Refresh` header. It says where a page wants to go; it
-//! does not go there.
+//! Parses the value of `<meta http-equiv=refresh>` and of a `Refresh` header.
 //!
 //! Source: WHATWG HTML, "shared declarative refresh steps".
 
@@ -36,7 +35,7 @@ pub fn parse(value: &str) -> Option<(u32, Option<&str>)> {
     Some((delay, Some(target)))
 }
 
-/// What follows a leading `url =`, in any case and spacing.
+/// Strips a leading `url =`, ignoring case and spacing.
 fn after_url_equals(target: &str) -> Option<&str> {
     let head = target.get(..3)?;
     let rest = head.eq_ignore_ascii_case("url").then(|| target[3..].trim_start_matches(is_space))?;

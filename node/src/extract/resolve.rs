@@ -1,9 +1,8 @@
-//! From references as written to absolute `http` and `https` URLs: the WHATWG serialization without the
-//! fragment. It is not the crawler's canonical form, which has further rewrites.
+//! Resolves references to absolute `http` and `https` URLs, in the WHATWG serialization without the fragment. The
+//! crawler's canonical form applies further rewrites.
 //!
-//! A page repeats itself and mostly points beside itself, so references are deduplicated as written before
-//! anything is parsed, and plain ones are joined by copying. What the shortcut cannot prove plain goes
-//! through the `url` crate.
+//! Most references are repeated or relative, so they are deduplicated before parsing, and plain ones, which need no
+//! normalization, are joined by concatenation. All others go through the `url` crate.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -13,10 +12,10 @@ use url::{Position, Url};
 
 use super::links::{Link, LinkKind, PageScan, Rel};
 
-/// Bytes of a resolved URL; longer ones are dropped and counted.
+/// The maximum length of a resolved URL in bytes. Longer ones are dropped and counted.
 pub const MAX_URL: usize = 8 * 1024;
 
-/// What became of references that did not become URLs of their own.
+/// Counts of the dropped references, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResolveCounts {
     /// Repeats of a reference on the same page.
@@ -36,9 +35,9 @@ pub struct ResolveCounts {
 pub struct ResolvedLink<'r> {
     /// Absolute, `http` or `https`, serialized as WHATWG does, without fragment.
     pub url: &'r str,
-    /// Of its first mention; a mention as a page wins over one as an asset.
+    /// The kind of its first occurrence. A page link takes precedence over an asset.
     pub kind: LinkKind,
-    /// What all its mentions agree on: one mention without `nofollow` is enough to follow.
+    /// The qualifiers that all occurrences share: one without `nofollow` is enough to follow.
     pub rel: Rel,
 }
 
@@ -49,13 +48,12 @@ struct Entry {
     rel: Rel,
 }
 
-/// The links of a page, in order of first mention. References that were written differently may still be
-/// equal.
+/// The links of a page in document order. Differently written references may still resolve to the same URL.
 #[derive(Clone, Debug)]
 pub struct ResolvedLinks {
-    /// What references were resolved against.
+    /// The base URL.
     pub base: Url,
-    /// What was left out.
+    /// Counts of the dropped references, by reason.
     pub counts: ResolveCounts,
     text: String,
     entries: Vec<Entry>,
@@ -71,7 +69,7 @@ impl ResolvedLinks {
         })
     }
 
-    /// How many links.
+    /// The number of links.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -118,12 +116,12 @@ pub fn resolve(page: &PageScan<'_>, document: &Url, encoding: &'static Encoding)
     let mut counts = ResolveCounts::default();
     let mut text = String::with_capacity(page.links.len() * 48);
     let mut entries: Vec<Entry> = Vec::with_capacity(page.links.len());
-    // By reference, without its fragment: the entry made of it, or none.
+    // Maps each reference without its fragment to its entry, if it has one.
     let mut known: HashMap<&str, Option<usize>> = HashMap::with_capacity(page.links.len());
 
     for Link { href, kind, rel } in &page.links {
-        // In every state of the URL parser the first `#` begins the fragment. The parser gets it to see, or
-        // it would strip white space before it as the end of the reference.
+        // The first `#` starts the fragment in every state of the URL parser. The parser must see it, or it would strip
+        // the preceding white space as trailing.
         let (href, parsed) = match memchr::memchr(b'#', href.as_bytes()) {
             Some(at) => (&href[..at], &href[..=at]),
             None => (href.as_ref(), href.as_ref()),
@@ -184,7 +182,7 @@ fn merge(entry: &mut Entry, kind: LinkKind, rel: Rel) {
     };
 }
 
-/// The schemes that pages are full of, known without parsing.
+/// Recognizes common non-HTTP schemes without parsing.
 fn has_other_scheme(href: &str) -> bool {
     if !matches!(href.as_bytes().first(), Some(b'j' | b'J' | b'm' | b'M' | b'd' | b'D' | b't' | b'T')) {
         return false;
@@ -194,13 +192,13 @@ fn has_other_scheme(href: &str) -> bool {
         .any(|scheme| href.get(..scheme.len()).is_some_and(|head| head.eq_ignore_ascii_case(scheme)))
 }
 
-/// An HTTP base URL, cut up for joining by copy. Its path is normal already, as every parsed URL's is.
+/// An HTTP base URL, split for joining by concatenation. Parsing has already normalized its path.
 struct PlainBase<'b> {
     scheme: &'b str,
     /// Up to the path: `https://host:port`.
     origin: &'b str,
     path: &'b str,
-    /// Up to and with the path's last slash.
+    /// The path up to and including its last slash.
     directory: &'b str,
     /// All but the fragment.
     whole: &'b str,
@@ -221,8 +219,8 @@ impl<'b> PlainBase<'b> {
         })
     }
 
-    /// Appends the URL that `href` (without fragment) stands for, or leaves `out` alone and returns false
-    /// when that takes a parser.
+    /// Appends the URL for `href`, which has no fragment. Returns false and leaves `out` unchanged if it needs the full
+    /// parser.
     fn join(&self, href: &str, out: &mut String) -> bool {
         let bytes = href.as_bytes();
         match bytes {
@@ -250,13 +248,13 @@ impl<'b> PlainBase<'b> {
                 push_with_path(href, authority, out);
             }
             [b'/' | b'?', ..] => return false,
-            _ => return self.join_beside(href, out),
+            _ => return self.join_relative(href, out),
         }
         true
     }
 
     /// A reference relative to the base's directory, with any number of leading `./` and `../`.
-    fn join_beside(&self, href: &str, out: &mut String) -> bool {
+    fn join_relative(&self, href: &str, out: &mut String) -> bool {
         let mut directory = self.directory;
         let mut rest = href;
         loop {
@@ -331,8 +329,8 @@ fn is_plain_query(query: &[u8]) -> bool {
     query.iter().all(|b| PLAIN[*b as usize] & QUERY != 0)
 }
 
-/// Whether a path (from the beginning of a segment on) and the query behind it are copied as they are: no
-/// byte is encoded, and no segment begins like a dot segment, be it as `%2e`.
+/// Whether the parser would leave a path and its query unchanged: no byte needs encoding, and no segment starts like a
+/// dot segment, including `%2e`. `path` starts at a segment boundary.
 fn is_plain_path(path: &[u8]) -> bool {
     let mut before = b'/';
     for (at, b) in path.iter().enumerate() {

@@ -4,7 +4,7 @@
 //! Source: the conventions that Google and Bing document; no standard exists. Directives from several places
 //! add up: the stricter wins.
 
-/// What a page asks of robots. The default is that all is allowed.
+/// A page's robots directives. The default allows everything.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MetaRobots {
     /// Do not index the page (`noindex`, `none`).
@@ -36,7 +36,7 @@ impl MetaRobots {
             let mut item = item.trim();
             if let Some((name, rest)) = item.split_once(':') {
                 let name = name.trim();
-                // These directives have a colon of their own; all of them are no concern of a crawler.
+                // These directives contain a colon, and none of them affects a crawler.
                 if ["unavailable_after", "max-snippet", "max-image-preview", "max-video-preview"]
                     .iter()
                     .any(|valued| name.eq_ignore_ascii_case(valued))
@@ -52,7 +52,7 @@ impl MetaRobots {
         }
     }
 
-    /// What either asks for.
+    /// Combines the restrictions of both.
     pub fn union(self, other: MetaRobots) -> MetaRobots {
         MetaRobots {
             noindex: self.noindex || other.noindex,

@@ -1,4 +1,4 @@
-//! The URLs of a `srcset` attribute. Which of them a browser would pick is not decided here.
+//! Extracts all candidate URLs from a `srcset` attribute.
 //!
 //! Source: WHATWG HTML, "parse a srcset attribute".
 
@@ -64,7 +64,7 @@ fn descriptors_are_valid(text: &str) -> bool {
     !height || width
 }
 
-/// A valid, not negative floating-point number of HTML.
+/// Whether it is a valid non-negative HTML floating-point number.
 fn is_float(number: &str) -> bool {
     number.bytes().all(|b| b.is_ascii_digit() || matches!(b, b'.' | b'e' | b'E' | b'+' | b'-'))
         && !number.starts_with('+')

@@ -3,11 +3,11 @@
 //! the switches that need a tree are decided by tag name alone:
 //!
 //! * `title`, `textarea`, `style`, `xmp`, `iframe`, `noembed`, `noframes`, `script` and `plaintext` change
-//!   the state wherever they stand, also inside `svg` and `math`, where a browser would read markup;
+//!   the state anywhere, even inside `svg` and `math`, where a browser would read markup;
 //! * `<![CDATA[` is a bogus comment (ends at the first `>`), as it is outside foreign content. With
 //!   [`Syntax::Xml`] it is a section up to `]]>`, and self-closed `<script/>` has no content.
 //!
-//! Every byte is looked at a bounded number of times: what is unclosed ends the input, nothing is read again.
+//! Scanning takes linear time: an unclosed construct ends the input, and there is no backtracking.
 //!
 //! Source: WHATWG HTML 13.2.5 (tokenization).
 
@@ -18,7 +18,7 @@ use memchr::{memchr, memchr2, memmem};
 use super::char_ref::{self, Context};
 use super::element::{Element, ElementSet};
 
-/// Attributes of one tag that are looked at; later ones are skipped and flagged.
+/// The limit on attributes per tag. Later ones are skipped and flagged.
 pub const MAX_ATTRIBUTES: usize = 512;
 
 /// Whether the document is HTML or XHTML served as XML.
@@ -31,7 +31,7 @@ pub enum Syntax {
     Xml,
 }
 
-/// A tag that was asked for. Its attributes are in [`Tokenizer::attributes`] until the next call.
+/// A selected tag. Its attributes are in [`Tokenizer::attributes`] until the next call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tag {
     /// Which element.
@@ -121,13 +121,13 @@ fn find(bytes: &[u8], at: usize, class: u8) -> Option<usize> {
     rest.iter().position(|b| CLASS[*b as usize] & class != 0).map(|n| at + n)
 }
 
-/// The first position of `byte` from `at` on. Most runs of text and most values are shorter than a call of
-/// `memchr` is worth, so the first words are looked at in line.
+/// The first position of `byte` from `at` on. Most text runs and values are too short to justify calling `memchr`, so
+/// the first words are searched inline.
 #[inline(always)]
 fn find_byte(bytes: &[u8], mut at: usize, byte: u8) -> Option<usize> {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     let pattern = ONES.wrapping_mul(u64::from(byte));
-    for _ in 0..IN_LINE_WORDS {
+    for _ in 0..INLINE_WORDS {
         let Some(word) = bytes.get(at..).and_then(|rest| rest.first_chunk()) else { break };
         let unequal = u64::from_le_bytes(*word) ^ pattern;
         // The lowest set bit is exact: borrows run upwards only.
@@ -140,8 +140,8 @@ fn find_byte(bytes: &[u8], mut at: usize, byte: u8) -> Option<usize> {
     memchr(byte, bytes.get(at..)?).map(|n| at + n)
 }
 
-/// Words of eight bytes that are looked at before `memchr` is called.
-const IN_LINE_WORDS: usize = 2;
+/// The number of eight-byte words that are searched before `memchr` is called.
+const INLINE_WORDS: usize = 2;
 
 /// The first position from `at` on whose byte is not white space.
 #[inline(always)]
@@ -187,8 +187,8 @@ impl<'a> Tokenizer<'a> {
         tokenized_name(&self.text[tag.name.0..tag.name.1])
     }
 
-    /// The content of the raw element whose start tag was returned last, as written; the scanner goes on
-    /// after its end tag. Empty for elements that hold markup.
+    /// Consumes the raw text element that was returned last, including its end tag, and returns its content as written.
+    /// Empty for elements that hold markup.
     pub fn raw_text(&mut self) -> &'a str {
         let start = self.at;
         match self.raw.take() {
@@ -200,7 +200,7 @@ impl<'a> Tokenizer<'a> {
         }
     }
 
-    /// The next tag that was asked for, or `None` at the end.
+    /// The next selected tag, or `None` at the end.
     pub fn next_tag(&mut self) -> Option<Tag> {
         if let Some(name) = self.raw.take() {
             self.skip_raw(name);
@@ -394,7 +394,7 @@ fn after_comment(bytes: &[u8], start: usize) -> usize {
     bytes.len()
 }
 
-/// Whether the end tag `</name` stands at `at` (its `<`), followed by what may follow a tag name.
+/// Whether the end tag `</name` starts at `at` and is followed by a delimiter.
 fn closes(bytes: &[u8], at: usize, name: &[u8]) -> bool {
     let Some(tag) = bytes.get(at..at + 3 + name.len()) else { return false };
     tag[1] == b'/'

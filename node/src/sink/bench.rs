@@ -51,7 +51,7 @@ pub(crate) async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> any
     let destination = destination::open(&spec, &stream, &offset, &[])?;
     let sink = SinkProgress { name: spec.name.clone(), remote: true, committed: 0, rejected: 0, error: None };
     let progress = Progress::new(spool.reader(), Arc::new(rows.into()), vec![sink]);
-    progress.lock().judged = rows;
+    progress.lock().decided = rows;
     progress.flush();
     let hold = spool.hold(0);
     spool.release(rows)?;

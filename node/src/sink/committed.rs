@@ -1,5 +1,5 @@
-//! The marks of the sinks, one small file each in the data directory: up to which record a sink has delivered, and how long
-//! its files were then. Replaced as a whole, so a crash leaves the old or the new one.
+//! The committed offsets of the default sinks. Each is a small file in the data directory with the last delivered
+//! record and the lengths of the sink's files at that point. It is replaced atomically.
 
 use std::{
     collections::BTreeMap,
@@ -21,29 +21,29 @@ use crate::totals::Totals;
 
 const FORMAT: u8 = 1;
 
-/// What a sink's mark says.
+/// A sink's committed offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Committed {
     /// Every accepted record up to this one is delivered.
     pub(super) seq: u64,
-    /// OUT, for messages: the user may have moved it.
+    /// The output directory, for error messages: the user may have moved it.
     pub(super) out: String,
     /// Number of the file being written, for sinks that number theirs.
     pub(super) number: u32,
     /// The files being written.
     pub(super) files: Vec<CommittedFile>,
-    /// What the delivered records count up to.
+    /// The totals of the delivered records.
     pub(super) totals: Totals,
 }
 
-/// A file as it was at the mark.
+/// The state of a file at the committed offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct CommittedFile {
     /// Its path below OUT.
     pub(super) name: String,
     /// Its length.
     pub(super) bytes: u64,
-    /// CRC-32 of the last bytes before that length, to tell it from a file that somebody put in its place.
+    /// CRC-32 of the last committed bytes, to detect a replaced file.
     pub(super) tail_crc: u32,
 }
 
@@ -62,9 +62,9 @@ impl Committed {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut from = Decoder::new("mark of a sink", bytes);
+        let mut from = Decoder::new("committed offset", bytes);
         from.u8()?;
-        let mark = Self {
+        let committed = Self {
             seq: from.uint()?,
             out: from.str()?.to_owned(),
             number: from.uint32()?,
@@ -78,12 +78,12 @@ impl Committed {
             totals: Totals::decode(&mut from)?,
         };
         from.finish()?;
-        Ok(mark)
+        Ok(committed)
     }
 }
 
-/// The directory of the marks, `sinks` in the data directory. `NAME.mark` is that of a sink that took part in the last run,
-/// `NAME.mark.off` that of one that did not; its files are gone on with if it takes part again, but it has missed records.
+/// The directory of committed offsets, `sinks` in the data directory. A sink that the last run used has `NAME.mark`. An
+/// unused one has `NAME.mark.off`; if it is enabled again, it continues its files without the records that it missed.
 #[derive(Clone, Debug)]
 pub struct CommittedOffsets {
     dir: PathBuf,
@@ -91,96 +91,98 @@ pub struct CommittedOffsets {
 }
 
 impl CommittedOffsets {
-    /// Opens the directory, which is created if need be.
+    /// Opens the directory, creating it if needed.
     pub fn open(dir: &Path) -> Result<Self> {
         create_dir(dir)?;
-        let mut marks = Self { dir: dir.to_path_buf(), start: 0 };
+        let mut offsets = Self { dir: dir.to_path_buf(), start: 0 };
         let mut least = None;
-        for name in marks.active()? {
-            if let Some(mark) = read(&marks.path(&name))? {
-                least = Some(least.map_or(mark.seq, |least: u64| least.min(mark.seq)));
+        for name in offsets.active()? {
+            if let Some(committed) = read(&offsets.path(&name))? {
+                least = Some(least.map_or(committed.seq, |least: u64| least.min(committed.seq)));
             }
         }
-        marks.start = least.unwrap_or(0);
-        Ok(marks)
+        offsets.start = least.unwrap_or(0);
+        Ok(offsets)
     }
 
-    /// Up to which record all sinks of the last run had delivered; where a new sink begins.
+    /// The lowest committed offset of the last run's sinks. A new sink starts here.
     pub fn start(&self) -> u64 {
         self.start
     }
 
-    /// The files that sinks of the last run were writing, by their paths below OUT, and how long they are for good.
+    /// The committed lengths of the files that the last run was writing, by path below OUT.
     pub fn lengths(&self) -> Result<BTreeMap<String, u64>> {
         let mut lengths = BTreeMap::new();
         for name in self.active()? {
-            if let Some(mark) = read(&self.path(&name))? {
-                lengths.extend(mark.files.into_iter().map(|file| (file.name, file.bytes)));
+            if let Some(committed) = read(&self.path(&name))? {
+                lengths.extend(committed.files.into_iter().map(|file| (file.name, file.bytes)));
             }
         }
         Ok(lengths)
     }
 
-    /// Removes the marks, and the files below `out` that they prove to be of the crawl that left them. For a fresh start.
-    /// Files elsewhere, or that are not as they were left, stay.
+    /// Removes the offsets and the files below `out` that match them, for a fresh start. Modified files and files
+    /// elsewhere are kept.
     ///
     /// # Errors
     /// If `out` has another owner or writer. Nothing is removed then.
     pub fn discard(dir: &Path, out: &Path) -> Result<()> {
-        let marks = Self { dir: dir.to_path_buf(), start: 0 };
+        let offsets = Self { dir: dir.to_path_buf(), start: 0 };
         let locked = OutDir::lock(out)?;
-        if !locked.check_crawl(&marks)? && locked.has_records() {
+        if !locked.check_crawl(&offsets)? && locked.has_records() {
             return Err(locked.foreign());
         }
         let out = locked.path();
         super::offset::discard(dir, out)?;
         for name in [super::items::NAME, jsonl::NAME, warc::NAME] {
-            let paths = [marks.path(name), marks.off_path(name)];
+            let paths = [offsets.path(name), offsets.off_path(name)];
             for path in &paths {
-                let Some(mark) = read(path)? else { continue };
-                if mark.files.iter().all(|file| Output::matches(out, file, &mark)) {
-                    let owned = if name == warc::NAME { warc::owned_files(&mark) } else { Vec::new() };
-                    // The files that prove the others come last, in case this is interrupted.
-                    for file in owned.into_iter().chain(mark.files.iter().map(|file| file.name.clone())) {
+                let Some(committed) = read(path)? else { continue };
+                if committed.files.iter().all(|file| Output::matches(out, file, &committed)) {
+                    let owned = if name == warc::NAME { warc::owned_files(&committed) } else { Vec::new() };
+                    // The files that prove ownership of the others are removed last, in case this is interrupted.
+                    for file in owned.into_iter().chain(committed.files.iter().map(|file| file.name.clone()))
+                    {
                         remove(&out.join(file))?;
                     }
                 }
                 remove(path)?;
             }
         }
-        locked.release(&marks)
+        locked.release(&offsets)
     }
 
     pub(super) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The mark of the sink `name`, if it took part in the last run.
+    /// The offset of the sink `name`, if the last run used it.
     pub(super) fn load_active(&self, name: &str) -> Result<Option<Committed>> {
         read(&self.path(name))
     }
 
-    /// The mark that the sink `name` left, whether or not it took part in the last run.
+    /// The offset of the sink `name`, whether or not the last run used it.
     pub(super) fn load(&self, name: &str) -> Result<Option<Committed>> {
-        if let Some(mark) = self.load_active(name)? {
-            return Ok(Some(mark));
+        if let Some(committed) = self.load_active(name)? {
+            return Ok(Some(committed));
         }
-        // Records up to the start may be gone from the spool, and those that it missed with them.
-        Ok(read(&self.off_path(name))?.map(|mark| Committed { seq: self.start.max(mark.seq), ..mark }))
+        // The records that it missed may be gone from the spool.
+        Ok(read(&self.off_path(name))?
+            .map(|committed| Committed { seq: self.start.max(committed.seq), ..committed }))
     }
 
-    /// Makes `mark` that of the sink `name`, durably.
-    pub(super) fn store(&self, name: &str, mark: &Committed) -> Result<()> {
-        replace(&self.path(name), |file| io::Write::write_all(file, &mark.encode()))
+    /// Durably replaces the offset of the sink `name`.
+    pub(super) fn store(&self, name: &str, committed: &Committed) -> Result<()> {
+        replace(&self.path(name), |file| io::Write::write_all(file, &committed.encode()))
     }
 
-    /// Sets the marks of all other sinks aside: they take no part in this run.
-    pub(super) fn retire_others(&self, taking_part: &[&str]) -> Result<()> {
+    /// Deactivates the offsets of the sinks that this run does not use.
+    pub(super) fn deactivate_others(&self, in_use: &[&str]) -> Result<()> {
         for name in self.active()? {
-            if !taking_part.contains(&name.as_str()) {
+            if !in_use.contains(&name.as_str()) {
                 let path = self.path(&name);
                 fs::rename(&path, self.off_path(&name))
-                    .map_err(|source| SinkError::io("set aside", &path, source))?;
+                    .map_err(|source| SinkError::io("rename", &path, source))?;
             }
         }
         sync_dir(&self.dir)
@@ -221,9 +223,9 @@ fn read(path: &Path) -> Result<Option<Committed>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other.map_err(|source| SinkError::io("read", path, source))?,
     };
-    let place = format!("the mark `{}`", path.display());
+    let place = format!("the offset `{}`", path.display());
     let Some((body, crc)) = bytes.split_last_chunk::<4>() else {
-        return Err(Error::corrupt(place, "it ends early").into());
+        return Err(Error::corrupt(place, "it is truncated").into());
     };
     match body.first() {
         Some(&found) if found > FORMAT => {

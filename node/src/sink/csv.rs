@@ -44,17 +44,17 @@ pub(super) struct CsvFile {
 
 impl CsvFile {
     pub(super) fn is_intact(&self, out: &Path) -> bool {
-        let (file, mark) = self.marked(out, 0);
-        Output::matches(out, &file, &mark)
+        let (file, offset) = self.committed_file(out, 0);
+        Output::matches(out, &file, &offset)
     }
 
     fn resume(&self, out: &Path, committed: u64) -> Result<Output> {
         create_parents(out, &self.name)?;
-        let (file, mark) = self.marked(out, committed);
-        Output::resume(out, &file, &mark)
+        let (file, offset) = self.committed_file(out, committed);
+        Output::resume(out, &file, &offset)
     }
 
-    fn marked(&self, out: &Path, seq: u64) -> (CommittedFile, Committed) {
+    fn committed_file(&self, out: &Path, seq: u64) -> (CommittedFile, Committed) {
         let file = CommittedFile { name: self.name.clone(), bytes: self.bytes, tail_crc: self.tail_crc };
         (file, Committed { seq, out: out.display().to_string(), ..Committed::default() })
     }
@@ -109,7 +109,7 @@ impl Destination for Csv {
             if file.bytes == 0 {
                 self.out.join(&file.name).parent().map_or(Ok(()), sync_dir)?;
             }
-            let marked = output.marked(file.name.clone())?;
+            let marked = output.committed_file(file.name.clone())?;
             (file.bytes, file.tail_crc) = (marked.bytes, marked.tail_crc);
             file.rows += table.sources.len() as u64;
         }

@@ -1,5 +1,6 @@
-//! Brings accepted records from the spool to the sinks. [`Delivery`] decides what to write, sync and release when, with the
-//! time as an argument; [`DeliveryHandle`] runs it on a thread of its own, since sinks block on the disk.
+//! Delivers accepted records from the spool to the default sinks. [`Delivery`] decides when to write, sync and release,
+//! and takes the time as an argument. [`DeliveryHandle`] runs it on its own thread, since sinks block on the disk. A
+//! record's verdict says whether the state machine accepted its completion.
 
 use std::{
     collections::VecDeque,
@@ -17,7 +18,7 @@ use dolomedes_storage::{Error, spool::SpoolReader};
 use super::{CommittedOffsets, Result, Sink, SinkError};
 use crate::{record::Envelope, totals::Totals};
 
-/// Verdicts may run so far ahead of the oldest record without one. More than a full spool can hold of small records.
+/// How far verdicts may run ahead of the oldest undecided record. Exceeds the number of small records in a full spool.
 const MAX_AHEAD: u64 = 8 << 20;
 /// Bytes of records read from the spool at once.
 const READ_BYTES: usize = 1 << 20;
@@ -25,9 +26,9 @@ const READ_BYTES: usize = 1 << 20;
 /// When sinks are synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeliveryOptions {
-    /// So long after the first record that was not synced yet. Default 1 s.
+    /// The longest time that a written record stays unsynced. Default 1 s.
     pub sync_after: Duration,
-    /// Or once so many bytes were written. Default 32 MiB.
+    /// The number of unsynced bytes that forces a sync. Default 32 MiB.
     pub sync_bytes: u64,
 }
 
@@ -37,14 +38,14 @@ impl Default for DeliveryOptions {
     }
 }
 
-/// Joins a spool to its sinks.
+/// Connects a spool to its sinks.
 pub struct Delivery {
     reader: SpoolReader,
     sinks: Vec<Box<dyn Sink>>,
     options: DeliveryOptions,
-    /// What is known of records from `next` on.
+    /// The verdicts of the records from `next` on.
     verdicts: VecDeque<Option<bool>>,
-    /// The first record that the sinks were not given yet.
+    /// The first record that has not been passed to the sinks.
     next: u64,
     released: u64,
     unsynced_since: Option<Duration>,
@@ -63,15 +64,15 @@ impl fmt::Debug for Delivery {
 }
 
 impl Delivery {
-    /// Joins them. The marks of sinks that take no part are set aside.
+    /// Connects `reader` to `sinks`, and deactivates the offsets of all other sinks.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if spool and marks cannot belong together: a sink has records that the spool never had, or the
-    /// spool has lost records that a sink still needs.
+    /// [`Error::Corrupt`] if the spool and the offsets do not match: a sink has records that the spool never had, or
+    /// the spool has lost records that a sink still needs.
     pub fn new(
         reader: SpoolReader,
         sinks: Vec<Box<dyn Sink>>,
-        marks: &CommittedOffsets,
+        offsets: &CommittedOffsets,
         options: DeliveryOptions,
     ) -> Result<Self> {
         for sink in &sinks {
@@ -86,7 +87,7 @@ impl Delivery {
             }
         }
         let names: Vec<_> = sinks.iter().map(|sink| sink.name()).collect();
-        marks.retire_others(&names)?;
+        offsets.deactivate_others(&names)?;
         let released =
             sinks.iter().map(|sink| sink.delivered_upto()).min().unwrap_or_else(|| reader.synced_upto());
         Ok(Self {
@@ -101,7 +102,7 @@ impl Delivery {
         })
     }
 
-    /// The first record whose verdict is wanted. After a start, all from here on have to be judged again.
+    /// The next record to deliver. After a restart, every record from here on needs its verdict again.
     pub fn next_seq(&self) -> u64 {
         self.next
     }
@@ -111,14 +112,14 @@ impl Delivery {
         self.released
     }
 
-    /// What the records delivered so far count up to.
+    /// The totals of the delivered records.
     pub fn totals(&self) -> Totals {
         self.sinks.iter().find_map(|sink| sink.totals()).unwrap_or_default()
     }
 
-    /// Says whether record `seq` is real. In any order, but records are written in theirs, so one without a verdict holds
-    /// up those behind it. A verdict on a record that was delivered already changes nothing.
-    pub fn judge(&mut self, seq: u64, accepted: bool) -> Result<()> {
+    /// Sets whether the completion of record `seq` was accepted. Verdicts may come in any order, but records are
+    /// written in sequence, so an undecided one blocks later ones. Has no effect on a delivered record.
+    pub fn decide(&mut self, seq: u64, accepted: bool) -> Result<()> {
         let Some(at) = seq.checked_sub(self.next) else { return Ok(()) };
         if at >= MAX_AHEAD {
             return Err(SinkError::Gap { waiting: self.next, ahead: seq });
@@ -131,10 +132,16 @@ impl Delivery {
         Ok(())
     }
 
-    /// Writes what has its verdict, and syncs if it is time to. Returns how long it may wait until the next call if no
-    /// verdict comes; `None`: for ever.
+    /// The former name of [`decide`](Self::decide).
+    #[deprecated(note = "renamed to `decide`")]
+    pub fn judge(&mut self, seq: u64, accepted: bool) -> Result<()> {
+        self.decide(seq, accepted)
+    }
+
+    /// Writes the decided records, and syncs if that is due. Returns the time until the next sync, or `None` if nothing
+    /// is unsynced.
     pub fn poll(&mut self, now: Duration) -> Result<Option<Duration>> {
-        self.write_judged(now)?;
+        self.write_decided(now)?;
         let Some(since) = self.unsynced_since else { return Ok(None) };
         let due = since + self.options.sync_after;
         if now >= due || self.unsynced_bytes >= self.options.sync_bytes {
@@ -144,18 +151,18 @@ impl Delivery {
         Ok(Some(due - now))
     }
 
-    /// Writes and syncs everything that has its verdict.
+    /// Writes and syncs all decided records.
     pub fn flush(&mut self, now: Duration) -> Result<()> {
-        self.write_judged(now)?;
+        self.write_decided(now)?;
         if self.unsynced_since.is_some() { self.sync() } else { Ok(()) }
     }
 
-    /// Lets the sinks complete what needs the whole job. After [`flush`](Self::flush).
+    /// Calls [`Sink::finish`] on each sink. Call it after [`flush`](Self::flush).
     pub fn finish(&mut self) -> Result<()> {
         self.sinks.iter_mut().try_for_each(|sink| sink.finish())
     }
 
-    fn write_judged(&mut self, now: Duration) -> Result<()> {
+    fn write_decided(&mut self, now: Duration) -> Result<()> {
         loop {
             self.skip_refused(now);
             let run = self.verdicts.iter().take_while(|verdict| verdict.is_some()).count() as u64;
@@ -164,8 +171,8 @@ impl Delivery {
             }
             let entries = self.reader.read(self.next, self.next + run - 1, READ_BYTES)?;
             if entries.is_empty() {
-                // Judged before it was synced: by a machine that has seen more than this spool has.
-                let detail = format!("record {} was judged, but the spool does not have it", self.next);
+                // The state machine knows of a record that this spool never synced.
+                let detail = format!("record {} was decided, but the spool does not have it", self.next);
                 return Err(Error::corrupt("the data directory", detail).into());
             }
             for entry in entries {
@@ -212,14 +219,14 @@ impl Delivery {
     }
 }
 
-/// What the callers tell the delivery thread, and what it tells them.
+/// The state that the delivery thread shares with its callers.
 #[derive(Debug, Default)]
 struct Inbox {
     verdicts: Vec<(u64, bool)>,
-    /// Flushes asked for and done, counted.
+    /// Counts of requested and completed flushes.
     flushes_wanted: u64,
     flushes_done: u64,
-    /// No more calls; `Some(true)`: the job is finished.
+    /// Set to end the thread; `Some(true)` if the job is finished.
     closing: Option<bool>,
     ended: bool,
     failure: Option<Arc<SinkError>>,
@@ -240,11 +247,11 @@ impl Mailbox {
     }
 }
 
-/// A [`Delivery`] on its own thread. Dropping the handle stops the thread as it is, as a crash would;
-/// [`close`](Self::close) ends it in order.
+/// A [`Delivery`] on its own thread. Dropping the handle stops the thread without a flush, as a crash would;
+/// [`close`](Self::close) shuts it down cleanly.
 #[derive(Debug)]
 pub struct DeliveryHandle {
-    desk: Arc<Mailbox>,
+    mailbox: Arc<Mailbox>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -252,74 +259,79 @@ impl DeliveryHandle {
     /// Starts the thread.
     pub fn spawn(delivery: Delivery) -> Result<Self> {
         let inbox = Mutex::new(Inbox { totals: delivery.totals(), ..Inbox::default() });
-        let desk =
+        let mailbox =
             Arc::new(Mailbox { inbox, released: Arc::new(delivery.released().into()), ..Mailbox::default() });
         let thread = {
-            let desk = Arc::clone(&desk);
+            let mailbox = Arc::clone(&mailbox);
             std::thread::Builder::new()
                 .name("delivery".into())
-                .spawn(move || run(delivery, &desk))
+                .spawn(move || run(delivery, &mailbox))
                 .map_err(|source| SinkError::io("start a thread for", "delivery", source))?
         };
-        Ok(Self { desk, thread: Mutex::new(Some(thread)) })
+        Ok(Self { mailbox, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Hands verdicts over: sequence numbers with whether the record is real; see [`Delivery::judge`]. Never blocks on the
-    /// disk. What waits here is bounded by what the spool holds.
+    /// Queues verdicts for [`Delivery::decide`]. Never blocks on the disk. The size of the spool bounds the queue.
     ///
     /// # Errors
-    /// Why the delivery has failed; it is over then, the crawl has to stop.
-    pub fn judge(&self, verdicts: impl IntoIterator<Item = (u64, bool)>) -> Result<(), Arc<SinkError>> {
-        let mut inbox = self.desk.inbox();
+    /// If delivery has failed. That is permanent, so the crawl has to stop.
+    pub fn decide(&self, verdicts: impl IntoIterator<Item = (u64, bool)>) -> Result<(), Arc<SinkError>> {
+        let mut inbox = self.mailbox.inbox();
         check(&inbox)?;
         inbox.verdicts.extend(verdicts);
         drop(inbox);
-        self.desk.to_thread.notify_one();
+        self.mailbox.to_thread.notify_one();
         Ok(())
     }
 
-    /// Record `seq` is real.
-    pub fn accept(&self, seq: u64) -> Result<(), Arc<SinkError>> {
-        self.judge([(seq, true)])
+    /// The former name of [`decide`](Self::decide).
+    #[deprecated(note = "renamed to `decide`")]
+    pub fn judge(&self, verdicts: impl IntoIterator<Item = (u64, bool)>) -> Result<(), Arc<SinkError>> {
+        self.decide(verdicts)
     }
 
-    /// Record `seq` is not: its completion was refused.
+    /// Reports that the completion of record `seq` was accepted.
+    pub fn accept(&self, seq: u64) -> Result<(), Arc<SinkError>> {
+        self.decide([(seq, true)])
+    }
+
+    /// Reports that the completion of record `seq` was refused.
     pub fn refuse(&self, seq: u64) -> Result<(), Arc<SinkError>> {
-        self.judge([(seq, false)])
+        self.decide([(seq, false)])
     }
 
     /// See [`Delivery::released`].
     pub fn released(&self) -> u64 {
-        self.desk.released.load(Ordering::Acquire)
+        self.mailbox.released.load(Ordering::Acquire)
     }
 
     /// The same for an observer that must not keep the thread alive.
     pub(super) fn offset(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.desk.released)
+        Arc::clone(&self.mailbox.released)
     }
 
-    /// What the records delivered so far count up to.
+    /// The totals of the delivered records.
     pub fn totals(&self) -> Totals {
-        self.desk.inbox().totals
+        self.mailbox.inbox().totals
     }
 
     /// Why the delivery has failed, if it has.
     pub fn failure(&self) -> Option<Arc<SinkError>> {
-        check(&self.desk.inbox()).err()
+        check(&self.mailbox.inbox()).err()
     }
 
-    /// Blocks until all that was judged is durable in all sinks. Returns [`released`](Self::released).
+    /// Blocks until all decided records are durable in all sinks. Returns [`released`](Self::released).
     pub fn flush(&self) -> Result<u64, Arc<SinkError>> {
-        let mut inbox = self.desk.inbox();
+        let mut inbox = self.mailbox.inbox();
         inbox.flushes_wanted += 1;
         let ticket = inbox.flushes_wanted;
-        self.desk.to_thread.notify_one();
+        self.mailbox.to_thread.notify_one();
         loop {
             if inbox.flushes_done >= ticket {
                 return Ok(self.released());
             }
             check(&inbox)?;
-            inbox = self.desk.to_callers.wait(inbox).unwrap_or_else(PoisonError::into_inner);
+            inbox = self.mailbox.to_callers.wait(inbox).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
@@ -329,15 +341,15 @@ impl DeliveryHandle {
         let flushed = self.flush();
         self.end(finished && flushed.is_ok());
         let released = flushed?;
-        match &self.desk.inbox().failure {
+        match &self.mailbox.inbox().failure {
             Some(failure) => Err(Arc::clone(failure)),
             None => Ok(released),
         }
     }
 
     fn end(&self, finished: bool) {
-        self.desk.inbox().closing = Some(finished);
-        self.desk.to_thread.notify_one();
+        self.mailbox.inbox().closing = Some(finished);
+        self.mailbox.to_thread.notify_one();
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread
             && thread.join().is_err()
@@ -371,20 +383,20 @@ impl Drop for ExitGuard<'_> {
     }
 }
 
-fn run(mut delivery: Delivery, desk: &Mailbox) {
-    let _ending = ExitGuard(desk);
-    if let Err(error) = serve(&mut delivery, desk) {
+fn run(mut delivery: Delivery, mailbox: &Mailbox) {
+    let _ending = ExitGuard(mailbox);
+    if let Err(error) = serve(&mut delivery, mailbox) {
         tracing::error!(%error, "records cannot be delivered");
-        desk.inbox().failure = Some(Arc::new(error));
+        mailbox.inbox().failure = Some(Arc::new(error));
     }
 }
 
-fn serve(delivery: &mut Delivery, desk: &Mailbox) -> Result<()> {
+fn serve(delivery: &mut Delivery, mailbox: &Mailbox) -> Result<()> {
     let started = Instant::now();
     let mut wait = None;
     loop {
         let (verdicts, flush, closing) = {
-            let mut inbox = desk.inbox();
+            let mut inbox = mailbox.inbox();
             let idle = |inbox: &mut Inbox| {
                 inbox.verdicts.is_empty()
                     && inbox.flushes_wanted == inbox.flushes_done
@@ -392,11 +404,11 @@ fn serve(delivery: &mut Delivery, desk: &Mailbox) -> Result<()> {
             };
             inbox = match wait {
                 Some(wait) => {
-                    let woken = desk.to_thread.wait_timeout_while(inbox, wait, idle);
+                    let woken = mailbox.to_thread.wait_timeout_while(inbox, wait, idle);
                     woken.unwrap_or_else(PoisonError::into_inner).0
                 }
                 None => {
-                    let woken = desk.to_thread.wait_while(inbox, idle);
+                    let woken = mailbox.to_thread.wait_while(inbox, idle);
                     woken.unwrap_or_else(PoisonError::into_inner)
                 }
             };
@@ -406,19 +418,19 @@ fn serve(delivery: &mut Delivery, desk: &Mailbox) -> Result<()> {
             return if finished { delivery.finish() } else { Ok(()) };
         }
         for (seq, accepted) in verdicts {
-            delivery.judge(seq, accepted)?;
+            delivery.decide(seq, accepted)?;
         }
         wait = delivery.poll(started.elapsed())?;
-        let flushed = flush > desk.inbox().flushes_done;
+        let flushed = flush > mailbox.inbox().flushes_done;
         if flushed {
             delivery.flush(started.elapsed())?;
             wait = None;
         }
-        desk.released.store(delivery.released(), Ordering::Release);
-        desk.inbox().totals = delivery.totals();
+        mailbox.released.store(delivery.released(), Ordering::Release);
+        mailbox.inbox().totals = delivery.totals();
         if flushed {
-            desk.inbox().flushes_done = flush;
-            desk.to_callers.notify_all();
+            mailbox.inbox().flushes_done = flush;
+            mailbox.to_callers.notify_all();
         }
     }
 }

@@ -1,10 +1,10 @@
-//! The heads of HTTP messages as an archive keeps them. Whatever version was spoken, they are written as HTTP/1: that is
-//! what readers of WARC files parse; the version itself goes into WARC-Protocol.
+//! Serializes HTTP message heads for WARC files. They always use HTTP/1 syntax, which WARC readers expect; the actual
+//! version goes into WARC-Protocol.
 
 use http::{HeaderMap, Method, Version, header};
 use url::Url;
 
-/// The request line and headers, with the empty line behind them. A missing `host` is taken from `url`.
+/// The request line, the headers and the final empty line. A missing `host` is taken from `url`.
 pub fn request_head(method: &Method, url: &Url, version: Version, headers: &HeaderMap) -> Vec<u8> {
     let mut head = Vec::with_capacity(256);
     head.extend_from_slice(method.as_str().as_bytes());
@@ -30,7 +30,7 @@ pub fn request_head(method: &Method, url: &Url, version: Version, headers: &Head
     head
 }
 
-/// The status line and headers, with the empty line behind them. `reason` is the phrase as received; HTTP/2 has none.
+/// The status line, the headers and the final empty line. `reason` is the phrase as received; HTTP/2 has none.
 ///
 /// The body is archived without its transfer coding, so `transfer-encoding` is renamed to
 /// `x-archive-orig-transfer-encoding`, as other archiving tools do.

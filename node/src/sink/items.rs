@@ -15,26 +15,28 @@ pub(super) const NAME: &str = "items";
 #[derive(Debug)]
 pub(crate) struct Items {
     out: PathBuf,
-    marks: CommittedOffsets,
+    offsets: CommittedOffsets,
     file: Output,
     delivered: u64,
 }
 
 impl Items {
     /// Whether an earlier run of this crawl wrote items.
-    pub(crate) fn was_used(marks: &CommittedOffsets) -> Result<bool> {
-        Ok(marks.load(NAME)?.is_some())
+    pub(crate) fn was_used(offsets: &CommittedOffsets) -> Result<bool> {
+        Ok(offsets.load(NAME)?.is_some())
     }
 
     /// Creates the file, or truncates it to its committed offset.
-    pub(crate) fn open(out: &Path, marks: &CommittedOffsets) -> Result<Self> {
+    pub(crate) fn open(out: &Path, offsets: &CommittedOffsets) -> Result<Self> {
         let out = open_out(out)?;
-        let (file, delivered) = match marks.load(NAME)? {
-            Some(mark) if !mark.files.is_empty() => (Output::resume(&out, &mark.files[0], &mark)?, mark.seq),
-            _ => (Output::create(&out.join(FILE), true)?, marks.start()),
+        let (file, delivered) = match offsets.load(NAME)? {
+            Some(committed) if !committed.files.is_empty() => {
+                (Output::resume(&out, &committed.files[0], &committed)?, committed.seq)
+            }
+            _ => (Output::create(&out.join(FILE), true)?, offsets.start()),
         };
         sync_dir(&out)?;
-        let mut sink = Self { out, marks: marks.clone(), file, delivered };
+        let mut sink = Self { out, offsets: offsets.clone(), file, delivered };
         sink.sync(delivered)?;
         Ok(sink)
     }
@@ -60,8 +62,8 @@ impl Sink for Items {
 
     fn sync(&mut self, upto: u64) -> Result<()> {
         self.file.sync()?;
-        let (seq, files) = (upto.max(self.delivered), vec![self.file.marked(FILE.to_owned())?]);
-        self.marks.store(
+        let (seq, files) = (upto.max(self.delivered), vec![self.file.committed_file(FILE.to_owned())?]);
+        self.offsets.store(
             NAME,
             &Committed { seq, out: self.out.display().to_string(), files, ..Committed::default() },
         )?;

@@ -1,4 +1,4 @@
-//! OUT/pages.jsonl: one line of JSON per record. The lines were made when the records went into the spool.
+//! OUT/pages.jsonl: one line of JSON per record. Records are serialized before they enter the spool.
 
 use std::path::Path;
 
@@ -16,33 +16,35 @@ pub(super) const FILE: &str = "pages.jsonl";
 #[derive(Debug)]
 pub struct JsonLines {
     out: OutDir,
-    marks: CommittedOffsets,
+    offsets: CommittedOffsets,
     file: Output,
     delivered: u64,
     totals: Totals,
 }
 
 impl JsonLines {
-    /// Opens OUT/pages.jsonl, made if need be, and cuts it back to the sink's mark.
+    /// Creates OUT/pages.jsonl, or truncates it to its committed offset.
     ///
     /// # Errors
-    /// [`Foreign`](super::SinkError::Foreign) if there is one already and no mark; otherwise if it is not as the mark says,
-    /// or if OUT has another owner or writer.
-    pub fn open(out: &Path, marks: &CommittedOffsets) -> Result<Self> {
+    /// [`Foreign`](super::SinkError::Foreign) if the file exists without a committed offset. Also fails if the file
+    /// does not match its offset, or if OUT has another owner or writer.
+    pub fn open(out: &Path, offsets: &CommittedOffsets) -> Result<Self> {
         let out = OutDir::lock(out)?;
-        out.check_crawl(marks)?;
-        let (file, delivered, totals) = match marks.load(NAME)? {
-            Some(mark) if !mark.files.is_empty() => {
-                (Output::resume(out.path(), &mark.files[0], &mark)?, mark.seq, mark.totals)
-            }
+        out.check_crawl(offsets)?;
+        let (file, delivered, totals) = match offsets.load(NAME)? {
+            Some(committed) if !committed.files.is_empty() => (
+                Output::resume(out.path(), &committed.files[0], &committed)?,
+                committed.seq,
+                committed.totals,
+            ),
             _ => {
                 let file = Output::create(&out.path().join(FILE), true)?;
                 sync_dir(out.path())?;
-                (file, marks.start(), Totals::default())
+                (file, offsets.start(), Totals::default())
             }
         };
-        out.claim_for_crawl(marks)?;
-        let mut sink = Self { out, marks: marks.clone(), file, delivered, totals };
+        out.claim_for_crawl(offsets)?;
+        let mut sink = Self { out, offsets: offsets.clone(), file, delivered, totals };
         sink.sync(delivered)?;
         Ok(sink)
     }
@@ -67,15 +69,15 @@ impl Sink for JsonLines {
     fn sync(&mut self, upto: u64) -> Result<()> {
         self.file.sync()?;
         let seq = upto.max(self.delivered);
-        let files = vec![self.file.marked(FILE.to_owned())?];
-        let mark = Committed {
+        let files = vec![self.file.committed_file(FILE.to_owned())?];
+        let committed = Committed {
             seq,
             out: self.out.path().display().to_string(),
             number: 1,
             files,
             totals: self.totals,
         };
-        self.marks.store(NAME, &mark)?;
+        self.offsets.store(NAME, &committed)?;
         self.delivered = seq;
         Ok(())
     }

@@ -1,11 +1,11 @@
-//! Where records go. A [`Sink`] writes the records it is given, in order, to files under OUT; [`Delivery`] gives it each
-//! accepted record of the spool once. Exactly once, also across crashes: a sink's mark says how long its files were when
-//! the record with a certain number had been written, and at start they are cut back to that.
+//! Record output. A [`Sink`] writes records in order to files in the output directory, OUT. [`Delivery`] passes it each
+//! accepted record of the spool exactly once, even across crashes: the sink's committed offset includes the lengths of
+//! its files, and they are truncated to those lengths at startup.
 //!
 //! Each `--sink` is a `destination` behind a `pipeline` with its own thread, spool reader and `offset`. `outputs` joins
 //! both kinds.
 //!
-//! Not here: which records are accepted (the state machine says so) and what a record means ([`crate::record`]).
+//! The state machine decides which records are accepted, and [`crate::record`] defines their content.
 
 mod batch;
 pub(crate) mod bench;
@@ -55,16 +55,16 @@ use crate::{record::Envelope, totals::Totals};
 
 /// Receives records in the order of their sequence numbers.
 ///
-/// After an error nothing is retried: the process ends, and the next one cuts the files back to the mark.
+/// Errors are not retried: the process ends, and the next run truncates the files to the committed offset.
 pub trait Sink: Send {
-    /// A short name for messages; also that of its mark.
+    /// A short name for messages and for the offset file.
     fn name(&self) -> &'static str;
 
-    /// Every record up to this sequence number is durable here, and the mark says so durably.
+    /// The committed offset: every record up to this sequence number is durable in the sink.
     fn delivered_upto(&self) -> u64;
 
-    /// Takes a record. `seq` rises from call to call and is above [`delivered_upto`](Self::delivered_upto). Returns the
-    /// bytes added to its files.
+    /// Writes a record. `seq` increases with each call and is above [`delivered_upto`](Self::delivered_upto). Returns
+    /// the bytes added to the sink's files.
     fn write(&mut self, seq: u64, record: &Envelope) -> Result<u64>;
 
     /// Takes the items of the record just written, as JSON lines. Returns the bytes added to its files.
@@ -72,15 +72,16 @@ pub trait Sink: Send {
         Ok(0)
     }
 
-    /// Makes everything written durable, then a mark that says that all up to `upto` is delivered.
+    /// Makes everything written durable, then commits the offset `upto`.
     fn sync(&mut self, upto: u64) -> Result<()>;
 
-    /// What the records written so far count up to, if this sink counts them.
+    /// The totals of the records written so far, if this sink counts them.
     fn totals(&self) -> Option<Totals> {
         None
     }
 
-    /// After the last [`sync`](Self::sync) of a finished job: makes what needs the whole, such as a sorted index.
+    /// Writes output that needs the whole job, such as a sorted index. Called after the last [`sync`](Self::sync) of a
+    /// finished job.
     fn finish(&mut self) -> Result<()> {
         Ok(())
     }
@@ -89,20 +90,20 @@ pub trait Sink: Send {
 /// Result with [`SinkError`].
 pub type Result<T, E = SinkError> = std::result::Result<T, E>;
 
-/// Why records cannot be delivered. Nothing is lost by any of these: records stay in the spool.
+/// Why records cannot be delivered. In every case they stay in the spool.
 #[derive(Debug, thiserror::Error)]
 pub enum SinkError {
-    /// A file, the spool or a mark failed.
+    /// An output file, the spool or an offset cannot be read or written.
     #[error(transparent)]
     Storage(#[from] dolomedes_storage::Error),
     /// There is a file that this crawl did not write.
-    #[error("`{}` exists and is not from this crawl; move it away or name another --out, it is not overwritten", path.display())]
+    #[error("`{}` exists and is not from this crawl; move it or choose another --out", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,
     },
     /// A file that records were delivered to is gone.
-    #[error("`{}` is missing: records up to {delivered} of this crawl were written under `{}`; name that directory (or where it was moved) as --out, or start over with --fresh", path.display(), written_to.display())]
+    #[error("`{}` is missing: records up to {delivered} of this crawl were written under `{}`; pass that directory, or its new location, as --out, or start over with --fresh", path.display(), written_to.display())]
     Missing {
         /// The file.
         path: PathBuf,
@@ -111,36 +112,34 @@ pub enum SinkError {
         /// OUT of the last run.
         written_to: PathBuf,
     },
-    /// A file has lost bytes.
-    #[error("`{}` has {found} bytes, but {expected} were written to it: something has shortened it; restore it, or start over with --fresh", path.display())]
+    /// A file is shorter than its committed length.
+    #[error("`{}` has {found} bytes, but {expected} were written to it; restore it, or start over with --fresh", path.display())]
     Shortened {
         /// The file.
         path: PathBuf,
         /// Its length.
         found: u64,
-        /// Its length at the mark.
+        /// Its committed length.
         expected: u64,
     },
-    /// A file is not as it was left.
-    #[error("`{}` is not as this crawl left it (its last bytes before {expected} differ); restore it, name another --out if it is from another crawl, or start over with --fresh", path.display())]
+    /// A file was modified or replaced.
+    #[error("`{}` was modified (the bytes before offset {expected} differ); restore it, choose another --out if it is from another crawl, or start over with --fresh", path.display())]
     Changed {
         /// The file.
         path: PathBuf,
-        /// Its length at the mark.
+        /// Its committed length.
         expected: u64,
     },
-    /// Verdicts came for records far beyond the one that is waited for.
-    #[error(
-        "record {waiting} was never judged, though {ahead} was; this is a defect of the program, start again"
-    )]
+    /// A verdict arrived for a record far beyond the oldest undecided one.
+    #[error("internal error: record {ahead} was decided long before record {waiting}; restart to resume")]
     Gap {
-        /// The record that is waited for.
+        /// The oldest undecided record.
         waiting: u64,
-        /// The one that was judged.
+        /// The record whose verdict arrived.
         ahead: u64,
     },
-    /// The delivery thread ended without saying why.
-    #[error("the delivery of records has stopped; start again")]
+    /// The delivery thread ended without reporting an error.
+    #[error("the delivery of records has stopped; restart to resume")]
     Stopped,
 }
 

@@ -1,4 +1,4 @@
-//! The committed offset of a `--sink`: `NAME.offset` next to the marks of the default files. The file holds a format
+//! The committed offset of a `--sink`: `NAME.offset`, next to the offsets of the default files. The file holds a format
 //! byte, a protobuf message and a CRC-32, and is replaced atomically.
 
 use std::{

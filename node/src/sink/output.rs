@@ -1,4 +1,4 @@
-//! A file that a sink appends to, and what a mark remembers of it.
+//! Append-only output files that resume at a committed offset, and helpers for durable file operations.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -14,7 +14,7 @@ use super::{
 
 /// Bytes collected before they are written.
 const BUFFER: usize = 256 << 10;
-/// So many bytes before a mark are checked when the file is opened again.
+/// The number of bytes before the committed offset that are verified when a file is reopened.
 const TAIL: u64 = 4096;
 
 /// An append-only file with a buffer. Dropping it loses the buffer, as a crash does.
@@ -27,55 +27,61 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// Makes a file that must not exist, or be empty if `adopt_empty`.
+    /// Creates a file. It must not exist, unless it is empty and `adopt_empty` is set.
     pub(super) fn create(path: &Path, adopt_empty: bool) -> Result<Self> {
         refuse_foreign(path, adopt_empty)?;
         let file = open(path, true)?;
         Ok(Self::new(path, file, 0))
     }
 
-    /// Opens a file that `mark` tells of, below `out`, and cuts it back to what the mark says.
-    pub(super) fn resume(out: &Path, marked: &CommittedFile, mark: &Committed) -> Result<Self> {
-        // A mark of a new file is made before the file.
-        let (output, found) = Self::check(out, marked, mark, marked.bytes == 0)?;
-        if found > marked.bytes {
+    /// Opens a file below `out` and truncates it to its committed length.
+    pub(super) fn resume(out: &Path, expected: &CommittedFile, committed: &Committed) -> Result<Self> {
+        // A new file is listed in the offset before it is created.
+        let (output, found) = Self::check(out, expected, committed, expected.bytes == 0)?;
+        if found > expected.bytes {
             let path = &output.path;
-            tracing::info!(file = %path.display(), bytes = found - marked.bytes, "cut back to the last mark");
-            output.file.set_len(marked.bytes).map_err(|source| SinkError::io("cut back", path, source))?;
+            tracing::info!(file = %path.display(), bytes = found - expected.bytes, "truncated to the committed offset");
+            output.file.set_len(expected.bytes).map_err(|source| SinkError::io("truncate", path, source))?;
         }
         Ok(output)
     }
 
-    /// Whether the file below `out` is the one that `mark` tells of.
-    pub(super) fn matches(out: &Path, marked: &CommittedFile, mark: &Committed) -> bool {
-        Self::check(out, marked, mark, false).is_ok()
+    /// Whether the file below `out` matches its committed state.
+    pub(super) fn matches(out: &Path, expected: &CommittedFile, committed: &Committed) -> bool {
+        Self::check(out, expected, committed, false).is_ok()
     }
 
-    fn check(out: &Path, marked: &CommittedFile, mark: &Committed, create: bool) -> Result<(Self, u64)> {
-        let path = out.join(&marked.name);
+    fn check(
+        out: &Path,
+        expected: &CommittedFile,
+        committed: &Committed,
+        create: bool,
+    ) -> Result<(Self, u64)> {
+        let path = out.join(&expected.name);
         let file = match open(&path, create) {
             Err(SinkError::Storage(dolomedes_storage::Error::Io { source, .. }))
                 if source.kind() == io::ErrorKind::NotFound =>
             {
                 return Err(SinkError::Missing {
                     path,
-                    delivered: mark.seq,
-                    written_to: mark.out.clone().into(),
+                    delivered: committed.seq,
+                    written_to: committed.out.clone().into(),
                 });
             }
             other => other?,
         };
-        let found = file.metadata().map_err(|source| SinkError::io("look at", &path, source))?.len();
-        if found < marked.bytes {
-            return Err(SinkError::Shortened { path, found, expected: marked.bytes });
+        let found =
+            file.metadata().map_err(|source| SinkError::io("read the metadata of", &path, source))?.len();
+        if found < expected.bytes {
+            return Err(SinkError::Shortened { path, found, expected: expected.bytes });
         }
-        // An empty file has no last bytes to be known by.
-        if marked.bytes == 0 && found > 0 && Path::new(&mark.out) != out {
+        // An empty file has no checksum to identify it.
+        if expected.bytes == 0 && found > 0 && Path::new(&committed.out) != out {
             return Err(SinkError::Foreign { path });
         }
-        let output = Self::new(&path, file, marked.bytes);
-        if output.tail_crc()? != marked.tail_crc {
-            return Err(SinkError::Changed { path, expected: marked.bytes });
+        let output = Self::new(&path, file, expected.bytes);
+        if output.tail_crc()? != expected.tail_crc {
+            return Err(SinkError::Changed { path, expected: expected.bytes });
         }
         Ok((output, found))
     }
@@ -106,8 +112,8 @@ impl Output {
         self.file.sync_data().map_err(|source| SinkError::io("sync", &self.path, source))
     }
 
-    /// What a mark made now has to say; call after [`sync`](Self::sync).
-    pub(super) fn marked(&self, name: String) -> Result<CommittedFile> {
+    /// The file's entry in a committed offset. Call it after [`sync`](Self::sync).
+    pub(super) fn committed_file(&self, name: String) -> Result<CommittedFile> {
         Ok(CommittedFile { name, bytes: self.bytes, tail_crc: self.tail_crc()? })
     }
 
@@ -139,23 +145,23 @@ fn open(path: &Path, create: bool) -> Result<File> {
     options.open(path).map_err(|source| SinkError::io("open for writing", path, source))
 }
 
-/// An error if there is something at `path`, other than an empty file if that is allowed.
+/// Fails if `path` exists, unless it is an empty file and `allow_empty` is set.
 pub(super) fn refuse_foreign(path: &Path, allow_empty: bool) -> Result<()> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(source) => Err(SinkError::io("look at", path, source)),
+        Err(source) => Err(SinkError::io("read the metadata of", path, source)),
         Ok(found) if allow_empty && found.is_file() && found.len() == 0 => Ok(()),
         Ok(_) => Err(SinkError::Foreign { path: path.to_path_buf() }),
     }
 }
 
-/// Makes the directory `out` if need be; returns its absolute path.
+/// Creates the directory `out` if needed, and returns its absolute path.
 pub(super) fn open_out(out: &Path) -> Result<PathBuf> {
     create_dir(out)?;
     fs::canonicalize(out).map_err(|source| SinkError::io("resolve", out, source))
 }
 
-/// Makes the directory `dir` if need be.
+/// Creates the directory `dir` if needed.
 pub(super) fn create_dir(dir: &Path) -> Result<()> {
     fs::create_dir_all(dir).map_err(|source| SinkError::io("create the directory", dir, source))
 }
@@ -167,7 +173,7 @@ pub(super) fn sync_dir(dir: &Path) -> Result<()> {
         .map_err(|source| SinkError::io("sync the directory", dir, source))
 }
 
-/// Replaces the file at `path` as a whole, durably.
+/// Replaces the file at `path` atomically and durably.
 pub(super) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");

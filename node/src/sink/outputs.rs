@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{config::CrawlConfig, totals::Totals};
 
-/// Whose records they are.
+/// The job and node that produce the records.
 pub(crate) struct Origin {
     pub job: String,
     /// `JOB-nNODE` in a cluster.
@@ -46,19 +46,23 @@ impl Outputs {
     pub(crate) fn open(
         config: &CrawlConfig,
         origin: Origin,
-        marks: &CommittedOffsets,
+        file_offsets: &CommittedOffsets,
         files: Vec<Box<dyn Sink>>,
     ) -> anyhow::Result<(Self, Spool)> {
         let defaults = SpoolOptions::default();
         let max_bytes = config.sinks.spool_bytes.unwrap_or(defaults.max_bytes);
         let (mut spool, recovered) = Spool::open(&origin.spool, SpoolOptions { max_bytes, ..defaults })?;
         if recovered.cut_bytes > 0 {
-            tracing::info!(bytes = recovered.cut_bytes, "cut an unfinished write off the spool");
+            tracing::info!(bytes = recovered.cut_bytes, "truncated a torn write in the spool");
         }
-        let files =
-            DeliveryHandle::spawn(Delivery::new(spool.reader(), files, marks, DeliveryOptions::default())?)?;
+        let files = DeliveryHandle::spawn(Delivery::new(
+            spool.reader(),
+            files,
+            file_offsets,
+            DeliveryOptions::default(),
+        )?)?;
         let specs = &config.sinks.specs;
-        let mut offsets = load_offsets(specs, marks, files.released())?;
+        let mut offsets = load_offsets(specs, file_offsets, files.released())?;
         let (mut late, mut sinks) = (Vec::new(), Vec::new());
         for (spec, Offset { state, .. }) in specs.iter().zip(&mut offsets) {
             let (name, committed) = (spec.name.clone(), state.committed);
@@ -89,7 +93,7 @@ impl Outputs {
                 job: origin.job.clone(),
                 node: origin.node.clone(),
                 out: config.job.out.clone(),
-                catalog: Catalog::new(marks.dir()),
+                catalog: Catalog::new(file_offsets.dir()),
             };
             let destination = destination::open(&spec, &stream, &offset, &ca)
                 .with_context(|| format!("--sink `{}`", spec.name))?;
@@ -105,22 +109,28 @@ impl Outputs {
     }
 
     /// Passes on whether the state machine accepted each record, in order and without gaps.
-    pub(crate) fn judge(&self, verdicts: Vec<(u64, bool)>) -> anyhow::Result<()> {
+    pub(crate) fn decide(&self, verdicts: Vec<(u64, bool)>) -> anyhow::Result<()> {
         let released = self.progress.released();
         let mut shared = self.progress.lock();
         shared.refused = shared.refused.split_off(&released);
         for &(seq, accepted) in &verdicts {
             ensure!(
-                seq == shared.judged + 1,
-                "record {seq} was judged right after {}; start again",
-                shared.judged
+                seq == shared.decided + 1,
+                "internal error: record {seq} was decided right after {}; restart to resume",
+                shared.decided
             );
-            shared.judged = seq;
+            shared.decided = seq;
             shared.refused.extend((!accepted).then_some(seq));
         }
         drop(shared);
-        self.files.judge(verdicts)?;
+        self.files.decide(verdicts)?;
         self.failure().map_or(Ok(()), Err)
+    }
+
+    /// The former name of [`decide`](Self::decide).
+    #[deprecated(note = "renamed to `decide`")]
+    pub(crate) fn judge(&self, verdicts: Vec<(u64, bool)>) -> anyhow::Result<()> {
+        self.decide(verdicts)
     }
 
     /// The error that has ended delivery, if any.
@@ -168,18 +178,22 @@ impl Drop for Outputs {
 }
 
 /// The offset of each spec. A new sink starts after record `start` and has no name yet.
-fn load_offsets(specs: &[Spec], marks: &CommittedOffsets, start: u64) -> anyhow::Result<Vec<Offset>> {
-    let mut stored = Offset::load_all(marks.dir())?;
+fn load_offsets(specs: &[Spec], file_offsets: &CommittedOffsets, start: u64) -> anyhow::Result<Vec<Offset>> {
+    let mut stored = Offset::load_all(file_offsets.dir())?;
     let mut offsets = Vec::new();
     for spec in specs {
-        let path = Offset::path(marks.dir(), spec);
+        let path = Offset::path(file_offsets.dir(), spec);
         // The path changes when a second server with the same database is added.
         let by_name = stored.iter().position(|offset| offset.state.name == spec.name);
         offsets.push(match by_name.or_else(|| stored.iter().position(|offset| offset.path == path)) {
             Some(at) => stored.swap_remove(at),
             None => Offset {
                 path,
-                state: State { stream: owner::stream_id(marks)?, committed: start, ..State::default() },
+                state: State {
+                    stream: owner::stream_id(file_offsets)?,
+                    committed: start,
+                    ..State::default()
+                },
             },
         });
     }

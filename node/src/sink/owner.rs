@@ -25,7 +25,7 @@ use crate::record::Envelope;
 
 const LOCK_FILE: &str = ".dolomedes-lock";
 pub(super) const OWNER_FILE: &str = ".dolomedes-owner";
-/// The crawl's id, next to its marks.
+/// The crawl's id, next to its committed offsets.
 pub(super) const ID_FILE: &str = "owner";
 /// The id that all exports share, so that `--replace` can replace an earlier one.
 const EXPORT_ID: &str = "export";
@@ -75,55 +75,60 @@ impl OutDir {
         &self.path
     }
 
-    /// Refuses a directory that belongs to anyone but the crawl of `marks`. Returns whether the directory is known to be
+    /// Refuses a directory that belongs to anyone but the crawl of `offsets`. Returns whether the directory is known to be
     /// this crawl's; if not, it has no owner, and any records in it are foreign.
-    pub(super) fn check_crawl(&self, marks: &CommittedOffsets) -> Result<bool> {
-        let id = read(&marks.dir().join(ID_FILE))?;
+    pub(super) fn check_crawl(&self, offsets: &CommittedOffsets) -> Result<bool> {
+        let id = read(&offsets.dir().join(ID_FILE))?;
         let owned = self.owner.as_ref().is_some_and(|owner| Some(&owner.id) == id.as_ref());
-        let mark = marks.load(jsonl::NAME)?.unwrap_or_default();
-        let uncommitted = mark.files.first().is_some_and(|file| file.bytes == 0) && self.has_records();
+        let committed = offsets.load(jsonl::NAME)?.unwrap_or_default();
+        let uncommitted = committed.files.first().is_some_and(|file| file.bytes == 0) && self.has_records();
         let wrote_it = if uncommitted {
-            self.wrote_uncommitted(marks, &mark)?.unwrap_or(owned)
+            self.wrote_uncommitted(offsets, &committed)?.unwrap_or(owned)
         } else {
-            mark.files.first().is_some_and(|file| file.bytes > 0 && Output::matches(&self.path, file, &mark))
+            committed
+                .files
+                .first()
+                .is_some_and(|file| file.bytes > 0 && Output::matches(&self.path, file, &committed))
         };
         match &self.owner {
-            _ if wrote_it => self.follow_move(marks, &mark).map(|()| true),
+            _ if wrote_it => self.follow_move(offsets, &committed).map(|()| true),
             Some(owner) if !owned => Err(self.owned_by(&owner.description)),
             _ if uncommitted => Err(self.foreign()),
-            Some(_) => self.follow_move(marks, &mark).map(|()| true),
+            Some(_) => self.follow_move(offsets, &committed).map(|()| true),
             None => Ok(false),
         }
     }
 
     /// Before its first commit a crawl has no checksum to recognize its file by, but every record that it wrote is still
     /// in its spool. `None` if the spool cannot be read.
-    fn wrote_uncommitted(&self, marks: &CommittedOffsets, mark: &Committed) -> Result<Option<bool>> {
+    fn wrote_uncommitted(&self, offsets: &CommittedOffsets, committed: &Committed) -> Result<Option<bool>> {
         let line = self.first_line()?;
         // After a power failure, unsynced data can read as zeros.
         let start = line.split(|byte| matches!(byte, 0 | b'\n')).next().unwrap_or_default();
         if start.is_empty() {
-            return Ok((self.owner.is_none() && Path::new(&mark.out) == self.path).then_some(true));
+            return Ok((self.owner.is_none() && Path::new(&committed.out) == self.path).then_some(true));
         }
-        Ok(spool_has(&marks.dir().with_file_name("spool"), start))
+        Ok(spool_has(&offsets.dir().with_file_name("spool"), start))
     }
 
-    /// Updates the marks after the directory was moved: a file with no committed bytes is only recognized by its path.
-    fn follow_move(&self, marks: &CommittedOffsets, pages: &Committed) -> Result<()> {
+    /// Updates the offsets after the directory was moved: a file with no committed bytes is only recognized by its
+    /// path.
+    fn follow_move(&self, offsets: &CommittedOffsets, pages: &Committed) -> Result<()> {
         let out = self.path.display().to_string();
         for name in [super::items::NAME, warc::NAME, jsonl::NAME] {
-            if let Some(mark) =
-                marks.load_active(name)?.filter(|mark| mark.out == pages.out && mark.out != out)
+            if let Some(committed) = offsets
+                .load_active(name)?
+                .filter(|committed| committed.out == pages.out && committed.out != out)
             {
-                marks.store(name, &Committed { out: out.clone(), ..mark })?;
+                offsets.store(name, &Committed { out: out.clone(), ..committed })?;
             }
         }
         Ok(())
     }
 
-    /// Records the crawl of `marks` as the owner.
-    pub(super) fn claim_for_crawl(&self, marks: &CommittedOffsets) -> Result<()> {
-        let id_file = marks.dir().join(ID_FILE);
+    /// Records the crawl of `offsets` as the owner.
+    pub(super) fn claim_for_crawl(&self, offsets: &CommittedOffsets) -> Result<()> {
+        let id_file = offsets.dir().join(ID_FILE);
         let id = match read(&id_file)? {
             Some(id) => id,
             None => {
@@ -132,7 +137,7 @@ impl OutDir {
                 id
             }
         };
-        let data_dir = marks.dir().parent().unwrap_or(marks.dir());
+        let data_dir = offsets.dir().parent().unwrap_or(offsets.dir());
         self.claim(id, format!("the crawl with the data directory `{}`", data_dir.display()))
     }
 
@@ -160,10 +165,10 @@ impl OutDir {
         replace(&self.path.join(OWNER_FILE), |file| file.write_all(&serde_json::to_vec(&owner)?))
     }
 
-    /// Ends the ownership of the crawl of `marks`.
-    pub(super) fn release(self, marks: &CommittedOffsets) -> Result<()> {
+    /// Ends the ownership of the crawl of `offsets`.
+    pub(super) fn release(self, offsets: &CommittedOffsets) -> Result<()> {
         remove(&self.path.join(OWNER_FILE))?;
-        remove(&marks.dir().join(ID_FILE))
+        remove(&offsets.dir().join(ID_FILE))
     }
 
     pub(super) fn has_records(&self) -> bool {
@@ -205,9 +210,9 @@ fn spool_has(dir: &Path, start: &[u8]) -> Option<bool> {
     Some(false)
 }
 
-/// Identifies the spool of the crawl of `marks`. Has 48 bits, which any JSON reader keeps exact.
-pub(super) fn stream_id(marks: &CommittedOffsets) -> Result<i64> {
-    let path = marks.dir().join(ID_FILE);
+/// Identifies the spool of the crawl of `offsets`. Has 48 bits, which any JSON reader keeps exact.
+pub(super) fn stream_id(offsets: &CommittedOffsets) -> Result<i64> {
+    let path = offsets.dir().join(ID_FILE);
     let id = fs::read(&path).map_err(|source| SinkError::io("read", &path, source))?;
     Ok((xxhash_rust::xxh3::xxh3_64(&id) >> 16).cast_signed())
 }

@@ -183,7 +183,7 @@ impl Reader {
     ) -> anyhow::Result<(Box<Self>, Batch)> {
         let mut pending = Pending { first, last, next: first, ..Pending::default() };
         loop {
-            while pending.since.is_none() && delivered.is_none() && self.progress.lock().judged < first {
+            while pending.since.is_none() && delivered.is_none() && self.progress.lock().decided < first {
                 tokio::time::sleep(POLL).await;
             }
             let delivered = delivered.take();
@@ -204,11 +204,11 @@ impl Reader {
     fn collect(&mut self, pending: &mut Pending) -> anyhow::Result<Option<Batch>> {
         let Pending { first, last, next, entries, bytes, since } = pending;
         while last.map_or(*bytes < self.spec.batch_bytes, |last| *next <= last) {
-            let (judged, flush) = {
+            let (decided, flush) = {
                 let shared = self.progress.lock();
-                (shared.judged, shared.flush_upto >= *first)
+                (shared.decided, shared.flush_upto >= *first)
             };
-            let upto = judged.min(last.unwrap_or(u64::MAX));
+            let upto = decided.min(last.unwrap_or(u64::MAX));
             let read = self.spool.read(*next, upto, READ_BYTES.min(self.spec.batch_bytes))?;
             if let Some(newest) = read.last() {
                 *next = newest.seq + 1;

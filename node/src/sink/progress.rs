@@ -35,8 +35,8 @@ pub(super) struct SinkProgress {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub spool: SpoolReader,
-    /// Every record up to this one has its verdict.
-    pub judged: u64,
+    /// The state machine has accepted or refused every record up to this one.
+    pub decided: u64,
     /// The refused ones among them that some sink has yet to pass.
     pub refused: BTreeSet<u64>,
     /// Records up to this one are to be delivered without waiting for a full batch.
@@ -49,17 +49,17 @@ pub(super) struct Shared {
     pub failure: Option<String>,
 }
 
-/// See the module. Cheap to clone, and keeps no thread or file alive.
+/// The delivery progress of all sinks. Cheap to clone, and keeps no thread or file alive.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress(Arc<Mutex<Shared>>);
 
 impl Progress {
     pub(super) fn new(spool: SpoolReader, files: Arc<AtomicU64>, sinks: Vec<SinkProgress>) -> Self {
-        let judged = sinks.iter().map(|sink| sink.committed).fold(files.load(Ordering::Acquire), u64::min);
+        let decided = sinks.iter().map(|sink| sink.committed).fold(files.load(Ordering::Acquire), u64::min);
         let refused = BTreeSet::new();
         let shared = Shared {
             spool,
-            judged,
+            decided,
             refused,
             flush_upto: 0,
             files,
@@ -76,10 +76,10 @@ impl Progress {
 
     pub(crate) fn sinks(&self) -> Vec<SinkStatus> {
         let shared = self.lock();
-        let lag = shared.judged.saturating_sub(shared.files.load(Ordering::Acquire));
+        let lag = shared.decided.saturating_sub(shared.files.load(Ordering::Acquire));
         let others = shared.sinks.iter().map(|sink| SinkStatus {
             name: sink.name.clone(),
-            lag: shared.judged.saturating_sub(sink.committed),
+            lag: shared.decided.saturating_sub(sink.committed),
             rejected: sink.rejected,
             error: sink.error.clone(),
         });
@@ -107,12 +107,12 @@ impl Progress {
     /// Whether the run has ended and the output directory is complete. Remote sinks may still be behind.
     pub(crate) fn files_complete(&self) -> bool {
         let shared = self.lock();
-        shared.files_closed && shared.sinks.iter().all(|sink| sink.remote || sink.committed >= shared.judged)
+        shared.files_closed && shared.sinks.iter().all(|sink| sink.remote || sink.committed >= shared.decided)
     }
 
     /// Has the sinks deliver what is committed now, without waiting for full batches.
     pub(crate) fn flush(&self) {
         let mut shared = self.lock();
-        shared.flush_upto = shared.judged;
+        shared.flush_upto = shared.decided;
     }
 }

@@ -1,9 +1,8 @@
-//! The spool: records kept durably and in order until their receiver has them. One directory of segment files; records
-//! are numbered from 1 without gaps. Not a queue: it knows neither consumers nor what a record means, and never drops
-//! one by itself.
+//! The spool: a write-ahead log that keeps records until they are delivered. It is a directory of segment files.
+//! Records are opaque, numbered from 1 without gaps, and deleted only when released.
 //!
-//! One thread appends ([`Spool`]), another may read and release ([`SpoolReader`]). All calls block on the disk. After a
-//! failed write or sync the spool refuses everything: what reached the disk is unknown until it is opened again.
+//! One thread appends ([`Spool`]) while others read and release ([`SpoolReader`]). All calls block on the disk. After a
+//! failed write or sync, appends and syncs fail until the spool is reopened, because the state on disk is unknown.
 
 mod reader;
 mod segment;
@@ -31,7 +30,7 @@ use crate::{Error, Result};
 pub struct SpoolOptions {
     /// A segment is closed when the next record would make it longer than this. Default 64 MiB.
     pub segment_bytes: u64,
-    /// From this total size on the spool says that it [is full](Spool::is_full). Default 1 GiB.
+    /// The total size at which the spool [is full](Spool::is_full). Default 1 GiB.
     pub max_bytes: u64,
     /// Appended bytes collected in memory between writes. Default 256 KiB, which stays in the CPU cache.
     pub buffer_bytes: usize,
@@ -43,22 +42,22 @@ impl Default for SpoolOptions {
     }
 }
 
-/// What [`Spool::open`] found.
+/// The result of recovery by [`Spool::open`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// The oldest record that can be read; one above `last_seq` where there is none.
+    /// The oldest readable record, or `last_seq + 1` if there is none.
     pub first_seq: u64,
-    /// The newest record; 0 where there never was one.
+    /// The newest record, or 0 if there never was one.
     pub last_seq: u64,
     /// Bytes of a torn last write that were cut off. None of them had been synced.
     pub cut_bytes: u64,
 }
 
-/// What the spool asks of the file it appends to; tests put a failing disk in its place.
+/// The file that the spool appends to. Tests implement it to inject disk failures.
 pub trait SegmentFile: Send {
     /// Appends all of `bytes`.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
-    /// Returns when all that was appended is on stable storage.
+    /// Returns when all appended bytes are on stable storage.
     fn sync(&mut self) -> io::Result<()>;
 }
 
@@ -72,17 +71,17 @@ impl SegmentFile for File {
     }
 }
 
-/// Makes the file to append to out of an opened segment.
+/// Wraps each segment that is opened for appending.
 pub type Wrap = Box<dyn Fn(File) -> Box<dyn SegmentFile> + Send>;
 
-/// The appending half of a spool. There must be one per directory; that is the business of the data directory's lock.
+/// The writer of a spool. The data directory's lock ensures that there is only one.
 pub struct Spool {
     shared: Arc<Shared>,
     options: SpoolOptions,
     wrap: Wrap,
     file: Box<dyn SegmentFile>,
     header: Header,
-    /// Bytes of the present segment, buffered ones included.
+    /// The size of the current segment, including buffered bytes.
     segment_bytes: u64,
     buffer: Vec<u8>,
     next: u64,
@@ -102,19 +101,19 @@ impl fmt::Debug for Spool {
 }
 
 impl Spool {
-    /// Opens the spool in `dir`, which is created if need be. Checks every record; cuts off the last segment's torn end.
-    /// Everything that remains is on stable storage afterwards.
+    /// Opens or creates the spool in `dir`. Verifies every record, truncates a torn write in the last segment, and
+    /// syncs the rest.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if a record is damaged that had been synced: one in an older segment, or one before a record
-    /// that says so. [`Error::UnknownFormat`] for segments of a newer release.
+    /// [`Error::Corrupt`] if a synced record is damaged: one in an older segment, or one that a later record lists as
+    /// synced. [`Error::UnknownFormat`] for segments of a newer release.
     pub fn open(dir: &Path, options: SpoolOptions) -> Result<(Self, Recovered)> {
         Self::open_with(dir, options, Box::new(|file| Box::new(file)))
     }
 
-    /// As [`open`](Self::open), appending through what `wrap` makes of each opened segment.
+    /// As [`open`](Self::open), but appends through `wrap`.
     pub fn open_with(dir: &Path, options: SpoolOptions, wrap: Wrap) -> Result<(Self, Recovered)> {
-        // A full spool must be able to empty: what cannot be released yet is the last segment.
+        // The last segment cannot be released, so it must be smaller than a full spool.
         let segment_bytes = options.segment_bytes.min(options.max_bytes / 4).max(1);
         let options = SpoolOptions { segment_bytes, ..options };
         create_dir(dir)?;
@@ -237,13 +236,13 @@ impl Spool {
         self.synced
     }
 
-    /// Whether the spool has reached its size and waits for records to be released. Nobody is kept from appending: the
-    /// caller takes in no new work until it is not full any more, so the excess is what was in flight.
+    /// Whether the spool has reached its size limit and has unreleased records. Appends still succeed: the caller stops
+    /// taking new work, so only work in flight exceeds the limit.
     pub fn is_full(&self) -> bool {
         self.shared.is_full(self.options.max_bytes)
     }
 
-    /// A reading half.
+    /// Creates a reader.
     pub fn reader(&self) -> SpoolReader {
         SpoolReader::new(Arc::clone(&self.shared))
     }
@@ -270,7 +269,7 @@ impl Spool {
 
     fn check_usable(&self) -> Result<()> {
         if self.failed {
-            let source = io::Error::other("an earlier write failed; start again");
+            let source = io::Error::other("an earlier write failed; restart to recover");
             return Err(Error::io("use the spool", &self.shared.dir, source));
         }
         Ok(())
@@ -312,7 +311,7 @@ impl Spool {
     }
 }
 
-/// A segment found whole, up to where its torn end was.
+/// A verified segment, without any torn write at its end.
 struct Checked {
     span: Span,
     last: u64,
@@ -325,7 +324,7 @@ fn check_segment(path: &Path, first: u64, is_last: bool) -> Result<Checked> {
     if header.first != first || first == 0 {
         return Err(Error::corrupt(
             format!("spool segment `{}`", path.display()),
-            format!("it begins with record {}, unlike its name", header.first),
+            format!("it begins with record {}, which does not match its name", header.first),
         ));
     }
     let (mut at, mut next) = (HEADER, first);
@@ -348,19 +347,19 @@ fn check_segment(path: &Path, first: u64, is_last: bool) -> Result<Checked> {
     Ok(Checked { span, last: next - 1, cut: (bytes.len() - at) as u64 })
 }
 
-/// Opens the last segment for appending behind its first `bytes`.
+/// Truncates the last segment to `bytes` and opens it for appending.
 fn reopen(path: &Path, bytes: u64) -> Result<File> {
     let open = || -> io::Result<File> {
         let file = OpenOptions::new().append(true).open(path)?;
         file.set_len(bytes)?;
-        // What a killed process wrote may be in memory only; from here on it counts as synced.
+        // A killed process may have left writes in the page cache, which count as synced from here on.
         file.sync_all()?;
         Ok(file)
     };
     open().map_err(|source| Error::io("open the segment", path, source))
 }
 
-/// Makes an empty segment. It gets its name when its header is durable, so that no segment has a torn header.
+/// Creates an empty segment. It is renamed once its header is durable, so that no segment has a torn header.
 fn create_segment(dir: &Path, first: u64) -> Result<(File, Span)> {
     let path = dir.join(file_name(first));
     let temporary = temporary_path(&path);
@@ -392,7 +391,7 @@ fn create_dir(dir: &Path) -> Result<()> {
     }
 }
 
-/// First sequence numbers of the segments in `dir`, ascending. Removes what a crash left of one being created.
+/// The first sequence number of each segment in `dir`, ascending. Removes temporary files left by a crash.
 fn list_segments(dir: &Path) -> Result<Vec<u64>> {
     let list = || -> io::Result<Vec<u64>> {
         let mut firsts = Vec::new();

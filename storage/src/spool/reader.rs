@@ -1,5 +1,5 @@
-//! The reading and releasing half of the spool, for use on another thread than the one that appends. Reads only what is on
-//! stable storage, so it never meets a half-written record.
+//! Reads and releases spool records while another thread appends. Only synced bytes are read, so a reader never sees a
+//! partial write.
 
 use std::{
     collections::VecDeque,
@@ -23,7 +23,7 @@ pub struct SpoolEntry {
     pub body: Bytes,
 }
 
-/// A segment as far as it is on stable storage.
+/// The synced part of a segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) first: u64,
@@ -31,7 +31,7 @@ pub(super) struct Span {
     pub(super) bytes: u64,
 }
 
-/// What both halves of a spool know.
+/// The state that the writer shares with the readers.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) dir: PathBuf,
@@ -122,7 +122,7 @@ pub struct SpoolReader {
     cursor: Option<Cursor>,
 }
 
-/// Where the next record in sequence is.
+/// The position of the next record.
 #[derive(Debug)]
 struct Cursor {
     file: File,
@@ -139,13 +139,12 @@ impl SpoolReader {
         Self { shared, cursor: None }
     }
 
-    /// The oldest sequence number that can still be read (one above [`synced_upto`](Self::synced_upto) where there is
-    /// none).
+    /// The oldest readable sequence number, or [`synced_upto`](Self::synced_upto) + 1 if there is none.
     pub fn first_seq(&self) -> u64 {
         self.shared.state().segments.front().map_or(1, |span| span.first)
     }
 
-    /// The greatest sequence number on stable storage: what can be read.
+    /// The newest sequence number that is on stable storage, and so readable.
     pub fn synced_upto(&self) -> u64 {
         self.shared.state().synced_upto
     }
@@ -155,8 +154,8 @@ impl SpoolReader {
         self.shared.state().total_bytes
     }
 
-    /// Records `from` to `upto` as far as they are on stable storage, in order, at least one if there is one. Ends where
-    /// about `max_bytes` are reached; only the first may go beyond that. Reading on where the last call ended is cheap.
+    /// Returns the synced records from `from` to `upto` in order, up to about `max_bytes`. The first record is returned
+    /// whatever its size. Sequential calls are cheap.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if a record is damaged or `from` was released already.
@@ -179,12 +178,12 @@ impl SpoolReader {
         }
     }
 
-    /// Deletes the segments that hold only records up to `upto`. The rest of them goes with a later call.
+    /// Deletes the segments that hold only records up to `upto`. A partly released segment stays until a later call.
     pub fn release(&mut self, upto: u64) -> Result<()> {
         self.shared.release(upto)
     }
 
-    /// Puts the cursor into the segment of record `seq`, with its present length.
+    /// Moves the cursor to the segment of record `seq` and refreshes that segment's length.
     fn seek(&mut self, seq: u64) -> Result<()> {
         let span = {
             let state = self.shared.state();
@@ -194,7 +193,7 @@ impl SpoolReader {
         let Some(span) = span else {
             return Err(Error::corrupt(
                 format!("the spool `{}`", self.shared.dir.display()),
-                format!("record {seq} is wanted, but the oldest one that is left is {}", self.first_seq()),
+                format!("record {seq} is needed, but the oldest remaining record is {}", self.first_seq()),
             ));
         };
         match &mut self.cursor {
@@ -218,7 +217,7 @@ impl SpoolReader {
 }
 
 impl Cursor {
-    /// Reads one stretch of records, keeping those from `from` on, not going beyond `upto`. Returns the bytes kept.
+    /// Adds the records from `from` to `upto` in one chunk to `entries`. Returns their size in bytes.
     fn read(
         &mut self,
         (from, upto): (u64, u64),
@@ -265,7 +264,7 @@ impl Cursor {
         match segment::record_size(&chunk).map_err(|detail| self.damaged(detail))? {
             size if size <= chunk.len() => Ok(chunk),
             size if size as u64 <= left => self.load(size),
-            _ => Err(self.damaged("a record ends early")),
+            _ => Err(self.damaged("a record is truncated")),
         }
     }
 

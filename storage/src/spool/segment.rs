@@ -1,4 +1,4 @@
-//! The bytes of a spool segment: its header and its records. Pure; files are opened and written in the parent module.
+//! The format of a spool segment. A core; the parent module does the I/O.
 //!
 //! Header: magic, format (u32), salt (u32), sequence number of the first record (u64), CRC-32 of all that. Record: length
 //! of the body (u32), CRC-32 (u32), sequence number (u64), the sequence number up to which everything was on stable
@@ -16,15 +16,15 @@ const FORMAT: u32 = 1;
 pub(super) const HEADER: usize = 28;
 /// Bytes in front of a record's body.
 pub(super) const RECORD_HEADER: usize = 24;
-/// The longest body. Longer claims are damage.
+/// The maximum body length. A larger length field means corruption.
 pub(super) const MAX_BODY: usize = 512 << 20;
 
-/// What a segment says about itself.
+/// The header of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     /// Sequence number of its first record.
     pub(super) first: u64,
-    /// Where the CRC of its records starts from.
+    /// The initial CRC value of its records.
     pub(super) salt: u32,
 }
 
@@ -74,37 +74,36 @@ pub(super) fn push_record(out: &mut Vec<u8>, salt: u32, seq: u64, synced: u64, b
     out[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// The length, header included, of the whole and undamaged record `seq` at the start of `bytes`; the error says what is
-/// wrong with it.
+/// Verifies that `bytes` start with the intact record `seq`. Returns its length including the header, or the defect.
 pub(super) fn parse_record(bytes: &[u8], salt: u32, seq: u64) -> Result<usize, &'static str> {
     let size = record_size(bytes)?;
     if u64_at(bytes, 8) != seq {
         return Err("a record has the wrong sequence number");
     }
-    let record = bytes.get(..size).ok_or("a record ends early")?;
+    let record = bytes.get(..size).ok_or("a record is truncated")?;
     if checksum(salt, record) != u32_at(record, 4) {
         return Err("the checksum of a record is wrong");
     }
     Ok(size)
 }
 
-/// How long the record at the start of `bytes` claims to be, header included.
+/// The declared length of the record at the start of `bytes`, including the header.
 pub(super) fn record_size(bytes: &[u8]) -> Result<usize, &'static str> {
     if bytes.len() < RECORD_HEADER {
-        return Err("a record ends early");
+        return Err("a record is truncated");
     }
     let body = u32_at(bytes, 0) as usize;
-    if body > MAX_BODY { Err("a record claims to be too long") } else { Ok(RECORD_HEADER + body) }
+    if body > MAX_BODY { Err("a record has an invalid length") } else { Ok(RECORD_HEADER + body) }
 }
 
-/// Whether some record behind a bad record `seq` shows that the bad one had been on stable storage, so that a torn last
-/// write cannot explain it. `bytes` begin at the bad record.
+/// Whether a later record shows that the invalid record `seq` had been synced, which rules out a torn write. `bytes`
+/// start at the invalid record.
 pub(super) fn proves_damage(bytes: &[u8], salt: u32, seq: u64) -> bool {
     let furthest = seq + (bytes.len() / RECORD_HEADER) as u64;
     (1..bytes.len().saturating_sub(RECORD_HEADER - 1)).any(|at| {
         let candidate = &bytes[at..];
         let found = u64_at(candidate, 8);
-        // Numbers first: they rule out nearly every place before a checksum is made.
+        // The sequence numbers rule out nearly every position before a checksum is computed.
         found > seq
             && found <= furthest
             && u64_at(candidate, 16) >= seq

@@ -1,4 +1,4 @@
-//! The spool against a model, against cut and damaged files, and on a disk that fails.
+//! Tests the spool against a model, with truncated and damaged files, and on a failing disk.
 
 use std::{
     fs::{self, OpenOptions},
@@ -73,7 +73,7 @@ fn a_reader_sees_only_what_is_synced() {
 }
 
 #[test]
-fn whole_segments_are_released_and_numbers_go_on() {
+fn whole_segments_are_released_and_numbering_continues() {
     let dir = TempDir::new().unwrap();
     let (mut spool, _) = Spool::open(dir.path(), SMALL).unwrap();
     while !spool.is_full() {
@@ -120,10 +120,10 @@ fn three_records(dir: &Path) -> PathBuf {
 }
 
 #[test]
-fn damage_is_told_from_a_torn_end() {
+fn corruption_is_distinguished_from_a_torn_write() {
     const SIZE: u64 = RECORD_HEADER as u64 + 2;
     let start = HEADER as u64;
-    // (what, place of a flipped byte, the records left or None for damage)
+    // (case, offset of the flipped byte, the remaining records or None for corruption)
     let cases = [
         ("body of the first", start + SIZE - 1, None),
         ("checksum of the first", start + 5, None),
@@ -245,7 +245,7 @@ enum Step {
     Append(usize),
     Sync,
     Release(u64),
-    /// Dies, with `kept` of 256 parts of the unsynced bytes on disk, one of them turned over if `garbled`.
+    /// Keeps `kept` 256ths of the unsynced bytes, and flips one of them if `garbled`.
     Crash {
         kept: u64,
         garbled: bool,
@@ -267,7 +267,7 @@ proptest! {
 
     #[test]
     fn behaves_like_its_model(steps in steps()) {
-        // In memory where that is possible: many small syncs are slow on disks, and crashes are played anyway.
+        // Prefer tmpfs: many small syncs are slow on a disk, and crashes are simulated anyway.
         let dir = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
         let (mut spool, _) = Spool::open(dir.path(), SMALL).unwrap();
         let mut model: Vec<(u64, Vec<u8>)> = Vec::new();

@@ -1,5 +1,4 @@
-//! Behaviour of extraction through its public doors: tables of cases, and html5ever as the oracle of the
-//! tokenizer.
+//! Tests extraction through its public API, with tables of cases and html5ever as the tokenizer's oracle.
 
 mod charset;
 mod content_type;

@@ -1,5 +1,4 @@
-//! html5ever's tokenizer as the measure of ours: the start tags that it emits when the state is switched by
-//! tag name alone, with scripting off.
+//! The reference tokenizer: html5ever with scripting off, switching state by tag name alone.
 
 use std::cell::RefCell;
 
@@ -8,7 +7,7 @@ use html5ever::tendril::StrTendril;
 use html5ever::tokenizer::states::RawKind;
 use html5ever::tokenizer::{StartTag, Token, TokenSink, TokenSinkResult, Tokenizer, TokenizerOpts};
 
-/// A start tag with its attributes, and the text behind it up to the next tag.
+/// A start tag with its attributes, and the following text up to the next tag.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct OracleTag {
     /// Lower case.

@@ -90,7 +90,7 @@ fn queries_are_written_in_the_documents_encoding() {
     assert_eq!(one, Some(url("http://h/x?q=%E4%B8%AD")));
 }
 
-/// What `Url::join` makes of every reference, one by one.
+/// Resolves each reference with `Url::join`.
 fn slowly(hrefs: &[String], base: &Url) -> Vec<String> {
     let mut found = Vec::new();
     for href in hrefs {
@@ -187,7 +187,7 @@ const BASES: &[&str] = &[
 ];
 
 proptest! {
-    /// The shortcut is `Url::join`: same URLs, in the same order.
+    /// The fast path returns the same URLs as `Url::join`, in the same order.
     #[test]
     fn joining_by_copy_equals_joining_by_parser(
         base in prop::sample::select(BASES),

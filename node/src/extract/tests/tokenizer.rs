@@ -188,13 +188,13 @@ fn html() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    /// The main proof: on any soup of tags, the start tags and attributes are html5ever's.
+    /// On arbitrary tag soup, the start tags and attributes match html5ever's.
     #[test]
     fn start_tags_are_html5evers(text in html()) {
         prop_assert_eq!(ours(&text, ElementSet::ALL), oracle(&text));
     }
 
-    /// Skipping what is not asked for changes nothing about what is.
+    /// Selecting elements does not change how the selected ones are tokenized.
     #[test]
     fn a_selection_is_a_filter(text in html()) {
         let selection = ElementSet::of(&[Element::A, Element::Img, Element::Title]);
@@ -203,7 +203,7 @@ proptest! {
         prop_assert_eq!(ours(&text, selection), expected);
     }
 
-    /// Inside a script, where the escapes are.
+    /// Covers the script data escape states.
     #[test]
     fn script_data_ends_where_html5evers_does(
         parts in prop::collection::vec(
@@ -325,7 +325,7 @@ fn attributes_are_capped_and_flagged() {
     assert_eq!(tokenizer.next_tag().map(|tag| tag.element), Some(Element::Other));
 }
 
-/// Time of one pass, the least of a few.
+/// The minimum time of several passes.
 fn cost(text: &str) -> std::time::Duration {
     (0..5)
         .map(|_| {

@@ -1,4 +1,4 @@
-//! The whole chain under crashes: whatever dies when, each accepted record is in each sink once and in order.
+//! After any sequence of crashes, each accepted record is in each sink once and in order.
 
 use std::fs::OpenOptions;
 
@@ -10,32 +10,32 @@ use super::{super::committed::Committed, *};
 enum Step {
     /// Pages are fetched; their records go into the spool.
     Append(u64),
-    /// The spool is synced and completions are judged, these ones (by bit) refused.
-    Judge { refused: u16 },
-    /// The sinks are given what was judged; so much time passes.
+    /// The spool is synced and completions are decided. `refused` is a bit mask.
+    Decide { refused: u16 },
+    /// Decided records are delivered, and `ms` pass.
     Deliver { ms: u64 },
-    /// The process dies; of what was not synced such parts of 256 are on disk.
+    /// The process dies. The fields give the share of unsynced bytes that reach the disk, in 256ths.
     Crash { spool: u64, sinks: [u64; 3] },
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         4 => (1u64..6).prop_map(Step::Append),
-        4 => any::<u16>().prop_map(|refused| Step::Judge { refused: refused & 0x2491 }),
+        4 => any::<u16>().prop_map(|refused| Step::Decide { refused: refused & 0x2491 }),
         4 => (0u64..1500).prop_map(|ms| Step::Deliver { ms }),
         2 => (0u64..=256, prop::array::uniform3(0u64..=256)).prop_map(|(spool, sinks)| Step::Crash { spool, sinks }),
     ];
     prop::collection::vec(step, 1..50)
 }
 
-/// The machine's part: what was judged, durably.
+/// Models the state machine's durable verdicts.
 #[derive(Default)]
 struct Machine {
     verdicts: Vec<bool>,
 }
 
 impl Machine {
-    fn judge(&mut self, upto: u64, mut refused: u16) {
+    fn decide(&mut self, upto: u64, mut refused: u16) {
         while (self.verdicts.len() as u64) < upto {
             self.verdicts.push(refused & 1 == 0);
             refused = refused.rotate_right(1);
@@ -62,9 +62,9 @@ fn cut(path: &Path, synced: u64, part: u64) {
         .unwrap();
 }
 
-fn last_segment(place: &TestDirs) -> PathBuf {
+fn last_segment(dirs: &TestDirs) -> PathBuf {
     let mut files: Vec<_> =
-        fs::read_dir(place.spool_dir()).unwrap().map(|entry| entry.unwrap().path()).collect();
+        fs::read_dir(dirs.spool_dir()).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files.pop().unwrap()
 }
@@ -74,13 +74,13 @@ proptest! {
 
     #[test]
     fn each_accepted_record_is_delivered_once_and_in_order(steps in steps()) {
-        let place = TestDirs::new();
+        let dirs = TestDirs::new();
         let mut machine = Machine::default();
-        let mut spool = place.spool();
-        let mut delivery = place.delivery(&spool, true).unwrap();
+        let mut spool = dirs.spool();
+        let mut delivery = dirs.delivery(&spool, true).unwrap();
         let mut now = Duration::ZERO;
         let mut told = 0;
-        let mut synced_file = (last_segment(&place), size(&last_segment(&place)));
+        let mut synced_file = (last_segment(&dirs), size(&last_segment(&dirs)));
         for step in steps {
             match step {
                 Step::Append(count) => {
@@ -89,12 +89,12 @@ proptest! {
                         spool.append(&envelope(number, &body(number)).encode()).unwrap();
                     }
                 }
-                Step::Judge { refused } => {
+                Step::Decide { refused } => {
                     let synced = spool.sync().unwrap();
-                    synced_file = (last_segment(&place), size(&last_segment(&place)));
-                    machine.judge(synced, refused);
+                    synced_file = (last_segment(&dirs), size(&last_segment(&dirs)));
+                    machine.decide(synced, refused);
                     for seq in told + 1..=synced {
-                        delivery.judge(seq, machine.verdicts[seq as usize - 1]).unwrap();
+                        delivery.decide(seq, machine.verdicts[seq as usize - 1]).unwrap();
                     }
                     told = synced;
                 }
@@ -105,51 +105,51 @@ proptest! {
                 Step::Crash { spool: spool_part, sinks } => {
                     drop(delivery);
                     drop(spool);
-                    let segment = last_segment(&place);
+                    let segment = last_segment(&dirs);
                     // A newer segment begins with a durable header and holds nothing that was synced.
                     let synced = if segment == synced_file.0 { synced_file.1 } else { 28 };
                     cut(&segment, synced, spool_part);
-                    let marks = place.marks();
+                    let offsets = dirs.offsets();
                     for (name, at) in [("jsonl", 0), ("warc", 1)] {
-                        let mark: Committed = marks.load(name).unwrap().unwrap();
-                        for (file, marked) in mark.files.iter().enumerate() {
-                            let path = place.out().join(&marked.name);
-                            cut(&path, marked.bytes, sinks[at + file]);
+                        let committed: Committed = offsets.load(name).unwrap().unwrap();
+                        for (file, expected) in committed.files.iter().enumerate() {
+                            let path = dirs.out().join(&expected.name);
+                            cut(&path, expected.bytes, sinks[at + file]);
                         }
                     }
-                    spool = place.spool();
+                    spool = dirs.spool();
                     prop_assert!(spool.last_seq() >= machine.verdicts.len() as u64);
-                    // What was never judged is handed in again.
-                    machine.judge(spool.last_seq(), 0x0421);
-                    synced_file = (last_segment(&place), size(&last_segment(&place)));
-                    delivery = place.delivery(&spool, true).unwrap();
+                    // Undecided completions are resubmitted.
+                    machine.decide(spool.last_seq(), 0x0421);
+                    synced_file = (last_segment(&dirs), size(&last_segment(&dirs)));
+                    delivery = dirs.delivery(&spool, true).unwrap();
                     told = spool.last_seq();
                     for seq in delivery.next_seq()..=told {
-                        delivery.judge(seq, machine.verdicts[seq as usize - 1]).unwrap();
+                        delivery.decide(seq, machine.verdicts[seq as usize - 1]).unwrap();
                     }
                 }
             }
         }
         let last = spool.sync().unwrap();
-        machine.judge(last, 0);
+        machine.decide(last, 0);
         for seq in told + 1..=last {
-            delivery.judge(seq, machine.verdicts[seq as usize - 1]).unwrap();
+            delivery.decide(seq, machine.verdicts[seq as usize - 1]).unwrap();
         }
         delivery.flush(now).unwrap();
         delivery.finish().unwrap();
         prop_assert_eq!(delivery.released(), last);
         let wanted: Vec<u64> = (1..=last).filter(|&seq| machine.verdicts[seq as usize - 1]).collect();
-        prop_assert_eq!(place.lines(), wanted.iter().map(|&seq| line(seq)).collect::<Vec<_>>());
-        check_warcs(&place, &wanted);
+        prop_assert_eq!(dirs.lines(), wanted.iter().map(|&seq| line(seq)).collect::<Vec<_>>());
+        check_warcs(&dirs, &wanted);
     }
 }
 
 /// The WARC files hold exactly these pages, in order, each with its three records, and the index points at them.
-fn check_warcs(place: &TestDirs, wanted: &[u64]) {
+fn check_warcs(dirs: &TestDirs, wanted: &[u64]) {
     let mut urls = Vec::new();
     let mut ids = std::collections::HashSet::new();
     let mut entries = Vec::new();
-    for path in place.warcs() {
+    for path in dirs.warcs() {
         let records = read::records(&path);
         assert!(records.is_empty() || records[0].kind() == "warcinfo");
         assert!(records.len() % 3 == records.len().min(1), "the records of a fetch stay together");
@@ -173,7 +173,7 @@ fn check_warcs(place: &TestDirs, wanted: &[u64]) {
         }
     }
     assert_eq!(urls, wanted);
-    let index = fs::read_to_string(place.out().join("warc/index.cdxj")).unwrap();
+    let index = fs::read_to_string(dirs.out().join("warc/index.cdxj")).unwrap();
     assert!(index.lines().is_sorted());
     let mut indexed = Vec::new();
     for line in index.lines() {

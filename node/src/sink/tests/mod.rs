@@ -30,7 +30,7 @@ struct TestDirs {
 
 impl TestDirs {
     fn new() -> Self {
-        // In memory where that is possible: many small syncs are slow on disks, and crashes are played anyway.
+        // Prefer tmpfs: many small syncs are slow on a disk, and crashes are simulated anyway.
         Self { dir: TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap() }
     }
 
@@ -42,7 +42,7 @@ impl TestDirs {
         self.out().join("pages.jsonl")
     }
 
-    fn marks_dir(&self) -> PathBuf {
+    fn offsets_dir(&self) -> PathBuf {
         self.dir.path().join("data/sinks")
     }
 
@@ -50,8 +50,8 @@ impl TestDirs {
         self.dir.path().join("data/spool")
     }
 
-    fn marks(&self) -> CommittedOffsets {
-        CommittedOffsets::open(&self.marks_dir()).unwrap()
+    fn offsets(&self) -> CommittedOffsets {
+        CommittedOffsets::open(&self.offsets_dir()).unwrap()
     }
 
     fn spool(&self) -> Spool {
@@ -60,14 +60,14 @@ impl TestDirs {
     }
 
     fn delivery(&self, spool: &Spool, with_warc: bool) -> Result<Delivery> {
-        let marks = CommittedOffsets::open(&self.marks_dir())?;
-        let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&self.out(), &marks)?)];
+        let offsets = CommittedOffsets::open(&self.offsets_dir())?;
+        let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&self.out(), &offsets)?)];
         if with_warc {
             let options = WarcOptions { rotate_bytes: 6_000, ..WarcOptions::default() };
-            sinks.push(Box::new(Warc::open(&self.out(), &marks, options)?));
+            sinks.push(Box::new(Warc::open(&self.out(), &offsets, options)?));
         }
         let options = DeliveryOptions { sync_after: Duration::from_secs(1), sync_bytes: 3_000 };
-        Delivery::new(spool.reader(), sinks, &marks, options)
+        Delivery::new(spool.reader(), sinks, &offsets, options)
     }
 
     fn lines(&self) -> Vec<String> {

@@ -3,10 +3,10 @@
 use super::*;
 use crate::sink::owner::{ID_FILE, OWNER_FILE};
 
-/// Runs the crawl of `place` into `out` and commits these records.
-fn crawl(place: &TestDirs, out: &Path, numbers: &[u64]) -> Result<()> {
-    drop(place.spool());
-    let mut sink = JsonLines::open(out, &place.marks())?;
+/// Runs the crawl of `dirs` into `out` and commits these records.
+fn crawl(dirs: &TestDirs, out: &Path, numbers: &[u64]) -> Result<()> {
+    drop(dirs.spool());
+    let mut sink = JsonLines::open(out, &dirs.offsets())?;
     for &number in numbers {
         sink.write(number, &envelope(number, b""))?;
         sink.sync(number)?;
@@ -15,15 +15,15 @@ fn crawl(place: &TestDirs, out: &Path, numbers: &[u64]) -> Result<()> {
 }
 
 /// Removes the files that 0.1.0 did not write.
-fn make_legacy(place: &TestDirs, out: &Path) {
-    fs::remove_file(place.marks_dir().join(ID_FILE)).unwrap();
+fn make_legacy(dirs: &TestDirs, out: &Path) {
+    fs::remove_file(dirs.offsets_dir().join(ID_FILE)).unwrap();
     fs::remove_file(out.join(OWNER_FILE)).unwrap();
 }
 
 #[track_caller]
-fn assert_refused(place: &TestDirs, out: &Path) {
+fn assert_refused(dirs: &TestDirs, out: &Path) {
     let before = fs::read(out.join("pages.jsonl")).unwrap();
-    for result in [crawl(place, out, &[]), CommittedOffsets::discard(&place.marks_dir(), out)] {
+    for result in [crawl(dirs, out, &[]), CommittedOffsets::discard(&dirs.offsets_dir(), out)] {
         let error = result.unwrap_err().to_string();
         assert!(error.contains(out.to_str().unwrap()) && error.contains("--out"), "{error}");
     }
@@ -78,9 +78,9 @@ fn a_crawl_recognizes_its_uncommitted_records_after_a_move() {
 #[test]
 fn a_copied_data_directory_works_but_not_at_the_same_time() {
     let (a, copy) = (TestDirs::new(), TestDirs::new());
-    let writing = JsonLines::open(&a.out(), &a.marks()).unwrap();
+    let writing = JsonLines::open(&a.out(), &a.offsets()).unwrap();
     for name in [ID_FILE, "jsonl.mark"] {
-        fs::copy(a.marks_dir().join(name), copy.marks().dir().join(name)).unwrap();
+        fs::copy(a.offsets_dir().join(name), copy.offsets().dir().join(name)).unwrap();
     }
     assert_refused(&copy, &a.out());
     drop(writing);

@@ -22,7 +22,7 @@ impl Found {
         self.get("warc-type")
     }
 
-    /// The block behind the head of its HTTP message.
+    /// The body of the HTTP message in the block.
     pub(super) fn payload(&self) -> &[u8] {
         let end = self.block.windows(4).position(|four| four == b"\r\n\r\n").unwrap();
         &self.block[end + 4..]

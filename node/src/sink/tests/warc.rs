@@ -1,4 +1,4 @@
-//! What stands in the WARC files, also judged by warcio and cdxj-indexer where they are installed.
+//! The content of WARC files, also checked with warcio and cdxj-indexer.
 
 use std::process::Command;
 
@@ -85,24 +85,24 @@ fn odd_fetches() -> Vec<Envelope> {
 }
 
 fn deliver(envelopes: &[Envelope]) -> TestDirs {
-    let place = TestDirs::new();
-    let mut spool = place.spool();
+    let dirs = TestDirs::new();
+    let mut spool = dirs.spool();
     for envelope in envelopes {
         spool.append(&envelope.encode()).unwrap();
     }
     let last = spool.sync().unwrap();
-    let mut delivery = place.delivery(&spool, true).unwrap();
-    (1..=last).for_each(|seq| delivery.judge(seq, true).unwrap());
+    let mut delivery = dirs.delivery(&spool, true).unwrap();
+    (1..=last).for_each(|seq| delivery.decide(seq, true).unwrap());
     delivery.flush(Duration::ZERO).unwrap();
     delivery.finish().unwrap();
-    place
+    dirs
 }
 
 #[test]
 fn odd_responses_are_kept_as_they_were() {
     let envelopes = odd_fetches();
-    let place = deliver(&envelopes);
-    let records: Vec<_> = place.warcs().iter().flat_map(|path| read::records(path)).collect();
+    let dirs = deliver(&envelopes);
+    let records: Vec<_> = dirs.warcs().iter().flat_map(|path| read::records(path)).collect();
     let responses: Vec<_> =
         records.iter().filter(|record| matches!(record.kind(), "response" | "revisit")).collect();
     assert_eq!(responses.len(), 12);
@@ -127,7 +127,7 @@ fn odd_responses_are_kept_as_they_were() {
     assert!(
         chunked.contains("x-archive-orig-transfer-encoding: chunked") && !chunked.contains("\r\ntransfer-")
     );
-    assert_eq!(place.lines().len(), 13, "the record without an exchange is in pages.jsonl only");
+    assert_eq!(dirs.lines().len(), 13, "the record without an exchange is in pages.jsonl only");
     let request = &records[2];
     assert!(request.block.starts_with(b"GET / HTTP/1.1\r\nhost: example.com\r\n\r\n"));
 }
@@ -135,11 +135,8 @@ fn odd_responses_are_kept_as_they_were() {
 #[test]
 fn the_same_fetch_has_the_same_ids_and_others_have_others() {
     let ids = |envelope: &Envelope| -> Vec<String> {
-        let place = deliver(std::slice::from_ref(envelope));
-        read::records(&place.warcs()[0])
-            .iter()
-            .map(|record| record.get("warc-record-id").to_owned())
-            .collect()
+        let dirs = deliver(std::slice::from_ref(envelope));
+        read::records(&dirs.warcs()[0]).iter().map(|record| record.get("warc-record-id").to_owned()).collect()
     };
     let first = envelope(1, b"x");
     assert_eq!(ids(&first), ids(&first));
@@ -148,7 +145,7 @@ fn the_same_fetch_has_the_same_ids_and_others_have_others() {
 }
 
 #[test]
-fn files_are_closed_when_they_have_their_size() {
+fn files_rotate_by_size() {
     let pages: Vec<_> = (1..=30)
         .map(|number| {
             let noise: Vec<u8> = (0..900u64)
@@ -157,8 +154,8 @@ fn files_are_closed_when_they_have_their_size() {
             envelope(number, &noise)
         })
         .collect();
-    let place = deliver(&pages);
-    let files = place.warcs();
+    let dirs = deliver(&pages);
+    let files = dirs.warcs();
     assert!(files.len() > 3, "{files:?}");
     for path in &files[..files.len() - 1] {
         assert!((6_000..12_000).contains(&size(path)));
@@ -168,16 +165,16 @@ fn files_are_closed_when_they_have_their_size() {
 #[test]
 fn warcio_and_cdxj_indexer_agree_needs_python() {
     let python = std::env::var("DOLOMEDES_PYTHON").unwrap_or_else(|_| "python3".into());
-    let place = deliver(&odd_fetches());
+    let dirs = deliver(&odd_fetches());
     let check =
-        Command::new(&python).args(["-m", "warcio.cli", "check", "-v"]).args(place.warcs()).output().unwrap();
+        Command::new(&python).args(["-m", "warcio.cli", "check", "-v"]).args(dirs.warcs()).output().unwrap();
     let said = String::from_utf8_lossy(&check.stdout);
     assert!(check.status.success(), "{said}{}", String::from_utf8_lossy(&check.stderr));
     assert!(check.stderr.is_empty(), "{}", String::from_utf8_lossy(&check.stderr));
     assert!(said.contains("digest pass"));
     let index =
-        Command::new(&python).args(["-m", "cdxj_indexer.main", "-s"]).args(place.warcs()).output().unwrap();
+        Command::new(&python).args(["-m", "cdxj_indexer.main", "-s"]).args(dirs.warcs()).output().unwrap();
     assert!(index.status.success(), "{}", String::from_utf8_lossy(&index.stderr));
-    let ours = fs::read_to_string(place.out().join("warc/index.cdxj")).unwrap();
+    let ours = fs::read_to_string(dirs.out().join("warc/index.cdxj")).unwrap();
     assert_eq!(ours, String::from_utf8(index.stdout).unwrap());
 }

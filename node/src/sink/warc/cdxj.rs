@@ -1,5 +1,6 @@
-//! The index: a line per response or revisit record with its sort key, 14-digit time and a JSON object, in the words of
-//! cdxj-indexer. The sort key is the SURT of the URL as Internet Archive's tools make it, but for session ids in paths.
+//! The CDXJ index. Each response or revisit record has a line with its sort key, a 14-digit time and a JSON object with
+//! the keys of cdxj-indexer. The sort key is the URL's SURT form as in the Internet Archive's tools, except for session
+//! ids in paths.
 
 use std::{
     fs::File,
@@ -13,7 +14,7 @@ use crate::record::rfc3339_ms;
 /// Sorted files merged at once.
 const FAN_IN: usize = 64;
 
-/// What the index says of a record.
+/// The indexed fields of a record.
 pub(super) struct Entry<'a> {
     pub(super) url: String,
     pub(super) fetched_at_ms: u64,
@@ -57,8 +58,8 @@ fn content_type(head: &[u8]) -> Option<String> {
     })
 }
 
-/// The sort-friendly form of a URL: host reversed, then path and query, in lower case and without what rarely matters
-/// (`www.`, default port, user, fragment, trailing slash, order of the query, common session ids).
+/// The sort-friendly form of a URL: the reversed host, then path and query, in lower case. Sorts the query and drops
+/// `www.`, a default port, the user, the fragment, a trailing slash and common session ids.
 pub(super) fn surt(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
     let rest = rest.split('#').next().unwrap_or(rest);
@@ -147,7 +148,7 @@ fn unescape(text: &str) -> Vec<u8> {
     }
 }
 
-/// Percent-encodes what is not printable ASCII, and `#` and `%`.
+/// Percent-encodes `#`, `%` and all bytes outside printable ASCII.
 fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for &byte in bytes {
@@ -183,15 +184,15 @@ fn normal_path(path: &[u8]) -> Vec<u8> {
     normal
 }
 
-/// Takes the usual session ids out of a query in lower case.
+/// Removes common session ids from a lower-case query.
 fn without_session(mut query: String) -> String {
     let fixed = |value: &str, length: usize| {
         value.len() == length && value.bytes().all(|b| b.is_ascii_alphanumeric())
     };
     for name in ["jsessionid=", "phpsessid=", "sid="] {
-        query = take_out(query, name, |value| fixed(value, 32));
+        query = remove_parameter(query, name, |value| fixed(value, 32));
     }
-    query = take_out(query, "aspsessionid", |value| {
+    query = remove_parameter(query, "aspsessionid", |value| {
         value.split_once('=').is_some_and(|(name, value)| fixed(name, 8) && fixed(value, 24))
     });
     if let Some(at) = query.rfind("cfid=") {
@@ -206,8 +207,8 @@ fn without_session(mut query: String) -> String {
     query
 }
 
-/// Takes out the last `name` whose value, up to the next `&`, is a session id.
-fn take_out(query: String, name: &str, is_session: impl Fn(&str) -> bool) -> String {
+/// Removes the last parameter `name` whose value is a session id.
+fn remove_parameter(query: String, name: &str, is_session: impl Fn(&str) -> bool) -> String {
     for (at, _) in query.rmatch_indices(name) {
         let rest = &query[at + name.len()..];
         let (value, behind) = rest.split_once('&').unwrap_or((rest, ""));
@@ -218,7 +219,7 @@ fn take_out(query: String, name: &str, is_session: impl Fn(&str) -> bool) -> Str
     query
 }
 
-/// Sorts the indexes `parts`, those of them that exist, into one at `target`. Memory: one part, then a line of each.
+/// Sorts the existing indexes among `parts` into `target`. Holds one part in memory at a time, then one line of each.
 pub(super) fn merge(parts: &[PathBuf], target: &Path) -> Result<()> {
     let mut runs = Vec::new();
     for part in parts {

@@ -1,8 +1,7 @@
 //! OUT/warc: the exchanges of a crawl as WARC 1.1 (ISO 28500:2017), one gzip member per record, with an index in CDXJ.
 //!
-//! Each NAME-00001.warc.gz has a NAME-00001.cdxj with its entries in the order of the file; index.cdxj, sorted and over all
-//! files, is made when the job is finished. A file is closed when it has grown to its size; the records of one fetch stay
-//! together.
+//! Each NAME-00001.warc.gz has a NAME-00001.cdxj in file order. The sorted index.cdxj covers all files and is written
+//! when the job finishes. Files rotate by size, and the records of one fetch stay in one file.
 
 mod cdxj;
 mod gzip;
@@ -13,7 +12,7 @@ pub(super) mod whole;
 use std::path::{Path, PathBuf};
 
 use gzip::Members;
-use record::Written;
+use record::WarcRecord;
 use seen::SeenPayloads;
 
 use super::{
@@ -30,14 +29,15 @@ const INDEX: &str = "index.cdxj";
 /// How WARC files are written.
 #[derive(Clone, Debug)]
 pub struct WarcOptions {
-    /// What the files' names begin with; letters, digits, `.`, `-` and `_`, others become `_`. Default `dolomedes`.
+    /// The file name prefix. Characters other than letters, digits, `.`, `-` and `_` become `_`. Default `dolomedes`.
     pub name: String,
-    /// No further fetch goes into a file that has reached this size. Default 1 GiB.
+    /// The file size at which the next fetch starts a new file. Default 1 GiB.
     pub rotate_bytes: u64,
-    /// 0 to 9. Default 1: most bodies arrive compressed, and the crawl needs its processor.
+    /// The gzip level, 0 to 9. Default 1, since most bodies arrive compressed and the crawl needs the CPU. Level 1
+    /// leaves records under 1 KiB uncompressed.
     pub level: u32,
-    /// Memory for digests of payloads seen in this run; the oldest are forgotten. A payload that is not known is stored
-    /// again. Default 32 MiB, about 200,000 payloads.
+    /// Memory for the digests of this run's payloads. The oldest are evicted, and their payloads are stored again if
+    /// they recur. Default 32 MiB, about 200,000 payloads.
     pub seen_bytes: usize,
     /// Further fields of each file's warcinfo record, such as `operator` or `http-header-user-agent`.
     pub info: Vec<(String, String)>,
@@ -58,14 +58,14 @@ impl Default for WarcOptions {
 /// The sink of WARC files.
 pub struct Warc {
     out: PathBuf,
-    marks: CommittedOffsets,
+    offsets: CommittedOffsets,
     options: WarcOptions,
     members: Members,
     seen: SeenPayloads,
     number: u32,
     current: Option<Current>,
     delivered: u64,
-    /// The last record that was taken, or needs not be.
+    /// The last record that was written or skipped.
     handled: u64,
 }
 
@@ -73,16 +73,17 @@ pub struct Warc {
 struct Current {
     warc: Output,
     index: Output,
-    /// Of its first record; not known of a file that is gone on with after a restart.
+    /// The id of the file's warcinfo record. Unknown for a resumed file.
     info_id: Option<String>,
 }
 
 impl Warc {
-    /// Opens OUT/warc, made if need be, and cuts the files being written back to the sink's mark.
+    /// Creates OUT/warc, or truncates its current files to the committed offset.
     ///
     /// # Errors
-    /// [`SinkError::Foreign`] if there is a file of that name and no mark; otherwise if files are not as the mark says.
-    pub fn open(out: &Path, marks: &CommittedOffsets, options: WarcOptions) -> Result<Self> {
+    /// [`SinkError::Foreign`] if a file exists without a committed offset. Also fails if the files do not match their
+    /// offset.
+    pub fn open(out: &Path, offsets: &CommittedOffsets, options: WarcOptions) -> Result<Self> {
         let out = open_out(out)?;
         create_dir(&out.join(DIR))?;
         sync_dir(&out)?;
@@ -91,16 +92,16 @@ impl Warc {
             .chars()
             .map(|c| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '_' });
         let mut options = WarcOptions { name: name.collect(), ..options };
-        let mark =
-            marks.load(NAME)?.unwrap_or_else(|| Committed { seq: marks.start(), ..Committed::default() });
-        // Files are gone on with under the name that they were begun with.
-        if let Some(name) = stem(&mark).and_then(|stem| stem.strip_prefix(DIR)?.strip_prefix('/')) {
+        let committed =
+            offsets.load(NAME)?.unwrap_or_else(|| Committed { seq: offsets.start(), ..Committed::default() });
+        // A resumed crawl keeps its file name prefix.
+        if let Some(name) = stem(&committed).and_then(|stem| stem.strip_prefix(DIR)?.strip_prefix('/')) {
             options.name = name.to_owned();
         }
-        let current = match &mark.files[..] {
+        let current = match &committed.files[..] {
             [warc, index] => Some(Current {
-                warc: Output::resume(&out, warc, &mark)?,
-                index: Output::resume(&out, index, &mark)?,
+                warc: Output::resume(&out, warc, &committed)?,
+                index: Output::resume(&out, index, &committed)?,
                 info_id: None,
             }),
             _ => None,
@@ -109,18 +110,18 @@ impl Warc {
             seen: SeenPayloads::new(options.seen_bytes),
             members: Members::new(options.level),
             out,
-            marks: marks.clone(),
+            offsets: offsets.clone(),
             options,
-            number: mark.number,
+            number: committed.number,
             current,
-            delivered: mark.seq,
-            handled: mark.seq,
+            delivered: committed.seq,
+            handled: committed.seq,
         };
         if sink.current.is_none() {
             refuse_foreign(&sink.path(&sink.file_name(1, "warc.gz")), false)?;
             refuse_foreign(&sink.path(INDEX), true)?;
         }
-        sink.sync(mark.seq)?;
+        sink.sync(committed.seq)?;
         Ok(sink)
     }
 
@@ -132,7 +133,7 @@ impl Warc {
         self.out.join(DIR).join(file)
     }
 
-    fn mark(&self, seq: u64, files: Vec<CommittedFile>) -> Committed {
+    fn committed(&self, seq: u64, files: Vec<CommittedFile>) -> Committed {
         Committed {
             seq,
             out: self.out.display().to_string(),
@@ -142,8 +143,8 @@ impl Warc {
         }
     }
 
-    /// Closes the present file and begins the next. The mark is moved to the new file before that exists, so that a crash
-    /// leaves no file that the mark does not know.
+    /// Closes the current file and starts the next. The offset lists the new file before it is created, so that a crash
+    /// leaves no untracked file.
     fn rotate(&mut self) -> Result<()> {
         if let Some(current) = &mut self.current {
             current.warc.sync()?;
@@ -159,8 +160,8 @@ impl Warc {
             bytes: 0,
             tail_crc: crc32fast::hash(b""),
         });
-        let mark = self.mark(self.handled, files.collect());
-        self.marks.store(NAME, &mark)?;
+        let committed = self.committed(self.handled, files.collect());
+        self.offsets.store(NAME, &committed)?;
         self.delivered = self.handled;
         let [warc, index] = names.map(|name| Output::create(&self.path(&name), false));
         self.current = Some(Current { warc: warc?, index: index?, info_id: None });
@@ -196,7 +197,7 @@ impl Sink for Warc {
             current.info_id = Some(id);
         }
         for written in record::fetch(envelope, exchange, current.info_id.as_deref(), &mut self.seen) {
-            let Written { entry, .. } = &written;
+            let WarcRecord { entry, .. } = &written;
             let member = self.members.member(&written.parts()).map_err(fail)?;
             if let Some(entry) = entry {
                 let line = cdxj::line(entry, current.warc.bytes(), member.len() as u64, &file_name);
@@ -214,11 +215,11 @@ impl Sink for Warc {
             for (output, extension) in [(&mut current.warc, "warc.gz"), (&mut current.index, "cdxj")] {
                 output.sync()?;
                 let name = file_name(&self.options.name, self.number, extension);
-                files.push(output.marked(format!("{DIR}/{name}"))?);
+                files.push(output.committed_file(format!("{DIR}/{name}"))?);
             }
         }
         let seq = upto.max(self.delivered);
-        self.marks.store(NAME, &self.mark(seq, files))?;
+        self.offsets.store(NAME, &self.committed(seq, files))?;
         self.delivered = seq;
         self.handled = self.handled.max(seq);
         Ok(())
@@ -231,7 +232,7 @@ impl Sink for Warc {
     }
 }
 
-/// Makes `target`, a sorted index, out of the indexes of single WARC files.
+/// Merges the indexes of single WARC files into the sorted index `target`.
 ///
 /// # Errors
 /// If a file cannot be read or written.
@@ -239,19 +240,19 @@ pub fn merge_indexes(parts: &[PathBuf], target: &Path) -> Result<()> {
     cdxj::merge(parts, target)
 }
 
-/// The files that a mark proves, below OUT.
-pub(super) fn owned_files(mark: &Committed) -> Vec<String> {
-    let Some(stem) = stem(mark) else { return Vec::new() };
+/// The finished files and the sorted index that belong to an offset, by path below OUT.
+pub(super) fn owned_files(committed: &Committed) -> Vec<String> {
+    let Some(stem) = stem(committed) else { return Vec::new() };
     let mut files = vec![format!("{DIR}/{INDEX}")];
-    for number in 1..mark.number {
+    for number in 1..committed.number {
         files.extend(["warc.gz", "cdxj"].map(|extension| file_name(stem, number, extension)));
     }
     files
 }
 
 /// The part of the files' names, below OUT, before their number.
-fn stem(mark: &Committed) -> Option<&str> {
-    mark.files.first()?.name.strip_suffix(&format!("-{:05}.warc.gz", mark.number))
+fn stem(committed: &Committed) -> Option<&str> {
+    committed.files.first()?.name.strip_suffix(&format!("-{:05}.warc.gz", committed.number))
 }
 
 fn file_name(stem: &str, number: u32, extension: &str) -> String {

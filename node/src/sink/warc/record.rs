@@ -1,5 +1,4 @@
-//! The bytes of WARC records. Pure, and the same each time for the same envelope: a record that is written again after a
-//! crash has the same id.
+//! Serializes WARC records. A deterministic core, so a record that is rewritten after a crash has the same id.
 
 use std::borrow::Cow;
 
@@ -15,10 +14,10 @@ const REVISIT: &str = "http://netpreserve.org/warc/1.1/revisit/identical-payload
 const CONFORMS_TO: &str = "http://iipc.github.io/warc-specifications/specifications/warc-format/warc-1.1/";
 
 /// A record ready to be compressed.
-pub(super) struct Written<'a> {
+pub(super) struct WarcRecord<'a> {
     header: Vec<u8>,
     block: Block<'a>,
-    /// What the index says of it; not every record is in the index.
+    /// Present if the record is indexed.
     pub(super) entry: Option<Entry<'a>>,
 }
 
@@ -27,7 +26,7 @@ enum Block<'a> {
     Shared(&'a [u8], &'a [u8]),
 }
 
-impl Written<'_> {
+impl WarcRecord<'_> {
     pub(super) fn parts(&self) -> [&[u8]; 4] {
         match &self.block {
             Block::Own(bytes) => [&self.header, bytes, &[], b"\r\n\r\n"],
@@ -36,12 +35,12 @@ impl Written<'_> {
     }
 }
 
-/// The first record of a file, and its id. Its date is that of the first fetch: a sink knows no clock.
+/// The first record of a file, and its id. It has the date of the first fetch, because sinks have no clock.
 pub(super) fn warcinfo(
     file_name: &str,
     first: &Exchange,
     info: &[(String, String)],
-) -> (String, Written<'static>) {
+) -> (String, WarcRecord<'static>) {
     let mut block = Vec::new();
     push(&mut block, "software", concat!("dolomedes/", env!("CARGO_PKG_VERSION")));
     push(&mut block, "format", "WARC File Format 1.1");
@@ -54,7 +53,7 @@ pub(super) fn warcinfo(
     push(&mut header, "WARC-Filename", file_name);
     push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&block])));
     end(&mut header, "application/warc-fields", block.len());
-    (id, Written { header, block: Block::Own(block), entry: None })
+    (id, WarcRecord { header, block: Block::Own(block), entry: None })
 }
 
 /// The records of one fetch: response or revisit, request, metadata.
@@ -63,7 +62,7 @@ pub(super) fn fetch<'a>(
     exchange: &'a Exchange,
     info_id: Option<&str>,
     seen: &mut SeenPayloads,
-) -> [Written<'a>; 3] {
+) -> [WarcRecord<'a>; 3] {
     let id_of = |kind: &str| {
         uuid(&[
             kind.as_bytes(),
@@ -78,7 +77,7 @@ pub(super) fn fetch<'a>(
     let response_id = id_of("response");
     let about = CommonHeaders {
         exchange,
-        url: one_word(&exchange.url),
+        url: escape_url(&exchange.url),
         date: rfc3339_ms(exchange.fetched_at_ms),
         ip: exchange.remote_ip.map(|ip| ip.to_string()),
         info_id,
@@ -90,7 +89,7 @@ pub(super) fn fetch<'a>(
     [response, request(&about, &request_id), metadata(&about, &metadata_id)]
 }
 
-/// What the records of a fetch have in common.
+/// The header values that the records of one fetch share.
 struct CommonHeaders<'a, 'b> {
     exchange: &'a Exchange,
     url: String,
@@ -125,10 +124,10 @@ fn response<'a>(
     id: [u8; 16],
     request_id: &str,
     seen: &mut SeenPayloads,
-) -> Written<'a> {
+) -> WarcRecord<'a> {
     let exchange = about.exchange;
     let payload = sha1(&[&exchange.body]);
-    // A part of a payload is no evidence of the rest of it, and an empty one saves nothing.
+    // Truncated payloads may differ in their missing part, and deduplicating an empty one saves nothing.
     let comparable = exchange.truncated.is_none() && !exchange.body.is_empty();
     let original = if comparable { seen.get(&payload).cloned() } else { None };
     let mut header = about.begin(if original.is_some() { "revisit" } else { "response" }, &about.response);
@@ -163,20 +162,20 @@ fn response<'a>(
         digest,
         revisit: original.is_some(),
     };
-    Written { header, block: Block::Shared(&exchange.response_head, body), entry: Some(entry) }
+    WarcRecord { header, block: Block::Shared(&exchange.response_head, body), entry: Some(entry) }
 }
 
-fn request<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> Written<'a> {
+fn request<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> WarcRecord<'a> {
     let head: &'a [u8] = &about.exchange.request_head;
     let mut header = about.begin("request", id);
     about.protocols(&mut header);
     push(&mut header, "WARC-Concurrent-To", &about.response);
     push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[head])));
     end(&mut header, "application/http; msgtype=request", head.len());
-    Written { header, block: Block::Shared(head, &[]), entry: None }
+    WarcRecord { header, block: Block::Shared(head, &[]), entry: None }
 }
 
-fn metadata<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> Written<'a> {
+fn metadata<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> WarcRecord<'a> {
     let exchange = about.exchange;
     let mut block = Vec::with_capacity(256);
     if let Some(via) = &exchange.via {
@@ -191,7 +190,7 @@ fn metadata<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> Written<'a> {
     push(&mut header, "WARC-Concurrent-To", &about.response);
     push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&block])));
     end(&mut header, "application/warc-fields", block.len());
-    Written { header, block: Block::Own(block), entry: None }
+    WarcRecord { header, block: Block::Own(block), entry: None }
 }
 
 fn begin(kind: &str, id: &str, date: &str) -> Vec<u8> {
@@ -215,7 +214,7 @@ fn push(out: &mut Vec<u8>, name: &str, value: impl AsRef<str>) {
     }
 }
 
-/// Text that can stand in a field: no control characters, so no end of a line.
+/// Replaces control characters, including line breaks, so that the text is a valid field value.
 fn one_line(text: &str) -> Cow<'_, str> {
     if is_printable_word(text) {
         return text.into();
@@ -223,8 +222,8 @@ fn one_line(text: &str) -> Cow<'_, str> {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// A URL that can stand in a field and in a line of the index. Canonical URLs pass unchanged.
-fn one_word(url: &str) -> String {
+/// Escapes a URL for a header field or an index line. Canonical URLs pass unchanged.
+fn escape_url(url: &str) -> String {
     if is_printable_word(url) {
         return url.to_owned();
     }
@@ -255,7 +254,7 @@ fn sha1_text(digest: &Digest) -> String {
     ["sha1:", &data_encoding::BASE32.encode(digest)].concat()
 }
 
-/// A UUID of version 8 (RFC 9562) made of the parts, each of which counts with its length.
+/// A version 8 UUID (RFC 9562) hashed from the length-prefixed parts.
 fn uuid(parts: &[&[u8]]) -> [u8; 16] {
     let mut hasher = blake3::Hasher::new_derive_key("dolomedes 2026-12 WARC record ids");
     for part in parts {

@@ -1,5 +1,5 @@
-//! Which payloads were archived already, so that the same one again becomes a revisit record. Bounded: two halves; when the
-//! newer is full the older is forgotten. In memory only: after a restart payloads are simply stored again.
+//! A cache of archived payloads, so that a duplicate becomes a revisit record. It has two generations and drops the
+//! older when the newer is full. It is not persisted, so payloads are stored again after a restart.
 
 use std::collections::HashMap;
 
@@ -21,12 +21,12 @@ pub(super) struct SeenPayloads {
     half: usize,
 }
 
-/// What an entry costs beside its URL: its struct, its digest and the free places of the table.
+/// The bytes of an entry without its URL: the struct, the digest and the table's spare capacity.
 const ENTRY: usize = 112;
 
 impl SeenPayloads {
-    pub(super) fn new(most_bytes: usize) -> Self {
-        Self { newer: HashMap::new(), older: HashMap::new(), bytes: 0, half: most_bytes / 2 }
+    pub(super) fn new(max_bytes: usize) -> Self {
+        Self { newer: HashMap::new(), older: HashMap::new(), bytes: 0, half: max_bytes / 2 }
     }
 
     pub(super) fn get(&self, digest: &Digest) -> Option<&Original> {
