@@ -25,7 +25,7 @@ fn mistakes_are_reported_before_fetching_and_tls_works_needs_servers() {
     let refuses = |sink: &str, says: &str| {
         let job = crawl(&site, SMALL, &[sink]);
         let refused = job.run(TIMEOUT).expect_code(1).says(&[says]);
-        assert!(!refused.stderr.contains("hunter") && !job.data().exists(), "{}", refused.story());
+        assert!(!refused.stderr.contains("hunter") && !job.data().exists(), "{}", refused.diagnostics());
     };
     refuses(&format!("clickhouse://crawler:hunter3@127.0.0.1:{}", server.port), "login failed");
     refuses(&format!("clickhouse://127.0.0.1:{}", server.http_port), "native port");
@@ -110,6 +110,41 @@ fn a_full_spool_pauses_the_crawl_and_outlives_a_rule_reload_needs_servers() {
         server.query(&format!("SELECT DISTINCT {filled} FROM shop.items_product ORDER BY old")),
         "0\t1\t1\n1\t0\t0"
     );
+}
+
+#[test]
+fn a_second_server_does_not_inherit_the_offset_of_the_first_needs_servers() {
+    let (mut first, second, site) = (ClickHouse::start(), ClickHouse::start(), Site::start());
+    let mut job = crawl(&site, SMALL, &[&first.sink("shop")]);
+    job.set("--max-pages", "1").run(TIMEOUT).expect_code(0);
+
+    // The first server falls behind. It would miss these pages if it lost its offset.
+    first.kill();
+    let process = job.set("--max-pages", "5").start();
+    let lines = || fs::read_to_string(job.out().join("pages.jsonl")).unwrap().lines().count();
+    until("the files have five pages", || lines() == 5);
+    process.kill();
+    first.restart();
+
+    // Both have the same database, and the new one is listed first.
+    job.unset("--max-pages")
+        .unset("--quiet")
+        .set("--sink", second.sink("shop"))
+        .add("--sink", first.sink("shop"));
+    job.complete(TIMEOUT).says(&[&format!("{}/shop gets only", second.port)]);
+    job.set("--sink", first.sink("shop")).add("--sink", second.sink("shop")).complete(TIMEOUT);
+    assert_eq!(SMALL.differences(&first, "shop"), [""; 0]);
+    let later = "SELECT count(), uniqExact(url) FROM shop.pages WHERE _sequence > 5";
+    assert_eq!(second.query(later), "7\t7");
+}
+
+#[test]
+fn a_rejected_row_in_the_first_of_many_blocks_is_the_only_one_missing_needs_servers() {
+    let server = ClickHouse::start();
+    let columns = "_stream Int64, _sequence Int64, valid UInt8 MATERIALIZED throwIf(_sequence = 7)";
+    server.query(&format!("CREATE TABLE bench_pages ({columns}) ENGINE = MergeTree() ORDER BY _sequence"));
+    run(["bench", "sink", &server.sink("default?batch-size=3MiB"), "--rows", "9000"]).expect_code(0);
+    assert_eq!(server.query("SELECT count(), uniqExact(_sequence) FROM bench_pages"), "8999\t8999");
 }
 
 /// Prints the rates for `docs/performance.md`.

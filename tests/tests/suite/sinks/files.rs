@@ -58,7 +58,7 @@ fn files_and_a_bucket_hold_each_record_once_after_20_kills_needs_python() {
         let mut process = job.start();
         until("more pages are fetched", || site.log().len() >= target || !process.is_running());
         let killed = process.kill();
-        assert_eq!(killed.signal, Some(9), "{}", killed.story());
+        assert_eq!(killed.signal, Some(9), "{}", killed.diagnostics());
     }
     job.set("--delay", "0").complete(DEADLINE);
 
@@ -139,6 +139,6 @@ fn a_malformed_sink_is_refused_without_showing_its_password() {
     ] {
         let job = crawl(&site, Shop { pages: 1, items: 0 }, sinks);
         let refused = job.run(TIMEOUT).expect_code(2).says(&[says]);
-        assert!(!refused.stderr.contains("hunter2") && !job.data().exists(), "{}", refused.story());
+        assert!(!refused.stderr.contains("hunter2") && !job.data().exists(), "{}", refused.diagnostics());
     }
 }
