@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::backoff::Backoff;
+
 /// For how long the first failure of a name is remembered.
-const FIRST: Duration = Duration::from_secs(5);
+const MIN_TTL: Duration = Duration::from_secs(5);
 /// For how long a failure is remembered at most.
 const MAX_TTL: Duration = Duration::from_secs(5 * 60);
 /// Names remembered; when there are more, the ones that run out first go.
@@ -22,7 +24,7 @@ pub(super) struct FailingNames {
 #[derive(Debug)]
 struct Failing {
     until: Instant,
-    term: Duration,
+    backoff: Backoff,
     message: String,
 }
 
@@ -34,14 +36,12 @@ impl FailingNames {
 
     /// Takes down a failure: twice as long as the one before.
     pub(super) fn failed(&mut self, name: &str, message: &str, now: Instant) {
-        let term = match self.names.get(name) {
-            Some(failing) => (failing.term * 2).min(MAX_TTL),
-            None => FIRST,
-        };
+        let mut backoff =
+            self.names.get(name).map_or(Backoff::new(MIN_TTL, MAX_TTL), |failing| failing.backoff);
         if self.names.len() >= CAPACITY && !self.names.contains_key(name) {
             self.make_room(now);
         }
-        let failing = Failing { until: now + term, term, message: message.to_owned() };
+        let failing = Failing { until: now + backoff.next_delay(), backoff, message: message.to_owned() };
         self.names.insert(name.to_owned(), failing);
     }
 
@@ -78,7 +78,7 @@ mod tests {
         }
         names.answered("a.test");
         names.failed("a.test", "no", now);
-        assert_eq!(names.get("a.test", now + FIRST), None);
+        assert_eq!(names.get("a.test", now + MIN_TTL), None);
     }
 
     #[test]

@@ -7,6 +7,8 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::backoff::Backoff;
+
 /// Addresses of one name that are tried at most.
 const MAX_ADDRESSES: usize = 8;
 /// Timeout of the first attempt on an address while others remain.
@@ -42,7 +44,7 @@ impl Failover {
         match (timeouts, via_proxy) {
             (0, false) => FIRST_ATTEMPT.min(left / 2),
             (0, true) => left / 2,
-            (_, false) => FIRST_ATTEMPT.saturating_mul(2_u32.saturating_pow(timeouts)).min(left),
+            (_, false) => Backoff::new(FIRST_ATTEMPT, left).delay(timeouts),
             (_, true) => left,
         }
     }

@@ -2,17 +2,13 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use dolomedes_netproto::fetch::retry_after::parse;
+
 /// How long to wait, in milliseconds from `now_ms` (since 1970). A date in the past is 0. `None` where the value is
 /// neither a number of seconds nor an HTTP date; the caller then treats the header as missing.
 pub fn retry_after(value: &str, now_ms: u64) -> Option<u64> {
-    let value = value.trim();
-    if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit()) {
-        // More digits than fit are still a number, and a long time.
-        return Some(value.parse::<u64>().unwrap_or(u64::MAX).saturating_mul(1000));
-    }
-    let date = httpdate::parse_http_date(value).ok()?;
-    let date_ms = date.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_millis();
-    Some(u64::try_from(date_ms).unwrap_or(u64::MAX).saturating_sub(now_ms))
+    let wait = parse(value, UNIX_EPOCH.checked_add(Duration::from_millis(now_ms))?)?;
+    Some(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@
 //!   probes the host, and each failed probe doubles the time until the next. Any answer closes it.
 
 use bytes::Bytes;
+use dolomedes_netproto::backoff::Backoff;
 use dolomedes_raft::command::Pace;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 
@@ -336,7 +337,7 @@ impl HostThrottle {
 }
 
 fn doubled(first_ms: u64, doublings: u32, max_ms: u64) -> u64 {
-    first_ms.saturating_mul(1 << doublings.min(MAX_DOUBLINGS)).min(max_ms)
+    Backoff::from_millis(first_ms, max_ms).delay_ms(doublings.min(MAX_DOUBLINGS))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use dolomedes_netproto::backoff::Backoff;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 use url::Url;
 
@@ -130,8 +131,9 @@ impl RobotsVerdict {
 
     fn unreachable(policy: &RobotsPolicy, previous: Option<&Self>, now_ms: u64) -> Self {
         let failures = previous.map_or(0, |verdict| verdict.failures).saturating_add(1);
-        let wait =
-            policy.retry_min_ms.max(1).saturating_mul(3u64.saturating_pow(failures - 1)).min(RETRY_MAX_MS);
+        let wait = Backoff::from_millis(policy.retry_min_ms.max(1), RETRY_MAX_MS)
+            .with_factor(3)
+            .delay_ms(failures - 1);
         let verdict = |kind, rules, since_ms| Self {
             kind,
             rules,

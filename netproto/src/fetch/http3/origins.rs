@@ -6,6 +6,8 @@ use std::time::Duration;
 use lru::LruCache;
 use tokio::time::Instant;
 
+use crate::backoff::Backoff;
+
 const MAX_ORIGINS: NonZeroUsize = NonZeroUsize::new(32_768).unwrap();
 const MIN_BACKOFF: Duration = Duration::from_secs(5 * 60);
 const MAX_BACKOFF: Duration = Duration::from_secs(48 * 60 * 60);
@@ -32,8 +34,8 @@ struct Origin {
     alt_svc: Option<Offer>,
     record: Option<Offer>,
     next_lookup: Option<Instant>,
-    /// The end and length of the latest backoff, until a request succeeds after it.
-    backoff: Option<(Instant, Duration)>,
+    /// The end of the latest backoff and the delays that follow it. A later success clears it.
+    backoff: Option<(Instant, Backoff)>,
 }
 
 impl Origin {
@@ -87,8 +89,10 @@ impl Origins {
     pub(super) fn failed(&mut self, origin: &str, now: Instant) {
         let known = self.entry(origin);
         if !known.backs_off(now) {
-            let length = known.backoff.map_or(MIN_BACKOFF, |(_, last)| (last * 2).min(MAX_BACKOFF));
-            known.backoff = Some((now + length, length));
+            let mut delays =
+                known.backoff.map_or(Backoff::new(MIN_BACKOFF, MAX_BACKOFF), |(_, delays)| delays);
+            let until = now + delays.next_delay();
+            known.backoff = Some((until, delays));
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use dolomedes_netproto::backoff::Backoff;
 use dolomedes_netproto::fetch::{
     Cut, FetchFailure, Fetched,
     redirect::{self, RedirectError},
@@ -73,7 +74,7 @@ pub(crate) fn host_result(exchange: &Result<Fetched, FetchFailure>, now: SystemT
 pub(crate) fn retry_delay_ms(first_ms: u64, failures: u32, salt: u64) -> u64 {
     /// Longest wait between two attempts.
     const MAX_WAIT_MS: u64 = 3_600_000;
-    let base = first_ms.saturating_mul(3u64.saturating_pow(failures.min(20))).min(MAX_WAIT_MS);
+    let base = Backoff::from_millis(first_ms, MAX_WAIT_MS).with_factor(3).delay_ms(failures);
     let spread = base / 5;
     base - spread + salt % (2 * spread + 1)
 }
