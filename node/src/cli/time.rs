@@ -34,6 +34,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn every_form_of_the_first_release_keeps_its_meaning() {
+        for (unit, factor) in UNITS.into_iter().chain([("ms", 1)]) {
+            for number in [1, 1_000, u64::MAX / factor] {
+                for prefix in ["", "+", "00"] {
+                    let text = format!("{prefix}{number}{unit}");
+                    assert_eq!(time(&text), Ok(number * factor), "{text}");
+                }
+            }
+        }
+    }
+
+    #[test]
     fn times_are_read_and_told() {
         for (text, ms, told) in [
             ("1s", 1_000, "1 s"),

@@ -6,8 +6,13 @@ use bytesize::ByteSize;
 /// Parses a duration such as `1.5s` or `1h 30m` into milliseconds. Only 0 may lack a unit.
 pub(crate) fn duration(text: &str) -> Result<u64, String> {
     let invalid = || format!("`{text}` is not a duration; use a number and ms, s, m, h or d, such as 30s");
+    // 0.1.0 accepted a plus sign and any `u64` of milliseconds. humantime rejects both.
+    if let Some(Ok(ms)) = text.strip_suffix("ms").map(str::parse) {
+        return Ok(ms);
+    }
+    let unsigned = text.strip_prefix('+').unwrap_or(text);
     // To humantime `M` means months, which is never what the author of `5M` wants.
-    let parsed = humantime::parse_duration(&text.trim().to_lowercase()).map_err(|_| invalid())?;
+    let parsed = humantime::parse_duration(&unsigned.trim().to_lowercase()).map_err(|_| invalid())?;
     if !parsed.subsec_nanos().is_multiple_of(1_000_000) {
         return Err(format!("`{text}` is not a whole number of milliseconds"));
     }
