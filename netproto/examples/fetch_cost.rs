@@ -87,7 +87,7 @@ impl Server {
     }
 }
 
-/// Answers by path from ready responses, with as little work as can be.
+/// Serves precomputed responses by path, at minimal cost.
 async fn serve() -> Result<(), Failure> {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     writeln!(std::io::stdout(), "{}", listener.local_addr()?)?;

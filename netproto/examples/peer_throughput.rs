@@ -1,4 +1,4 @@
-//! How much the transport between nodes carries on this machine, over loopback and with both ends in one process:
+//! Measures the throughput of the peer transport over loopback, with both ends in one process:
 //! `cargo run --release -p dolomedes-netproto --example peer_throughput`.
 
 #![allow(clippy::print_stdout, reason = "a program that is run by hand")]
@@ -15,7 +15,7 @@ use dolomedes_netproto::peer::{
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
-/// How long each figure is taken.
+/// Duration of each measurement.
 const SECONDS: u64 = 3;
 
 struct Sink;
@@ -25,7 +25,7 @@ impl Handler for Sink {
         Box::pin(async move { Ok(request) })
     }
 
-    /// Takes all frames, and says how many there were when they have ended.
+    /// Consumes all frames, then replies with their count.
     fn accept(&self, _: NodeNumber, _: Bytes, mut stream: PeerStream) -> Result<(), String> {
         tokio::spawn(async move {
             let mut count: u64 = 0;

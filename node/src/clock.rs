@@ -1,9 +1,9 @@
-//! The program's clock: milliseconds since 1970 that never go back within a process, whatever the system's clock does,
-//! and that can be compared, with the system clock's accuracy, across restarts.
+//! A clock in Unix milliseconds. It is monotonic within a process, and comparable across restarts to the
+//! accuracy of the system clock.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// Reads the time.
+/// A monotonic clock anchored to the system time.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     started: Instant,

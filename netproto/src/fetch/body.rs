@@ -1,29 +1,30 @@
-//! Taking in a body: counts what arrives, undoes the content codings as it arrives, and stops at the caps, so that memory
-//! is bounded by the caps whatever is sent. No sockets and no time: chunks come in.
+//! Receives a body chunk by chunk, decodes its content codings and stops at the size limits, so memory is
+//! bounded whatever the server sends. No I/O and no clock.
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, header};
 
 use super::decode::{Coding, Decoder, Step};
 
-/// Content codings on top of each other that are undone; more is not honest.
+/// Maximum number of stacked content codings. Legitimate servers use no more.
 pub const MAX_CODINGS: usize = 2;
 
-/// Below this decoded size the ratio is not looked at: a page of blanks compresses very well.
+/// The compression ratio is not checked below this decoded size, because a mostly blank page compresses very
+/// well.
 const RATIO_FREE: usize = 1024 * 1024;
 
-/// Output of a coding beneath another one, at a time.
+/// Size of the buffer between two stacked codings.
 const SCRATCH: usize = 32 * 1024;
 
-/// How much of a response is taken.
+/// Size limits of a response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of the body as received.
     pub wire_bytes: u64,
-    /// Bytes of the body after decoding; also the bound of what lies between two codings.
+    /// Bytes of the body after decoding. Also limits the intermediate output of stacked codings.
     pub decoded_bytes: u64,
-    /// Decoded bytes per received byte, looked at beyond 1 MiB of decoded bytes. HTML seldom passes 20 and log-like
-    /// text 100; deflate cannot pass 1032, brotli and zstd have no bound.
+    /// Maximum decoded bytes per received byte, checked beyond 1 MiB of output. HTML seldom exceeds 20 and
+    /// log-like text 100. Deflate cannot exceed 1032; brotli and zstd have no bound.
     pub ratio: u32,
 }
 
@@ -34,7 +35,7 @@ impl Default for Limits {
     }
 }
 
-/// Why a body is not whole. What there is of it is a true prefix.
+/// Why a body is truncated. The bytes that were kept are a prefix of the full body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Cut {
@@ -42,13 +43,13 @@ pub enum Cut {
     WireSize,
     /// [`Limits::decoded_bytes`] was reached.
     DecodedSize,
-    /// [`Limits::ratio`] was passed.
+    /// [`Limits::ratio`] was exceeded.
     Ratio,
-    /// The connection ended before the body, or the coded stream did.
+    /// The connection or the compressed stream ended early.
     Incomplete,
     /// The framing of the body (chunked coding) is broken.
     Framing,
-    /// A content coding is broken (or its check sum is wrong, or its zstd window above 8 MiB).
+    /// The compressed data is corrupt, fails its checksum, or needs a zstd window above 8 MiB.
     Damaged,
     /// A content coding is not known, or there are too many: the body is as received.
     UnknownCoding,
@@ -78,7 +79,7 @@ pub fn decode_body(headers: &HeaderMap, wire: Bytes, limits: Limits) -> (Bytes, 
     (taken.body, taken.cut)
 }
 
-/// A body taken in.
+/// A received and decoded body.
 #[derive(Debug)]
 pub(super) struct ReceivedBody {
     pub(super) body: Bytes,
@@ -88,10 +89,10 @@ pub(super) struct ReceivedBody {
     pub(super) cut: Option<Cut>,
 }
 
-/// A body being taken in.
+/// Accumulates and decodes a body.
 pub(super) struct BodyReceiver {
     limits: Limits,
-    /// In the order in which they are undone: last applied first.
+    /// In decoding order: the coding that was applied last comes first.
     decoders: Vec<Decoder>,
     codings: Vec<Coding>,
     out: Vec<u8>,
@@ -99,14 +100,14 @@ pub(super) struct BodyReceiver {
     wire: ChunkBuffer,
     keep_wire: bool,
     wire_bytes: u64,
-    /// Bytes that were between two codings.
+    /// Bytes of intermediate output between two codings.
     between: u64,
     cut: Option<Cut>,
     ended: bool,
     hint: usize,
 }
 
-/// Chunks put together, without copying if there is but one.
+/// Concatenates chunks. A single chunk is not copied.
 #[derive(Default)]
 enum ChunkBuffer {
     #[default]
@@ -148,7 +149,7 @@ impl BodyReceiver {
             Some(codings) => (codings, None),
             None => (Vec::new(), Some(Cut::UnknownCoding)),
         };
-        // A server's word for the length is only believed up to a point.
+        // The declared length is untrusted, so the preallocation is capped.
         let hint = usize::try_from(length.unwrap_or(0).min(limits.wire_bytes).min(1 << 20)).unwrap_or(0);
         Self {
             limits,
@@ -170,13 +171,13 @@ impl BodyReceiver {
         self.wire_bytes
     }
 
-    /// Bytes in memory, about.
+    /// Approximate bytes in memory.
     pub(super) fn held_bytes(&self) -> u64 {
         let received = if self.keep_wire || self.decoders.is_empty() { self.wire_bytes } else { 0 };
         received + self.out.len() as u64
     }
 
-    /// Takes a chunk; `false`: no more is wanted.
+    /// Adds a chunk. Returns `false` when the caller should stop reading.
     pub(super) fn push(&mut self, mut chunk: Bytes) -> bool {
         let plain = self.decoders.is_empty();
         let cap = self.limits.wire_bytes;
@@ -201,7 +202,7 @@ impl BodyReceiver {
         if !plain && !self.ended && !chunk.is_empty() {
             match self.feed(&chunk) {
                 Ok(()) => {}
-                // A body whose coding is broken or bombs is of no more use; its rest is not read.
+                // Do not read the rest of a corrupt body or a decompression bomb.
                 Err(cut) => full = Some(cut),
             }
         }
@@ -238,13 +239,13 @@ impl BodyReceiver {
         Ok(())
     }
 
-    /// Room that fits most pages, so that they are decoded without growing.
+    /// An initial capacity that lets most pages decode without reallocating.
     fn first_reservation(&self, chunk: usize) -> usize {
         let cap = usize::try_from(self.limits.decoded_bytes).unwrap_or(usize::MAX).saturating_add(1);
         (self.hint.max(chunk) * 5).clamp(4 * 1024, 1024 * 1024).min(cap.max(16))
     }
 
-    /// The body is at its end; `cut` says if that came too early.
+    /// Finishes the body. `cut` is set if it ended early.
     pub(super) fn finish(mut self, cut: Option<Cut>) -> ReceivedBody {
         self.cut = self.cut.or(cut);
         if self.cut.is_none() && self.wire_bytes > 0 {
@@ -290,7 +291,7 @@ impl Caps {
     }
 }
 
-/// Decodes all of `input` to the end of `out`, which grows by doubling, and to one byte more than its cap at most.
+/// Decodes all of `input` and appends it to `out`, which grows by doubling up to one byte over its cap.
 fn drain(decoder: &mut Decoder, mut input: &[u8], out: &mut Vec<u8>, caps: &Caps) -> Result<Step, Cut> {
     loop {
         if out.capacity() - out.len() < 16 {
@@ -318,7 +319,7 @@ fn codings(headers: &HeaderMap) -> Option<Vec<Coding>> {
     let mut codings = Vec::new();
     for value in headers.get_all(header::CONTENT_ENCODING) {
         for name in value.to_str().ok()?.split(',').map(str::trim) {
-            // "none" and "utf-8" and the like are seen in the wild; they mean that nothing was done.
+            // Real servers send values such as "none" and "utf-8" to mean no coding.
             if name.is_empty()
                 || ["identity", "none", "utf-8", "utf8", "binary"].contains(&&*name.to_ascii_lowercase())
             {

@@ -1,4 +1,4 @@
-//! What a [`super::Fetcher`] is built from, and the deadlines of a request. Plain data.
+//! The configuration of a [`super::Fetcher`] and the timeouts of a request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::names::Resolve;
 use super::static_names::StaticNames;
 use super::tls_profile::TlsProfile;
 
-/// Which HTTP versions are spoken.
+/// The HTTP versions to use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum HttpVersions {
     /// HTTP/2 where TLS negotiates it (ALPN), HTTP/1.1 otherwise. For HTTP/3, see [`Http3Mode`].
@@ -52,7 +52,7 @@ pub struct TransportOptions {
     pub identity: Option<ClientIdentity>,
 }
 
-/// How a [`super::Fetcher`] behaves.
+/// The configuration of a [`super::Fetcher`].
 #[derive(Clone)]
 pub struct FetcherConfig {
     /// The `User-Agent`.
@@ -61,19 +61,19 @@ pub struct FetcherConfig {
     pub headers: HeaderMap,
     /// Further certificates to trust, PEM: those of authorities, or a server's own.
     pub ca_pem: Option<Vec<u8>>,
-    /// A proxy for everything: `http://`, `https://` or `socks5h://`, with user and password if needed. The guard still
-    /// judges URLs (scheme, port, literal addresses), but host names are resolved by the proxy, so it is the proxy
-    /// that must keep them from leading to private networks. The proxy itself may have any address.
+    /// A proxy for all requests: `http://`, `https://` or `socks5h://`, with optional user and password. The
+    /// address guard still checks scheme, port and literal addresses. The proxy resolves host names, so it
+    /// must block those that lead to private networks. The proxy itself may have any address.
     pub proxy: Option<Url>,
-    /// Private or special networks that may be fetched from all the same.
+    /// Private or special networks that the address guard allows.
     pub allow_nets: Vec<IpNet>,
-    /// Names with addresses given by hand. The guard judges these addresses too.
+    /// Static host-to-address mappings. The address guard checks these addresses too.
     pub static_names: StaticNames,
-    /// Resolves names instead of the system's configuration.
+    /// Replaces the system resolver.
     pub resolver: Option<Arc<dyn Resolve>>,
-    /// How the system's DNS is used.
+    /// Settings of the system resolver.
     pub dns: DnsConfig,
-    /// Which HTTP versions are spoken.
+    /// The HTTP versions to use.
     pub http: HttpVersions,
     /// Idle connections kept per scheme, host and port. The process-wide descriptor budget bounds them over all hosts.
     pub idle_per_host: usize,
@@ -108,16 +108,16 @@ pub enum ConfigError {
     /// The user agent cannot be sent.
     #[error("the user agent {0:?} contains characters that are invalid in a header")]
     UserAgent(String),
-    /// The extra authorities cannot be read.
+    /// The extra CA certificates cannot be read.
     #[error("the file of CA certificates is not usable: {0}")]
     CaPem(String),
-    /// The proxy is not understood.
+    /// The proxy URL is invalid.
     #[error("invalid proxy {0:?}; expected an http://, https:// or socks5h:// URL with a host")]
     Proxy(String),
     /// TLS cannot be set up.
     #[error("cannot set up TLS: {0}")]
     Tls(String),
-    /// The HTTP library refuses.
+    /// The HTTP library rejected the configuration.
     #[error("cannot set up the HTTP client: {0}")]
     Client(String),
 }
@@ -133,20 +133,20 @@ pub struct Deadlines {
     pub tls: Duration,
     /// From the connection to the end of the response head.
     pub first_byte: Duration,
-    /// Between two pieces of the body.
+    /// Between two chunks of the body.
     pub idle: Duration,
     /// The whole exchange.
     pub total: Duration,
-    /// The least rate of the body; `None`: any.
+    /// The minimum transfer rate of the body, if any.
     pub min_rate: Option<MinRate>,
 }
 
-/// The least rate at which a body must arrive.
+/// The minimum transfer rate of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MinRate {
     /// Bytes as received, per window.
     pub bytes: u64,
-    /// The window; the first begins with the body.
+    /// The measurement window. The first one starts with the body.
     pub window: Duration,
 }
 

@@ -1,6 +1,6 @@
-//! Cookies (RFC 6265 with the parts of 6265bis that protect sites from each other), kept per partition (a job) and site
-//! (registrable domain), so that no job sees another's and no site can fill the memory. Matching and parsing are
-//! cookie_store's; the public suffix rules, the bounds and the form on disk are here.
+//! The cookie jar: RFC 6265, plus the parts of 6265bis that isolate sites. Cookies are stored per partition
+//! (a job) and site (registrable domain), so jobs share none and no site can exhaust memory. `cookie_store`
+//! parses and matches; this module adds the public suffix rules, the limits and serialization.
 
 mod transfer;
 
@@ -19,22 +19,22 @@ use self::transfer::{CookieId, id, unix_ms};
 
 /// Cookies of one site at most; beyond that, one is evicted.
 pub const MAX_PER_SITE: usize = 50;
-/// Size of a `Set-Cookie` header at most; larger ones are ignored.
+/// Maximum size of a `Set-Cookie` header. Larger ones are ignored.
 pub const MAX_COOKIE_BYTES: usize = 4096;
 /// Size of the `Cookie` header at most. Common servers reject a header line, or a whole request head, of 8 KiB.
 const MAX_HEADER_BYTES: usize = 7 * 1024;
-/// `Set-Cookie` headers of one response that are looked at.
+/// Maximum number of `Set-Cookie` headers processed per response.
 const MAX_PER_RESPONSE: usize = 50;
-/// Sites are spread over so many locks.
+/// Number of independently locked shards.
 const SHARDS: usize = 32;
-/// The first line of the form on disk.
+/// The first line of a serialized jar.
 const MAGIC: &str = "dolomedes-cookies 1";
 
 /// All cookies, shared by all fetches.
 #[derive(Debug)]
 pub struct CookieJar {
     shards: Vec<Mutex<HashMap<Key, Site>>>,
-    /// Sites in one shard at most; the one not used for longest makes room.
+    /// Maximum sites per shard. The least recently used one is evicted.
     sites_per_shard: usize,
     clock: AtomicU64,
     sites: AtomicU64,
@@ -50,7 +50,7 @@ struct Site {
     used: u64,
 }
 
-/// A form on disk that is not understood.
+/// A serialized jar is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read the saved cookies: line {line} {what}")]
 pub struct BadCookies {
@@ -68,7 +68,7 @@ impl CookieJar {
 
     /// The `Cookie` header for a request; `None` if there is nothing to send. Longer paths first (RFC 6265 5.4), then by name.
     pub fn header(&self, partition: u64, url: &Url) -> Option<HeaderValue> {
-        // Most crawls see no cookie that is sent back; they should not pay for finding the site.
+        // Most crawls have no cookies, so skip the site lookup.
         if self.sites.load(Ordering::Relaxed) == 0 {
             return None;
         }
@@ -97,7 +97,7 @@ impl CookieJar {
         if header.is_empty() { None } else { HeaderValue::from_bytes(header.as_bytes()).ok() }
     }
 
-    /// Takes the `Set-Cookie` headers of a response from `url`. Returns whether anything was stored or removed.
+    /// Stores the `Set-Cookie` headers of a response from `url`. Returns whether the jar changed.
     pub fn store(&self, partition: u64, url: &Url, headers: &HeaderMap) -> bool {
         let mut values = headers.get_all(header::SET_COOKIE).iter().take(MAX_PER_RESPONSE).peekable();
         if values.peek().is_none() {
@@ -156,7 +156,7 @@ impl CookieJar {
         true
     }
 
-    /// Forgets a partition.
+    /// Removes all cookies of a partition.
     pub fn clear(&self, partition: u64) {
         for shard in &self.shards {
             let mut shard = lock(shard);
@@ -166,8 +166,8 @@ impl CookieJar {
         }
     }
 
-    /// All unexpired cookies, session cookies included (a crawl that is resumed is the same session), in a form that
-    /// [`CookieJar::load`] reads: one line each, tab separated.
+    /// Serializes the unexpired cookies for [`CookieJar::load`], one tab-separated line each. Session cookies
+    /// are included, because a resumed crawl is the same session.
     pub fn save(&self) -> Vec<u8> {
         let mut lines = Vec::new();
         for shard in &self.shards {
@@ -182,10 +182,10 @@ impl CookieJar {
         text.into_bytes()
     }
 
-    /// Adds the cookies of a saved form. Cookies that have expired since are left out.
+    /// Adds the cookies of a serialized jar, except those that have expired.
     ///
     /// # Errors
-    /// Names the first line that is not understood; the lines before it have been added.
+    /// Names the first invalid line. The lines before it have been added.
     pub fn load(&self, bytes: &[u8]) -> Result<(), BadCookies> {
         let bad = |line: usize, what| BadCookies { line: line + 1, what };
         let text = std::str::from_utf8(bytes).map_err(|_| bad(0, "is not UTF-8"))?;
@@ -327,7 +327,7 @@ fn line(number: u64, cookie: &Cookie<'_>) -> Option<String> {
     Some(fields.join("\t"))
 }
 
-/// The cookie of a line, and a URL from which setting it means the same.
+/// Parses a line into a cookie and a URL from which setting it restores the same scope.
 fn parse_line(line: &str) -> Option<(u64, RawCookie<'static>, Url)> {
     let mut fields = line.splitn(7, '\t');
     let mut next = || fields.next();
@@ -335,7 +335,8 @@ fn parse_line(line: &str) -> Option<(u64, RawCookie<'static>, Url)> {
     let (flags, name, value) = (next()?, next()?, next()?);
     let secure = flags.contains('s');
     let scheme = if secure { "https" } else { "http" };
-    // The directory of this URL is the path of the cookie, which so needs no attribute (it may contain a semicolon).
+    // The URL's directory supplies the cookie's path, which may contain a semicolon and so cannot be an
+    // attribute.
     let url = Url::parse(&format!("{scheme}://{host}{path}{}x", if path == "/" { "" } else { "/" })).ok()?;
     let mut text = format!("{name}={value}");
     if flags.contains('d') {

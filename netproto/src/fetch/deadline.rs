@@ -7,8 +7,8 @@ use tokio::time::{Instant, Sleep};
 
 use super::failure::FailureKind;
 
-/// Polls until there is a result or `due` fails. `due` says when it must be asked again at the latest; it is not asked
-/// more often than the polling goes on, so that a body that flows costs no timer operations.
+/// Polls until there is a result or `due` fails. `due` returns the latest time at which to call it again. It
+/// is called at most once per poll, and a body that keeps arriving costs no timer operations.
 pub(super) async fn within<T>(
     mut sleep: Pin<&mut Sleep>,
     mut due: impl FnMut(Instant) -> Result<Instant, FailureKind>,

@@ -1,8 +1,8 @@
-//! Undoing one content coding, piece by piece: bytes in, bytes out, nothing waits. It writes only where it is given room;
-//! how much there may be in all is decided in [`super::body`].
+//! A streaming decoder for one content coding, without I/O. It writes only into the capacity that it is
+//! given; [`super::body`] enforces the total.
 //!
-//! gzip and deflate are flate2's, br and zstd the libraries of the same names. The names are RFC 9110 8.4.1's, RFC 7932's
-//! and RFC 8878's.
+//! It uses `flate2` for gzip and deflate (RFC 9110 8.4.1), and the brotli (RFC 7932) and zstd (RFC 8878)
+//! libraries.
 
 use brotli::enc::StandardAlloc;
 use brotli::{BrotliDecompressStream, BrotliResult, BrotliState};
@@ -11,7 +11,7 @@ use zstd::stream::raw::{DParameter, InBuffer, Operation, OutBuffer};
 
 use super::body::Cut;
 
-/// A content coding that is understood.
+/// A supported content coding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Coding {
     /// RFC 1952.
@@ -25,7 +25,7 @@ pub enum Coding {
 }
 
 impl Coding {
-    /// The coding of that name in a `Content-Encoding` header, in any case.
+    /// Parses a coding name from `Content-Encoding`, ignoring case.
     pub fn named(name: &str) -> Option<Self> {
         let names = [
             ("gzip", Coding::Gzip),
@@ -47,7 +47,7 @@ impl Coding {
         }
     }
 
-    /// How many bytes tell whether the coding is really there.
+    /// The number of leading bytes needed to verify that the body uses this coding.
     fn magic_len(self) -> usize {
         match self {
             Coding::Gzip | Coding::Deflate => 2,
@@ -60,10 +60,10 @@ impl Coding {
 /// zstd windows above 8 MiB are refused (RFC 9659), so that a few bytes cannot claim gigabytes.
 const ZSTD_WINDOW_LOG: u32 = 23;
 
-/// What to do next.
+/// Why the decoder returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The room is used up, or may be: call again with room.
+    /// The output buffer may be full: call again with more capacity.
     Room,
     /// The input is used up.
     Input,
@@ -71,16 +71,16 @@ pub(super) enum Step {
     End,
 }
 
-/// One coding being undone.
+/// The decoder of one coding.
 pub(super) struct Decoder {
     coding: Coding,
-    /// First bytes, held until there are enough to tell what they are.
+    /// Leading bytes, buffered until there are enough to identify the format.
     held: Vec<u8>,
     engine: Option<Engine>,
 }
 
 enum Engine {
-    /// The header was not true: the bytes are passed as they are.
+    /// The body is not encoded as its header claims, so it passes through unchanged.
     Plain,
     Gzip(Gzip),
     Deflate(Decompress),
@@ -91,7 +91,7 @@ enum Engine {
 
 struct Gzip {
     inflate: Decompress,
-    /// Between members: what is known of the next one's magic.
+    /// Between gzip members: progress through the next member's magic number.
     between: Option<Between>,
 }
 
@@ -138,7 +138,7 @@ impl Decoder {
         engine.decode(input, out)
     }
 
-    /// The input is at its end. Returns held bytes that never became enough to tell their coding.
+    /// Ends the input. Returns buffered bytes that were too few to identify the format.
     pub(super) fn finish(&mut self) -> Result<Vec<u8>, Cut> {
         let whole = match &self.engine {
             None => true,
@@ -158,8 +158,8 @@ impl Engine {
                 Engine::Gzip(Gzip { inflate: Decompress::new_gzip(15), between: None })
             }
             (Coding::Gzip, _) => Engine::Plain,
-            // RFC 1950 2.2: method 8, and the check of the two header bytes. Bare deflate cannot pass for it by chance
-            // often: it would have to begin with a stored block of an odd kind.
+            // RFC 1950 2.2: method 8 and a valid header checksum. Raw deflate rarely matches, since it would
+            // have to start with an unusual stored block.
             (Coding::Deflate, &[cmf, flags]) => {
                 let zlib = cmf & 0x0f == 8 && (u16::from(cmf) << 8 | u16::from(flags)) % 31 == 0;
                 Engine::Deflate(Decompress::new(zlib))
@@ -233,7 +233,7 @@ impl Gzip {
                     self.between = None;
                     inflate_step(&mut self.inflate, &mut &[0x1f_u8][..], out)?;
                 }
-                // Padding, or something else that is not a member (RFC 1952 has no word for it; browsers ignore it).
+                // Padding or trailing garbage. RFC 1952 does not cover it, and browsers ignore it.
                 _ => return Ok(Step::End),
             }
         }
@@ -251,7 +251,7 @@ fn brotli_step(
     input: &mut &[u8],
     out: &mut Vec<u8>,
 ) -> Result<Step, Cut> {
-    // The decoder wants initialised room; no more is initialised than is likely to be used.
+    // The decoder needs an initialised buffer, so initialise only what it is likely to use.
     let at = out.len();
     let room = (out.capacity() - at).min(64 * 1024);
     out.resize(at + room, 0);
@@ -302,7 +302,7 @@ impl Zstd {
                     false => Step::Room,
                 })
             }
-            // What follows a whole frame and is not a frame is junk.
+            // Ignore trailing garbage after a complete frame.
             Err(_) if self.whole && self.frames > 0 => Ok(Step::End),
             Err(_) => Err(Cut::Damaged),
         }

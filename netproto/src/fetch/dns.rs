@@ -1,5 +1,5 @@
-//! Look-ups in the DNS with the system's configuration: `/etc/hosts` first, then the name servers of
-//! `/etc/resolv.conf`. Made at the first look-up, so that fetching from addresses needs no configuration at all.
+//! DNS lookups with the system configuration: `/etc/hosts`, then the name servers in `/etc/resolv.conf`. The
+//! resolver is created lazily, so fetching from IP addresses needs no configuration.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -27,20 +27,20 @@ const SOCKETS_PER_SERVER: usize = 6;
 /// The DNS share of the descriptor budget.
 static SOCKETS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(BUDGET.dns_sockets));
 
-/// How the DNS is used.
+/// DNS resolver settings.
 #[derive(Clone, Debug)]
 pub struct DnsConfig {
     /// Look-ups in flight at most; more wait, which does not count towards their deadlines.
     pub concurrency: usize,
-    /// Answers kept.
+    /// Cache capacity, in answers.
     pub cache: u64,
-    /// Answers are kept at least this long, whatever their TTL says.
+    /// Minimum cache time, regardless of the record's TTL.
     pub min_ttl: Duration,
-    /// Answers are kept at most this long.
+    /// Maximum cache time.
     pub max_ttl: Duration,
-    /// "No such name" is kept at most this long.
+    /// Maximum cache time of a negative answer.
     pub negative_max_ttl: Duration,
-    /// How long one name server has for one answer; each query is sent twice at most.
+    /// Timeout of one query to one name server. Each query is sent at most twice.
     pub attempt_timeout: Duration,
 }
 
@@ -130,7 +130,7 @@ impl System {
     }
 
     async fn look_up(&self, name: &str) -> Result<Vec<IpAddr>, ResolveError> {
-        // With the root named, search domains of the system are not tried: the web knows only full names.
+        // Names on the web are fully qualified, so bypass the system's search domains.
         let query = Name::from_ascii(name).map(|mut query| {
             query.set_fqdn(true);
             query

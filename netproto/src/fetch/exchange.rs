@@ -1,4 +1,4 @@
-//! What is asked of a fetch and what comes back, and the heads as archives want them. Plain data and pure functions.
+//! The request and response types, and serialization of their heads for archives. Pure.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -16,20 +16,20 @@ use super::decode::Coding;
 use super::timings::Timings;
 use super::tls::TlsInfo;
 
-/// One exchange to make.
+/// An HTTP request.
 #[derive(Clone, Debug)]
 pub struct Request {
     /// GET or HEAD; requests have no bodies here.
     pub method: Method,
     /// The URL. Its fragment, user name and password are not sent.
     pub url: Url,
-    /// Headers beside and instead of the fetcher's own.
+    /// Headers that extend or override the fetcher's defaults.
     pub headers: HeaderMap,
     /// Asks for the page only if it has changed.
     pub conditional: Option<Conditional>,
-    /// How long the phases may take.
+    /// The timeout of each phase.
     pub deadlines: Deadlines,
-    /// How much of the body is taken.
+    /// Size limits of the response body.
     pub limits: Limits,
     /// Keep the body as received and both heads, for an archive.
     pub keep_wire: bool,
@@ -50,7 +50,7 @@ impl Request {
     }
 }
 
-/// What is known of a page from an earlier fetch (RFC 9110 13). The values are those of its response headers.
+/// Validators from an earlier response, for a conditional request (RFC 9110 13).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conditional {
     /// `ETag`, sent as `If-None-Match`.
@@ -62,15 +62,15 @@ pub struct Conditional {
 /// A response.
 #[derive(Clone, Debug)]
 pub struct Fetched {
-    /// Its status, also if that is a redirect or an error.
+    /// The status, which may be a redirect or an error.
     pub status: StatusCode,
     /// The protocol that it came over.
     pub version: Version,
     /// Its headers, as received: `Content-Encoding` and `Content-Length` are those of the body on the wire.
     pub headers: HeaderMap,
-    /// The body with its content codings undone.
+    /// The decoded body.
     pub body: Bytes,
-    /// The body as received (without chunked framing), if it was to be kept.
+    /// The body as received, without chunked framing, if [`Request::keep_wire`] was set.
     pub wire: Option<Bytes>,
     /// Size of the body as received.
     pub wire_bytes: u64,
@@ -78,13 +78,13 @@ pub struct Fetched {
     pub decoded_bytes: u64,
     /// The content codings of the header, in the order in which they were applied.
     pub encodings: Vec<Coding>,
-    /// Why the body is not whole; `None`: it is.
+    /// Why the body is truncated, if it is.
     pub truncated: Option<Cut>,
-    /// Where the time went.
+    /// The duration of each phase.
     pub timings: Timings,
-    /// Who answered: the server, or the proxy.
+    /// The address of the server or proxy.
     pub remote_addr: Option<SocketAddr>,
-    /// What the handshake agreed on, if the connection was opened for this exchange and has TLS.
+    /// The negotiated TLS parameters, if this exchange opened a TLS connection.
     pub tls: Option<TlsInfo>,
     /// The request head, if it was to be kept. Written anew in HTTP/1.1 form, whatever the protocol. The values of
     /// `Authorization`, `Proxy-Authorization`, `Cookie` and headers marked sensitive are `[redacted]`.
@@ -92,8 +92,7 @@ pub struct Fetched {
     /// The response head, likewise. `Transfer-Encoding` is renamed to `X-Crawler-Transfer-Encoding`, because the body
     /// that belongs to it has no such framing any more.
     pub response_head: Option<Bytes>,
-    /// For a large body: its place among the [`super::LARGE_BODIES`] that may be in memory at once. Whoever takes the
-    /// body and keeps it keeps this as well.
+    /// For a large body, one of the [`super::LARGE_BODIES`] memory permits. Hold it for as long as the body.
     pub room: Option<Arc<OwnedSemaphorePermit>>,
 }
 
@@ -126,7 +125,7 @@ pub(super) fn origin(url: &Url) -> &str {
     &url[..url::Position::BeforePath]
 }
 
-/// The fetcher's headers, those of the request over them, and the conditions.
+/// Merges the fetcher's default headers, the request's overrides and the conditional headers.
 pub(super) fn request_headers(
     defaults: &HeaderMap,
     own: HeaderMap,
@@ -218,7 +217,7 @@ fn put_field(head: &mut BytesMut, name: &str, value: &[u8]) {
     head.put_slice(b"\r\n");
 }
 
-/// A URL for messages: not longer than a line or two.
+/// Shortens a URL for messages.
 pub(super) fn shown(url: &Url) -> std::borrow::Cow<'_, str> {
     const MAX_CHARS: usize = 200;
     match url.as_str().char_indices().nth(MAX_CHARS) {

@@ -1,5 +1,5 @@
-//! Remembers names that could not be resolved because name servers failed, for longer each time. Pure: the time is an
-//! argument. Answers ("there is no such name") are not kept here; the resolver's own cache has them with their TTL.
+//! Caches name server failures with exponential backoff. Pure: the time is an argument. Negative answers
+//! (NXDOMAIN) are in the resolver's own cache, with their TTL.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,14 +8,14 @@ use tokio::time::Instant;
 
 use crate::backoff::Backoff;
 
-/// For how long the first failure of a name is remembered.
+/// Cache time of a name's first failure.
 const MIN_TTL: Duration = Duration::from_secs(5);
-/// For how long a failure is remembered at most.
+/// Maximum cache time of a failure.
 const MAX_TTL: Duration = Duration::from_secs(5 * 60);
-/// Names remembered; when there are more, the ones that run out first go.
+/// Maximum number of names. Those that expire first are evicted.
 const CAPACITY: usize = 8192;
 
-/// Names that fail.
+/// Names whose lookups failed recently.
 #[derive(Debug, Default)]
 pub(super) struct FailingNames {
     names: HashMap<String, Failing>,
@@ -34,7 +34,7 @@ impl FailingNames {
         self.names.get(name).filter(|failing| failing.until > now).map(|failing| failing.message.as_str())
     }
 
-    /// Takes down a failure: twice as long as the one before.
+    /// Records a failure and doubles the name's cache time.
     pub(super) fn failed(&mut self, name: &str, message: &str, now: Instant) {
         let mut backoff =
             self.names.get(name).map_or(Backoff::new(MIN_TTL, MAX_TTL), |failing| failing.backoff);
@@ -45,13 +45,13 @@ impl FailingNames {
         self.names.insert(name.to_owned(), failing);
     }
 
-    /// Forgets a name that has answered.
+    /// Removes a name after a name server has answered for it.
     pub(super) fn answered(&mut self, name: &str) {
         self.names.remove(name);
     }
 
     fn make_room(&mut self, now: Instant) {
-        // A name that ran out keeps its term for one more LONGEST, so that doubling goes on at the next failure.
+        // Keep an expired name for another `MAX_TTL`, so that its next failure continues the backoff.
         self.names.retain(|_, failing| failing.until + MAX_TTL > now);
         if self.names.len() < CAPACITY {
             return;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::backoff::Backoff;
 
-/// Addresses of one name that are tried at most.
+/// Maximum number of addresses tried per name.
 const MAX_ADDRESSES: usize = 8;
 /// Timeout of the first attempt on an address while others remain.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(1);

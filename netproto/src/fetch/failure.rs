@@ -1,5 +1,5 @@
-//! Why an exchange did not happen, in words that stay the same: they end up in records, counters and retry rules. Not
-//! here: what is wrong with a body that arrived in part, which is [`super::Cut`].
+//! Classifies failed exchanges. The names are stable, because records, counters and retry rules use them. A
+//! truncated body is not a failure; see [`super::Cut`].
 
 use std::error::Error as StdError;
 use std::io;
@@ -12,13 +12,13 @@ use super::tls_message;
 /// The message for a proxy's 407.
 pub(super) const PROXY_AUTH_REQUIRED: &str = "the proxy requires a valid user name and password (status 407)";
 
-/// What kept an exchange from giving a response.
+/// Why an exchange produced no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum FailureKind {
     /// The URL cannot be fetched at all: wrong scheme, no host, not acceptable to HTTP.
     InvalidUrl,
-    /// A header to send is not acceptable to HTTP.
+    /// A request header is invalid.
     InvalidRequest,
     /// The port belongs to another protocol.
     RefusedPort,
@@ -26,7 +26,7 @@ pub enum FailureKind {
     RefusedAddress,
     /// The name does not exist or has no address.
     Dns,
-    /// The name servers did not say whether the name has an address.
+    /// The name servers failed to answer the query.
     DnsFailure,
     /// The name was not resolved in time.
     DnsTimeout,
@@ -46,13 +46,13 @@ pub enum FailureKind {
     IdleTimeout,
     /// The whole exchange took too long.
     TotalTimeout,
-    /// The body kept arriving, but more slowly than the least rate.
+    /// The body arrived more slowly than the minimum rate.
     TooSlow,
     /// The connection was closed or reset before there was a response.
     Reset,
-    /// What arrived is not HTTP.
+    /// The response is not valid HTTP.
     Protocol,
-    /// The response head is larger than what is taken.
+    /// The response head exceeds the size limit.
     HeaderTooLarge,
 }
 
@@ -117,8 +117,8 @@ impl FailureKind {
         )
     }
 
-    /// Whether the failure says something about the host's health, so that many in a row should make one leave the
-    /// host alone. A proxy's failure and our own refusals do not.
+    /// Whether the failure reflects the host's health and counts toward its circuit breaker. Proxy failures
+    /// and local refusals do not.
     pub fn counts_against_host(self) -> bool {
         !matches!(
             self,
@@ -133,26 +133,26 @@ impl FailureKind {
     }
 }
 
-/// An exchange without a (whole) response.
+/// An exchange that produced no complete response.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{}: {message}", kind.as_str())]
 pub struct FetchFailure {
     /// What kind of failure.
     pub kind: FailureKind,
-    /// For people: what happened, to what.
+    /// A human-readable description.
     pub message: String,
-    /// How far it got.
+    /// The timings up to the failure.
     pub timings: Timings,
 }
 
-/// Judges an error of the HTTP library that came while waiting for the response head.
+/// Classifies an error that the HTTP library returned before the response head.
 pub(super) fn classify(error: &reqwest::Error, phase: Phase, via_proxy: bool) -> (FailureKind, String) {
     let mut kind = None;
     let mut innermost = String::new();
     walk(error, &mut |error| {
         let found = kind_of(error, phase);
         kind = match (kind, found) {
-            // The innermost cause knows best, except that an I/O error only says how a known cause showed.
+            // The innermost cause wins, unless it is an I/O error that is only the symptom of a known cause.
             (Some(known), Some(FailureKind::Reset | FailureKind::Connect)) => Some(known),
             (_, Some(found)) => Some(found),
             (known, None) => known,
@@ -176,9 +176,9 @@ pub(super) fn classify(error: &reqwest::Error, phase: Phase, via_proxy: bool) ->
     (kind, innermost)
 }
 
-/// Visits an error and its causes, also those that an I/O error hides inside itself.
+/// Visits an error and its causes, including those wrapped in an I/O error.
 pub(super) fn walk(error: &(dyn StdError + 'static), visit: &mut dyn FnMut(&(dyn StdError + 'static))) {
-    // Deeper chains than this are not made by any library in use; the bound is for loops.
+    // Guards against cycles. No library in use builds a chain this deep.
     let mut left = 32;
     let mut next = Some(error);
     while let Some(error) = next {
@@ -227,7 +227,7 @@ fn kind_of(error: &(dyn StdError + 'static), phase: Phase) -> Option<FailureKind
     if let Some(error) = error.downcast_ref::<io::Error>() {
         return kind_of_io(error, phase);
     }
-    // hyper-util's tunnel keeps its error types private; only its words tell them.
+    // hyper-util's tunnel error types are private, so match on the message.
     let text = error.to_string();
     (text.starts_with("tunnel error") || text.starts_with("proxy")).then_some(FailureKind::Proxy)
 }

@@ -1,5 +1,5 @@
-//! One exchange from beginning to end: the checks before, the deadlines of each phase, the body under its caps. Policy
-//! (what to fetch, how often, what to do with a redirect) is the caller's.
+//! Runs one HTTP exchange: checks the URL, applies each phase's timeout and reads the body within its limits.
+//! Crawl policy (what to fetch, how often, which redirects to follow) is left to the caller.
 
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
@@ -54,10 +54,10 @@ struct Shared {
 }
 
 impl Fetcher {
-    /// Sets up a fetcher; nothing is sent yet, and no name server is looked for.
+    /// Creates a fetcher without sending anything or reading the DNS configuration.
     ///
     /// # Errors
-    /// Names the part of the configuration that is not usable.
+    /// Names the invalid part of the configuration.
     pub fn new(config: FetcherConfig) -> Result<Self, ConfigError> {
         Self::with_transport(config, &TransportOptions::default())
     }
@@ -107,24 +107,24 @@ impl Fetcher {
         self.shared.guard.check(literal).is_ok().then(|| literal.to_canonical())
     }
 
-    /// Makes one exchange: one hop, no redirect is followed, and no failed one is tried again, but for one case: if a
-    /// kept connection turns out to be closed by the server before any answer, the request is sent once more, as RFC
-    /// 9112 9.3.1 lets idempotent requests be. Likewise, TCP takes over a request that discovered HTTP/3 fails before any answer.
+    /// Sends one request. Redirects are not followed. The request is retried only if it fails before any
+    /// response, in two cases: once if the server had closed a pooled connection (RFC 9112 9.3.1), and over
+    /// TCP if discovered HTTP/3 fails.
     ///
-    /// Dropping the future ends the exchange. A user name and a password in the URL are not sent.
+    /// Dropping the future cancels the exchange. A user name and password in the URL are not sent.
     ///
     /// # Errors
-    /// There is no response, or its body did not arrive in time. A body that is cut by a cap, or broken, is no failure:
-    /// see [`Fetched::truncated`].
+    /// If there is no response, or its body times out. A truncated or corrupt body is not an error: see
+    /// [`Fetched::truncated`].
     pub async fn fetch(&self, request: Request) -> Result<Fetched, FetchFailure> {
         self.fetch_telling(request, &|| {}).await
     }
 
-    /// The same, and calls `sent` when the request goes out: as it is written to a connection, after name, connection and
-    /// TLS have taken their time. Where it has to be sent once more, it is called once more.
+    /// As [`Fetcher::fetch`], and calls `sent` each time the request is written to a connection, which is
+    /// after DNS, connect and TLS.
     ///
     /// # Errors
-    /// Those of [`Fetcher::fetch`]. Without a connection, `sent` is not called.
+    /// As [`Fetcher::fetch`]. `sent` is not called if no connection was made.
     pub async fn fetch_telling(
         &self,
         mut request: Request,

@@ -1,8 +1,8 @@
-//! Which addresses, ports and schemes may be dialled. Pure: it is asked with a URL or an address and answers. Who
-//! asks, and when, is in [`super::names`] (every resolved name) and [`super::Fetcher`] (every URL, every connection).
+//! The address guard: decides which addresses, ports and schemes may be dialled. Pure. [`super::names`]
+//! applies it to every resolved name, and [`super::Fetcher`] to every URL and connection.
 //!
-//! A crawler follows links that strangers write; without this guard, a page could make it fetch the cloud's metadata
-//! service, a router's admin page or a database on the same machine (server-side request forgery).
+//! It prevents server-side request forgery. Links are untrusted, and could otherwise make the crawler fetch a
+//! cloud metadata service, a router's admin page or a local database.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -11,7 +11,7 @@ use url::{Host, Url};
 
 use super::failure::FailureKind;
 
-/// Refuses private and special addresses, except in the networks that were allowed by name.
+/// Refuses private and special addresses outside the explicitly allowed networks.
 #[derive(Clone, Debug, Default)]
 pub struct AddressGuard {
     allowed: Vec<IpNet>,
@@ -32,9 +32,9 @@ pub enum Refused {
     /// The address is private or special.
     #[error("{}", refusal(*address, what))]
     Address {
-        /// As it was asked for.
+        /// The address as requested.
         address: IpAddr,
-        /// What it is.
+        /// A description of its range.
         what: &'static str,
     },
 }
@@ -55,7 +55,7 @@ fn refusal(address: IpAddr, what: &str) -> String {
 }
 
 impl Refused {
-    /// The kind of failure that this refusal is.
+    /// The corresponding failure kind.
     pub fn kind(&self) -> FailureKind {
         match self {
             Refused::Scheme(_) | Refused::NoHost => FailureKind::InvalidUrl,
@@ -66,17 +66,16 @@ impl Refused {
 }
 
 impl AddressGuard {
-    /// A guard that lets the networks `allowed` pass, whatever they are. An IPv4 network also covers its addresses
-    /// written as IPv4-mapped IPv6.
+    /// Creates a guard that always permits the `allowed` networks. An IPv4 network also covers its
+    /// IPv4-mapped IPv6 addresses.
     pub fn new(allowed: Vec<IpNet>) -> Self {
         Self { allowed }
     }
 
-    /// Judges everything that can be seen in a URL: scheme, port, and the address if the host is one. A host name is
-    /// judged later by the addresses that it resolves to.
+    /// Checks a URL's scheme, port and literal address. A host name is checked later, once it is resolved.
     ///
     /// # Errors
-    /// Says why the URL is refused.
+    /// If the URL is refused.
     pub fn check_url(&self, url: &Url) -> Result<(), Refused> {
         self.check_scheme_and_port(url)?;
         match url.host() {
@@ -98,10 +97,10 @@ impl AddressGuard {
         }
     }
 
-    /// Judges an address.
+    /// Checks an address.
     ///
     /// # Errors
-    /// Says what the address is if it may not be dialled.
+    /// If the address may not be dialled.
     pub fn check(&self, address: IpAddr) -> Result<(), Refused> {
         let Some(what) = special(address) else { return Ok(()) };
         let canonical = address.to_canonical();
@@ -112,8 +111,9 @@ impl AddressGuard {
     }
 }
 
-/// What a special address is; `None` for a public one. After the IANA special-purpose address registries for IPv4 and
-/// IPv6 (RFC 6890, as updated), multicast, and what is not allocated for global unicast.
+/// Describes a special address, or returns `None` for a public one. Covers the IANA special-purpose
+/// registries for IPv4 and IPv6 (RFC 6890, as updated), multicast, and space not allocated for global
+/// unicast.
 pub fn special(address: IpAddr) -> Option<&'static str> {
     match address {
         IpAddr::V4(v4) => special_v4(v4),
@@ -128,7 +128,7 @@ fn special_v4(address: Ipv4Addr) -> Option<&'static str> {
         [100, 64..=127, ..] => "shared with a carrier (100.64.0.0/10)",
         [127, ..] => "loopback",
         [169, 254, ..] => "link-local (and the cloud metadata service)",
-        // Azure's metadata and wire server; in public address space, but answered by the host of the machine.
+        // Azure's metadata and wire server. The address is public, but the VM's host answers it.
         [168, 63, 129, 16] => "a cloud metadata service",
         [192, 0, 0, 9 | 10] => return None,
         [192, 0, 0, _] => "for protocol assignments (192.0.0.0/24)",
@@ -151,7 +151,7 @@ fn special_v6(address: Ipv6Addr) -> Option<&'static str> {
         [0, 0, 0, 0, 0, 0, 0, 0] => "the unspecified address",
         [0, 0, 0, 0, 0, 0, 0, 1] => "loopback",
         [0, 0, 0, 0, 0, 0, ..] => "IPv4-compatible (deprecated)",
-        // Behind NAT64 every IPv4 host has such an address: it is as good as the IPv4 address inside.
+        // A NAT64 address is classified by the IPv4 address that it embeds.
         [0x64, 0xff9b, 0, 0, 0, 0, high, low] => {
             return special_v4(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)));
         }

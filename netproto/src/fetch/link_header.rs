@@ -1,8 +1,8 @@
-//! The `Link` header (RFC 8288). Pure. Resolving targets and deciding what a relation means is the caller's.
+//! Parses the `Link` header (RFC 8288). Pure. The caller resolves targets and interprets relations.
 
 use http::{HeaderMap, header};
 
-/// Links taken from one response at most; the rest is ignored.
+/// Maximum number of links per response. The rest are ignored.
 pub const MAX_LINKS: usize = 256;
 
 /// One link of a `Link` header.

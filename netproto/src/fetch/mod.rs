@@ -1,24 +1,24 @@
-//! One HTTP exchange with a stranger: [`Fetcher::fetch`] sends one request over HTTP/1.1, 2 or 3 and returns the
-//! response whole, in bounds of time and size, or says in which way it failed. And what belongs to it: the guard
-//! against private addresses, name resolution, TLS, content codings, cookies, and the headers that a crawler lives by.
+//! The HTTP client for untrusted servers. [`Fetcher::fetch`] sends one request over HTTP/1.1, 2 or 3, within
+//! time and size limits, and returns the buffered response or a classified failure.
 //!
-//! Not here: following redirects ([`redirect::location`] only says where one leads), trying again, pacing, robots.txt.
+//! The caller handles redirects ([`redirect::location`] only parses the target), retries, politeness and
+//! robots.txt.
 //!
-//! | file | idea |
+//! | Module | Responsibility |
 //! |---|---|
-//! | `fetcher`, `exchange` | the exchange; what goes in and comes out |
-//! | `send`, `read`, `deadline` | its two halves, each under deadlines |
-//! | `budget`, `pool`, `transport` | the descriptor budget; the pool policy; HTTP/1.1 and HTTP/2 connections |
-//! | `http3`, `alt_svc`, `https_record` | HTTP/3, and the two ways in which a server offers it |
-//! | `phase`, `timings` | which phase it is in, although the HTTP library connects on its own |
-//! | `guard` | which addresses, ports, schemes are refused (pure) |
-//! | `names`, `static_names`, `failing_names`, `dns`, `failover` | from name to permitted addresses, and their order |
-//! | `tls`, `trust`, `intermediates`, `tls_message` | trust, protocols offered, what was agreed |
-//! | `tls_profile`, `client_identity` | what the ClientHello offers; the client certificate |
-//! | `body`, `decode` | taking in a body under caps (no I/O) |
-//! | `failure` | stable names for what went wrong |
-//! | `redirect`, `retry_after`, `link_header` | reading those headers (pure) |
-//! | `cookies` | the jar |
+//! | `fetcher`, `exchange` | One exchange; request and response types |
+//! | `send`, `read`, `deadline` | Sending and receiving, with timeouts |
+//! | `budget`, `pool`, `transport` | Descriptor budget; pool policy; HTTP/1.1 and HTTP/2 connections |
+//! | `http3`, `alt_svc`, `https_record` | HTTP/3 and its discovery |
+//! | `phase`, `timings` | Tracking connection phases inside the HTTP library |
+//! | `guard` | Refused addresses, ports and schemes (pure) |
+//! | `names`, `static_names`, `failing_names`, `dns`, `failover` | Name resolution and address order |
+//! | `tls`, `trust`, `intermediates`, `tls_message` | TLS setup, certificate verification, error messages |
+//! | `tls_profile`, `client_identity` | ClientHello profiles; the client certificate |
+//! | `body`, `decode` | Body decoding within size limits (no I/O) |
+//! | `failure` | Stable failure names |
+//! | `redirect`, `retry_after`, `link_header` | Header parsers (pure) |
+//! | `cookies` | The cookie jar |
 
 pub mod alt_svc;
 mod body;

@@ -1,6 +1,6 @@
-//! From a host name to the addresses that may be dialled: the static table first, then the resolver, then the guard. It
-//! is what the HTTP library is given as its resolver, and only addresses returned here are ever dialled for a name, so
-//! that no second look-up can slip another address past the guard. The look-up itself is in [`super::dns`].
+//! Resolves a host name to permitted addresses: static mappings first, then [`super::dns`], then the address
+//! guard. The HTTP library uses this as its resolver and dials only the addresses returned here, so DNS
+//! rebinding cannot bypass the guard.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -41,8 +41,8 @@ pub struct Http3Record {
 
 /// Finds the addresses of a name.
 pub trait Resolve: Send + Sync + 'static {
-    /// The addresses of `name` (lower case, ASCII, without a trailing dot), best first. Must not take forever; the
-    /// DNS deadline of the request that asks drops the future.
+    /// Resolves `name` (lower case, ASCII, no trailing dot), with the preferred address first. The future is
+    /// dropped at the request's DNS timeout.
     fn resolve(&self, name: &str) -> Resolving;
 
     /// Looks up the HTTPS records of the origin with this name and port. `None`, the default, skips the lookup.
@@ -55,9 +55,9 @@ pub trait Resolve: Send + Sync + 'static {
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct ResolveError {
-    /// What kind of trouble.
+    /// The kind of error.
     pub kind: ResolveErrorKind,
-    /// For people; names the name.
+    /// A human-readable description that includes the name.
     pub message: String,
 }
 
@@ -84,7 +84,7 @@ struct Shared {
     table: StaticNames,
     resolver: Arc<dyn Resolve>,
     guard: AddressGuard,
-    /// The proxy's name: the operator chose it, so it may be anywhere.
+    /// The proxy's host name. The operator chose it, so the address guard does not apply.
     unguarded: Option<String>,
     failing: Mutex<FailingNames>,
     /// When connecting to an address last failed.

@@ -1,10 +1,11 @@
-//! Where an exchange is between asking for a name and waiting for the answer: the shared note that lets one deadline and
-//! one timing be kept per phase, although the HTTP library opens connections inside of itself. Not the deadlines.
+//! Tracks the phase of an exchange, so that each phase has its own timeout and timing although the HTTP
+//! library opens connections internally. The timeouts are enforced elsewhere.
 //!
-//! How it is known: the request's future is polled with a task-local [`Progress`]. A layer around the library's connector
-//! ([`PhaseLayer`]) marks the beginning and the end of connecting, and cancels a connection that the library would finish
-//! in the background, outside the descriptor budget. The resolver marks the beginning and the end of DNS; rustls asks
-//! its session store for a hint exactly when it builds a ClientHello, which marks the beginning of TLS.
+//! The request's future is polled with a task-local [`Progress`]. A layer around the library's connector
+//! ([`PhaseLayer`]) records the start and end of connecting, and cancels a connection that the library would
+//! finish in the background, outside the descriptor budget. The resolver records the start and end of DNS.
+//! TLS starts when rustls asks its session store for a hint, which it does exactly when it builds a
+//! ClientHello.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -39,7 +40,7 @@ pub(super) enum Phase {
     Waiting,
 }
 
-/// The note of one try of one exchange.
+/// The shared progress of one attempt at an exchange.
 #[derive(Debug)]
 pub(super) struct Progress(Mutex<State>);
 
@@ -156,7 +157,7 @@ impl Progress {
         let mut state = self.state();
         let phase = state.phase;
         if phase != Phase::Waiting {
-            // Ends the phase that it failed in.
+            // Close the phase in which the exchange failed.
             state.enter(phase);
         }
         Timings {
@@ -169,7 +170,7 @@ impl Progress {
         }
     }
 
-    /// What is known of the TLS session if this exchange opened it.
+    /// The TLS parameters, if this exchange opened the session.
     pub(super) fn take_tls(&self) -> Option<TlsInfo> {
         let mut state = self.state();
         if state.opened { state.tls_info.take() } else { None }
@@ -186,7 +187,7 @@ pub(super) fn note_rejection(message: String) {
     let _ = CURRENT.try_with(|progress| progress.state().rejection = Some(message));
 }
 
-/// Marks on the note of the exchange that is being polled, if any.
+/// Sets the phase of the exchange that is being polled, if any.
 pub(super) fn enter(phase: Phase) {
     let _ = CURRENT.try_with(|progress| progress.enter(phase));
 }
@@ -215,7 +216,7 @@ pub(super) fn enter_tls() {
     note_tls(|_| {});
 }
 
-/// Writes down what becomes known of the TLS session.
+/// Updates the TLS parameters of the current exchange.
 pub(super) fn note_tls(note: impl FnOnce(&mut TlsInfo)) {
     let _ = CURRENT.try_with(|progress| note(progress.state().tls_info.get_or_insert_default()));
 }

@@ -14,23 +14,23 @@ use super::config::Deadlines;
 use super::deadline::{earliest, within};
 use super::failure::{FailureKind, walk};
 
-/// Bodies over 1 MiB that are in memory at the same time; further ones wait for their turn, which counts against
-/// none of their deadlines. It bounds memory whatever the servers send: with the default caps to some 300 MiB.
+/// Maximum number of bodies over 1 MiB in memory. Others wait, with their timeouts suspended. With the
+/// default size limits, this bounds memory to about 300 MiB whatever servers send.
 pub const LARGE_BODIES: usize = 8;
-/// Bytes, as received or decoded, from which on a body is large.
+/// The size, received or decoded, at which a body counts as large.
 const LARGE_BODY: u64 = 1 << 20;
 
-/// A large body's place in memory.
+/// The permit to hold a large body in memory.
 pub(super) struct Room<'a> {
     pub(super) places: &'a Arc<Semaphore>,
     pub(super) taken: Option<OwnedSemaphorePermit>,
 }
 
 impl Room<'_> {
-    /// Waits for a place and returns how long that took. It ends: whoever has a place has deadlines.
+    /// Acquires a permit and returns the time waited. The wait is finite, because every holder has timeouts.
     async fn wait(&mut self) -> Duration {
         let since = Instant::now();
-        // It is never closed; if it were, there would be no bound to keep.
+        // The semaphore is never closed.
         self.taken = self.places.clone().acquire_owned().await.ok();
         since.elapsed()
     }
@@ -93,7 +93,7 @@ pub(super) async fn read_body(
                     return Ok(None);
                 }
                 if intake.held_bytes() > LARGE_BODY && room.taken.is_none() {
-                    // Our own waiting is not the server's slowness.
+                    // Waiting for a permit does not count against the server's timeouts.
                     let waited = room.wait().await;
                     end += waited;
                     window_end += waited;
@@ -106,7 +106,7 @@ pub(super) async fn read_body(
     }
 }
 
-/// What an error while reading the body says about the body.
+/// Maps a read error to a truncation reason.
 fn cut_of(error: &reqwest::Error) -> Cut {
     let mut cut = Cut::Incomplete;
     walk(error, &mut |error| {

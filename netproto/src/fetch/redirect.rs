@@ -1,16 +1,16 @@
-//! Where a response sends its reader. Pure. Following is left to the caller, for whom the target is a new URL to be
-//! checked, paced and deduplicated like every other.
+//! Parses the target of a redirect. Pure. The caller treats it as a new URL, to be checked, delayed and
+//! deduplicated like any other.
 
 use http::{HeaderMap, StatusCode, header};
 use url::Url;
 
-/// Why a redirect leads nowhere.
+/// Why a redirect cannot be followed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RedirectError {
-    /// The status asks for a `Location` and there is none.
+    /// The `Location` header is missing.
     #[error("a redirect without a Location header")]
     Missing,
-    /// The header is there and has no value.
+    /// The `Location` header is empty.
     #[error("a redirect with an empty Location header")]
     Empty,
     /// The value is not a URL.
@@ -18,7 +18,7 @@ pub enum RedirectError {
     Invalid {
         /// As received; bytes that are not UTF-8 are percent-encoded.
         location: String,
-        /// What the URL parser says.
+        /// The URL parser's error.
         reason: url::ParseError,
     },
     /// The target is not a web page: `file:`, `data:`, `javascript:`, an app's own scheme.
@@ -26,16 +26,16 @@ pub enum RedirectError {
     Scheme(String),
 }
 
-/// The target of a redirect; `None` if the response is none. `base` is the URL that was fetched.
+/// Returns the redirect target, or `None` if the response is not a redirect. `base` is the fetched URL.
 ///
-/// 301, 302, 303, 307 and 308 redirect. 300 is not followed: its `Location` is only the server's preference among
-/// choices in the body (RFC 9110 15.4.1), which is a page with links. 304, 305 and 306 are no redirects.
+/// 301, 302, 303, 307 and 308 are redirects; 304, 305 and 306 are not. 300 is treated as a page with links,
+/// because its `Location` is only the server's preferred choice (RFC 9110 15.4.1).
 ///
-/// Bytes outside of ASCII are percent-encoded as they came, whether UTF-8 or not. A target without a fragment
-/// inherits the one of `base` (RFC 9110 10.2.2). Of several `Location` headers the first counts.
+/// Non-ASCII bytes are percent-encoded as received, whether UTF-8 or not. A target without a fragment
+/// inherits that of `base` (RFC 9110 10.2.2). Only the first `Location` header is used.
 ///
 /// # Errors
-/// The response is a redirect, but leads nowhere.
+/// If the response is a redirect without a usable target.
 pub fn location(base: &Url, status: StatusCode, headers: &HeaderMap) -> Result<Option<Url>, RedirectError> {
     if !matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308) {
         return Ok(None);

@@ -4,12 +4,12 @@ use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, header};
 
-/// However long a server asks to be left alone, one day is the most that is granted.
+/// The longest `Retry-After` that is honoured: one day.
 pub const MAX_RETRY_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How long the server asks to wait, at most [`MAX_RETRY_AFTER`]. Both forms are read: seconds, and a date in any of the
-/// three HTTP formats, of which a past one means "now" (zero). `None` if there is no header or it says nothing
-/// (negative, fractional, garbage). Of several headers the first counts.
+/// Parses the first `Retry-After` header, capped at [`MAX_RETRY_AFTER`]. Accepts seconds, or a date in any of
+/// the three HTTP formats; a past date gives zero. Returns `None` if the header is missing or invalid, which
+/// includes negative and fractional numbers.
 pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     parse(headers.get(header::RETRY_AFTER)?.to_str().ok()?, now).map(|wait| wait.min(MAX_RETRY_AFTER))
 }
@@ -18,7 +18,7 @@ pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
 pub fn parse(value: &str, now: SystemTime) -> Option<Duration> {
     let value = value.trim();
     if !value.is_empty() && value.bytes().all(|b| b.is_ascii_digit()) {
-        // Too many digits for u64 is still a number, and longer than any cap.
+        // A number that overflows is still valid, so saturate.
         let seconds = value.parse::<u64>().unwrap_or(u64::MAX);
         return Some(Duration::from_secs(seconds));
     }

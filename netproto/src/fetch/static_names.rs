@@ -1,4 +1,4 @@
-//! Names with addresses given by hand, asked before any name server. Pure.
+//! Static host-to-address mappings, which take precedence over DNS. Pure.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -8,20 +8,21 @@ use std::str::FromStr;
 #[derive(Clone, Debug, Default)]
 pub struct StaticNames {
     exact: HashMap<String, Vec<IpAddr>>,
-    /// By the part after `*.`.
+    /// Wildcards, keyed by the part after `*.`.
     below: HashMap<String, Vec<IpAddr>>,
 }
 
-/// An entry for [`StaticNames`] that is not understood.
+/// An invalid entry for [`StaticNames`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid mapping {0:?}; expected NAME=ADDRESS or *.NAME=ADDRESS, such as *.test=127.0.0.1")]
 pub struct BadStaticName(String);
 
 impl StaticNames {
-    /// A table of entries `NAME=ADDRESS` or `*.NAME=ADDRESS`. A name may occur more than once to have several addresses.
+    /// Parses entries of the form `NAME=ADDRESS` or `*.NAME=ADDRESS`. Repeat a name to give it several
+    /// addresses.
     ///
     /// # Errors
-    /// Names the first entry that is not understood.
+    /// Names the first invalid entry.
     pub fn parse<'a>(entries: impl IntoIterator<Item = &'a str>) -> Result<Self, BadStaticName> {
         let mut table = Self::default();
         for entry in entries {
@@ -38,7 +39,7 @@ impl StaticNames {
         Ok(table)
     }
 
-    /// Adds an address for `name`, or, if it begins with `*.`, for all names below the rest.
+    /// Adds an address for `name`. A name that starts with `*.` matches all subdomains.
     pub fn insert(&mut self, name: &str, address: IpAddr) {
         let (table, name) = match name.strip_prefix("*.") {
             Some(rest) => (&mut self.below, rest),
@@ -47,7 +48,7 @@ impl StaticNames {
         table.entry(normal(name).into_owned()).or_default().push(address);
     }
 
-    /// The addresses of `name`: those of the name itself, or else of the longest wildcard above it.
+    /// The addresses of the exact match for `name`, or else of the longest matching wildcard.
     pub fn get(&self, name: &str) -> Option<&[IpAddr]> {
         if self.exact.is_empty() && self.below.is_empty() {
             return None;

@@ -1,9 +1,9 @@
-//! How long the parts of an exchange took. Plain data, filled in by [`super::Fetcher`].
+//! Phase timings, filled in by [`super::Fetcher`].
 
 use std::time::Duration;
 
-/// Where the time of an exchange went. Parts that did not take place are `None`: on a connection that was open already
-/// there is no DNS, connect and TLS.
+/// The duration of each phase of an exchange. Skipped phases are `None`, such as DNS, connect and TLS on a
+/// reused connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timings {
     /// Resolving the name.

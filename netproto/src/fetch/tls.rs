@@ -1,5 +1,5 @@
-//! The TLS client: how certificates are verified, which protocols are offered, and the two places where rustls lets one look
-//! on, which tell when a handshake begins and what it agreed on.
+//! The TLS client: certificate verification, offered protocols, and two rustls hooks that report the start of
+//! a handshake and its negotiated parameters.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::{phase, tls_message};
 /// Servers whose sessions are remembered for resumption.
 const SESSIONS: usize = 4096;
 
-/// What a handshake agreed on.
+/// The parameters negotiated in a handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsInfo {
     /// `TLSv1.2` or `TLSv1.3`.
@@ -90,7 +90,8 @@ fn resumption() -> Resumption {
     Resumption::store(Arc::new(Sessions { cache: ClientSessionMemoryCache::new(SESSIONS) }))
 }
 
-/// A session store that also tells when a handshake begins: rustls asks for the hint when it builds a ClientHello.
+/// A session store that also detects the start of a handshake: rustls asks for the hint when it builds a
+/// ClientHello.
 #[derive(Debug)]
 struct Sessions {
     cache: ClientSessionMemoryCache,

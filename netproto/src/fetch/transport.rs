@@ -19,14 +19,14 @@ use super::names::Names;
 use super::phase::PhaseLayer;
 use super::pool::{Pool, Slot};
 
-/// Header fields of a response that are taken; more make the exchange fail.
+/// Maximum number of response header fields. More fail the exchange.
 const MAX_HEADERS: usize = 256;
 /// Size of an HTTP/2 or 3 response head, decompressed, each field counted with 32 bytes more (RFC 9113 6.5.2).
 pub(super) const MAX_HEADER_LIST: u32 = 64 * 1024;
-/// What an HTTP/2 server may send ahead of being read, per stream and per connection.
+/// HTTP/2 flow-control windows, per stream and per connection.
 pub(super) const STREAM_WINDOW: u32 = 256 * 1024;
 const CONNECTION_WINDOW: u32 = 1024 * 1024;
-/// A quiet HTTP/2 connection with requests on it is asked for a sign of life this often, and is given up after this long.
+/// Keepalive interval and timeout of a silent HTTP/2 connection with requests in flight.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -127,7 +127,7 @@ impl Transport {
             .redirect(reqwest::redirect::Policy::none())
             .retry(reqwest::retry::never())
             .referer(false)
-            // Else the proxies of the environment are used.
+            // Ignore the proxy environment variables.
             .no_proxy()
             .tcp_nodelay(true)
             .pool_max_idle_per_host(self.idle_per_host.min(1))

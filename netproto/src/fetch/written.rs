@@ -1,8 +1,8 @@
-//! When a request is written to its connection. The HTTP library does that in a task of the connection's own, which on
-//! busy processors, or where an HTTP/2 server takes no more streams, comes long after the request was handed to it.
+//! Detects when a request is written to its connection. The HTTP library writes in the connection's own task,
+//! which can be much later if the CPU is busy or an HTTP/2 server is at its stream limit.
 //!
-//! How it is known: the library takes a request apart as it writes the head (HTTP/1.1), or puts it among the frames that
-//! go out next (HTTP/2), and drops a body that is empty just then.
+//! The library drops an empty request body exactly when it writes the head (HTTP/1.1) or queues its frame
+//! (HTTP/2), so that drop is the signal.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
 
-/// No bytes. Its end is what [`Written`] waits for.
+/// An empty body whose drop notifies [`Written`].
 struct Empty(#[expect(dead_code, reason = "to be dropped")] oneshot::Sender<Infallible>);
 
 impl Body for Empty {
@@ -36,11 +36,11 @@ impl Body for Empty {
     }
 }
 
-/// Whether the request with the body has been written, or given up.
+/// Reports whether the request has been written or abandoned.
 pub(super) struct Written(Option<oneshot::Receiver<Infallible>>);
 
 impl Written {
-    /// False for now; then the task is woken when it changes.
+    /// If this returns `false`, the task is woken when the state changes.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> bool {
         if let Some(end) = &mut self.0 {
             if Pin::new(end).poll(cx).is_pending() {
@@ -52,7 +52,7 @@ impl Written {
     }
 }
 
-/// An empty body for a request, and what tells of it.
+/// Creates an empty request body and its [`Written`] handle.
 pub(super) fn body() -> (reqwest::Body, Written) {
     let (held, end) = oneshot::channel();
     (reqwest::Body::wrap(Empty(held)), Written(Some(end)))

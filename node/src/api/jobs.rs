@@ -1,5 +1,5 @@
-//! The service for crawl jobs. A job's queue lives in the group that its name falls to, and so does what is known of it;
-//! its records are on the nodes.
+//! The gRPC service for crawl jobs. A job's queue and metadata are in the group that its name hashes to. Its
+//! records are on the nodes that fetched them.
 
 mod lifecycle;
 mod listing;
@@ -30,15 +30,15 @@ use crate::{
     },
 };
 
-/// What was done for a job is remembered for its whole life, so that it can be done again if records are lost.
+/// A job retains its completed messages indefinitely, so that they can be requeued if records are lost.
 const FOR_EVER_MS: u64 = u64::MAX / 4;
 /// Bytes of a file in one chunk of an export.
 const CHUNK: usize = 256 << 10;
-/// Chunks of an export that wait to be sent.
+/// Number of export chunks buffered for sending.
 const CHUNKS_AHEAD: usize = 4;
-/// How long another node may take to say how it stands with a job.
+/// Timeout for another node's job status.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Lines of a log in one answer at most.
+/// Maximum number of log lines per response.
 const MAX_LINES: u32 = 500;
 
 pub(super) struct JobService {
@@ -46,12 +46,12 @@ pub(super) struct JobService {
     pub(super) jobs: Arc<Jobs>,
 }
 
-/// A client for passing calls on.
+/// A client for forwarding calls.
 fn client(channel: tonic::transport::Channel) -> JobsClient<tonic::transport::Channel> {
     JobsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
 }
 
-/// Passes a call on as it is.
+/// Forwards a call unchanged.
 macro_rules! there {
     ($method:ident) => {
         |channel, request| async move { client(channel).$method(request).await }
@@ -71,14 +71,15 @@ impl JobService {
         }
     }
 
-    /// Notes on a job that runs if it does so only in name: no node can work on it.
+    /// Reports a running job as failed if no node can run it.
     async fn check(&self, job: &mut v1::Job) {
         if job.state() == v1::JobState::Running && self.is_stuck(&job.name).await {
             job.set_state(v1::JobState::Failed);
         }
     }
 
-    /// Whether every node is stuck with a job, or cannot be asked. As a rule this one is not, and no other is asked.
+    /// Whether the job is failing on every reachable node. Other nodes are asked only if it fails on this
+    /// one.
     async fn is_stuck(&self, job: &str) -> bool {
         if !self.jobs.on_node(job, 0).stuck {
             return false;
@@ -124,7 +125,7 @@ impl JobsApi for JobService {
         &self,
         request: Request<v1::ListJobsRequest>,
     ) -> Result<Response<v1::ListJobsReply>, Status> {
-        // Every group keeps its own jobs, so each is asked, wherever it is led.
+        // Each group stores its own jobs, so ask every group's leader.
         let (metadata, _, v1::ListJobsRequest { group: only }) = request.into_parts();
         let mut jobs = Vec::new();
         for group in self.api.node.queue_groups().filter(|group| only == 0 || only == *group) {
@@ -255,7 +256,7 @@ impl JobsApi for JobService {
                 .map_err(|error| Status::internal(error.to_string()))?
                 .map_err(|error| Status::internal(format!("{error:#}")))?;
             let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
-            // Ends with the files, or with whoever reads them.
+            // The task ends after the last file, or when the client disconnects.
             tokio::task::spawn_blocking(move || send_files(&files, &sender));
             Ok(ReceiverStream::new(receiver))
         };
@@ -392,7 +393,7 @@ fn send_files(files: &[Deliverable], to: &mpsc::Sender<Result<v1::ExportChunk, S
 fn send_file(file: &Deliverable, to: &mpsc::Sender<Result<v1::ExportChunk, Status>>) -> std::io::Result<()> {
     let mut from = std::fs::File::open(&file.path)?;
     let mut left = file.bytes;
-    // An empty file is one, too.
+    // An empty file also gets a chunk.
     loop {
         let mut data = vec![0; usize::try_from(left).unwrap_or(CHUNK).min(CHUNK)];
         from.read_exact(&mut data)?;

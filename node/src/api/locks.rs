@@ -1,4 +1,4 @@
-//! The service for sessions and locks, kept by group 0.
+//! The gRPC service for sessions and locks, which are stored in group 0.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ pub(super) struct LockService {
     pub(super) feeds: Arc<Feeds>,
 }
 
-/// Passes a call on as it is.
+/// Forwards a call unchanged.
 macro_rules! there {
     ($method:ident) => {
         |channel, request| async move { LocksClient::new(channel).$method(request).await }
@@ -120,7 +120,7 @@ pub(super) async fn acquire(
     let end = Instant::now() + Duration::from_millis(wait_ms).min(MAX_WAIT);
     let command = Command::Acquire { lock: lock.clone(), session, wait };
     loop {
-        // Known as waiting before the command, so that no grant comes between.
+        // Register the waiter before proposing the command, so that no grant is missed.
         let mut place = feeds.grant_of(session, &lock);
         match submit(group, command.clone(), None).await? {
             Reply::Acquired(Acquired::Queued { .. }) => {}

@@ -1,4 +1,4 @@
-//! The services for the registry and for checkpoints, kept by group 0.
+//! The gRPC services for the registry and checkpoints, which are stored in group 0.
 
 use std::sync::Arc;
 
@@ -19,15 +19,15 @@ use tonic::{Request, Response, Status};
 
 use super::{Api, feed::Feeds, page, read, submit, unexpected};
 
-/// Keys of one page at most.
+/// Maximum number of keys per page.
 const MAX_KEYS: u32 = 1_000;
-/// Versions of one page at most: each may have 64 KiB and more.
+/// Maximum number of versions per page. Each may take 64 KiB or more.
 const MAX_VERSIONS: u32 = 100;
 /// Changes in one message of a watch at most. With values of 64 KiB, they still fit into 4 MiB.
 const CHANGES: usize = 60;
-/// A watch is told how far it has got after so many changes that are not its own.
+/// A watch gets a progress notification after this many changes that do not match it.
 const PROGRESS: u64 = 256;
-/// Messages of a watch that wait to be sent; whoever does not take them is read no further for.
+/// Number of buffered messages per watch. A full buffer pauses reading the feed.
 const AHEAD: usize = 4;
 
 pub(super) struct RegistryService {
@@ -81,7 +81,7 @@ impl Registry for RegistryService {
         let here = |group: Group, request: v1::WatchRequest| async move {
             let from = first(&group, request.from).await?;
             let (sender, receiver) = mpsc::channel(AHEAD);
-            // Ends with the leadership, or with whoever listens.
+            // The watch ends when this node loses leadership or the client disconnects.
             let reply = |changes, next| v1::WatchReply { changes, next };
             tokio::spawn(tell(group, feeds, Feed::Registry(request.prefix), from, change, reply, sender));
             Ok(ReceiverStream::new(receiver))
@@ -94,7 +94,7 @@ impl Registry for RegistryService {
     }
 }
 
-/// The first revision of a watch that is to begin at `from`, or now.
+/// The start revision of a watch: `from`, or by default the current position.
 async fn first(group: &Group, from: u64) -> Result<u64, Status> {
     match from {
         0 => Ok(read(group, |state| state.revision()).await? + 1),
@@ -102,7 +102,7 @@ async fn first(group: &Group, from: u64) -> Result<u64, Status> {
     }
 }
 
-/// Tells a watch every change from `from` on, in `reply`s that say where to go on.
+/// Streams every change since `from` to a watch. Each `reply` carries the revision to resume from.
 async fn tell<C, R>(
     group: Group,
     feeds: Arc<Feeds>,
@@ -151,7 +151,8 @@ async fn tell<C, R>(
     }
 }
 
-/// Reads the events of `feed` from `from` on: whether there are more, some of them, and where to go on.
+/// Reads a batch of `feed` starting at `from`. Returns whether more events remain, the batch, and the next
+/// revision.
 async fn look(group: &Group, feed: &Feed, from: u64) -> Result<(bool, Vec<command::Event>, u64), Status> {
     let (reading, wanted) = (group.clone(), feed.clone());
     let read = tokio::task::spawn_blocking(move || {

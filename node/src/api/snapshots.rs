@@ -1,4 +1,5 @@
-//! The service that reads the whole cluster out. Answered by the leader of group 0, which votes in all groups.
+//! The gRPC service that streams a cluster snapshot. It runs on the leader of group 0, which votes in all
+//! groups.
 
 use dolomedes_netproto::wire::v1::{self, snapshots_client::SnapshotsClient, snapshots_server::Snapshots};
 use dolomedes_raft::{cluster::META, group::Group};
@@ -8,7 +9,7 @@ use tonic::{Request, Response, Status};
 use super::{Api, MESSAGE_BYTES, pass_stream_on};
 use crate::snapshot::{Snapshotter, Source};
 
-/// Pieces on their way through a node that passes them on.
+/// Number of chunks that a forwarding node buffers.
 const CHUNKS_AHEAD: usize = 2;
 
 pub(super) struct SnapshotService {

@@ -1,4 +1,4 @@
-//! Tokens, and what a new node has to show before it is enrolled in a secure cluster.
+//! Token management, and authentication of nodes that join a secure cluster.
 
 use dolomedes_netproto::{
     peer::identity::{check_proof, node_uuid},
@@ -13,8 +13,8 @@ use tonic::Status;
 use super::{Role, read, submit};
 use crate::keys::Authority;
 
-/// Looks at what a node shows that wants to be enrolled; returns the hash of its join token, which the state machine looks
-/// at for good. Runs on the leader of group 0.
+/// Verifies a joining node's credentials and returns the hash of its join token, on which the state machine
+/// makes the final decision. Runs on the leader of group 0.
 pub(super) async fn check_enrolment(
     group: &Group,
     authority: &Authority,
@@ -53,8 +53,8 @@ pub(super) async fn check_enrolment(
     let good = found.is_some_and(|found| {
         found.kind == TokenKind::Join && found.expires_at.is_none_or(|end| end > group.now())
     });
-    // Who has proved to be known gets its number again, whatever has become of the token. Anybody else with a token that is
-    // not good leaves no trace in the log.
+    // An enrolled node that proves its identity gets its number again, even if the token is no longer valid.
+    // Other requests with an invalid token never reach the log.
     if known || good { Ok(hash) } else { Err(super::refused(&dolomedes_raft::command::Refusal::BadToken)) }
 }
 

@@ -1,4 +1,5 @@
-//! `dolomedes fetch`: one URL, with everything that can be seen of it: hops, protocol, TLS, timings, headers, robots verdict.
+//! `dolomedes fetch`: fetches one URL and shows its redirects, protocol, TLS, timings, headers and robots
+//! verdict.
 
 use std::{io::Write as _, time::Duration};
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{Exit, to::To};
 
-/// Keys of one page.
+/// Keys per page.
 const PAGE: u32 = 100;
 
 #[derive(Args)]

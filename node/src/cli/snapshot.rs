@@ -1,4 +1,4 @@
-//! `dolomedes snapshot …`: keeping a whole cluster elsewhere, and making a new one of that.
+//! `dolomedes snapshot …`: backs up and restores a cluster.
 
 use std::{io::Write as _, path::PathBuf};
 
@@ -65,7 +65,7 @@ enum SnapshotCommand {
     },
 }
 
-/// How many snapshots are to be kept: the newest one always is.
+/// Parses the number of snapshots to keep. The newest is always kept.
 pub(super) fn keep(text: &str) -> Result<usize, String> {
     text.parse()
         .ok()

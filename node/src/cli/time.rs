@@ -1,13 +1,13 @@
-//! Times as people write them: a number and its unit.
+//! Duration arguments that require a unit, and approximate durations for display.
 
 use crate::config::units;
 
 const UNITS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
 
-/// Milliseconds of a time such as `24h`.
+/// Parses a duration such as `24h` into milliseconds.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If it is invalid, has no unit, or is zero.
 pub fn time(text: &str) -> Result<u64, String> {
     match time_or_none(text)? {
         0 => Err("the duration must be greater than zero".to_owned()),
@@ -15,7 +15,7 @@ pub fn time(text: &str) -> Result<u64, String> {
     }
 }
 
-/// The same, or 0 for no time at all.
+/// As [`time`], but accepts zero.
 pub(super) fn time_or_none(text: &str) -> Result<u64, String> {
     if text.parse::<u64>().is_ok_and(|number| number > 0) {
         return Err(format!("the duration `{text}` needs a unit; add ms, s, m, h or d, as in {text}s"));
@@ -23,7 +23,7 @@ pub(super) fn time_or_none(text: &str) -> Result<u64, String> {
     units::duration(text)
 }
 
-/// The other way round, in the largest unit of which there are at least two, rounded down.
+/// Formats a duration, rounded down, in the largest unit that fits at least twice.
 pub(super) fn span(ms: u64) -> String {
     let (unit, factor) = UNITS.into_iter().find(|(_, factor)| ms >= 2 * factor).unwrap_or(("s", 1_000));
     format!("{} {unit}", ms / factor)

@@ -1,4 +1,4 @@
-//! Which cluster a command speaks to, and as whom.
+//! The connection flags of client commands: cluster address and credentials.
 
 use std::path::{Path, PathBuf};
 
@@ -67,14 +67,14 @@ impl To {
         Ok(Client::new(members, options).map_err(|error| Usage(error.into()))?)
     }
 
-    /// A client that knows all members, and so finds the leader of every group without a detour.
+    /// A client that knows all members, so it reaches each group's leader without forwarding.
     pub(super) async fn client_of_all(&self) -> anyhow::Result<Client> {
         let status = self.client()?.status().await?;
         let members: Vec<String> = status.nodes.into_iter().map(|node| node.address).collect();
         self.client_to(&members, self.data_dir.as_deref().map(local).transpose()?)
     }
 
-    /// Members to name to somebody else.
+    /// Member addresses that other machines can use.
     pub(super) fn members(&self) -> anyhow::Result<String> {
         match &self.data_dir {
             Some(dir) if self.to.is_empty() => {
@@ -122,7 +122,7 @@ impl To {
     }
 }
 
-/// Where the node of a directory on this machine is reached, and what it knows of itself; `None` if it is insecure.
+/// The address and credentials of the local node in `dir`. An insecure node has no credentials.
 fn local(dir: &Path) -> anyhow::Result<(String, Option<NodeAccess>)> {
     let seat = NodeConfig::load(dir)?;
     let (Some(seat), Some(identity)) = (seat, DataDir::look(dir)?) else {
@@ -138,7 +138,7 @@ fn local(dir: &Path) -> anyhow::Result<(String, Option<NodeAccess>)> {
     Ok((near(&seat.listen), access))
 }
 
-/// Where who listens at `listen` is reached from this machine.
+/// The address at which this machine reaches a server that is bound to `listen`.
 fn near(listen: &str) -> String {
     match listen.rsplit_once(':') {
         Some(("0.0.0.0", port)) => format!("127.0.0.1:{port}"),

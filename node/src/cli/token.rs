@@ -1,4 +1,4 @@
-//! `dolomedes cluster token …`: letting nodes join and programs in, and shutting them out again.
+//! `dolomedes cluster token …`: creates, lists and revokes join and access tokens.
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::Subcommand;
@@ -13,11 +13,11 @@ use super::{
 };
 use crate::api::Role;
 
-/// How long a join token lasts if nothing is said.
+/// The default TTL of a join token.
 const JOIN_TTL_MS: u64 = 24 * 60 * 60 * 1_000;
-/// Digits of a hash by which a token is called in lists.
+/// Hex digits of the hash that are shown as a token's id.
 const SHORT_ID: usize = 12;
-/// Digits by which one may be named at least.
+/// Minimum length of an id prefix.
 const LEAST_ID: usize = 4;
 
 #[derive(Subcommand)]
@@ -60,7 +60,7 @@ pub(super) enum TokenCommand {
     },
 }
 
-/// Carries a command out; returns what is to be printed.
+/// Runs a command and returns its output.
 pub(super) async fn execute(command: TokenCommand) -> anyhow::Result<String> {
     match command {
         TokenCommand::Create { to, join, role, ttl, uses, label } => {
@@ -131,7 +131,7 @@ async fn create(
     Ok(token.reveal())
 }
 
-/// The token that is named so.
+/// Finds a token's hash by an id prefix.
 fn named(tokens: &[v1::TokenInfo], name: &str) -> anyhow::Result<[u8; 32]> {
     let name = name.to_ascii_lowercase();
     if name.len() < LEAST_ID || name.bytes().any(|byte| !byte.is_ascii_hexdigit()) {

@@ -1,5 +1,5 @@
-//! Reads the options file: TOML with the flags' names as keys. An unknown key is an error with a hint, since a
-//! misspelt budget that is silently ignored is the worst kind of configuration.
+//! Reads the options file: TOML with flag names as keys. An unknown key is an error with a hint, so that a
+//! misspelt budget is never silently ignored.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use super::{
 
 /// Largest options file that is read, in bytes.
 const MAX_FILE: u64 = 1 << 20;
-/// Flags that make no sense in a file.
+/// Flags that are not allowed in a file.
 const FLAGS_ONLY: [&str; 7] = ["config", "fresh", "refresh", "retry-failed", "json", "quiet", "hosts"];
 
 /// The options in the TOML file `path`.

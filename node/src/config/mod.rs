@@ -1,5 +1,5 @@
-//! From what a user wrote to what it means: [`options`] (flags and file, the same names), [`file`] (TOML), and
-//! [`resolve`] (defaults, bounds, checks).
+//! Configuration: [`options`] (flags and file keys, which share names), [`file`] (TOML) and [`resolve`]
+//! (defaults and validation).
 
 pub(crate) mod document;
 pub mod file;

@@ -1,5 +1,5 @@
-//! What a user can write: the flags of `crawl`, and a TOML file with the same names. Meaning is given in
-//! [`super::resolve`]; here a value is only read.
+//! The flags of `crawl`, which are also the keys of the options file. This module only parses values;
+//! [`super::resolve`] validates them and applies defaults.
 
 use std::{net::IpAddr, path::PathBuf};
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::units;
 use crate::{rules::ContentFormat, url::scope::ScopeKind};
 
-/// Which HTTP versions to speak.
+/// The HTTP versions to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum HttpChoice {
     /// The newest version that the server offers.
@@ -70,7 +70,7 @@ impl TryFrom<serde_json::Value> for Switch {
     }
 }
 
-/// A static answer to a name: `NAME=ADDR`, where NAME may begin with `*.`.
+/// A static host mapping `NAME=ADDR`, where NAME may start with `*.`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct StaticName {
@@ -130,7 +130,7 @@ macro_rules! options {
     };
 }
 
-/// How a missing value is recognised and filled in. Lists and switches that are set replace the other ones.
+/// Fills unset options from another source. A list or switch that is set replaces the other value.
 pub trait MergeDefaults {
     /// This value, or `other` where this one is missing.
     fn or_else_from(self, other: Self) -> Self;
@@ -155,7 +155,7 @@ impl MergeDefaults for bool {
 }
 
 options! {
-    /// Options about reaching the network as written.
+    /// Unresolved network options.
     NetworkOptions {
     /// User-Agent header; its first word, up to a `/`, selects the robots.txt rules
     #[arg(long, value_name = "TEXT", help_heading = "Politeness")]
@@ -248,7 +248,7 @@ options! {
 }
 
 options! {
-    /// What a crawl is to do, wherever it runs: every option may be missing.
+    /// Unresolved options shared by local crawls and cluster jobs. All are optional.
     JobOptions {
     /// Also write WARC 1.1 files with an index to OUT/warc
     #[arg(long, help_heading = "Files")]
@@ -381,7 +381,7 @@ options! {
 }
 
 options! {
-    /// Options of a crawl on this machine as written: every one may be missing.
+    /// Unresolved options of a local crawl. All are optional.
     CrawlOptions {
     /// Start URLs (http or https); https is assumed without a scheme
     #[arg(value_name = "URL")]
@@ -410,7 +410,7 @@ options! {
     #[serde(skip)]
     refresh: bool,
 
-    /// What to do.
+    /// The options shared with cluster jobs.
     #[command(flatten)]
     #[serde(flatten)]
     job: JobOptions,

@@ -1,5 +1,5 @@
-//! What the options mean: defaults filled in, bounds checked, paths made absolute. A mistake is reported with the flag
-//! that it is about, before anything is touched.
+//! Turns options into a configuration: applies defaults, checks bounds and makes paths absolute. An error
+//! names its flag and is reported before anything is modified.
 
 use std::{
     net::IpAddr,
@@ -27,7 +27,7 @@ use crate::{
     rules::{Content, ContentFormat},
 };
 
-/// Sent as User-Agent unless told otherwise. Its first word is looked for in robots.txt.
+/// The default User-Agent. Its product token selects the group in robots.txt.
 pub const USER_AGENT: &str = concat!("dolomedes/", env!("CARGO_PKG_VERSION"));
 
 /// Longest start URL before canonicalization.
@@ -36,10 +36,10 @@ const MAX_SEED_BYTES: usize = 16 << 10;
 const MAX_SEEDS: usize = 100_000;
 const MAX_CONCURRENCY: u32 = 4_096;
 
-/// Everything that a crawl needs to know.
+/// The resolved configuration of a crawl.
 #[derive(Clone, Debug)]
 pub struct CrawlConfig {
-    /// Where the state lives.
+    /// The directory for the crawl's state.
     pub data_dir: PathBuf,
     /// Delete state and output first.
     pub fresh: bool,
@@ -51,7 +51,7 @@ pub struct CrawlConfig {
     pub seed_file: Option<PathBuf>,
     /// What is crawled; stored with the job and compared when it is resumed.
     pub job: JobSpec,
-    /// How it is crawled this time.
+    /// Settings for this run.
     pub run: RunConfig,
     /// How to reach the network.
     pub network: NetworkConfig,
@@ -63,19 +63,19 @@ pub struct CrawlConfig {
     pub output: OutputConfig,
 }
 
-/// The lasting part of a crawl: what decides which URLs belong to it and where they go.
+/// The persistent settings of a crawl, which determine its URLs and its output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JobSpec {
     /// Start URLs, as parsed.
     pub seeds: Vec<String>,
-    /// How far from them.
+    /// The scope, relative to the seeds.
     pub scope: ScopeKind,
     /// Patterns of which one must match, if there are any.
     pub include: Vec<String>,
     /// Patterns of which none may match.
     pub exclude: Vec<String>,
-    /// Links followed from a seed at most: decided page by page, so it cannot change later.
+    /// Maximum link depth from a seed. It is applied as each page is parsed, so it cannot change later.
     #[serde(default)]
     pub max_depth: Option<u32>,
     /// Follow embedded resources, too.
@@ -97,30 +97,30 @@ pub struct JobSpec {
     pub hash_seed: u64,
 }
 
-/// Limits and pace, free to change from run to run.
+/// Limits and politeness settings, which may change between runs.
 #[derive(Clone, Debug)]
 pub struct RunConfig {
     /// Milliseconds between requests to a host.
     pub delay_ms: u64,
-    /// Requests to one host at once.
+    /// Maximum concurrent requests per host.
     pub per_host: u32,
-    /// Requests at once.
+    /// Maximum concurrent requests.
     pub concurrency: u32,
     /// Longest Crawl-delay that is obeyed, in milliseconds.
     pub max_crawl_delay_ms: u64,
-    /// Pages of the whole job.
+    /// The job's page budget.
     pub max_pages: Option<u64>,
-    /// Decoded bytes of the whole job.
+    /// The job's budget of decoded bytes.
     pub max_bytes: Option<u64>,
-    /// Pages of a host.
+    /// Each host's page budget.
     pub max_pages_per_host: Option<u64>,
-    /// Decoded bytes of a host.
+    /// Each host's budget of decoded bytes.
     pub max_bytes_per_host: Option<u64>,
     /// Failed attempts before a URL is given up.
     pub max_attempts: u32,
     /// First wait before another attempt, in milliseconds.
     pub retry_delay_ms: u64,
-    /// Rotate WARC files at so many bytes.
+    /// The size in bytes at which WARC files rotate.
     pub warc_size: u64,
     /// Whether trap detection is enabled.
     pub traps: bool,
@@ -170,9 +170,9 @@ pub struct NetworkConfig {
     pub idle_timeout: Duration,
     /// The whole exchange.
     pub total_timeout: Duration,
-    /// Least bytes per second of a body.
+    /// Minimum transfer rate of a body, in bytes per second.
     pub min_rate: u64,
-    /// Decoded bytes of a body.
+    /// Maximum decoded size of a body, in bytes.
     pub max_body: u64,
 }
 
@@ -199,7 +199,7 @@ pub struct OutputConfig {
     pub hosts: bool,
 }
 
-/// Reads the options file, if one is named, and gives all options their meaning.
+/// Merges the flags with the options file, if any, and resolves the result.
 pub fn resolve(flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
     let Some(path) = flags.config.clone() else { return crawl(flags) };
     let (file, document) = super::file::load(&path)?;
@@ -229,7 +229,7 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
     })
 }
 
-/// Gives the options of a job their meaning, for a crawl from `seeds`.
+/// Resolves the options of a job that starts from `seeds`.
 pub fn job(
     seeds: Vec<String>,
     options: &JobOptions,
@@ -330,7 +330,7 @@ pub fn seeds(urls: &[String]) -> anyhow::Result<Vec<String>> {
     urls.iter().map(|text| Ok(seed(text)?.into())).collect()
 }
 
-/// Parses a URL that a person typed.
+/// Parses a start URL. The scheme defaults to https.
 pub fn seed(text: &str) -> anyhow::Result<Url> {
     let trimmed = text.trim();
     let shown = || redact::excerpt(text);
@@ -348,7 +348,7 @@ pub fn seed(text: &str) -> anyhow::Result<Url> {
     Ok(url)
 }
 
-/// Gives the network options their meaning.
+/// Resolves the network options.
 pub fn network(options: &NetworkOptions) -> anyhow::Result<NetworkConfig> {
     let user_agent = options.user_agent.clone().unwrap_or_else(|| USER_AGENT.to_owned());
     ensure!(
@@ -435,7 +435,8 @@ fn absolute(path: &Path) -> anyhow::Result<PathBuf> {
 }
 
 impl JobSpec {
-    /// Checks that a job can go on under the description `wanted`; what must not change is named in the error.
+    /// Checks that this job can resume with the settings `wanted`. The error names the flags that must not
+    /// change.
     pub fn check_resumable(&self, wanted: &JobSpec) -> anyhow::Result<()> {
         let changed = [
             ("--scope", self.scope != wanted.scope),

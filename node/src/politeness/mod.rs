@@ -1,5 +1,5 @@
-//! How fast one host may be asked: a pure state machine per host key ([`HostThrottle`]) and the `Retry-After` header
-//! ([`retry_after`]). What it learns is kept with the replicated key, so that it outlives the node. No timers here.
+//! Per-host rate limiting: a pure state machine ([`HostThrottle`]) and the `Retry-After` header
+//! ([`retry_after`]). Its state is replicated with the host's key, so it survives the loss of a node.
 
 mod rejection;
 mod retry_after;

@@ -1,4 +1,4 @@
-//! The `Retry-After` header (RFC 9110 section 10.2.3), both forms. What is done with it: [`super::throttle`].
+//! The `Retry-After` header (RFC 9110 section 10.2.3) in the milliseconds that [`super::throttle`] uses.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,7 +15,7 @@ pub fn retry_after(value: &str, now_ms: u64) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Case 23 of the crawler cases.
+    /// Seconds, dates and invalid values.
     #[test]
     fn forms() {
         let now = 946_684_800_000; // 2000-01-01 00:00:00 GMT

@@ -1,13 +1,14 @@
-//! The pace of one host: its delay, how many requests at once, blocks that it asked for, and a breaker for hosts that do
-//! not answer. Pure: `now` comes in as milliseconds since 1970, and may step back without harm.
+//! Throttles one host: politeness delay, concurrency limit, backoff and a circuit breaker. Pure: `now` is an
+//! argument in Unix milliseconds, and may safely go backwards.
 //!
-//! - Starts are at least the delay apart: the configured one or the site's crawl-delay, whichever is longer.
-//! - 429 and 503 block the host: for the time in `Retry-After` (capped), else for a time that doubles with each block
-//!   from [`PolitenessRules::backoff_min_ms`] to [`PolitenessRules::backoff_max_ms`]. Each answer of another kind takes one doubling
-//!   back, so a host that goes on refusing every other request keeps its long blocks. A `Retry-After` with a redirect
-//!   blocks as well.
-//! - After [`PolitenessRules::breaker_failures`] failures to connect or answer in a row the breaker opens; then one request
-//!   probes the host, and each failed probe doubles the time until the next. Any answer closes it.
+//! - Requests start at least one delay apart: the configured delay or the site's crawl-delay, whichever is
+//!   longer.
+//! - 429 and 503 block the host for the time in `Retry-After` (capped). Without that header, the time doubles
+//!   with each block from [`PolitenessRules::backoff_min_ms`] to [`PolitenessRules::backoff_max_ms`]. Any
+//!   other response undoes one doubling, so a host that rejects every second request keeps its long blocks.
+//!   `Retry-After` on a redirect also blocks.
+//! - The breaker opens after [`PolitenessRules::breaker_failures`] consecutive requests without a response.
+//!   Single requests then probe the host, and each failed probe doubles the wait. Any response closes it.
 
 use bytes::Bytes;
 use dolomedes_netproto::backoff::Backoff;
@@ -16,27 +17,27 @@ use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 
 const FORMAT: u8 = 1;
 
-/// Doublings remembered at most: further ones change nothing, since all waits are capped.
+/// Maximum backoff exponent. All waits are capped, so a larger one would change nothing.
 const MAX_DOUBLINGS: u32 = 16;
 
-/// How polite to be. Times in milliseconds.
+/// Politeness settings. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolitenessRules {
-    /// Least time between the starts of two requests.
+    /// Minimum time between the starts of two requests.
     pub delay_ms: u64,
-    /// Requests at once; at least 1.
+    /// Maximum concurrent requests; at least 1.
     pub per_host: u32,
-    /// First block by a 429 or 503 that names no time.
+    /// Initial backoff after a 429 or 503 without `Retry-After`.
     pub backoff_min_ms: u64,
-    /// Longest such block.
+    /// Maximum backoff.
     pub backoff_max_ms: u64,
     /// Longest `Retry-After` that is obeyed; a longer one counts as this.
     pub retry_after_max_ms: u64,
     /// Failures in a row that open the breaker; at least 1.
     pub breaker_failures: u32,
-    /// How long it is open first.
+    /// Initial time for which the breaker stays open.
     pub breaker_min_ms: u64,
-    /// How long it is open at most.
+    /// Maximum time for which the breaker stays open.
     pub breaker_max_ms: u64,
 }
 
@@ -65,24 +66,24 @@ pub enum FetchResult {
         /// The wait that it asks for ([`super::retry_after`]).
         retry_after_ms: Option<u64>,
     },
-    /// Without one: name, connection, TLS, deadline.
+    /// Without a response: a DNS, connection, TLS or timeout error.
     Failed,
-    /// It was never sent, or given up for reasons of our own.
+    /// The crawler cancelled it or never sent it.
     Abandoned,
 }
 
-/// Whether the host is believed to be alive.
+/// The state of a host's circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum BreakerState {
-    /// Alive.
+    /// The host responds.
     Closed,
-    /// Dead; nothing is sent.
+    /// The host is unresponsive, and no request is sent.
     Open,
-    /// Dead so far; one request may find out.
+    /// One request may probe the host.
     HalfOpen,
 }
 
-/// The pace of one host.
+/// The politeness state of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostThrottle {
     rules: PolitenessRules,
@@ -90,14 +91,14 @@ pub struct HostThrottle {
     crawl_delay_ms: u64,
     /// Added to the delay by middleware; the hold covers it at a handover.
     extra_delay_ms: u64,
-    /// No start before: last request and delay, or what the key's hold said.
+    /// The earliest next start, from the last request plus the delay, or from the key's hold.
     next_start_ms: u64,
-    /// When this owner's last request went out, or was started; not handed over, since `next_start_ms` covers it.
+    /// When this owner last started or sent a request. Not persisted, since `next_start_ms` covers it.
     last_start_ms: Option<u64>,
-    /// The request started last has not gone out yet.
+    /// The latest request has started but is not sent yet.
     sending: bool,
     blocked_until_ms: u64,
-    /// Doublings of the block that comes next.
+    /// The backoff exponent of the next block.
     backoff: u32,
     /// Failures in a row.
     failures: u32,
@@ -108,12 +109,12 @@ pub struct HostThrottle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Breaker {
     open_until_ms: u64,
-    /// Doublings that led to this opening.
+    /// The backoff exponent of the current open period.
     doublings: u32,
 }
 
 impl HostThrottle {
-    /// A host of which nothing is known.
+    /// The state of a new host.
     pub fn new(rules: PolitenessRules) -> Self {
         Self {
             rules,
@@ -130,8 +131,8 @@ impl HostThrottle {
         }
     }
 
-    /// Takes over what the last owner of the key left with [`encode`](Self::encode). Waits that the rules cannot have
-    /// made (a clock was wrong) are cut to the longest that they can.
+    /// Restores the state that the previous owner saved with [`encode`](Self::encode). Waits are clamped to
+    /// what the rules can produce, in case a clock was wrong.
     pub fn restore(rules: PolitenessRules, note: &[u8], now_ms: u64) -> Result<Self, DecodeError> {
         let mut input = Decoder::new("host throttle", note);
         if input.u8()? != FORMAT {
@@ -159,7 +160,7 @@ impl HostThrottle {
         Ok(pace)
     }
 
-    /// What the next owner should know, in at most 64 bytes.
+    /// Serializes the state for the next owner, in at most 64 bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Encoder::versioned(FORMAT);
         out.uint(self.crawl_delay_ms).uint(self.next_start_ms).uint(self.blocked_until_ms);
@@ -170,8 +171,8 @@ impl HostThrottle {
         out.finish()
     }
 
-    /// Forgets until when there is to wait, for an owner whose clock is another one than that of the last: the key is not granted
-    /// before the hold is over with which it was given back.
+    /// Clears the deadlines, for an owner whose clock differs from the previous owner's. This is safe because
+    /// the key is not leased again until its hold has expired.
     pub fn forget_waits(&mut self) {
         (self.next_start_ms, self.blocked_until_ms) = (0, 0);
         if let Some(breaker) = &mut self.breaker {
@@ -184,13 +185,13 @@ impl HostThrottle {
         (self.failures, self.breaker) = (0, None);
     }
 
-    /// Takes over the hold that came with the key's grant.
+    /// Applies the hold that came with the lease.
     pub fn hold(&mut self, now_ms: u64, hold_ms: u64) {
         self.next_start_ms = self.next_start_ms.max(now_ms.saturating_add(hold_ms));
     }
 
-    /// Sets the delay that the site asks for; 0: none. It counts from the last start on: that one may have been the request
-    /// for the robots.txt that asks for it.
+    /// Sets the site's crawl-delay, or 0 for none. It applies from the last request, which may have been the
+    /// one for robots.txt.
     pub fn set_crawl_delay(&mut self, crawl_delay_ms: u64) {
         self.crawl_delay_ms = crawl_delay_ms;
         if let Some(last_start_ms) = self.last_start_ms {
@@ -206,32 +207,33 @@ impl HostThrottle {
         }
     }
 
-    /// Least time between two starts now.
+    /// The effective politeness delay.
     pub fn delay_ms(&self) -> u64 {
         self.rules.delay_ms.max(self.crawl_delay_ms)
     }
 
-    /// When the next request may start, `now_ms` or later; `None` until one that is in flight has ended, or gone out.
+    /// When the next request may start, at `now_ms` or later. `None` if an in-flight request must first
+    /// finish or be sent.
     pub fn next_at(&self, now_ms: u64) -> Option<u64> {
         let limit = if self.breaker.is_some() { 1 } else { self.rules.per_host.max(1) };
         let out = !self.sending || self.delay_ms() == 0;
         (out && self.in_flight < limit).then(|| self.free_at().max(now_ms))
     }
 
-    /// Until when nothing may start, whatever is in flight.
+    /// The earliest next start, ignoring requests in flight.
     fn free_at(&self) -> u64 {
         let open_until_ms = self.breaker.map_or(0, |breaker| breaker.open_until_ms);
         self.next_start_ms.max(self.blocked_until_ms).max(open_until_ms)
     }
 
-    /// A request starts: its name is looked up and its connection opened, if need be. Then comes [`Self::on_sent`].
+    /// Records the start of a request, before DNS and connecting. [`Self::on_sent`] follows.
     pub fn on_start(&mut self, now_ms: u64) {
         self.in_flight = self.in_flight.saturating_add(1);
         self.sending = true;
         self.delay_from(now_ms);
     }
 
-    /// The request started last goes out only now: this is when the host sees it, so the delay counts from here.
+    /// Records that the latest request was written. The host sees it now, so the delay counts from here.
     pub fn on_sent(&mut self, now_ms: u64) {
         self.sending = false;
         self.delay_from(now_ms);
@@ -269,7 +271,7 @@ impl HostThrottle {
                 wait_ms.min(self.rules.retry_after_max_ms)
             }
             _ if !is_refusal => return,
-            // Answers to requests that were sent before the block began say nothing new.
+            // Responses to requests sent before the block do not extend it.
             _ if now_ms < self.blocked_until_ms => return,
             _ => {
                 let wait_ms = doubled(self.rules.backoff_min_ms, self.backoff, self.rules.backoff_max_ms);
@@ -281,7 +283,7 @@ impl HostThrottle {
     }
 
     fn on_failure(&mut self, now_ms: u64) {
-        // Requests that were in flight when it opened are no probes.
+        // Requests that were in flight when the breaker opened do not count as probes.
         if self.breaker.is_some_and(|breaker| now_ms < breaker.open_until_ms) {
             return;
         }
@@ -314,13 +316,13 @@ impl HostThrottle {
         self.failures
     }
 
-    /// Until when the host blocks us or is taken for dead; `None`: it does not, and is not.
+    /// The end of the current backoff or open-breaker period, if any.
     pub fn blocked_until(&self, now_ms: u64) -> Option<u64> {
         let until_ms = self.blocked_until_ms.max(self.breaker.map_or(0, |breaker| breaker.open_until_ms));
         (until_ms > now_ms).then_some(until_ms)
     }
 
-    /// How much longer the host is left alone for its own sake: for its delay, or since it refused requests.
+    /// The remaining wait that is due to the politeness delay or to the host's rejections.
     pub fn asked_to_wait(&self, now_ms: u64) -> u64 {
         self.next_start_ms.max(self.blocked_until_ms).saturating_sub(now_ms)
     }
@@ -330,7 +332,8 @@ impl HostThrottle {
         self.in_flight
     }
 
-    /// What is to be said about the key when work is handed in: the hold is what remains of delay, block and breaker.
+    /// The hold, delay and host state to submit with a completion. The hold is the remainder of the delay,
+    /// backoff and breaker period.
     pub fn pace(&self, now_ms: u64, note: Option<Bytes>) -> Pace {
         Pace { hold_ms: self.free_at().saturating_sub(now_ms), delay_ms: self.delay_ms(), note }
     }

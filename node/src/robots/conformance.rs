@@ -267,7 +267,7 @@ fn sitemaps() {
     }
 }
 
-/// Where the outcome is another than in the original, on purpose.
+/// Deliberate differences from Google's parser.
 #[test]
 fn deviations() {
     // Google alone reads `…/index.html` as `…/` too.

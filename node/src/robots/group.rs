@@ -1,10 +1,10 @@
-//! Finds, in a robots.txt file, the lines that concern one crawler. Matching is done by `robotxt`; the grouping is done
-//! here, because it differs from that crate's in three points that real files need: `User-agent` values are cut to the
-//! product token, `Crawl-delay` does not end a list of agents, and lines have a length limit.
+//! Selects the lines of robots.txt that apply to one crawler. `robotxt` does the matching. Grouping is done
+//! here because real files need three differences from that crate: `User-agent` values are cut to the product
+//! token, `Crawl-delay` does not end a list of agents, and lines have a length limit.
 
 use super::rules::MAX_SITEMAPS;
 
-/// Bytes of a line that are looked at, as in Google's parser.
+/// Maximum bytes read per line, as in Google's parser.
 const MAX_LINE: usize = 2083 * 8 - 1;
 
 /// The lines of a file that concern one crawler.
@@ -12,13 +12,13 @@ const MAX_LINE: usize = 2083 * 8 - 1;
 pub(super) struct Selection<'a> {
     /// Rules: whether the rule allows, and its raw pattern.
     pub(super) rules: Vec<(bool, &'a [u8])>,
-    /// The least crawl-delay in seconds.
+    /// The smallest crawl-delay, in seconds.
     pub(super) crawl_delay: Option<f64>,
     /// Values of sitemap lines, wherever they are.
     pub(super) sitemaps: Vec<&'a str>,
 }
 
-/// What a line is about.
+/// The directive of a line.
 #[derive(Clone, Copy)]
 enum Key {
     Agent,
@@ -28,7 +28,7 @@ enum Key {
     Sitemap,
 }
 
-/// Spellings of keys, with those mistakes that are common enough for other crawlers to accept.
+/// Directive names, including the common misspellings that other crawlers accept.
 const KEYS: [(&[u8], Key); 18] = [
     (b"user-agent", Key::Agent),
     (b"user agent", Key::Agent),

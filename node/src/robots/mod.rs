@@ -1,5 +1,5 @@
-//! What a site allows: robots.txt by RFC 9309 ([`rules`]), and what follows from the way its fetch ended and for how
-//! long ([`verdict`]). No fetching and no clock in here, and nothing of what a page says of itself (`crate::extract`).
+//! robots.txt (RFC 9309): parsing and matching ([`rules`]), and the cached verdict for each fetch outcome
+//! ([`verdict`]). No I/O and no clock. Meta robots directives are in `crate::extract`.
 
 #[cfg(test)]
 mod conformance;

@@ -1,5 +1,5 @@
-//! The rules of a robots.txt file for one crawler: which URLs, how often, which sitemaps. What a missing or broken file
-//! means is decided in [`super::verdict`].
+//! The robots.txt rules for one crawler: allowed URLs, crawl-delay and sitemaps. [`super::verdict`] handles
+//! missing and unreachable files.
 
 use std::{borrow::Cow, time::Duration};
 
@@ -28,7 +28,7 @@ pub fn product_token(user_agent: &str) -> &str {
     &user_agent[..end]
 }
 
-/// Rules for one crawler. Cheap to ask, immutable.
+/// The immutable rules for one crawler. Lookups are cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RobotsRules {
     robots: Robots,
@@ -43,8 +43,8 @@ impl Default for RobotsRules {
 }
 
 impl RobotsRules {
-    /// Reads a file for the crawler with the product token `token`. `truncated` says that the file went on behind
-    /// `file`, so that its last line may be cut. Never fails: what is no rule is no rule, and an HTML page has none.
+    /// Parses a file for the product token `token`. `truncated` means that `file` is a prefix, so its last
+    /// line may be incomplete. Never fails: invalid lines are ignored, and an HTML page has no rules.
     pub fn parse(file: &[u8], truncated: bool, token: &str) -> Self {
         Self::parse_at(file, truncated, token, None)
     }
@@ -71,7 +71,7 @@ impl RobotsRules {
         Self::from_parts(&selection.rules, delay.map(Duration::from_secs_f64), sitemaps)
     }
 
-    /// Puts rules together from patterns, raw or normalised.
+    /// Builds rules from raw or normalised patterns.
     pub(super) fn from_parts(
         rules: &[(bool, &[u8])],
         crawl_delay: Option<Duration>,
@@ -88,13 +88,13 @@ impl RobotsRules {
         Self { robots: Robots::parse(&text, robotxt::ANY_AGENT), crawl_delay, sitemaps }
     }
 
-    /// Whether the URL may be fetched: the longest matching rule decides, `Allow` where two are as long (RFC 9309
-    /// section 2.2.2). Only path and query are looked at. `/robots.txt` itself may always be fetched.
+    /// Whether the URL may be fetched. The longest matching rule wins, and `Allow` wins a tie (RFC 9309
+    /// section 2.2.2). Only the path and query are matched. `/robots.txt` itself is always allowed.
     pub fn allows(&self, url: &Url) -> bool {
         self.robots.is_url_allowed(url)
     }
 
-    /// The least time between two requests that the site asks for, at most [`MAX_CRAWL_DELAY`].
+    /// The site's minimum time between requests, capped at [`MAX_CRAWL_DELAY`].
     pub fn crawl_delay(&self) -> Option<Duration> {
         self.crawl_delay
     }
@@ -135,7 +135,7 @@ fn whole_lines(file: &[u8], truncated: bool) -> &[u8] {
     &kept[..end]
 }
 
-/// Also takes a mark that lost its last bytes, as Google's parser does.
+/// Also strips a partial byte order mark, as Google's parser does.
 fn without_byte_order_mark(file: &[u8]) -> &[u8] {
     const MARK: [u8; 3] = [0xef, 0xbb, 0xbf];
     let shared = file.iter().zip(MARK).take_while(|(byte, mark)| **byte == *mark).count();
@@ -163,9 +163,9 @@ mod tests {
     #[test]
     fn groups_and_lines() {
         for (file, path, expected) in [
-            // Byte order mark: case 10 of the crawler cases.
+            // Byte order mark.
             ("\u{feff}User-agent: *\nDisallow: /", "/x", false),
-            // Precedence and encodings: case 14.
+            // Precedence and encodings.
             ("User-agent: *\nDisallow: /*.php$\nAllow: /a.php\nDisallow: /a", "/a.php", false),
             ("User-agent: *\nDisallow: /*.p$\nAllow: /a.php\nDisallow: /a", "/a.php", true),
             ("User-agent: *\nDisallow: /*.php$", "/a.php?x", true),
@@ -177,7 +177,7 @@ mod tests {
             ("User-agent: *\nDisallow: /%7ejoe", "/~joe", false),
             ("User-agent: *\nDisallow: /a%2fb", "/a/b", true),
             ("User-agent: *\nDisallow: /a%2fb", "/a%2Fb", false),
-            // Groups: case 15.
+            // Groups.
             (
                 "User-agent: bot\nDisallow: /a\n\nUser-agent: x\nDisallow: /\n\nUser-agent: bot\nDisallow: /b",
                 "/b",
@@ -246,7 +246,7 @@ mod tests {
         file.extend_from_slice(b"\nDisallow: /");
         let inside = file.len() - 2;
         assert_eq!(inside, BYTE_LIMIT - 1);
-        // The rule `/` is cut to nothing at the limit: case 13.
+        // The limit would shorten this rule to `/`, so it is dropped.
         file.extend_from_slice(b"secret/page\nDisallow: /other\n");
         assert!(allows(&file, "bot", "/public"));
         assert!(allows(&file, "bot", "/other"));

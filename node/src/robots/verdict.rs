@@ -1,5 +1,5 @@
-//! What the fetch of a robots.txt file means, for how long, and how that is kept with the host's key. The caller
-//! fetches and follows redirects; `now` comes in as milliseconds since 1970.
+//! Turns the result of a robots.txt fetch into a verdict with an expiry, and serializes it for the host
+//! state. The caller fetches and follows redirects. `now` is an argument in Unix milliseconds.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use url::Url;
 
 use super::rules::RobotsRules;
 
-/// Redirects of a robots.txt to follow, to any host; RFC 9309 section 2.3.1.2 asks for five at least. A file behind
-/// more of them is unavailable. The rules always count for the host that was asked first.
+/// Maximum redirects to follow for robots.txt, to any host; RFC 9309 section 2.3.1.2 asks for at least five.
+/// Beyond that, the file is unavailable. The rules always apply to the original host.
 pub const MAX_REDIRECTS: usize = 5;
 
-/// How long an answer counts (RFC 9309 section 2.4).
+/// How long a verdict is cached (RFC 9309 section 2.4).
 const LIFE_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// How long rules may be used after their last successful fetch while the file cannot be reached, and how long an
@@ -26,7 +26,7 @@ const RETRY_MAX_MS: u64 = 60 * 60 * 1000;
 /// Shortest time for which a file that was given up is not tried again: enough to settle the URLs that wait for it.
 const GIVEN_UP_MS: u64 = 10_000;
 
-/// Largest encoded verdict in bytes: leaves room beside it in a key's note of 64 KiB.
+/// Maximum size of an encoded verdict. It leaves space for the rest of the 64 KiB host state.
 pub const MAX_ENCODED_BYTES: usize = 60 * 1024;
 
 const FORMAT: u8 = 1;
@@ -40,16 +40,16 @@ pub enum RobotsAnswer<'a> {
         status: u16,
         /// Its decoded body.
         body: &'a [u8],
-        /// Whether the body went on.
+        /// Whether the body was truncated.
         truncated: bool,
     },
-    /// More than [`MAX_REDIRECTS`], or a redirect that leads nowhere.
+    /// More than [`MAX_REDIRECTS`] redirects, or an invalid one.
     RedirectsExceeded,
-    /// No response: name, connection, TLS, deadline.
+    /// No response: a DNS, connection, TLS or timeout error.
     Unreachable,
 }
 
-/// For whom the file is read, and how strictly.
+/// Settings for interpreting robots.txt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RobotsPolicy {
     /// The crawler's product token ([`super::product_token`]).
@@ -62,14 +62,14 @@ pub struct RobotsPolicy {
     pub retry_min_ms: u64,
 }
 
-/// What a verdict rests on.
+/// The basis of a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum VerdictKind {
     /// A file was read.
     Rules,
     /// There is no file: everything is allowed.
     Unavailable,
-    /// The site forbids access to the file, and the policy takes that for a disallow.
+    /// Access to the file is forbidden, and the policy treats that as disallowing everything.
     Forbidden,
     /// The file cannot be reached: everything is disallowed.
     Unreachable,
@@ -77,19 +77,19 @@ pub enum VerdictKind {
     Stale,
 }
 
-/// May this host be crawled, until when is that known.
+/// The cached robots.txt decision for a host, with its expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RobotsVerdict {
     kind: VerdictKind,
     rules: RobotsRules,
-    /// When the file was read last, or became unreachable first.
+    /// When the file was last read, or first became unreachable.
     since_ms: u64,
     expires_ms: u64,
     failures: u32,
 }
 
 impl RobotsVerdict {
-    /// Judges an answer. `previous` is what was known before, however old.
+    /// Builds the verdict for a fetch result. `previous` is the last verdict, even if it has expired.
     pub fn judge(
         answer: RobotsAnswer<'_>,
         policy: &RobotsPolicy,
@@ -151,7 +151,7 @@ impl RobotsVerdict {
             Some(Self { kind: VerdictKind::Unreachable, since_ms, .. }) if is_old(*since_ms) => {
                 verdict(VerdictKind::Unavailable, RobotsRules::default(), *since_ms)
             }
-            // Counted on as unreachable, so that it stays allowed without a new month of waiting.
+            // Keep counting the outage, so that the host stays allowed without another month of waiting.
             Some(Self { kind: VerdictKind::Unavailable, since_ms, failures: 1.., .. }) => {
                 verdict(VerdictKind::Unavailable, RobotsRules::default(), *since_ms)
             }
@@ -162,7 +162,7 @@ impl RobotsVerdict {
         }
     }
 
-    /// What the verdict rests on.
+    /// The basis of the verdict.
     pub fn kind(&self) -> VerdictKind {
         self.kind
     }
@@ -181,15 +181,15 @@ impl RobotsVerdict {
         self.expires_ms
     }
 
-    /// Whether the verdict still counts.
+    /// Whether the verdict has not expired.
     pub fn is_fresh(&self, now_ms: u64) -> bool {
         // A clock that was set back must not make a verdict last for ever, nor a failure last for a day.
         let longest_ms = if self.failures > 0 { RETRY_MAX_MS } else { LIFE_MS };
         now_ms < self.expires_ms && self.expires_ms <= now_ms.saturating_add(longest_ms)
     }
 
-    /// Forgets since when a file cannot be reached and until when it is not asked for again, for an owner of the host whose clock
-    /// is another one; see [`HostThrottle::forget_waits`](crate::politeness::HostThrottle::forget_waits).
+    /// Resets the outage start and retry time of an unreachable file, for a new owner with a different clock;
+    /// see [`HostThrottle::forget_waits`](crate::politeness::HostThrottle::forget_waits).
     pub fn forget_times(&mut self, now_ms: u64) {
         if self.kind == VerdictKind::Unreachable {
             (self.since_ms, self.expires_ms) = (now_ms, 0);
@@ -214,7 +214,7 @@ impl RobotsVerdict {
         self.failures
     }
 
-    /// The pause that the site asks for.
+    /// The site's crawl-delay.
     pub fn crawl_delay(&self) -> Option<Duration> {
         self.rules.crawl_delay()
     }
@@ -224,8 +224,9 @@ impl RobotsVerdict {
         self.rules.sitemaps()
     }
 
-    /// Bytes for the host key's note, at most [`MAX_ENCODED_BYTES`]. Where the rules do not fit (sitemaps are left out
-    /// first), only a verdict that has run out is written, so that the next owner of the key fetches the file.
+    /// Serializes the verdict for the host state, in at most [`MAX_ENCODED_BYTES`]. Sitemaps are dropped
+    /// first. If the rules still do not fit, an expired verdict is written, so that the next owner refetches
+    /// the file.
     pub fn encode(&self) -> Vec<u8> {
         let full = self.encode_with(self.rules.sitemaps(), self.expires_ms);
         if full.len() <= MAX_ENCODED_BYTES {
@@ -325,7 +326,7 @@ mod tests {
         Url::parse("http://a.test/private/x").unwrap()
     }
 
-    /// Case 11 of the crawler cases.
+    /// The verdict for each kind of fetch result.
     #[test]
     fn outcomes() {
         use VerdictKind::*;
@@ -368,7 +369,7 @@ mod tests {
         assert_eq!(stale.expires_ms(), later + 30_000);
         let again = judge(RobotsAnswer::Unreachable, Some(&stale), later + HOUR);
         assert_eq!((again.kind(), again.failures()), (VerdictKind::Stale, 2));
-        // A month on another clock is none: what is not known to be allowed stays forbidden.
+        // A month measured on another node's clock does not count, so the host stays disallowed.
         let mut handed_over = judge(RobotsAnswer::Unreachable, None, NOW);
         handed_over.forget_times(NOW + 31 * 24 * HOUR);
         assert!(!handed_over.is_fresh(NOW));
@@ -376,7 +377,7 @@ mod tests {
         assert_eq!((next.kind(), next.failures()), (VerdictKind::Unreachable, 2));
         let month = judge(RobotsAnswer::Unreachable, Some(&again), NOW + 31 * 24 * HOUR);
         assert_eq!((month.kind(), month.failures()), (VerdictKind::Unreachable, 3));
-        // A missing file is no copy.
+        // A missing file does not count as a cached copy.
         let missing = judge(response(404, ""), None, NOW);
         assert_eq!(judge(response(500, ""), Some(&missing), later).kind(), VerdictKind::Unreachable);
         let back = judge(response(200, ""), Some(&month), NOW + 32 * 24 * HOUR);

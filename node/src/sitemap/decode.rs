@@ -1,5 +1,5 @@
-//! Turns a file's bytes into UTF-8 as they come: by its byte order mark, else as UTF-8. What is no text becomes U+FFFD,
-//! which the readers take for a fault of the one entry. Declared encodings are not looked at: URLs are ASCII.
+//! Decodes a sitemap to UTF-8 as a stream, by its byte order mark or else as UTF-8. Invalid bytes become
+//! U+FFFD, which invalidates only their entry. Declared encodings are ignored, since URLs are ASCII.
 
 use std::io::{self, BufRead, Read};
 

@@ -1,6 +1,6 @@
-//! Reads sitemaps: sitemaps.org `urlset` and `sitemapindex`, RSS, Atom and plain lists of URLs, gzipped or not. One pass
-//! with bounded memory; entries are handed out as they come. Not here: fetching, resolving and judging the URLs found,
-//! cycles (sitemaps are deduplicated like any URL).
+//! A streaming sitemap parser with bounded memory. It reads sitemaps.org `urlset` and `sitemapindex`, RSS,
+//! Atom and plain URL lists, optionally gzipped. The caller fetches, resolves and filters the URLs. Cycles
+//! need no handling, because sitemaps are deduplicated like any URL.
 
 mod decode;
 mod text;
@@ -11,25 +11,26 @@ use std::io::{self, BufRead, BufReader, Read};
 use decode::Decoded;
 use flate2::bufread::MultiGzDecoder;
 
-/// How deep indexes may lead to indexes: what an index at this depth names is not followed. The first is at depth 0.
+/// Maximum nesting of sitemap indexes, counted from 0. The entries of an index at this depth are not
+/// followed.
 pub const MAX_DEPTH: u8 = 3;
 
-/// Faulty entries after which reading ends: the file is something else.
+/// Parsing stops after this many invalid entries, since the file is probably not a sitemap.
 const MAX_ERRORS: u32 = 10_000;
 
 /// Caps on one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SitemapLimits {
-    /// Decoded bytes that are read.
+    /// Maximum decoded bytes.
     pub max_bytes: u64,
-    /// Entries that are handed out.
+    /// Maximum number of entries.
     pub max_entries: u32,
     /// Longest URL of an entry, in bytes; a longer one makes the entry faulty.
     pub max_loc_bytes: usize,
 }
 
 impl Default for SitemapLimits {
-    /// Those of the protocol at sitemaps.org: 50 MiB, 50,000 entries; URLs twice as long as allowed there.
+    /// The sitemaps.org limits of 50 MiB and 50,000 entries, and twice its URL length.
     fn default() -> Self {
         Self { max_bytes: 50 << 20, max_entries: 50_000, max_loc_bytes: 4096 }
     }
@@ -38,26 +39,26 @@ impl Default for SitemapLimits {
 /// One entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SitemapEntry {
-    /// The URL as it stands, entities resolved. May be relative in feeds; may be anything.
+    /// The unvalidated URL, with entities resolved. It may be relative in feeds.
     pub loc: String,
-    /// When it was modified, as it stands.
+    /// The modification time, unparsed.
     pub lastmod: Option<String>,
     /// Its priority, 0 to 1.
     pub priority: Option<f32>,
 }
 
-/// What a file turned out to be.
+/// The detected format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SitemapFormat {
     /// Pages.
     UrlSet,
     /// Sitemaps.
     Index,
-    /// A feed of RSS 0.9 to 2.0.
+    /// An RSS 0.9 to 2.0 feed.
     Rss,
-    /// A feed of Atom.
+    /// An Atom feed.
     Atom,
-    /// A URL a line.
+    /// One URL per line.
     Text,
     /// None of these.
     Unknown,
@@ -74,22 +75,22 @@ pub enum SitemapCap {
     Errors,
 }
 
-/// What reading a file came to.
+/// The result of parsing a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SitemapReport {
     /// Its format.
     pub format: SitemapFormat,
-    /// Entries handed out.
+    /// Number of entries emitted.
     pub entries: u32,
-    /// Faulty entries and places.
+    /// Number of invalid entries and syntax errors.
     pub errors: u32,
     /// The cap that ended reading.
     pub cap: Option<SitemapCap>,
-    /// The gzip stream broke off or did not match its checksum. What came before was handed out.
+    /// The gzip stream was truncated or failed its checksum. Earlier entries were emitted.
     pub broken: bool,
 }
 
-/// Reads a file and hands its entries to `on_entry`. Never fails: what cannot be read is counted.
+/// Parses a file and calls `on_entry` for each entry. Never fails: errors are counted in the report.
 pub fn read(file: &[u8], limits: &SitemapLimits, mut on_entry: impl FnMut(SitemapEntry)) -> SitemapReport {
     if file.starts_with(&[0x1f, 0x8b]) {
         read_decoded(BufReader::new(MultiGzDecoder::new(file)), limits, &mut on_entry)
@@ -134,13 +135,13 @@ fn read_decoded<R: BufRead>(
     }
 }
 
-/// Looks, behind white space, at the first character of the input.
+/// Peeks at the first character after leading whitespace.
 fn starts_with_markup(input: &mut impl BufRead) -> bool {
     let start = input.fill_buf().unwrap_or(&[]);
     start.trim_ascii_start().first() == Some(&b'<')
 }
 
-/// Where entries and errors go, under the caps.
+/// Receives entries and errors, and enforces the limits.
 struct Output<'a> {
     limits: &'a SitemapLimits,
     on_entry: &'a mut dyn FnMut(SitemapEntry),
@@ -178,7 +179,7 @@ impl Output<'_> {
     }
 }
 
-/// Ends after so many bytes, and where its source breaks.
+/// A reader that ends at a byte limit or at its source's first error.
 struct Capped<R> {
     inner: R,
     left: u64,

@@ -29,7 +29,7 @@ fn urlset(count: usize) -> String {
     format!("<urlset>{urls}</urlset>")
 }
 
-/// Case 24 of the crawler cases.
+/// The supported formats.
 #[test]
 fn forms() {
     use SitemapFormat::*;

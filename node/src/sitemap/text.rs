@@ -1,11 +1,11 @@
-//! The plain form: a URL a line.
+//! Plain text sitemaps: one URL per line.
 
 use std::io::BufRead;
 
 use super::decode::Decoded;
 use super::{Capped, Output, SitemapEntry, SitemapFormat};
 
-/// A file whose first lines are no URLs is no sitemap; so many are tried.
+/// A file without a URL in this many leading lines is not a sitemap.
 const TRIED_LINES: u32 = 100;
 
 pub(super) fn read<'a, R: BufRead>(

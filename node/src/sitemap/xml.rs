@@ -1,5 +1,5 @@
-//! The XML forms, leniently: names of end tags are not checked, a lone `&` is text, an entry that cannot be read costs
-//! itself only. Entities of a document type are never expanded.
+//! A lenient parser for XML sitemaps and feeds. End tag names are not checked, a lone `&` is text, and an
+//! invalid entry does not affect the others. DTD entities are never expanded.
 
 use std::io::BufRead;
 
@@ -18,7 +18,7 @@ enum Field {
     Priority,
 }
 
-/// An entry in the making.
+/// A partly parsed entry.
 #[derive(Default)]
 struct Draft {
     entry: SitemapEntry,
@@ -79,7 +79,7 @@ impl Scanner<'_> {
                 Ok(Some(character)) => self.push(character.encode_utf8(&mut [0; 4])),
                 Ok(None) => match resolve_xml_entity(&reference) {
                     Some(text) => self.push(text),
-                    // As likely an ampersand that should have been escaped.
+                    // Probably an unescaped ampersand.
                     None => self.push(&format!("&{};", &*reference)),
                 },
                 Err(_) => self.on_error(),
@@ -99,7 +99,7 @@ impl Scanner<'_> {
             return;
         }
         if local == entry_name(format) {
-            // The end of the entry before may be missing.
+            // The previous entry may lack its end tag.
             self.finish_entry();
             self.draft = Some(Draft::default());
             return;
@@ -166,7 +166,7 @@ impl Scanner<'_> {
         if self.field.is_none() {
             return;
         }
-        // Room for white space around; what is longer is judged when the entry is finished.
+        // Allow for surrounding whitespace. The exact length is checked when the entry ends.
         if self.text.len() + text.len() > self.output.limits.max_loc_bytes.saturating_mul(2) {
             self.on_error_in_entry();
         } else {

@@ -1,21 +1,21 @@
-//! A file of a snapshot: pieces of one group behind each other, each as its length (u32, little endian) and so many bytes of
-//! Zstandard. Its checksum is in the manifest.
+//! The format of a snapshot data file: a sequence of chunks from one group, each a length (u32, little
+//! endian) followed by Zstandard data. The file's checksum is in the manifest.
 
 use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, Bytes};
 
-/// Fast, and still a third to a fifth of the rows.
+/// Fast, and still compresses rows by a factor of three to five.
 const LEVEL: i32 = 1;
-/// A piece ends soon after 1 MiB, and a row is not larger than a command.
+/// Maximum chunk size. A chunk ends soon after 1 MiB, and a row is no larger than a command.
 const CHUNK_BYTES: usize = 16 << 20;
 const HEAD: usize = 4;
 
-/// Compresses a piece.
+/// Compresses a chunk.
 pub(super) fn compress(piece: &[u8]) -> std::io::Result<Vec<u8>> {
     zstd::bulk::compress(piece, LEVEL)
 }
 
-/// Appends a compressed piece to a file.
+/// Appends a compressed chunk to a file.
 pub(super) fn append(file: &mut Vec<u8>, piece: &[u8]) -> anyhow::Result<()> {
     let length = u32::try_from(piece.len()).context("a snapshot chunk is too large")?;
     file.extend_from_slice(&length.to_le_bytes());
@@ -23,7 +23,7 @@ pub(super) fn append(file: &mut Vec<u8>, piece: &[u8]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes the first piece off a file that is not empty.
+/// Removes the first chunk from a non-empty file and decompresses it.
 pub(super) fn take_first(file: &mut Bytes) -> anyhow::Result<Bytes> {
     ensure!(file.len() >= HEAD, "a snapshot file is truncated");
     let length = file.get_u32_le() as usize;

@@ -1,4 +1,5 @@
-//! `MANIFEST`: what a snapshot consists of. A line with the format and the BLAKE3 digest of the rest, and then JSON.
+//! `MANIFEST` lists a snapshot's files. Its first line has the format version and the BLAKE3 digest of the
+//! JSON that follows.
 
 use anyhow::{Context as _, ensure};
 use dolomedes_raft::version::{self, FIRST_CLUSTER_VERSION, MAX_CLUSTER_VERSION};
@@ -24,7 +25,7 @@ fn check_format(format: u32) -> Result<(), UnknownFormat> {
     if (MIN_FORMAT..=MAX_FORMAT).contains(&format) { Ok(()) } else { Err(UnknownFormat(format)) }
 }
 
-/// See the module.
+/// A snapshot's metadata and file list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     /// The cluster's id.
@@ -37,14 +38,14 @@ pub(crate) struct Manifest {
     pub(crate) groups: Vec<GroupFiles>,
 }
 
-/// What there is of a group.
+/// The files of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupFiles {
     pub(crate) group: u32,
-    /// Term and index of the last entry that is in it.
+    /// Term and index of the last included log entry.
     pub(crate) term: u64,
     pub(crate) index: u64,
-    /// In the order in which they belong together.
+    /// In restore order.
     pub(crate) files: Vec<FileInfo>,
 }
 
@@ -90,7 +91,7 @@ impl Manifest {
     }
 }
 
-/// The name of a snapshot that was taken then, as in 20261217T181500Z. Names sort by time.
+/// The snapshot name for a time, such as 20261217T181500Z. Names sort chronologically.
 pub(super) fn name_at(unix_ms: u64) -> String {
     let time = rfc3339_ms(unix_ms);
     let second = time.split_once('.').map_or(&time[..], |(second, _)| second);

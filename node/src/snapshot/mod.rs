@@ -1,8 +1,7 @@
-//! Snapshots of a whole cluster in a directory or an S3 bucket: taking them, keeping the newest ones, and making a new
-//! cluster of one. What the rows mean is not known here.
+//! Cluster snapshots in a directory or an S3 bucket: saving, retention and restore. Rows are opaque here.
 //!
-//! Layout: one folder for each, named by its time in UTC; in it files of packed pieces ([`file`]), and last of all `MANIFEST`
-//! ([`manifest`]). A folder without that is no snapshot.
+//! Each snapshot is a folder named after its UTC time. It holds files of compressed chunks ([`file`]) and
+//! `MANIFEST` ([`manifest`]), which is written last. A folder without a manifest is incomplete.
 
 mod file;
 mod manifest;

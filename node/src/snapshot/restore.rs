@@ -1,5 +1,5 @@
-//! Making the first node of a new cluster of a snapshot. Files are fetched ahead; none is used before its checksum was seen
-//! to match.
+//! Restores a snapshot as the first node of a new cluster. Files are prefetched, and their checksums are
+//! verified before use.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,7 @@ use crate::{
     keys::{Keys, random},
 };
 
-/// Files that are fetched ahead.
+/// Number of files to prefetch.
 const AHEAD: usize = 2;
 
 #[derive(clap::Args, Clone, Copy)]
@@ -39,13 +39,13 @@ pub(crate) struct RestoreOptions {
     exported: bool,
 }
 
-/// What came of it.
+/// The result of a restore.
 pub(crate) struct Restored {
     /// The new cluster's id.
     pub(crate) cluster: u128,
     /// The number of its first node.
     pub(crate) node: u64,
-    /// URLs that are queued again since their records were on nodes of the old cluster.
+    /// URLs that were requeued because their records were on the old cluster's nodes.
     pub(crate) recalled: u64,
     /// Jobs that were paused.
     pub(crate) paused: u64,
@@ -53,7 +53,7 @@ pub(crate) struct Restored {
     pub(crate) token: Option<PathBuf>,
 }
 
-/// Makes the data directory `dir`, which must hold no node, of the snapshot `name`.
+/// Restores the snapshot `name` into the data directory `dir`, which must not contain a node.
 pub(crate) async fn restore(
     place: &SnapshotStore,
     name: String,
@@ -146,14 +146,14 @@ fn pause_jobs(restore: &mut Restore) -> anyhow::Result<u64> {
     Ok(paused)
 }
 
-/// The pieces of one group.
+/// Iterates over the chunks of one group.
 struct Chunks<'a> {
     files: &'a mut Files,
-    /// Files of the group that have not come yet.
+    /// Files of the group that are still to be received.
     left: usize,
-    /// What is left of the present one.
+    /// The unread part of the current file.
     file: Bytes,
-    /// Why there are no more.
+    /// The error that ended the iteration.
     trouble: Option<anyhow::Error>,
 }
 

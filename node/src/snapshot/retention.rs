@@ -1,24 +1,24 @@
-//! Which snapshots go when there is a new one. A core.
+//! The retention policy: which snapshots to delete after saving one. A pure core.
 
-/// How long a folder without a manifest may be one that is still being written, in milliseconds.
+/// How long a folder without a manifest is assumed to be in progress, in milliseconds.
 pub(super) const UNFINISHED_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// What is dated further ahead than this was dated by a clock that was wrong.
+/// Tolerated clock skew. A timestamp further in the future is considered wrong.
 pub(super) const CLOCKS_DIFFER_MS: u64 = 5 * 60 * 1_000;
 
-/// What is known of a folder.
+/// The state of a snapshot folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind<'a> {
     /// A snapshot of the cluster with this id.
     Of(&'a str),
     /// There is no manifest.
     Unfinished,
-    /// There is one that cannot be read: for people to look at.
+    /// The manifest is unreadable. The folder is left for an operator to inspect.
     Damaged,
 }
 
-/// The names of what is to be removed so that `keep` of this cluster's are left: the oldest, and what was begun before
-/// `unfinished` and never finished. Those of other clusters stay. `found` begins with the oldest.
+/// Returns the snapshots to delete: all but the newest `keep` of this cluster, and incomplete ones older than
+/// `unfinished`. Snapshots of other clusters are kept. `found` is sorted oldest first.
 pub(super) fn obsolete<'a>(
     found: &[(&'a str, Kind<'_>)],
     cluster: &str,

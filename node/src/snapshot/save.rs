@@ -1,4 +1,4 @@
-//! Writing a snapshot down while it comes in: packed into files of bounded size, and the manifest last.
+//! Writes a streamed snapshot into files of bounded size, and then its manifest.
 
 use anyhow::{Context as _, bail};
 use dolomedes_netproto::wire::v1::{SnapshotHead, SnapshotPart, snapshot_part::Part};
@@ -12,7 +12,7 @@ use super::{
     store::{Found, MANIFEST, SnapshotStore},
 };
 
-/// A file ends with the piece that reaches so many bytes. It is in memory until it is written.
+/// A file is buffered in memory, and written once it reaches this size.
 const FILE_BYTES: usize = 8 << 20;
 
 /// A snapshot that was written.
@@ -23,7 +23,7 @@ pub(crate) struct Saved {
     pub(crate) removed: usize,
 }
 
-/// Writes a snapshot down and returns when it is whole and durable; then removes all but the newest `keep` of this cluster.
+/// Saves a snapshot durably, then deletes all but the newest `keep` of this cluster.
 pub(crate) async fn save(
     place: &SnapshotStore,
     mut parts: impl Stream<Item = Result<SnapshotPart, Status>> + Unpin,
@@ -34,7 +34,7 @@ pub(crate) async fn save(
     };
     let mut writing = SnapshotWriter::begin(place, &head).await?;
     if let Err(error) = write(&mut writing, &mut parts).await {
-        // What is there of it would be in the way of the next try, where there is little room.
+        // Remove the partial snapshot, since the next attempt may need the space.
         if let Err(also) = place.remove(&writing.name).await {
             tracing::warn!(error = format!("{also:#}"), "cannot remove an incomplete snapshot");
         }
@@ -139,7 +139,7 @@ impl<'a> SnapshotWriter<'a> {
 
 async fn retain(place: &SnapshotStore, saved: &str, newest: &Manifest, keep: usize) -> anyhow::Result<usize> {
     let mut found = place.find().await?;
-    // What is dated behind the newest was taken before it, by a clock that was wrong.
+    // A snapshot dated after the one just saved is really older, and had a wrong clock.
     let now = name_at(newest.taken_at_ms.saturating_add(CLOCKS_DIFFER_MS));
     found.sort_by(|a, b| (a.name <= now, &a.name).cmp(&(b.name <= now, &b.name)));
     let kinds: Vec<(&str, Kind<'_>)> = found.iter().map(|found| (&found.name[..], kind(found))).collect();
@@ -166,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    /// A snapshot of a cluster, up to its end or until it breaks off.
+    /// A snapshot stream, complete or interrupted.
     fn parts(cluster: &str, taken_at_ms: u64, whole: bool) -> Vec<Result<SnapshotPart, Status>> {
         let groups = vec![GroupCut { group: 0, term: 1, index: 1 }];
         let head = SnapshotHead { cluster: cluster.to_owned(), version: "1".to_owned(), taken_at_ms, groups };

@@ -1,4 +1,5 @@
-//! Snapshots by themselves: the node that leads group 0 takes the next one when the newest is old enough, whoever took that.
+//! Scheduled snapshots. The leader of group 0 takes one when the newest, from any source, is older than the
+//! interval.
 
 use std::time::Duration;
 
@@ -6,9 +7,9 @@ use dolomedes_raft::cluster::META;
 
 use super::{SnapshotStore, Snapshotter, Source, retention::CLOCKS_DIFFER_MS, save};
 
-/// How long it takes at most until a new schedule, or a snapshot that somebody removed, is noticed.
+/// Maximum time until a new schedule or a deleted snapshot is noticed.
 const LOOK: Duration = Duration::from_secs(600);
-/// The pause after one that failed.
+/// The delay after a failed snapshot.
 const REST: Duration = Duration::from_secs(60);
 
 /// Takes snapshots for as long as the node runs.
@@ -32,7 +33,7 @@ pub(crate) async fn run(taker: Snapshotter, place: SnapshotStore, every: Duratio
     }
 }
 
-/// Takes a snapshot if it is time; returns how long to wait until the next look.
+/// Takes a snapshot if one is due. Returns the time until the next check.
 async fn next(
     taker: &Snapshotter,
     place: &SnapshotStore,
@@ -62,8 +63,8 @@ async fn next(
     Ok(every.min(LOOK))
 }
 
-/// How long until the next snapshot, where there are some that were taken `at`. One that seems to be of the future says
-/// nothing: some clock was wrong.
+/// The time until the next snapshot, given the times `at` of the existing ones. Times in the future come from
+/// a wrong clock and are ignored.
 fn due_in(at: impl Iterator<Item = u64>, now_ms: u64, every: Duration) -> Duration {
     let newest = at.filter(|at| *at <= now_ms.saturating_add(CLOCKS_DIFFER_MS)).max();
     let Some(newest_ms) = newest else { return Duration::ZERO };
@@ -82,9 +83,9 @@ mod tests {
             (&[9_000], 9_000, 5_000),
             (&[1, 5_000, 2], 9_000, 1_000),
             (&[1], 9_000, 0),
-            // By another node's clock.
+            // Small skew on another node's clock.
             (&[9_100], 9_000, 5_000),
-            // By one that was wrong.
+            // A wrong clock.
             (&[AHEAD], 9_000, 0),
             (&[AHEAD, 5_000], 9_000, 1_000),
         ] {

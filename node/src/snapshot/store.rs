@@ -1,4 +1,4 @@
-//! Where snapshots are kept: a directory, or a bucket that speaks S3. Both look the same from outside.
+//! Snapshot storage: one interface over a directory or an S3-compatible bucket.
 
 use std::{fs::Permissions, os::unix::fs::PermissionsExt as _, sync::Arc};
 
@@ -14,33 +14,33 @@ use super::{
 use crate::{config::Usage, s3};
 
 pub(super) const MANIFEST: &str = "MANIFEST";
-/// Made first, by one cluster only, and holds its id.
+/// Reserves a folder for one cluster. It is created first and holds the cluster's id.
 const OWNER: &str = "CLUSTER";
 /// How far a name may run ahead of the clock and still sort after all earlier snapshots.
 const MAX_AHEAD_MS: u64 = CLOCKS_DIFFER_MS - 60_000;
 /// Stands for the newest snapshot.
 const LATEST: &str = "latest";
 
-/// See the module. Cheap to clone.
+/// A directory or bucket of snapshots. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotStore {
     store: Arc<dyn ObjectStore>,
-    /// Below which folder of the store.
+    /// The path prefix within the store.
     root: String,
-    /// As the user named it.
+    /// The location as the user wrote it.
     named: String,
 }
 
 /// A folder with the name of a snapshot.
 pub(crate) struct Found {
     pub(crate) name: String,
-    /// `None`: it has no manifest, so it is being written, or never was to its end.
+    /// `None` if the snapshot is in progress or was never completed.
     pub(crate) manifest: Option<anyhow::Result<Manifest>>,
 }
 
 impl SnapshotStore {
-    /// The place that `named` names: a directory, or `s3://BUCKET/PREFIX`. What else a bucket needs is in the environment,
-    /// under the names that other tools use (`AWS_…`).
+    /// Opens a directory or `s3://BUCKET/PREFIX`. S3 settings come from the standard `AWS_…` environment
+    /// variables.
     pub(crate) fn open(named: &str, create: bool) -> anyhow::Result<Self> {
         let usage = |error: anyhow::Error| anyhow::Error::new(Usage(error));
         let Some(rest) = named.strip_prefix("s3://") else {
@@ -218,7 +218,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Removes a snapshot, its manifest first, so that nobody takes what is left for whole.
+    /// Deletes a snapshot. The manifest goes first, so that a partly deleted snapshot never looks complete.
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
         let removed = async {
             match self.store.delete(&self.path(name, MANIFEST)).await {

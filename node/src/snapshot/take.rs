@@ -1,4 +1,4 @@
-//! Taking a snapshot on this node, as it goes to whoever writes it down.
+//! Takes a snapshot on this node and streams it to the writer.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,11 +20,11 @@ use tonic::Status;
 
 use super::file;
 
-/// Snapshots that are read out at once: each keeps old rows on the disk.
+/// Maximum concurrent snapshots. Each keeps old rows on disk.
 const AT_ONCE: usize = 2;
-/// How long whoever gets one may take for a piece.
+/// How long the receiver may take to accept a chunk.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// Pieces on their way.
+/// Number of buffered chunks.
 const AHEAD: usize = 2;
 
 /// What a snapshot copies.
@@ -52,7 +52,7 @@ impl Snapshotter {
         &self.node
     }
 
-    /// A snapshot as of now, for which this node has to be a member of all groups.
+    /// Takes a snapshot of the current state. This node must be a member of all groups.
     pub(crate) async fn take(
         &self,
         source: Source,
@@ -62,7 +62,7 @@ impl Snapshotter {
                 "{AT_ONCE} snapshots are already in progress; try again later"
             ))
         })?;
-        // As one type: what is within it is too deep for the compiler where services are put together.
+        // Boxed, because the future's type is nested too deeply for the compiler once services are composed.
         let cutting: BoxFuture<'_, Result<Cut, String>> = match source {
             Source::Cluster => self.node.cut().boxed(),
             Source::Replica => self.node.cut_replica().boxed(),
@@ -85,7 +85,7 @@ impl Snapshotter {
             loop {
                 let last = !matches!(next, Ok(Part::Head(_) | Part::Piece(_)));
                 let part = next.map(|part| SnapshotPart { part: Some(part) });
-                // Whoever reads too slowly misses the end, and knows by that.
+                // A receiver that is too slow gets no end marker, so it detects the failure.
                 if !matches!(timeout(TIMEOUT, sender.send(part)).await, Ok(Ok(()))) || last {
                     return;
                 }

@@ -1,5 +1,5 @@
-//! What the fetches of one host show together: counters by URL shape in a table of fixed size, in memory only. After a
-//! restart counting begins anew, which can only make it more lenient; the budgets stay exact.
+//! Detects traps across a host's fetches by counting URL shapes in a fixed-size table in memory. A restart
+//! resets the counts, which only makes detection more lenient; budgets stay exact.
 
 use std::collections::HashMap;
 
@@ -11,16 +11,16 @@ use super::{SuspectedTrap, TrapKind, TrapRules};
 /// Shapes counted per host.
 const MAX_SHAPES: usize = 512;
 
-/// Sets of parameters per host whose orders are watched.
+/// Parameter sets per host whose orderings are tracked.
 const MAX_ORDERINGS: usize = 512;
 
-/// Contents remembered per shape.
+/// Content digests kept per shape.
 const CONTENTS: usize = 4;
 
-/// Characters in a row that make a hex string: shorter ones are words or numbers.
+/// Minimum length of a hex string. Shorter runs are words or numbers.
 const MIN_HEX: usize = 8;
 
-/// Characters of a value that may be a session id.
+/// Minimum length of a session id.
 const MIN_TOKEN: usize = 8;
 
 /// Counters of one host.
@@ -46,8 +46,8 @@ impl HostTraps {
         Self::default()
     }
 
-    /// Counts a canonical URL that is about to be fetched, and says if it should not be. To be called once per URL:
-    /// counting one again would make a trap of a site.
+    /// Counts a canonical URL before it is fetched, and reports a suspected trap. Call it once per URL, since
+    /// repeated counts cause false positives.
     pub fn on_fetch(&mut self, url: &Url, rules: &TrapRules) -> Option<SuspectedTrap> {
         let shape = Shape::of(url)?;
         if let Some(query) = url.query()
@@ -69,11 +69,11 @@ impl HostTraps {
             .map(|_| SuspectedTrap::new(TrapKind::SameContent, &shape.text))
     }
 
-    /// Takes note of a page's content (any digest of it), to find shapes that yield nothing new.
+    /// Records any digest of a page's content, to find shapes that yield only duplicates.
     pub fn on_content(&mut self, url: &Url, digest: u64) {
         let Some(shape) = Shape::of(url) else { return };
         let contents = self.contents.entry(shape.key);
-        // 0 marks free places; a digest of 0 only goes unnoticed.
+        // 0 marks an empty slot, so a digest of 0 is harmlessly missed.
         if contents.last.contains(&digest) {
             contents.repeats = contents.repeats.saturating_add(1);
         } else {
@@ -130,7 +130,7 @@ fn hash_of<'a>(what: &[u8], parts: impl IntoIterator<Item = &'a str>) -> u64 {
     hasher.digest()
 }
 
-/// The name of a parameter that carries a session id by the look of both its name and its value.
+/// The parameter's name, if both its name and value look like a session id.
 fn session_name(parameter: &str) -> Option<&str> {
     let (name, value) = parameter.split_once('=')?;
     let lower = name.to_ascii_lowercase();
@@ -139,7 +139,7 @@ fn session_name(parameter: &str) -> Option<&str> {
     (named && token).then_some(name)
 }
 
-/// A URL with its variable parts collapsed. URLs without such parts have none: each of them is its own.
+/// A URL with its variable parts collapsed. A URL without variable parts has no shape.
 struct Shape {
     key: u64,
     path: String,
@@ -175,7 +175,7 @@ fn collapse(path: &str) -> (String, bool) {
         let is_hex = hex >= MIN_HEX && hex > digits && rest[..hex].iter().any(u8::is_ascii_digit);
         let (run, mark) = if is_hex { (hex, 'f') } else { (digits, '0') };
         if run == 0 {
-            // On to the digits of a word of hex letters, which are looked at for themselves.
+            // Skip the hex letters. Any digits that follow are handled separately.
             at += rest[..hex].iter().position(u8::is_ascii_digit).unwrap_or(hex.max(1));
             continue;
         }
@@ -189,7 +189,7 @@ fn collapse(path: &str) -> (String, bool) {
     (out, any)
 }
 
-/// A table of fixed size. When it is full, what was used least goes.
+/// A fixed-size table that evicts its least used rows.
 #[derive(Clone, Debug)]
 struct Table<V> {
     rows: HashMap<u64, (u32, V)>,
@@ -227,7 +227,7 @@ impl<V: Default + Capacity> Table<V> {
         row.0
     }
 
-    /// The row of `key`, made where there is none. Counts as a use.
+    /// Gets or inserts the row of `key`, and counts a use.
     fn entry(&mut self, key: u64) -> &mut V {
         self.make_room(key);
         let row = self.rows.entry(key).or_default();
@@ -263,7 +263,7 @@ mod tests {
         }
     }
 
-    /// How many of `urls` are let through, and the first suspicion.
+    /// The number of `urls` that pass, and the first suspected trap.
     fn crawl(urls: impl IntoIterator<Item = String>) -> (usize, Option<SuspectedTrap>) {
         let (rules, mut traps) = (small(), HostTraps::new());
         let mut passed = 0;

@@ -17,26 +17,26 @@ pub(crate) use detector::{Detector, Page};
 pub use host::HostTraps;
 pub use shape::suspect;
 
-/// Limits of what is still believed to be a site.
+/// Thresholds for trap detection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrapRules {
     /// The year that dates in URLs are compared with.
     pub year: u16,
-    /// Dates further ahead than so many years are a calendar that never ends.
+    /// A date more than this many years ahead indicates an endless calendar.
     pub years_ahead: u16,
-    /// Dates further back than so many years likewise.
+    /// The same limit for dates in the past.
     pub years_back: u16,
-    /// Non-empty path segments at most.
+    /// Maximum number of non-empty path segments.
     pub max_segments: usize,
-    /// One segment so many times in a row is a repetition. Groups of two or three segments are after one time less.
+    /// Consecutive repeats of a segment that indicate a trap. Groups of two or three segments need one fewer.
     pub max_repeats: usize,
-    /// One segment at so many places of a path is a repetition, wherever they are.
+    /// Occurrences of a segment anywhere in a path that indicate a trap.
     pub max_occurrences: usize,
-    /// Bytes of a query at most.
+    /// Maximum query length in bytes.
     pub max_query_bytes: usize,
-    /// Parameters of a query at most.
+    /// Maximum number of query parameters.
     pub max_parameters: usize,
-    /// Parameters of one name in a query at most.
+    /// Maximum number of query parameters with the same name.
     pub max_same_parameter: usize,
     /// URLs of one host that differ only in numbers and hex strings of the path.
     pub max_path_variants: u32,
@@ -46,9 +46,9 @@ pub struct TrapRules {
     pub max_facets: u32,
     /// URLs of one path that differ only in what looks like a session id.
     pub max_sessions: u32,
-    /// Orders in which one set of parameters may come.
+    /// Maximum orderings of one set of parameters.
     pub max_orders: u32,
-    /// After so many pages of one shape in a row with content seen before, the shape is given up.
+    /// A shape is skipped after this many consecutive pages with duplicate content.
     pub max_same_content: u32,
 }
 
@@ -86,17 +86,17 @@ pub enum TrapKind {
     Query,
     /// Dates far in the future or the past.
     Calendar,
-    /// Numbers without end in a path.
+    /// Unbounded numbers in a path.
     PathVariants,
-    /// Values without end in a query.
+    /// Unbounded values in a query.
     QueryVariants,
     /// Combinations of filters.
     Facets,
-    /// The same parameters in ever other orders.
+    /// The same parameters in many orders.
     Permutation,
     /// A new session id with each visit.
     SessionId,
-    /// Ever new URLs with the same content.
+    /// Many URLs with the same content.
     SameContent,
 }
 
@@ -117,16 +117,16 @@ impl fmt::Display for TrapKind {
     }
 }
 
-/// A URL that looks like part of a trap. Its text form is what the record says.
+/// A URL that looks like part of a trap. Its text form appears in the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SuspectedTrap {
     /// What kind of trap.
     pub kind: TrapKind,
-    /// The part or pattern of the URL that gives it away, at most 120 characters.
+    /// The suspicious part or pattern of the URL, at most 120 characters.
     pub pattern: String,
 }
 
-/// Characters of a pattern at most.
+/// Maximum characters in a pattern.
 const PATTERN_CHARS: usize = 120;
 
 impl SuspectedTrap {

@@ -1,4 +1,4 @@
-//! What a single URL shows by itself. Stateless; one pass over the path, one over the query.
+//! Detects traps from a single URL. Stateless, with one pass over the path and one over the query.
 
 use url::Url;
 
@@ -7,10 +7,10 @@ use super::{SuspectedTrap, TrapKind, TrapRules};
 /// The longest group of segments whose repetition is looked for.
 const MAX_GROUP: usize = 3;
 
-/// Segments looked at, whatever the rules say.
+/// Maximum number of segments examined, regardless of the rules.
 const MAX_SEGMENTS: usize = 64;
 
-/// Looks at the shape of a canonical URL.
+/// Checks a canonical URL for trap patterns.
 pub fn suspect(url: &Url, rules: &TrapRules) -> Option<SuspectedTrap> {
     let path = url.path();
     // A path without a second slash can neither repeat, nor be deep, nor hold a date.
@@ -58,8 +58,8 @@ const DATE_WORDS: [&str; 14] = [
     "month", "start", "end",
 ];
 
-/// Finds a date far away. Numbers alone are no date: `/topic/7749/2` is the second page of a topic. It takes a day, a
-/// month of two digits with a 0 (`/7749/03`), or a word that speaks of dates.
+/// Finds a date in the distant past or future. Numbers alone are ambiguous: `/topic/7749/2` is a topic's
+/// second page. A date needs a day, a zero-padded month (`/7749/03`) or a date-related word.
 fn far_date(segments: &[&str], rules: &TrapRules) -> Option<String> {
     for (place, segment) in segments.iter().enumerate() {
         if !segment.starts_with(|first: char| first.is_ascii_digit()) {

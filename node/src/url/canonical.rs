@@ -1,6 +1,6 @@
-//! One spelling per URL: the WHATWG parser, then a short ordered list of rewrites. Idempotent, so a URL that comes
-//! back over any number of hops does not grow or change. Not here: resolving against a page's base (the link scanner
-//! does that with [`join`]) and anything that needs the network (`www.`, http against https, index pages).
+//! URL canonicalization: the WHATWG parser, then a short ordered list of rewrites. It is idempotent, so a URL
+//! does not grow or change over any number of hops. The link scanner resolves relative links with [`join`].
+//! Equivalences that need the network (`www.`, http versus https, index pages) are not applied.
 //!
 //! What the parser does (URL Standard): scheme and host in lower case, IDNA by UTS 46 non-transitional, IPv4 in any
 //! spelling, default port dropped, dot segments resolved, `\` as `/`, tab and newline removed, non-ASCII and unsafe
@@ -59,7 +59,7 @@ pub enum CanonicalError {
     /// The URL Standard's parser refuses it.
     #[error("`{url}` is not a URL: {why}")]
     Parse {
-        /// Its beginning.
+        /// The start of the URL.
         url: String,
         /// The parser's reason.
         why: url::ParseError,
@@ -67,7 +67,7 @@ pub enum CanonicalError {
     /// Neither http nor https.
     #[error("`{url}` has the scheme `{scheme}`, but only http and https can be crawled")]
     Scheme {
-        /// Its beginning.
+        /// The start of the URL.
         url: String,
         /// Its scheme.
         scheme: String,
@@ -75,13 +75,13 @@ pub enum CanonicalError {
     /// The host name has an empty label at its end.
     #[error("the host name of `{url}` ends in more than one dot")]
     Host {
-        /// Its beginning.
+        /// The start of the URL.
         url: String,
     },
     /// Over the length limit.
     #[error("`{url}` has {bytes} bytes, which is over the limit of {limit}")]
     TooLong {
-        /// Its beginning.
+        /// The start of the URL.
         url: String,
         /// Its length.
         bytes: usize,
@@ -93,7 +93,7 @@ pub enum CanonicalError {
 /// Characters of a URL shown in errors.
 const SHOWN_CHARS: usize = 120;
 
-/// How many times [`CanonicalRules::max_bytes`] a URL may measure before parsing.
+/// Maximum length before parsing, as a multiple of [`CanonicalRules::max_bytes`].
 const RAW_LENGTH_FACTOR: usize = 4;
 
 fn shown(url: &str) -> String {
@@ -117,8 +117,8 @@ pub fn join(base: &Url, reference: &str, rules: &CanonicalRules) -> Result<Url, 
     canonicalize(url, rules)
 }
 
-/// Brings a parsed URL into its canonical form. One that is canonical already (most are) is handed back as it is,
-/// after one pass over its bytes.
+/// Canonicalizes a parsed URL. Most URLs are already canonical, and are returned after one pass over their
+/// bytes.
 pub fn canonicalize(mut url: Url, rules: &CanonicalRules) -> Result<Url, CanonicalError> {
     if !matches!(url.scheme(), "http" | "https") {
         return Err(CanonicalError::Scheme { url: shown(url.as_str()), scheme: url.scheme().to_owned() });
@@ -185,7 +185,8 @@ fn rewrite(tail: &str, rules: &CanonicalRules) -> Option<String> {
     (out != tail).then_some(out)
 }
 
-/// One pass that finds out whether [`rewrite`] has anything to do. May say no for nothing, never yes for nothing.
+/// Checks in one pass whether [`rewrite`] can be skipped. It may return false negatives, but no false
+/// positives.
 fn is_canonical(tail: &str, rules: &CanonicalRules) -> bool {
     let bytes = tail.as_bytes();
     let mut in_query = false;
@@ -347,7 +348,7 @@ mod tests {
             ("http://example.com/a/./b/../c", "http://example.com/a/c"),
             (r"http:\\example.com\a", "http://example.com/a"),
             ("http://example.com/\ta\nb", "http://example.com/ab"),
-            // Percent-encoding: case 4 of the crawler cases.
+            // Percent-encoding.
             ("http://example.com/%7Euser", "http://example.com/~user"),
             ("http://example.com/%2f", "http://example.com/%2F"),
             ("http://example.com/%zz", "http://example.com/%25zz"),
@@ -360,7 +361,7 @@ mod tests {
             ("http://example.com/%25252525", "http://example.com/%25252525"),
             ("http://example.com/?q=%7e%2f%", "http://example.com/?q=~%2F%25"),
             ("http://example.com/%2e%2E/x", "http://example.com/x"),
-            // Hosts: case 5.
+            // Hosts.
             ("http://BÜCHER.example/", "http://xn--bcher-kva.example/"),
             ("http://xn--bcher-kva.example/", "http://xn--bcher-kva.example/"),
             ("http://faß.de/", "http://xn--fa-hia.de/"),
@@ -433,7 +434,7 @@ mod tests {
         }
     }
 
-    /// Pieces that the rewrites care about, strung together.
+    /// Concatenates fragments that trigger the rewrites.
     fn tail() -> impl Strategy<Value = String> {
         let piece = prop_oneof![
             Just("%".to_owned()),

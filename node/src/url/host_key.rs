@@ -1,11 +1,12 @@
-//! The unit of politeness (scheme and authority) and the registrable domain of a URL. Purely textual; no DNS.
+//! A URL's host key (scheme and authority, the unit of politeness) and registrable domain. No DNS is
+//! involved.
 
 use std::borrow::Cow;
 
 use url::{Host, Position, Url};
 
-/// Scheme and authority, as in `http://example.com:8080`: the key under which a URL is queued, leased and paced.
-/// Borrowed for every canonical URL; user name and password never become part of it.
+/// Scheme and authority, as in `http://example.com:8080`: the key under which a URL is queued, leased and
+/// throttled. It never includes credentials, and is borrowed for every canonical URL.
 pub fn host_key(url: &Url) -> Cow<'_, str> {
     if url.username().is_empty() && url.password().is_none() {
         return Cow::Borrowed(&url[..Position::BeforePath]);

@@ -1,5 +1,4 @@
-//! What a URL is to the crawler: its one canonical spelling, its fingerprint, the host key that it is paced under, and
-//! whether a job wants it. No fetching, no robots.txt, no queue.
+//! URL handling: canonical form, fingerprint, host key and scope. Pure.
 
 pub mod canonical;
 pub mod fingerprint;

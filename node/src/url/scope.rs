@@ -1,5 +1,5 @@
-//! Whether a job wants a URL: by its place relative to the seeds, then by patterns. Seeds themselves are the user's
-//! explicit wish and need not be asked about. Not here: depth, budgets, robots.txt.
+//! Decides whether a URL is in scope: first relative to the seeds, then by patterns. Seeds are always crawled
+//! and need no check. Depth, budgets and robots.txt are checked elsewhere.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -52,10 +52,10 @@ impl fmt::Display for ScopeKind {
     }
 }
 
-/// Why a scope cannot be made.
+/// Why a scope is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeError {
-    /// Not a kind of scope.
+    /// An unknown scope kind.
     #[error("unknown scope `{0}`; use host, domain, prefix or any")]
     Kind(String),
     /// A pattern does not compile, or compiles to something too big.
@@ -78,26 +78,26 @@ pub enum ScopeError {
     },
 }
 
-/// Patterns in one list at most.
+/// Maximum number of patterns per list.
 pub const MAX_PATTERNS: usize = 256;
 
-/// Bytes of one pattern at most.
+/// Maximum length of a pattern in bytes.
 const MAX_PATTERN_BYTES: usize = 4096;
 
 /// Memory that the compiled patterns of one list may take, in bytes.
 const MAX_COMPILED_BYTES: usize = 8 << 20;
 
-/// What a scope says about a URL.
+/// The result of a scope check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verdict {
-    /// Wanted.
+    /// In scope.
     In,
-    /// Not wanted.
+    /// Out of scope.
     Out(OutReason),
 }
 
 impl Verdict {
-    /// Whether the URL is wanted.
+    /// Whether the URL is in scope.
     pub fn is_in(self) -> bool {
         self == Self::In
     }
@@ -133,13 +133,13 @@ impl fmt::Display for OutReason {
     }
 }
 
-/// The seeds' places, prepared for look-up.
+/// The seeds' hosts, domains or path prefixes, indexed for lookup.
 #[derive(Clone, Debug)]
 pub(crate) enum SeedIndex {
     Any,
     Hosts(HashSet<String>),
     Domains(HashSet<String>),
-    /// Per host ascending path prefixes, none of which begins with another.
+    /// Sorted path prefixes per host. None is a prefix of another.
     Prefixes(HashMap<String, Vec<String>>),
 }
 
@@ -190,7 +190,7 @@ impl Scope {
         Ok(Self { places, include: compile("include", include)?, exclude: compile("exclude", exclude)? })
     }
 
-    /// Judges a canonical URL.
+    /// Checks whether a canonical URL is in scope.
     pub fn judge(&self, url: &Url) -> Verdict {
         self.judge_with(url, None)
     }
@@ -214,7 +214,7 @@ impl Scope {
     }
 }
 
-/// Host and explicit port. The default ports have no text, which makes http and https one place.
+/// Host and explicit port. Default ports are omitted, so http and https count as one host.
 fn place_host(url: &Url) -> &str {
     &url[Position::BeforeHost..Position::AfterPort]
 }
@@ -232,7 +232,7 @@ fn prefixes(seeds: &[Url]) -> HashMap<String, Vec<String>> {
     }
     for folders in hosts.values_mut() {
         folders.sort_unstable();
-        // What begins with a kept prefix follows it directly in this order.
+        // After sorting, the paths that a prefix covers come directly after it.
         folders.dedup_by(|next, kept| next.starts_with(kept.as_str()));
     }
     hosts

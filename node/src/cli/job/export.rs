@@ -18,7 +18,7 @@ const PAGES: &str = "pages.jsonl";
 /// `--partial` does not wait for a node that has sent no heartbeat for this long.
 const SILENT_MS: u64 = 3_000;
 
-/// What was gathered.
+/// The totals of an export.
 pub(super) struct ExportCounts {
     out: PathBuf,
     records: u64,

@@ -1,4 +1,4 @@
-//! `dolomedes job …`: crawls that a cluster does together.
+//! `dolomedes job …`: manages cluster crawl jobs.
 
 mod export;
 mod file;
@@ -259,7 +259,7 @@ async fn wait(
 ) -> anyhow::Result<Exit> {
     let job = show::until_end(client, name).await?;
     let nodes = match job.state() {
-        // It says why.
+        // The nodes report the cause.
         v1::JobState::Failed => show::on_nodes(client, name, 0).await?,
         _ => Vec::new(),
     };

@@ -1,4 +1,4 @@
-//! Showing jobs: as text for people, as JSON for scripts.
+//! Formats job status as text or JSON.
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -9,24 +9,25 @@ use serde_json::{Value, json};
 use super::sinks;
 use crate::record::rfc3339_ms;
 
-/// How often progress is looked at.
+/// How often to poll the job's status.
 const LOOK: Duration = Duration::from_millis(500);
-/// Nodes that were silent so long are not asked.
+/// Nodes without a heartbeat for this long are skipped.
 const SILENT_MS: u64 = 3_000;
-/// A job counts as failed once it has been for so long: nodes try again every five seconds, and its cause may just be gone.
+/// How long a job must stay failed before waiting ends. Nodes retry every five seconds, and the cause may
+/// just have been fixed.
 const FAILED_FOR: Duration = Duration::from_secs(12);
 /// Open breakers that the text form lists.
 const MAX_BREAKERS: usize = 20;
 /// How often a line is printed.
 const LINE: Duration = Duration::from_secs(5);
 
-/// A job, and what each node does for it.
+/// A job and its status on each node.
 pub(super) struct JobView {
     pub job: v1::Job,
     pub nodes: Vec<(u64, Result<v1::JobOnNodeReply, String>)>,
 }
 
-/// Looks a job up, on all nodes.
+/// Fetches a job's status from all nodes.
 pub(super) async fn look(client: &Client, name: &str) -> anyhow::Result<JobView> {
     let job = client.show_job(name).await?;
     Ok(JobView { job, nodes: on_nodes(client, name, 0).await? })
@@ -48,7 +49,7 @@ pub(super) async fn on_nodes(
     Ok(futures_util::future::join_all(asked).await)
 }
 
-/// Waits for the end of a job, and prints a line on stderr now and then.
+/// Waits until a job ends, printing progress to stderr.
 pub(super) async fn until_end(client: &Client, name: &str) -> anyhow::Result<v1::Job> {
     let mut said = tokio::time::Instant::now();
     let mut failed = None;
@@ -195,7 +196,7 @@ pub(super) fn list(jobs: &[v1::Job], as_json: bool) -> anyhow::Result<String> {
     })
 }
 
-/// The lines of all nodes, in the order of their time.
+/// The log lines of all nodes, sorted by time.
 pub(super) async fn logs(
     client: &Client,
     name: &str,

@@ -1,5 +1,5 @@
-//! What an exchange means for its URL: a page, a redirect, another try, or the end of it. A pure core; what a page
-//! contains is [`crate::crawl::parse::page`]'s business.
+//! Classifies an exchange as a page, a redirect, a retry or a permanent failure. A pure core.
+//! [`crate::crawl::parse::page`] parses the content.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,24 +13,24 @@ use url::Url;
 
 use crate::politeness::FetchResult;
 
-/// What an exchange means.
+/// How the crawl handles an exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ResponseClass {
     /// A response to keep, whatever its status.
     Page,
-    /// A page whose end did not arrive, though the server meant to send it.
+    /// A page whose body ended early.
     Incomplete,
-    /// A response that leads elsewhere.
+    /// A redirect, with its target.
     Redirect(Url),
-    /// A redirect that leads nowhere, with the word for the record.
+    /// A redirect without a usable target, with its error code.
     BrokenRedirect(&'static str),
-    /// Worth another try; the word says why.
+    /// A temporary failure, with its error code.
     Retry(String),
-    /// Not worth another try; the word says why.
+    /// A permanent failure, with its error code.
     Failed(&'static str),
 }
 
-/// Judges an exchange of `url`.
+/// Classifies an exchange for `url`.
 pub(crate) fn classify(url: &Url, exchange: &Result<Fetched, FetchFailure>) -> ResponseClass {
     let response = match exchange {
         Ok(response) => response,
@@ -48,7 +48,7 @@ pub(crate) fn classify(url: &Url, exchange: &Result<Fetched, FetchFailure>) -> R
         Err(RedirectError::Scheme(_)) => return ResponseClass::BrokenRedirect("redirect_scheme"),
     }
     match response.status.as_u16() {
-        // RFC 9110 15.5.9, RFC 8470 5.2, RFC 6585 4, and what gateways say of a server in trouble.
+        // RFC 9110 15.5.9, RFC 8470 5.2, RFC 6585 4, and the statuses that gateways use for a failing origin.
         status @ (408 | 425 | 429 | 500 | 502 | 503 | 504) => {
             ResponseClass::Retry(format!("status_{status}"))
         }
@@ -57,7 +57,7 @@ pub(crate) fn classify(url: &Url, exchange: &Result<Fetched, FetchFailure>) -> R
     }
 }
 
-/// What the exchange says about its host, for pacing.
+/// The exchange's result for the host throttle.
 pub(crate) fn host_result(exchange: &Result<Fetched, FetchFailure>, now: SystemTime) -> FetchResult {
     match exchange {
         Ok(response) => FetchResult::Response {
@@ -69,8 +69,8 @@ pub(crate) fn host_result(exchange: &Result<Fetched, FetchFailure>, now: SystemT
     }
 }
 
-/// How long to wait before the next attempt after `failures` earlier failed ones: the first delay, tripled each time,
-/// varied by up to a fifth by `salt` so that what failed together does not come back together.
+/// The delay before the next attempt after `failures` earlier failures. It triples each time. `salt` adds up
+/// to 20% of jitter, so that URLs that failed together are not retried together.
 pub(crate) fn retry_delay_ms(first_ms: u64, failures: u32, salt: u64) -> u64 {
     /// Longest wait between two attempts.
     const MAX_WAIT_MS: u64 = 3_600_000;

@@ -1,5 +1,5 @@
-//! Making the requests of a crawl: the fetcher built from the configuration, cookies, robots.txt with its redirects.
-//! What an answer means is decided in [`super::classify`].
+//! Sends a crawl's requests: sets up the fetcher, handles cookies, and fetches robots.txt through its
+//! redirects. [`super::classify`] interprets the responses.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,7 +29,7 @@ use crate::{
 
 /// Sites whose cookies are kept at the same time.
 const COOKIE_SITES: usize = 10_000;
-/// The window over which a body's least rate is measured.
+/// The window over which a body's minimum rate is measured.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 /// Makes requests.
@@ -55,8 +55,7 @@ pub(crate) struct Requester {
 pub(crate) const JOB: u64 = 0;
 
 impl Requester {
-    /// A requester for the network that `config` describes. `robots_retry_ms`: first wait before a robots.txt that could
-    /// not be reached is asked for again.
+    /// Creates a requester. `robots_retry_ms` is the first retry delay for an unreachable robots.txt.
     pub(crate) fn new(
         config: &NetworkConfig,
         keep_wire: bool,
@@ -240,8 +239,8 @@ impl Requester {
         RobotsFetched { verdict, result: FetchResult::Abandoned, redirected: false, cause: None }
     }
 
-    /// Fetches the robots.txt of a host key and judges it, and says what that shows of the host. Redirects are followed
-    /// after `pause` each; `sent` is called whenever a request goes out.
+    /// Fetches a host's robots.txt and returns the verdict and the result for the host throttle. Waits for
+    /// `pause` before each redirect, and calls `sent` whenever a request is written.
     pub(crate) async fn robots(
         &self,
         host_key: &str,
@@ -263,7 +262,7 @@ impl Requester {
             }
             let request = self.request(url.clone(), Some(robots::BYTE_LIMIT as u64 + 1), false);
             let exchange = self.send(Call { is_robots: true, ..Call::new(request) }, sent).await.result;
-            // Only the first hop is an answer of the host itself.
+            // Only the first response is known to come from this host.
             if hop == 0 {
                 fetched.result = classify::host_result(&exchange, std::time::SystemTime::now());
             }
@@ -305,10 +304,10 @@ impl Requester {
     }
 }
 
-/// What asking for a robots.txt came to.
+/// The result of fetching robots.txt.
 pub(crate) struct RobotsFetched {
     pub verdict: RobotsVerdict,
-    /// What it shows of the host.
+    /// The result for the host throttle.
     pub result: FetchResult,
     /// Whether further requests followed the first.
     pub redirected: bool,

@@ -1,5 +1,5 @@
-//! One visit of a URL, from the request to the result that can be finished: fetch, classify, content, record. A shell
-//! around [`super::classify`] and [`crate::crawl::parse::page`].
+//! Processes one URL: fetches it, classifies the response and parses the page. The shell around
+//! [`super::classify`] and [`crate::crawl::parse::page`].
 
 use std::{
     borrow::Cow,
@@ -49,26 +49,26 @@ use crate::{
     totals::Class,
 };
 
-/// Bodies up to this size are read where they were received; larger ones would hold up the other requests of the thread
-/// and go to a thread of their own.
+/// Bodies up to this size are parsed inline. Larger ones would delay the thread's other requests, so they are
+/// parsed in a blocking section.
 const INLINE_BODY: usize = 256 << 10;
 
-/// Attempts of a page that keeps ending too early, before what there is of it is taken. A connection that broke is worth
-/// another try; a server that is wrong about its lengths is so every time, and browsers show such pages.
+/// Attempts before a truncated page is accepted. A broken connection is worth a retry, but a server that
+/// sends a wrong length does so every time, and browsers show such pages.
 const INCOMPLETE_ATTEMPTS: u32 = 3;
 
-/// What a visit came to.
+/// The result of a visit.
 pub(crate) struct Visited {
     pub outcome: Outcome,
     pub outlinks: Vec<NewMessage>,
     pub record: Option<Recorded>,
-    /// What it shows of the host; `None`: no request was made.
+    /// The result for the host throttle, or `None` if no request was made.
     pub host: Option<FetchResult>,
     pub feedback: Option<Feedback>,
 }
 
 impl Visited {
-    /// A visit that was broken off because the crawl stops.
+    /// A visit that was cancelled by shutdown.
     pub(crate) fn given_back() -> Self {
         Self { host: Some(FetchResult::Abandoned), ..Self::again(0, "given_back".into(), true) }
     }
@@ -93,7 +93,7 @@ struct Draft {
     items: Bytes,
 }
 
-/// What visits share.
+/// State shared by all visits.
 pub(crate) struct Visitor {
     pub requester: Requester,
     pub extractor: Arc<Extractor>,
@@ -163,7 +163,7 @@ impl Visitor {
                     self.settle(work, record, exchange, "failed", Some(word.into()))
                 }
                 ResponseClass::Retry(reason) => self.retry(work, record, exchange, reason),
-                // Not sent at all, by a guard of our own, or refused for good.
+                // Refused locally, or failed permanently.
                 ResponseClass::Failed(word) => self.lost(work, record, exchange, "refused", word.into()),
             };
             Visited { host, feedback, ..visited }
@@ -171,7 +171,7 @@ impl Visitor {
         attempt.scope(visit).await
     }
 
-    /// Settles a URL that is not to be requested, because of robots.txt or of its host.
+    /// Completes a URL without a request, because of robots.txt or the state of its host.
     pub(crate) fn settle_unvisited(
         &self,
         work: LeasedTask,
@@ -388,7 +388,7 @@ impl Visitor {
         visited
     }
 
-    /// Another attempt, or, after the last one, the end.
+    /// Schedules a retry, or fails the URL after its last attempt.
     fn retry(
         &self,
         work: &LeasedTask,
@@ -408,7 +408,7 @@ impl Visitor {
         Visited::again(after_ms, reason, false)
     }
 
-    /// The end of a URL that was requested and answered, or leads nowhere.
+    /// Completes a URL that got a final response, which may be a broken redirect.
     fn settle(
         &self,
         work: &LeasedTask,
@@ -441,7 +441,7 @@ impl Visitor {
         self.recorded(work, record, None, "refused", Some(word.into()), done)
     }
 
-    /// Gives a URL up after an exchange.
+    /// Dead-letters a URL after an exchange.
     fn lost(
         &self,
         work: &LeasedTask,
@@ -532,7 +532,7 @@ impl Visitor {
         Some(NewMessage { delay_ms, ..next })
     }
 
-    /// What an archive keeps, if it is wanted.
+    /// The raw exchange for the WARC sink, if it was kept.
     fn exchange(&self, work: &LeasedTask, record: &PageRecord, response: Fetched) -> Option<Exchange> {
         let protocol = response.protocol().to_owned();
         let tls = response.tls.as_ref().and_then(|tls| tls.version).and_then(|version| match version {
@@ -564,7 +564,7 @@ impl Visitor {
     }
 }
 
-/// Fills in what the exchange itself shows.
+/// Copies the exchange's status, sizes and timings into the record.
 fn describe(record: &mut PageRecord, exchange: &Result<Fetched, FetchFailure>) {
     let timings = match exchange {
         Ok(response) => {

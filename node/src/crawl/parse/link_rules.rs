@@ -1,4 +1,4 @@
-//! The rules of a job in the form in which each page needs them: canonical form, scope, traps, budgets of depth. A core.
+//! Decides which links a job follows: canonical form, scope, traps and depth. A pure core.
 
 use dolomedes_raft::command::NewMessage;
 use url::Url;
@@ -20,15 +20,15 @@ use crate::{
     },
 };
 
-/// Memory of the cache of known URLs, in bytes: a million of them.
+/// Size in bytes of the cache of known URLs, which holds a million.
 const KNOWN_BYTES: usize = 16 << 20;
-/// Memory of the cache of URLs that were judged out of scope.
+/// Size in bytes of the cache of out-of-scope URLs.
 const FOREIGN_BYTES: usize = 1 << 20;
 
-/// See the module.
+/// A job's compiled link rules and their caches.
 #[derive(Debug)]
 pub(crate) struct LinkRules {
-    /// How URLs are spelt.
+    /// The canonicalization rules.
     pub canonical: CanonicalRules,
     /// Which URLs are wanted.
     scope: Scope,
@@ -37,7 +37,7 @@ pub(crate) struct LinkRules {
     pub traps: Option<Detector>,
     /// Hosts that require https.
     pub hsts: Hsts,
-    /// Links from a seed.
+    /// Maximum link depth from a seed.
     pub max_depth: Option<u32>,
     /// Whether embedded resources are wanted.
     pub assets: bool,
@@ -51,16 +51,16 @@ pub(crate) struct LinkRules {
     pub hash_seed: u64,
     /// Fingerprints of canonical URLs that the frontier knows.
     pub known: KnownCache,
-    /// Fingerprints of absolute URLs as written that were judged out of scope.
+    /// Fingerprints of out-of-scope absolute URLs, before canonicalization.
     foreign: KnownCache,
 }
 
-/// What becomes of a link.
+/// The decision about a link.
 #[derive(Debug)]
 pub(crate) enum LinkVerdict {
-    /// The frontier knows it.
+    /// Already in the frontier.
     Known,
-    /// To be put.
+    /// To be enqueued.
     New(NewMessage),
     /// Out of scope.
     OutOfScope,
@@ -69,11 +69,11 @@ pub(crate) enum LinkVerdict {
 }
 
 impl LinkRules {
-    /// The rules of a job whose fingerprints are keyed with `hash_seed`. `year` is the present one.
+    /// Compiles the rules of a job whose fingerprints are keyed with `hash_seed`. `year` is the current year.
     pub(crate) fn new(config: &CrawlConfig, hash_seed: u64, year: u16) -> Result<Self, ScopeError> {
         let job = &config.job;
         let canonical = CanonicalRules::for_options(job.keep_tracking, job.sort_query);
-        // Seeds that have no canonical form are reported where they are put; here they only widen nothing.
+        // Invalid seeds are reported when they are enqueued. Here they are skipped.
         let seeds: Vec<Url> = job
             .seeds
             .iter()
@@ -151,7 +151,7 @@ impl<'a> Source<'a> {
 
     /// Classifies the absolute URL `link`, to be fetched at `depth`.
     ///
-    /// The common cases are settled by its spelling alone: most links are canonical as written and known.
+    /// Most links are already canonical and known, so the fast path does not parse them.
     pub(crate) fn link(&self, link: &str, depth: u32, kind: TaskKind) -> LinkVerdict {
         let rules = self.rules;
         let as_written = rules.fingerprint(link);
@@ -222,7 +222,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// The same place with or without `www.`: what most sites redirect to, and mean as one.
+/// The seed with `www.` added or removed. Most sites treat the two as one and redirect between them.
 fn www_twin(seed: &Url) -> Option<Url> {
     let host = seed.domain()?;
     let twin = match host.strip_prefix("www.") {

@@ -1,5 +1,5 @@
-//! From a fetched body to a record and outlinks: charset, one pass for title, links and directives, sitemaps, and each
-//! link's verdict. A pure core, and the hot path of a crawl.
+//! Parses a fetched page or sitemap into a record and outlinks: decodes the charset, extracts the title,
+//! links and directives in one pass, and classifies each link. A pure core, and the hot path of a crawl.
 
 use std::borrow::Cow;
 
@@ -24,15 +24,15 @@ use crate::{
 
 /// Seconds up to which a refresh is a redirect. A later one, such as a session timeout, is an ordinary link.
 const MAX_REDIRECT_DELAY: u32 = 10;
-/// Notes in one record at most.
+/// Maximum number of notes per record.
 const MAX_NOTES: usize = 8;
-/// Bytes of links that are taken from one page, as they are put.
+/// Maximum total size of one page's outlink messages.
 const OUTLINK_BYTES: usize = 8 << 20;
 
 /// The same for a sitemap, which has absolute URLs and may be 50 MiB long.
 const SITEMAP_OUTLINK_BYTES: usize = 96 << 20;
 
-/// What a link on its way to the frontier takes, about.
+/// The approximate size of an outlink message.
 pub(crate) fn message_bytes(message: &NewMessage) -> usize {
     size_of::<NewMessage>() + message.key.len() + message.payload.len()
 }
@@ -87,7 +87,7 @@ pub(crate) fn harvest(
         robots.add_header(&String::from_utf8_lossy(value.as_bytes()), &rules.agent);
     }
     let kind = DocumentKind::of(content_type.as_ref(), body);
-    // An error page's links are the site's navigation, which is known, or nonsense.
+    // Skip an error page's links: they are either known navigation or junk.
     let readable = response.status.is_success();
     let labelled_html = matches!(kind, DocumentKind::Html | DocumentKind::Xhtml);
     // Scripts often serve sitemaps and feeds as text/html.

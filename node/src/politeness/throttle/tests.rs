@@ -143,7 +143,7 @@ fn blocks_have_a_ceiling() {
     assert_eq!(waits[39], 1800);
 }
 
-/// A name, a connection and TLS may take longer than the delay.
+/// DNS, connecting and TLS may take longer than the delay.
 #[test]
 fn the_delay_counts_from_when_a_request_goes_out() {
     let mut pace = HostThrottle::new(PolitenessRules { per_host: 2, ..PolitenessRules::default() });
@@ -156,7 +156,7 @@ fn the_delay_counts_from_when_a_request_goes_out() {
     pace.on_result(T + 6_020, response(200, None));
     assert_eq!(pace.next_at(T + 6_020), Some(T + 7_010));
     assert_eq!(pace.pace(T + 6_020, None).hold_ms, 990);
-    // One that never goes out does not keep the others for ever.
+    // A request that is never sent must not block the others forever.
     pace.on_start(T + 7_010);
     pace.on_result(T + 7_020, FetchResult::Failed);
     pace.on_result(T + 7_030, response(200, None));
@@ -222,8 +222,8 @@ fn the_longer_delay_counts() {
     assert_eq!(pace.next_at(T), Some(T + 60_000));
 }
 
-/// A crash may lose the note but not the key's delay; robots.txt is fetched again then, and its delay must hold from
-/// that request on.
+/// A crash may lose the host state but not the key's delay. robots.txt is then fetched again, and its delay
+/// must apply from that request.
 #[test]
 fn a_crawl_delay_counts_from_the_request_that_told_it() {
     let mut pace = HostThrottle::new(PolitenessRules { delay_ms: 200, ..PolitenessRules::default() });
@@ -247,7 +247,7 @@ fn a_wrong_clock_does_not_block_for_ever() {
 }
 
 proptest! {
-    /// Whatever happens, starts stay their delay apart and never exceed what may run at once; nothing overflows.
+    /// Every history respects the delay and the concurrency limit, and nothing overflows.
     #[test]
     fn any_history_is_polite(
         steps in prop::collection::vec((0_u64..200_000, 0_u8..6, any::<u64>()), 0..40),
