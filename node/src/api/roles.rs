@@ -17,7 +17,7 @@ const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Read, "Jobs", &["ListJobs", "ShowJob", "JobOnNode", "Export"]),
     (Role::Read, "Locks", &["DescribeLock"]),
     (Role::Read, "Monitor", &["Health", "JobActivity"]),
-    (Role::Read, "Queues", &["DescribeQueue", "ListQueues", "Pending", "Dead"]),
+    (Role::Read, "Queues", &["DescribeQueue", "ListQueues", "ListQueuesPage", "Pending", "Dead"]),
     (Role::Read, "Registry", &["Get", "List", "Watch"]),
     (Role::Read, "Scaling", &["GetDemand", "GetNodeLoad"]),
     (Role::Write, "Checkpoints", &["SetCheckpoint"]),
