@@ -11,7 +11,7 @@ pub const MAX_CODINGS: usize = 2;
 
 /// The compression ratio is not checked below this decoded size, because a mostly blank page compresses very
 /// well.
-const RATIO_FREE: usize = 1024 * 1024;
+const RATIO_CHECK_THRESHOLD: usize = 1024 * 1024;
 
 /// Size of the buffer between two stacked codings.
 const SCRATCH: usize = 32 * 1024;
@@ -228,7 +228,7 @@ impl BodyReceiver {
                     if self.between > self.limits.decoded_bytes {
                         return Err(Cut::DecodedSize);
                     }
-                    if end || step != Step::Room {
+                    if end || step != Step::OutputFull {
                         break if end { Step::End } else { step };
                     }
                 }
@@ -286,7 +286,7 @@ impl Caps {
         let by_ratio = wire_bytes.saturating_mul(u64::from(limits.ratio));
         Self {
             decoded: usize::try_from(limits.decoded_bytes).unwrap_or(usize::MAX - 1),
-            by_ratio: usize::try_from(by_ratio).unwrap_or(usize::MAX).max(RATIO_FREE),
+            by_ratio: usize::try_from(by_ratio).unwrap_or(usize::MAX).max(RATIO_CHECK_THRESHOLD),
         }
     }
 }
@@ -308,7 +308,7 @@ fn drain(decoder: &mut Decoder, mut input: &[u8], out: &mut Vec<u8>, caps: &Caps
             return Err(Cut::Ratio);
         }
         match step? {
-            Step::Room => {}
+            Step::OutputFull => {}
             step => return Ok(step),
         }
     }

@@ -21,7 +21,8 @@ use self::transfer::{CookieId, id, unix_ms};
 pub const MAX_PER_SITE: usize = 50;
 /// Maximum size of a `Set-Cookie` header. Larger ones are ignored.
 pub const MAX_COOKIE_BYTES: usize = 4096;
-/// Size of the `Cookie` header at most. Common servers reject a header line, or a whole request head, of 8 KiB.
+/// Maximum size of the `Cookie` header. Common servers reject a header line, or a whole request head, of 8
+/// KiB.
 const MAX_HEADER_BYTES: usize = 7 * 1024;
 /// Maximum number of `Set-Cookie` headers processed per response.
 const MAX_PER_RESPONSE: usize = 50;

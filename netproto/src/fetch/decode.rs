@@ -64,7 +64,7 @@ const ZSTD_WINDOW_LOG: u32 = 23;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// The output buffer may be full: call again with more capacity.
-    Room,
+    OutputFull,
     /// The input is used up.
     Input,
     /// The coded stream has ended; whatever follows is not part of it.
@@ -186,7 +186,7 @@ impl Engine {
                 let take = input.len().min(out.capacity() - out.len());
                 out.extend_from_slice(&input[..take]);
                 *input = &input[take..];
-                if input.is_empty() { Step::Input } else { Step::Room }
+                if input.is_empty() { Step::Input } else { Step::OutputFull }
             }
             Engine::Gzip(gzip) => gzip.decode(input, out)?,
             Engine::Deflate(inflate) => inflate_step(inflate, input, out)?,
@@ -210,10 +210,10 @@ fn inflate_step(inflate: &mut Decompress, input: &mut &[u8], out: &mut Vec<u8>) 
     match status {
         Ok(Status::StreamEnd) => Ok(Step::End),
         // Full: there may be more output that needs no more input.
-        Ok(_) if out.len() == out.capacity() => Ok(Step::Room),
+        Ok(_) if out.len() == out.capacity() => Ok(Step::OutputFull),
         Ok(_) if input.is_empty() => Ok(Step::Input),
         Ok(_) if read == 0 && inflate.total_out() == before_out => Err(Cut::Damaged),
-        Ok(_) => Ok(Step::Room),
+        Ok(_) => Ok(Step::OutputFull),
         Err(_) => Err(Cut::Damaged),
     }
 }
@@ -226,7 +226,7 @@ impl Gzip {
                 (wanted @ Between::Nothing, 0x1f) => {
                     *wanted = Between::FirstByte;
                     *input = &input[1..];
-                    return Ok(if input.is_empty() { Step::Input } else { Step::Room });
+                    return Ok(if input.is_empty() { Step::Input } else { Step::OutputFull });
                 }
                 (Between::FirstByte, 0x8b) => {
                     self.inflate = Decompress::new_gzip(15);
@@ -242,7 +242,7 @@ impl Gzip {
             return Ok(step);
         }
         self.between = Some(Between::Nothing);
-        Ok(if input.is_empty() { Step::Input } else { Step::Room })
+        Ok(if input.is_empty() { Step::Input } else { Step::OutputFull })
     }
 }
 
@@ -270,7 +270,7 @@ fn brotli_step(
     *input = &input[read.min(input.len())..];
     match result {
         BrotliResult::ResultSuccess => Ok(Step::End),
-        BrotliResult::NeedsMoreOutput => Ok(Step::Room),
+        BrotliResult::NeedsMoreOutput => Ok(Step::OutputFull),
         BrotliResult::NeedsMoreInput => Ok(Step::Input),
         BrotliResult::ResultFailure => Err(Cut::Damaged),
     }
@@ -291,15 +291,15 @@ impl Zstd {
             Ok(0) => {
                 self.whole = true;
                 self.frames = self.frames.saturating_add(1);
-                Ok(if input.is_empty() { Step::Input } else { Step::Room })
+                Ok(if input.is_empty() { Step::Input } else { Step::OutputFull })
             }
             Ok(_) => {
                 self.whole = false;
                 Ok(match out.len() == out.capacity() {
-                    true => Step::Room,
+                    true => Step::OutputFull,
                     false if input.is_empty() => Step::Input,
                     false if read == 0 && written == 0 => return Err(Cut::Damaged),
-                    false => Step::Room,
+                    false => Step::OutputFull,
                 })
             }
             // Ignore trailing garbage after a complete frame.

@@ -23,7 +23,7 @@ use super::http3::{Http3, Route};
 use super::intermediates::{self, Intermediates};
 use super::names::{Names, Resolve};
 use super::phase::{Phase, Progress};
-use super::read::{Chunks, LARGE_BODIES, Room, read_body};
+use super::read::{Chunks, LARGE_BODIES, LargeBodyPermit, read_body};
 use super::send::Sending;
 use super::timings::Timings;
 use super::transport::Transport;
@@ -117,7 +117,20 @@ impl Fetcher {
     /// If there is no response, or its body times out. A truncated or corrupt body is not an error: see
     /// [`Fetched::truncated`].
     pub async fn fetch(&self, request: Request) -> Result<Fetched, FetchFailure> {
-        self.fetch_telling(request, &|| {}).await
+        self.fetch_notifying(request, &|| {}).await
+    }
+
+    /// The former name of [`Self::fetch_notifying`].
+    ///
+    /// # Errors
+    /// As [`Fetcher::fetch`].
+    #[deprecated(note = "renamed to `fetch_notifying`")]
+    pub async fn fetch_telling(
+        &self,
+        mut request: Request,
+        sent: &(dyn Fn() + Send + Sync),
+    ) -> Result<Fetched, FetchFailure> {
+        self.fetch_notifying(request, sent).await
     }
 
     /// As [`Fetcher::fetch`], and calls `sent` each time the request is written to a connection, which is
@@ -125,7 +138,7 @@ impl Fetcher {
     ///
     /// # Errors
     /// As [`Fetcher::fetch`]. `sent` is not called if no connection was made.
-    pub async fn fetch_telling(
+    pub async fn fetch_notifying(
         &self,
         mut request: Request,
         sent: &(dyn Fn() + Send + Sync),
@@ -315,7 +328,7 @@ impl Fetcher {
         let response_head = keep_wire.then(|| exchange::response_head(&parts));
         let http::response::Parts { status, version, headers, .. } = parts;
         let mut intake = BodyReceiver::new(&headers, limits, keep_wire, length);
-        let mut room = Room { places: &self.shared.large_bodies, taken: None };
+        let mut room = LargeBodyPermit { semaphore: &self.shared.large_bodies, taken: None };
         let cut = read_body(body, &mut intake, &mut room, &deadlines, started, sleep).await;
         timings.total = started.elapsed();
         let cut = cut.map_err(|kind| {

@@ -17,9 +17,9 @@ use x509_cert::der::oid::db::rfc5280::ID_AD_CA_ISSUERS;
 use x509_cert::ext::pkix::AuthorityInfoAccessSyntax;
 use x509_cert::ext::pkix::name::GeneralName;
 
-/// Certificates downloaded for one chain at most.
+/// Maximum number of certificates downloaded for one chain.
 pub(super) const MAX_MISSING: usize = 3;
-/// Size of a download at most.
+/// Maximum size of a download.
 pub(super) const MAX_BYTES: u64 = 16 * 1024;
 /// Certificates of a chain that are searched for its end.
 const MAX_CHAIN: usize = 10;

@@ -21,17 +21,17 @@ pub const LARGE_BODIES: usize = 8;
 const LARGE_BODY: u64 = 1 << 20;
 
 /// The permit to hold a large body in memory.
-pub(super) struct Room<'a> {
-    pub(super) places: &'a Arc<Semaphore>,
+pub(super) struct LargeBodyPermit<'a> {
+    pub(super) semaphore: &'a Arc<Semaphore>,
     pub(super) taken: Option<OwnedSemaphorePermit>,
 }
 
-impl Room<'_> {
+impl LargeBodyPermit<'_> {
     /// Acquires a permit and returns the time waited. The wait is finite, because every holder has timeouts.
     async fn wait(&mut self) -> Duration {
         let since = Instant::now();
         // The semaphore is never closed.
-        self.taken = self.places.clone().acquire_owned().await.ok();
+        self.taken = self.semaphore.clone().acquire_owned().await.ok();
         since.elapsed()
     }
 }
@@ -57,7 +57,7 @@ impl Chunks for reqwest::Body {
 pub(super) async fn read_body(
     mut body: impl Chunks,
     intake: &mut BodyReceiver,
-    room: &mut Room<'_>,
+    room: &mut LargeBodyPermit<'_>,
     deadlines: &Deadlines,
     started: Instant,
     mut sleep: Pin<&mut Sleep>,

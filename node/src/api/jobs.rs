@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// A job retains its completed messages indefinitely, so that they can be requeued if records are lost.
-const FOR_EVER_MS: u64 = u64::MAX / 4;
+const RETAIN_FOREVER_MS: u64 = u64::MAX / 4;
 /// Bytes of a file in one chunk of an export.
 const CHUNK: usize = 256 << 10;
 /// Number of export chunks buffered for sending.
@@ -292,7 +292,7 @@ async fn create(group: &Group, request: v1::SubmitJobRequest) -> Result<(Spec, b
     let bytes = spec.bytes().map_err(|error| Status::internal(format!("{error:#}")))?;
     let create = Command::CreateQueue {
         name: queue_name(&request.name),
-        config: queue_rules(&config, FOR_EVER_MS),
+        config: queue_rules(&config, RETAIN_FOREVER_MS),
         spec: bytes.into(),
     };
     let reply = submit(group, create, None).await?;

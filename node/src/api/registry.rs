@@ -23,12 +23,12 @@ use super::{Api, feed::Feeds, page, read, submit, unexpected};
 const MAX_KEYS: u32 = 1_000;
 /// Maximum number of versions per page. Each may take 64 KiB or more.
 const MAX_VERSIONS: u32 = 100;
-/// Changes in one message of a watch at most. With values of 64 KiB, they still fit into 4 MiB.
-const CHANGES: usize = 60;
+/// Maximum changes per watch message. With values of 64 KiB, they still fit into 4 MiB.
+const MAX_CHANGES: usize = 60;
 /// A watch gets a progress notification after this many changes that do not match it.
-const PROGRESS: u64 = 256;
+const PROGRESS_INTERVAL: u64 = 256;
 /// Number of buffered messages per watch. A full buffer pauses reading the feed.
-const AHEAD: usize = 4;
+const WATCH_BUFFER: usize = 4;
 
 pub(super) struct RegistryService {
     pub(super) api: Api,
@@ -80,15 +80,23 @@ impl Registry for RegistryService {
         let feeds = self.feeds.clone();
         let here = |group: Group, request: v1::WatchRequest| async move {
             let from = first(&group, request.from).await?;
-            let (sender, receiver) = mpsc::channel(AHEAD);
+            let (sender, receiver) = mpsc::channel(WATCH_BUFFER);
             // The watch ends when this node loses leadership or the client disconnects.
             let reply = |changes, next| v1::WatchReply { changes, next };
-            tokio::spawn(tell(group, feeds, Feed::Registry(request.prefix), from, change, reply, sender));
+            tokio::spawn(stream_changes(
+                group,
+                feeds,
+                Feed::Registry(request.prefix),
+                from,
+                change,
+                reply,
+                sender,
+            ));
             Ok(ReceiverStream::new(receiver))
         };
         let there = |channel, request| async move {
             let stream = RegistryClient::new(channel).watch(request).await?.into_inner();
-            Ok(Response::new(super::pass_stream_on(stream, AHEAD)))
+            Ok(Response::new(super::pass_stream_on(stream, WATCH_BUFFER)))
         };
         self.api.serve(META, request, here, there).await
     }
@@ -103,7 +111,7 @@ async fn first(group: &Group, from: u64) -> Result<u64, Status> {
 }
 
 /// Streams every change since `from` to a watch. Each `reply` carries the revision to resume from.
-async fn tell<C, R>(
+async fn stream_changes<C, R>(
     group: Group,
     feeds: Arc<Feeds>,
     feed: Feed,
@@ -116,16 +124,16 @@ async fn tell<C, R>(
     let mut told = None;
     loop {
         newest.borrow_and_update();
-        let found = match feeds.since(from, &feed, CHANGES) {
-            Some((events, next)) => Ok((events.len() == CHANGES, events, next)),
-            None => look(&group, &feed, from).await,
+        let found = match feeds.since(from, &feed, MAX_CHANGES) {
+            Some((events, next)) => Ok((events.len() == MAX_CHANGES, events, next)),
+            None => read_feed(&group, &feed, from).await,
         };
         let (more, message) = match found {
             Ok((more, events, next)) => {
                 from = next;
                 let changes = events.into_iter().filter_map(change).collect::<Vec<_>>();
-                let silent =
-                    changes.is_empty() && told.is_some_and(|told: u64| next < told.saturating_add(PROGRESS));
+                let silent = changes.is_empty()
+                    && told.is_some_and(|told: u64| next < told.saturating_add(PROGRESS_INTERVAL));
                 (more, (!silent).then(|| Ok(reply(changes, next))))
             }
             Err(status) => (false, Some(Err(status))),
@@ -153,10 +161,16 @@ async fn tell<C, R>(
 
 /// Reads a batch of `feed` starting at `from`. Returns whether more events remain, the batch, and the next
 /// revision.
-async fn look(group: &Group, feed: &Feed, from: u64) -> Result<(bool, Vec<command::Event>, u64), Status> {
+async fn read_feed(
+    group: &Group,
+    feed: &Feed,
+    from: u64,
+) -> Result<(bool, Vec<command::Event>, u64), Status> {
     let (reading, wanted) = (group.clone(), feed.clone());
     let read = tokio::task::spawn_blocking(move || {
-        reading.view(|reader, generation| State::new(reader, META, generation).events(from, &wanted, CHANGES))
+        reading.view(|reader, generation| {
+            State::new(reader, META, generation).events(from, &wanted, MAX_CHANGES)
+        })
     });
     match read.await {
         Ok(Ok(Events::Events { events, next, newest })) => Ok((next <= newest, events, next)),
@@ -299,9 +313,9 @@ impl Checkpoints for CheckpointService {
         let feeds = self.feeds.clone();
         let here = |group: Group, request: v1::WatchCheckpointsRequest| async move {
             let from = first(&group, request.from).await?;
-            let (sender, receiver) = mpsc::channel(AHEAD);
+            let (sender, receiver) = mpsc::channel(WATCH_BUFFER);
             let reply = |changes, next| v1::WatchCheckpointsReply { changes, next };
-            tokio::spawn(tell(
+            tokio::spawn(stream_changes(
                 group,
                 feeds,
                 Feed::Checkpoints(request.prefix),
@@ -314,7 +328,7 @@ impl Checkpoints for CheckpointService {
         };
         let there = |channel, request| async move {
             let stream = CheckpointsClient::new(channel).watch_checkpoints(request).await?.into_inner();
-            Ok(Response::new(super::pass_stream_on(stream, AHEAD)))
+            Ok(Response::new(super::pass_stream_on(stream, WATCH_BUFFER)))
         };
         self.api.serve(META, request, here, there).await
     }

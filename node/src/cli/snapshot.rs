@@ -80,8 +80,8 @@ pub(super) fn run(args: SnapshotArgs) -> anyhow::Result<Exit> {
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let (said, ending) = runtime.block_on(execute(args.command))?;
-    writeln!(std::io::stdout(), "{said}").context("cannot write to standard output")?;
+    let (output, ending) = runtime.block_on(execute(args.command))?;
+    writeln!(std::io::stdout(), "{output}").context("cannot write to standard output")?;
     Ok(ending)
 }
 
@@ -89,14 +89,14 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
     Ok(match command {
         SnapshotCommand::Save { to, into, keep, local, json } => {
             let client = to.client()?;
-            let place = SnapshotStore::open(&into, true)?;
+            let store = SnapshotStore::open(&into, true)?;
             let parts =
                 if local { client.take_local_snapshot().await? } else { client.take_snapshot().await? };
-            let saved = save(&place, parts, keep).await?;
-            let said = if json {
-                let mut said = as_json(&saved.name, &saved.manifest);
-                said["removed"] = saved.removed.into();
-                said.to_string()
+            let saved = save(&store, parts, keep).await?;
+            let output = if json {
+                let mut output = as_json(&saved.name, &saved.manifest);
+                output["removed"] = saved.removed.into();
+                output.to_string()
             } else {
                 eprintln!(
                     "saved {} of {} groups",
@@ -105,48 +105,48 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
                 );
                 saved.name
             };
-            (said, Exit::Done)
+            (output, Exit::Done)
         }
         SnapshotCommand::Restore { name, from, data_dir, options, json } => {
-            let place = SnapshotStore::open(&from, false)?;
-            let (name, manifest) = place.choose(&name).await?;
-            let restored = restore(&place, name.clone(), manifest, &data_dir, options).await?;
+            let store = SnapshotStore::open(&from, false)?;
+            let (name, manifest) = store.choose(&name).await?;
+            let restored = restore(&store, name.clone(), manifest, &data_dir, options).await?;
             let (cluster, node) = (format!("{:032x}", restored.cluster), restored.node);
-            let said = if json {
+            let output = if json {
                 let token = &restored.token;
                 json!({"snapshot": name, "cluster": cluster, "node": node, "recalled": restored.recalled, "paused": restored.paused, "token_file": token})
                     .to_string()
             } else {
                 let dir = data_dir.display();
-                let mut said =
+                let mut output =
                     format!("`{dir}` is node {node} of the new cluster {cluster}, restored from {name}");
                 if restored.recalled > 0 {
-                    said += &format!(
+                    output += &format!(
                         "; {} URLs are requeued, because snapshots do not contain records",
                         restored.recalled
                     );
                 }
                 if restored.paused > 0 {
-                    said += &format!(
+                    output += &format!(
                         "\n{} jobs are paused; continue each with `dolomedes job resume`",
                         restored.paused
                     );
                 }
                 if let Some(token) = restored.token {
-                    said += &format!("\nits access token is in `{}`", token.display());
+                    output += &format!("\nits access token is in `{}`", token.display());
                 }
                 let flag = if options.insecure { " --insecure" } else { "" };
-                said + &format!("\nstart it with: dolomedes node --data-dir {dir} --listen HOST:PORT{flag}")
+                output + &format!("\nstart it with: dolomedes node --data-dir {dir} --listen HOST:PORT{flag}")
             };
-            (said, Exit::Done)
+            (output, Exit::Done)
         }
         SnapshotCommand::List { from, json } => list(&SnapshotStore::open(&from, false)?, json).await?,
     })
 }
 
-async fn list(place: &SnapshotStore, json: bool) -> anyhow::Result<(String, Exit)> {
+async fn list(store: &SnapshotStore, json: bool) -> anyhow::Result<(String, Exit)> {
     let (mut whole, mut ending) = (Vec::new(), Exit::Done);
-    for found in place.find().await? {
+    for found in store.find().await? {
         match found.manifest {
             Some(Ok(manifest)) => whole.push((found.name, manifest)),
             Some(Err(error)) => {

@@ -46,8 +46,8 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read_and_told() {
-        for (text, ms, told) in [
+    fn durations_are_parsed_and_formatted() {
+        for (text, ms, shown) in [
             ("1s", 1_000, "1 s"),
             ("1500ms", 1_500, "1 s"),
             ("90s", 90_000, "90 s"),
@@ -57,7 +57,7 @@ mod tests {
             ("1.5h", 5_400_000, "90 m"),
             ("7d", 604_800_000, "7 d"),
         ] {
-            assert_eq!((time(text), span(ms)), (Ok(ms), told.to_owned()));
+            assert_eq!((time(text), span(ms)), (Ok(ms), shown.to_owned()));
         }
         for text in ["", "h", "24", "0s", "-1h", "1x", "1us", "99999999999999999d", "ä", "ms"] {
             assert!(time(text).is_err(), "{text}");

@@ -78,9 +78,9 @@ impl To {
     pub(super) fn members(&self) -> anyhow::Result<String> {
         match &self.data_dir {
             Some(dir) if self.to.is_empty() => {
-                let seat =
+                let config =
                     NodeConfig::load(dir)?.context("--data-dir no longer contains a node; pass --to")?;
-                Ok(seat.advertise)
+                Ok(config.advertise)
             }
             _ => Ok(self.addresses()?.join(",")),
         }
@@ -124,8 +124,8 @@ impl To {
 
 /// The address and credentials of the local node in `dir`. An insecure node has no credentials.
 fn local(dir: &Path) -> anyhow::Result<(String, Option<NodeAccess>)> {
-    let seat = NodeConfig::load(dir)?;
-    let (Some(seat), Some(identity)) = (seat, DataDir::look(dir)?) else {
+    let config = NodeConfig::load(dir)?;
+    let (Some(config), Some(identity)) = (config, DataDir::look(dir)?) else {
         return Err(Usage(anyhow!(
             "--data-dir `{}` is not the data directory of a cluster node",
             dir.display()
@@ -135,11 +135,11 @@ fn local(dir: &Path) -> anyhow::Result<(String, Option<NodeAccess>)> {
     let keys = Keys::of(dir);
     let member = Member { cluster: identity.cluster, node: identity.node_id };
     let access = if keys.are_there() { Some(keys.access(member)?) } else { None };
-    Ok((near(&seat.listen), access))
+    Ok((local_address(&config.listen), access))
 }
 
 /// The address at which this machine reaches a server that is bound to `listen`.
-fn near(listen: &str) -> String {
+fn local_address(listen: &str) -> String {
     match listen.rsplit_once(':') {
         Some(("0.0.0.0", port)) => format!("127.0.0.1:{port}"),
         Some(("[::]", port)) => format!("[::1]:{port}"),
@@ -152,14 +152,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_listens_everywhere_is_reached_on_loopback() {
+    fn a_wildcard_listener_is_reached_on_loopback() {
         for (listen, reached) in [
             ("0.0.0.0:7001", "127.0.0.1:7001"),
             ("[::]:7001", "[::1]:7001"),
             ("10.0.0.7:7001", "10.0.0.7:7001"),
             ("crawl-1.example:7001", "crawl-1.example:7001"),
         ] {
-            assert_eq!(near(listen), reached);
+            assert_eq!(local_address(listen), reached);
         }
     }
 }

@@ -18,7 +18,7 @@ const JOIN_TTL_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Hex digits of the hash that are shown as a token's id.
 const SHORT_ID: usize = 12;
 /// Minimum length of an id prefix.
-const LEAST_ID: usize = 4;
+const MIN_ID_PREFIX: usize = 4;
 
 #[derive(Subcommand)]
 pub(super) enum TokenCommand {
@@ -75,7 +75,7 @@ pub(super) async fn execute(command: TokenCommand) -> anyhow::Result<String> {
             let client = to.client()?;
             let hash = match which.parse::<Token>() {
                 Ok(token) => token.hash(),
-                Err(_) => named(&client.list_tokens().await?, &which)?,
+                Err(_) => find_by_prefix(&client.list_tokens().await?, &which)?,
             };
             client.revoke_token(hash).await?;
             Ok(format!("token {} is revoked", short(&hash)))
@@ -132,9 +132,9 @@ async fn create(
 }
 
 /// Finds a token's hash by an id prefix.
-fn named(tokens: &[v1::TokenInfo], name: &str) -> anyhow::Result<[u8; 32]> {
+fn find_by_prefix(tokens: &[v1::TokenInfo], name: &str) -> anyhow::Result<[u8; 32]> {
     let name = name.to_ascii_lowercase();
-    if name.len() < LEAST_ID || name.bytes().any(|byte| !byte.is_ascii_hexdigit()) {
+    if name.len() < MIN_ID_PREFIX || name.bytes().any(|byte| !byte.is_ascii_hexdigit()) {
         return Err(Usage(anyhow!(
             "`{name}` is not a token or a token id; `dolomedes cluster token list` shows the ids"
         ))
@@ -217,14 +217,14 @@ mod tests {
     fn a_token_is_named_by_the_beginning_of_its_id() {
         let token = |first: u8| v1::TokenInfo { hash: vec![first; 32].into(), ..v1::TokenInfo::default() };
         let tokens = [token(0xab), token(0xac)];
-        assert_eq!(named(&tokens, "ABAB").unwrap(), [0xab; 32]);
+        assert_eq!(find_by_prefix(&tokens, "ABAB").unwrap(), [0xab; 32]);
         for (name, says) in
             [("abc0", "no token"), ("ab", "not a token"), ("xyzxyz", "not a token"), ("", "not a token")]
         {
-            let error = named(&tokens, name).unwrap_err().to_string();
+            let error = find_by_prefix(&tokens, name).unwrap_err().to_string();
             assert!(error.contains(says), "{name}: {error}");
         }
         let twins = [token(0xab), token(0xab)];
-        assert!(named(&twins, "abab").unwrap_err().to_string().contains("more than one"));
+        assert!(find_by_prefix(&twins, "abab").unwrap_err().to_string().contains("more than one"));
     }
 }

@@ -14,7 +14,7 @@ pub use options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, Politene
 pub use resolve::{CrawlConfig, JobSpec};
 pub use transport::SecretPem;
 
-/// An error in what the user wrote, as against one in carrying it out. The exit code is 2.
+/// A usage error, as opposed to a runtime failure. The exit code is 2.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:#}")]
 pub(crate) struct Usage(pub(crate) anyhow::Error);

@@ -14,11 +14,11 @@ use super::rules::RobotsRules;
 pub const MAX_REDIRECTS: usize = 5;
 
 /// How long a verdict is cached (RFC 9309 section 2.4).
-const LIFE_MS: u64 = 24 * 60 * 60 * 1000;
+const TTL_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// How long rules may be used after their last successful fetch while the file cannot be reached, and how long an
 /// unreachable file forbids everything before it is taken for unavailable (RFC 9309 sections 2.4 and 2.3.1.4).
-const STALE_MS: u64 = 30 * LIFE_MS;
+const STALE_MS: u64 = 30 * TTL_MS;
 
 /// Longest wait before an unreachable file is tried again.
 const RETRY_MAX_MS: u64 = 60 * 60 * 1000;
@@ -90,17 +90,28 @@ pub struct RobotsVerdict {
 
 impl RobotsVerdict {
     /// Builds the verdict for a fetch result. `previous` is the last verdict, even if it has expired.
+    pub fn from_answer(
+        answer: RobotsAnswer<'_>,
+        policy: &RobotsPolicy,
+        previous: Option<&Self>,
+        now_ms: u64,
+    ) -> Self {
+        Self::from_answer_at(answer, None, policy, previous, now_ms)
+    }
+
+    /// The former name of [`Self::from_answer`].
+    #[deprecated(note = "renamed to `from_answer`")]
     pub fn judge(
         answer: RobotsAnswer<'_>,
         policy: &RobotsPolicy,
         previous: Option<&Self>,
         now_ms: u64,
     ) -> Self {
-        Self::judge_at(answer, None, policy, previous, now_ms)
+        Self::from_answer(answer, policy, previous, now_ms)
     }
 
-    /// The same for an answer from `url`, against which relative sitemap URLs are resolved.
-    pub(crate) fn judge_at(
+    /// As [`Self::from_answer`], and resolves relative sitemap URLs against `url`.
+    pub(crate) fn from_answer_at(
         answer: RobotsAnswer<'_>,
         url: Option<&Url>,
         policy: &RobotsPolicy,
@@ -111,7 +122,7 @@ impl RobotsVerdict {
             kind,
             rules,
             since_ms: now_ms,
-            expires_ms: now_ms.saturating_add(LIFE_MS),
+            expires_ms: now_ms.saturating_add(TTL_MS),
             failures: 0,
         };
         match answer {
@@ -184,7 +195,7 @@ impl RobotsVerdict {
     /// Whether the verdict has not expired.
     pub fn is_fresh(&self, now_ms: u64) -> bool {
         // A clock that was set back must not make a verdict last for ever, nor a failure last for a day.
-        let longest_ms = if self.failures > 0 { RETRY_MAX_MS } else { LIFE_MS };
+        let longest_ms = if self.failures > 0 { RETRY_MAX_MS } else { TTL_MS };
         now_ms < self.expires_ms && self.expires_ms <= now_ms.saturating_add(longest_ms)
     }
 
@@ -318,8 +329,8 @@ mod tests {
         RobotsAnswer::Response { status, body: body.as_bytes(), truncated: false }
     }
 
-    fn judge(answer: RobotsAnswer<'_>, previous: Option<&RobotsVerdict>, now: u64) -> RobotsVerdict {
-        RobotsVerdict::judge(answer, &policy(), previous, now)
+    fn from_answer(answer: RobotsAnswer<'_>, previous: Option<&RobotsVerdict>, now: u64) -> RobotsVerdict {
+        RobotsVerdict::from_answer(answer, &policy(), previous, now)
     }
 
     fn page() -> Url {
@@ -347,7 +358,7 @@ mod tests {
             (response(999, ""), Unreachable, false, 30_000),
             (RobotsAnswer::Unreachable, Unreachable, false, 30_000),
         ] {
-            let verdict = judge(answer, None, NOW);
+            let verdict = from_answer(answer, None, NOW);
             assert_eq!(verdict.kind(), kind, "{answer:?}");
             assert_eq!(verdict.allows(&page()), allowed, "{answer:?}");
             assert_eq!(verdict.expires_ms(), NOW + life, "{answer:?}");
@@ -355,32 +366,32 @@ mod tests {
             assert!(verdict.allows(&Url::parse("http://a.test/robots.txt").unwrap()));
         }
         let strict = RobotsPolicy { forbidden_disallows: true, ..policy() };
-        let verdict = RobotsVerdict::judge(response(403, ""), &strict, None, NOW);
+        let verdict = RobotsVerdict::from_answer(response(403, ""), &strict, None, NOW);
         assert_eq!((verdict.kind(), verdict.allows(&page())), (Forbidden, false));
     }
 
     #[test]
     fn an_old_copy_serves_while_the_file_is_unreachable() {
-        let good = judge(response(200, "User-agent: *\nDisallow: /private"), None, NOW);
+        let good = from_answer(response(200, "User-agent: *\nDisallow: /private"), None, NOW);
         let later = NOW + 25 * HOUR;
-        let stale = judge(response(503, ""), Some(&good), later);
+        let stale = from_answer(response(503, ""), Some(&good), later);
         assert_eq!(stale.kind(), VerdictKind::Stale);
         assert!(!stale.allows(&page()) && stale.allows(&Url::parse("http://a.test/").unwrap()));
         assert_eq!(stale.expires_ms(), later + 30_000);
-        let again = judge(RobotsAnswer::Unreachable, Some(&stale), later + HOUR);
+        let again = from_answer(RobotsAnswer::Unreachable, Some(&stale), later + HOUR);
         assert_eq!((again.kind(), again.failures()), (VerdictKind::Stale, 2));
         // A month measured on another node's clock does not count, so the host stays disallowed.
-        let mut handed_over = judge(RobotsAnswer::Unreachable, None, NOW);
+        let mut handed_over = from_answer(RobotsAnswer::Unreachable, None, NOW);
         handed_over.forget_times(NOW + 31 * 24 * HOUR);
         assert!(!handed_over.is_fresh(NOW));
-        let next = judge(RobotsAnswer::Unreachable, Some(&handed_over), NOW + 31 * 24 * HOUR);
+        let next = from_answer(RobotsAnswer::Unreachable, Some(&handed_over), NOW + 31 * 24 * HOUR);
         assert_eq!((next.kind(), next.failures()), (VerdictKind::Unreachable, 2));
-        let month = judge(RobotsAnswer::Unreachable, Some(&again), NOW + 31 * 24 * HOUR);
+        let month = from_answer(RobotsAnswer::Unreachable, Some(&again), NOW + 31 * 24 * HOUR);
         assert_eq!((month.kind(), month.failures()), (VerdictKind::Unreachable, 3));
         // A missing file does not count as a cached copy.
-        let missing = judge(response(404, ""), None, NOW);
-        assert_eq!(judge(response(500, ""), Some(&missing), later).kind(), VerdictKind::Unreachable);
-        let back = judge(response(200, ""), Some(&month), NOW + 32 * 24 * HOUR);
+        let missing = from_answer(response(404, ""), None, NOW);
+        assert_eq!(from_answer(response(500, ""), Some(&missing), later).kind(), VerdictKind::Unreachable);
+        let back = from_answer(response(200, ""), Some(&month), NOW + 32 * 24 * HOUR);
         assert_eq!((back.kind(), back.failures()), (VerdictKind::Rules, 0));
     }
 
@@ -388,33 +399,33 @@ mod tests {
     fn waits_grow_and_end_after_a_month() {
         let (mut verdict, mut now, mut waits) = (None, NOW, Vec::new());
         while now < NOW + 30 * 24 * HOUR {
-            let next = judge(RobotsAnswer::Unreachable, verdict.as_ref(), now);
+            let next = from_answer(RobotsAnswer::Unreachable, verdict.as_ref(), now);
             assert!(!next.allows(&page()));
             waits.push((next.expires_ms() - now) / 1000);
             now = next.expires_ms();
             verdict = Some(next);
         }
         assert_eq!(waits[..7], [30, 90, 270, 810, 2430, 3600, 3600]);
-        let given_up = judge(RobotsAnswer::Unreachable, verdict.as_ref(), now + HOUR);
+        let given_up = from_answer(RobotsAnswer::Unreachable, verdict.as_ref(), now + HOUR);
         assert_eq!((given_up.kind(), given_up.allows(&page())), (VerdictKind::Unavailable, true));
-        let still = judge(RobotsAnswer::Unreachable, Some(&given_up), now + 2 * HOUR);
+        let still = from_answer(RobotsAnswer::Unreachable, Some(&given_up), now + 2 * HOUR);
         assert_eq!(still.kind(), VerdictKind::Unavailable);
     }
 
     #[test]
     fn a_clock_set_back_ends_freshness() {
-        assert!(!judge(response(404, ""), None, NOW).is_fresh(NOW - HOUR));
+        assert!(!from_answer(response(404, ""), None, NOW).is_fresh(NOW - HOUR));
     }
 
     #[test]
     fn verdicts_survive_encoding() {
         let body =
             "User-agent: dolomedes\nCrawl-delay: 2\nDisallow: /a*b$\nAllow: /ü\nSitemap: http://a.test/s.xml";
-        let good = judge(response(200, body), None, NOW);
+        let good = from_answer(response(200, body), None, NOW);
         for verdict in [
-            judge(response(404, ""), None, NOW),
-            judge(response(500, ""), None, NOW),
-            judge(response(500, ""), Some(&good), NOW + HOUR),
+            from_answer(response(404, ""), None, NOW),
+            from_answer(response(500, ""), None, NOW),
+            from_answer(response(500, ""), Some(&good), NOW + HOUR),
             good,
         ] {
             assert_eq!(RobotsVerdict::decode(&verdict.encode()).unwrap(), verdict);
@@ -426,7 +437,7 @@ mod tests {
     #[test]
     fn rules_that_do_not_fit_are_fetched_again() {
         let lines: String = (0..9000).map(|n| format!("Disallow: /private/{n:06}\n")).collect();
-        let verdict = judge(response(200, &format!("User-agent: *\n{lines}")), None, NOW);
+        let verdict = from_answer(response(200, &format!("User-agent: *\n{lines}")), None, NOW);
         let bytes = verdict.encode();
         assert!(bytes.len() <= MAX_ENCODED_BYTES);
         let read = RobotsVerdict::decode(&bytes).unwrap();
@@ -445,7 +456,7 @@ mod tests {
 
         #[test]
         fn any_file_survives_encoding(body in "(user-agent: \\*\n)?((dis)?allow: [/a-z*$%#ü]{0,6}\n|[\\PC]{0,8}\n){0,8}") {
-            let verdict = judge(response(200, &body), None, NOW);
+            let verdict = from_answer(response(200, &body), None, NOW);
             prop_assert_eq!(RobotsVerdict::decode(&verdict.encode()).unwrap(), verdict);
         }
     }

@@ -11,15 +11,15 @@ const CHUNK_BYTES: usize = 16 << 20;
 const HEAD: usize = 4;
 
 /// Compresses a chunk.
-pub(super) fn compress(piece: &[u8]) -> std::io::Result<Vec<u8>> {
-    zstd::bulk::compress(piece, LEVEL)
+pub(super) fn compress(chunk: &[u8]) -> std::io::Result<Vec<u8>> {
+    zstd::bulk::compress(chunk, LEVEL)
 }
 
 /// Appends a compressed chunk to a file.
-pub(super) fn append(file: &mut Vec<u8>, piece: &[u8]) -> anyhow::Result<()> {
-    let length = u32::try_from(piece.len()).context("a snapshot chunk is too large")?;
+pub(super) fn append(file: &mut Vec<u8>, chunk: &[u8]) -> anyhow::Result<()> {
+    let length = u32::try_from(chunk.len()).context("a snapshot chunk is too large")?;
     file.extend_from_slice(&length.to_le_bytes());
-    file.extend_from_slice(piece);
+    file.extend_from_slice(chunk);
     Ok(())
 }
 
@@ -28,8 +28,8 @@ pub(super) fn take_first(file: &mut Bytes) -> anyhow::Result<Bytes> {
     ensure!(file.len() >= HEAD, "a snapshot file is truncated");
     let length = file.get_u32_le() as usize;
     ensure!(file.len() >= length, "a snapshot file is truncated");
-    let piece = zstd::bulk::decompress(&file.split_to(length), CHUNK_BYTES);
-    Ok(piece.context("cannot decompress a snapshot chunk")?.into())
+    let chunk = zstd::bulk::decompress(&file.split_to(length), CHUNK_BYTES);
+    Ok(chunk.context("cannot decompress a snapshot chunk")?.into())
 }
 
 #[cfg(test)]
@@ -40,14 +40,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_come_back_in_their_order(pieces in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 0..9)) {
+        fn pieces_come_back_in_their_order(chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 0..9)) {
             let mut file = Vec::new();
-            for piece in &pieces {
-                append(&mut file, &compress(piece).unwrap()).unwrap();
+            for chunk in &chunks {
+                append(&mut file, &compress(chunk).unwrap()).unwrap();
             }
             let mut file = Bytes::from(file);
-            for piece in &pieces {
-                prop_assert_eq!(&take_first(&mut file).unwrap()[..], &piece[..]);
+            for chunk in &chunks {
+                prop_assert_eq!(&take_first(&mut file).unwrap()[..], &chunk[..]);
             }
             prop_assert!(file.is_empty());
         }

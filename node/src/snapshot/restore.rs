@@ -55,7 +55,7 @@ pub(crate) struct Restored {
 
 /// Restores the snapshot `name` into the data directory `dir`, which must not contain a node.
 pub(crate) async fn restore(
-    place: &SnapshotStore,
+    store: &SnapshotStore,
     name: String,
     manifest: Manifest,
     dir: &Path,
@@ -63,10 +63,10 @@ pub(crate) async fn restore(
 ) -> anyhow::Result<Restored> {
     let (sender, receiver) = mpsc::channel(AHEAD);
     let files: Vec<FileInfo> = manifest.groups.iter().flat_map(|group| group.files.clone()).collect();
-    let place = place.clone();
+    let store = store.clone();
     let fetching = tokio::spawn(async move {
         for file in files {
-            let fetched = fetch(&place, &name, &file).await;
+            let fetched = fetch(&store, &name, &file).await;
             let last = fetched.is_err();
             if sender.send(fetched).await.is_err() || last {
                 return;
@@ -79,12 +79,12 @@ pub(crate) async fn restore(
     built.context("the restore was interrupted")?
 }
 
-async fn fetch(place: &SnapshotStore, name: &str, file: &FileInfo) -> anyhow::Result<Bytes> {
-    let bytes = place.get(name, &file.name).await?;
+async fn fetch(store: &SnapshotStore, name: &str, file: &FileInfo) -> anyhow::Result<Bytes> {
+    let bytes = store.get(name, &file.name).await?;
     ensure!(
         bytes.len() as u64 == file.bytes && blake3::hash(&bytes).to_hex().as_str() == file.blake3,
         "`{}` is damaged: its checksum does not match; use another snapshot",
-        place.shown(name, &file.name)
+        store.shown(name, &file.name)
     );
     Ok(bytes)
 }
@@ -107,11 +107,11 @@ fn build(
     let mut restore = Restore::begin(dir)?;
     for group in &manifest.groups {
         let cut = GroupCut { group: group.group, term: group.term, index: group.index };
-        let mut pieces =
-            Chunks { files: &mut files, left: group.files.len(), file: Bytes::new(), trouble: None };
-        let installed = restore.install(cut, &mut pieces);
-        if let Some(trouble) = pieces.trouble {
-            return Err(trouble);
+        let mut chunks =
+            Chunks { files: &mut files, left: group.files.len(), file: Bytes::new(), failure: None };
+        let installed = restore.install(cut, &mut chunks);
+        if let Some(failure) = chunks.failure {
+            return Err(failure);
         }
         installed?;
     }
@@ -154,11 +154,11 @@ struct Chunks<'a> {
     /// The unread part of the current file.
     file: Bytes,
     /// The error that ended the iteration.
-    trouble: Option<anyhow::Error>,
+    failure: Option<anyhow::Error>,
 }
 
 impl Chunks<'_> {
-    fn piece(&mut self) -> anyhow::Result<Option<Bytes>> {
+    fn chunk(&mut self) -> anyhow::Result<Option<Bytes>> {
         while self.file.is_empty() {
             if self.left == 0 {
                 return Ok(None);
@@ -174,10 +174,10 @@ impl Iterator for Chunks<'_> {
     type Item = dolomedes_storage::Result<Bytes>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.piece().transpose().map(|piece| {
-            piece.map_err(|error| {
+        self.chunk().transpose().map(|chunk| {
+            chunk.map_err(|error| {
                 let text = format!("{error:#}");
-                self.trouble = Some(error);
+                self.failure = Some(error);
                 Error::Engine(text)
             })
         })

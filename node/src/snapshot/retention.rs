@@ -4,7 +4,7 @@
 pub(super) const UNFINISHED_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Tolerated clock skew. A timestamp further in the future is considered wrong.
-pub(super) const CLOCKS_DIFFER_MS: u64 = 5 * 60 * 1_000;
+pub(super) const MAX_CLOCK_SKEW_MS: u64 = 5 * 60 * 1_000;
 
 /// The state of a snapshot folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use tonic::Status;
 use super::{
     file,
     manifest::{FileInfo, GroupFiles, Manifest, name_at},
-    retention::{CLOCKS_DIFFER_MS, Kind, UNFINISHED_MS, obsolete},
+    retention::{Kind, MAX_CLOCK_SKEW_MS, UNFINISHED_MS, obsolete},
     store::{Found, MANIFEST, SnapshotStore},
 };
 
@@ -25,24 +25,24 @@ pub(crate) struct Saved {
 
 /// Saves a snapshot durably, then deletes all but the newest `keep` of this cluster.
 pub(crate) async fn save(
-    place: &SnapshotStore,
+    store: &SnapshotStore,
     mut parts: impl Stream<Item = Result<SnapshotPart, Status>> + Unpin,
     keep: Option<usize>,
 ) -> anyhow::Result<Saved> {
     let Some(Part::Head(head)) = next(&mut parts).await? else {
         bail!("the cluster sent a snapshot without a header");
     };
-    let mut writing = SnapshotWriter::begin(place, &head).await?;
-    if let Err(error) = write(&mut writing, &mut parts).await {
+    let mut writer = SnapshotWriter::begin(store, &head).await?;
+    if let Err(error) = write(&mut writer, &mut parts).await {
         // Remove the partial snapshot, since the next attempt may need the space.
-        if let Err(also) = place.remove(&writing.name).await {
+        if let Err(also) = store.remove(&writer.name).await {
             tracing::warn!(error = format!("{also:#}"), "cannot remove an incomplete snapshot");
         }
         return Err(error);
     }
-    let SnapshotWriter { name, manifest, .. } = writing;
+    let SnapshotWriter { name, manifest, .. } = writer;
     let removed = match keep {
-        Some(keep) => retain(place, &name, &manifest, keep)
+        Some(keep) => retain(store, &name, &manifest, keep)
             .await
             .context("saved the snapshot, but cannot remove old ones")?,
         None => 0,
@@ -51,14 +51,14 @@ pub(crate) async fn save(
 }
 
 async fn write(
-    writing: &mut SnapshotWriter<'_>,
+    writer: &mut SnapshotWriter<'_>,
     parts: &mut (impl Stream<Item = Result<SnapshotPart, Status>> + Unpin),
 ) -> anyhow::Result<()> {
     loop {
         match next(parts).await?.context("the snapshot was interrupted")? {
-            Part::Piece(piece) => writing.add(piece.group, &piece.data).await?,
+            Part::Piece(piece) => writer.add(piece.group, &piece.data).await?,
             Part::Head(_) => bail!("the cluster sent a snapshot with two headers"),
-            Part::End(_) => return writing.finish().await,
+            Part::End(_) => return writer.finish().await,
         }
     }
 }
@@ -77,7 +77,7 @@ async fn next(
 }
 
 struct SnapshotWriter<'a> {
-    place: &'a SnapshotStore,
+    store: &'a SnapshotStore,
     name: String,
     manifest: Manifest,
     /// The group in `manifest` that is being written, and its file.
@@ -86,7 +86,7 @@ struct SnapshotWriter<'a> {
 }
 
 impl<'a> SnapshotWriter<'a> {
-    async fn begin(place: &'a SnapshotStore, head: &SnapshotHead) -> anyhow::Result<Self> {
+    async fn begin(store: &'a SnapshotStore, head: &SnapshotHead) -> anyhow::Result<Self> {
         let groups = head.groups.iter();
         let groups = groups.map(|cut| GroupFiles {
             group: cut.group,
@@ -100,8 +100,8 @@ impl<'a> SnapshotWriter<'a> {
             taken_at_ms: head.taken_at_ms,
             groups: groups.collect(),
         };
-        let name = place.take_name(head.taken_at_ms, &head.cluster).await?;
-        Ok(Self { place, name, manifest, at: 0, file: Vec::new() })
+        let name = store.reserve_name(head.taken_at_ms, &head.cluster).await?;
+        Ok(Self { store, name, manifest, at: 0, file: Vec::new() })
     }
 
     async fn add(&mut self, group: u32, piece: &[u8]) -> anyhow::Result<()> {
@@ -128,26 +128,26 @@ impl<'a> SnapshotWriter<'a> {
         let name = format!("g{}-{}", group.group, group.files.len());
         let blake3 = blake3::hash(&file).to_hex().to_string();
         group.files.push(FileInfo { name: name.clone(), bytes: file.len() as u64, blake3 });
-        self.place.put(&self.name, &name, file.into()).await
+        self.store.put(&self.name, &name, file.into()).await
     }
 
     async fn finish(&mut self) -> anyhow::Result<()> {
         self.flush().await?;
-        self.place.put(&self.name, MANIFEST, self.manifest.text()?.into()).await
+        self.store.put(&self.name, MANIFEST, self.manifest.text()?.into()).await
     }
 }
 
-async fn retain(place: &SnapshotStore, saved: &str, newest: &Manifest, keep: usize) -> anyhow::Result<usize> {
-    let mut found = place.find().await?;
+async fn retain(store: &SnapshotStore, saved: &str, newest: &Manifest, keep: usize) -> anyhow::Result<usize> {
+    let mut found = store.find().await?;
     // A snapshot dated after the one just saved is really older, and had a wrong clock.
-    let now = name_at(newest.taken_at_ms.saturating_add(CLOCKS_DIFFER_MS));
+    let now = name_at(newest.taken_at_ms.saturating_add(MAX_CLOCK_SKEW_MS));
     found.sort_by(|a, b| (a.name <= now, &a.name).cmp(&(b.name <= now, &b.name)));
     let kinds: Vec<(&str, Kind<'_>)> = found.iter().map(|found| (&found.name[..], kind(found))).collect();
     let unfinished = name_at(newest.taken_at_ms.saturating_sub(UNFINISHED_MS));
     let mut gone = obsolete(&kinds, &newest.cluster, keep, &unfinished);
     gone.retain(|name| *name != saved);
     for name in &gone {
-        place.remove(name).await?;
+        store.remove(name).await?;
     }
     Ok(gone.len())
 }
@@ -176,13 +176,13 @@ mod tests {
         vec![part(Part::Head(head)), part(Part::Piece(piece)), end]
     }
 
-    async fn saved(place: &SnapshotStore, cluster: &str, at: u64, keep: usize) -> String {
+    async fn saved(store: &SnapshotStore, cluster: &str, at: u64, keep: usize) -> String {
         let parts = futures_util::stream::iter(parts(cluster, at, true));
-        save(place, parts, Some(keep)).await.unwrap().name
+        save(store, parts, Some(keep)).await.unwrap().name
     }
 
-    async fn names(place: &SnapshotStore) -> Vec<String> {
-        place.find().await.unwrap().into_iter().map(|found| found.name).collect()
+    async fn names(store: &SnapshotStore) -> Vec<String> {
+        store.find().await.unwrap().into_iter().map(|found| found.name).collect()
     }
 
     const NOW: u64 = 1_797_531_300_000;
@@ -190,31 +190,31 @@ mod tests {
     #[tokio::test]
     async fn one_that_breaks_off_leaves_nothing_behind() {
         let dir = tempfile::tempdir().unwrap();
-        let place = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
+        let store = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
         let broken = futures_util::stream::iter(parts("a", NOW, false));
-        assert!(save(&place, broken, None).await.is_err());
-        assert_eq!(names(&place).await, [""; 0]);
+        assert!(save(&store, broken, None).await.is_err());
+        assert_eq!(names(&store).await, [""; 0]);
     }
 
     #[tokio::test]
     async fn clusters_that_save_in_the_same_second_do_not_meet() {
         let dir = tempfile::tempdir().unwrap();
-        let place = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
-        let (one, other) = tokio::join!(saved(&place, "a", NOW, 1), saved(&place, "b", NOW, 1));
+        let store = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
+        let (one, other) = tokio::join!(saved(&store, "a", NOW, 1), saved(&store, "b", NOW, 1));
         assert_ne!(one, other);
         for (name, cluster) in [(one, "a"), (other, "b")] {
-            assert_eq!(place.choose(&name).await.unwrap().1.cluster, cluster);
+            assert_eq!(store.choose(&name).await.unwrap().1.cluster, cluster);
         }
-        let latest = place.choose("latest").await.unwrap_err().to_string();
+        let latest = store.choose("latest").await.unwrap_err().to_string();
         assert!(latest.contains("2 clusters"), "{latest}");
     }
 
     #[tokio::test]
     async fn one_dated_ahead_by_a_wrong_clock_does_not_outlive_newer_ones() {
         let dir = tempfile::tempdir().unwrap();
-        let place = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
-        saved(&place, "a", NOW + 30 * 86_400_000, 1).await;
-        let newest = saved(&place, "a", NOW, 1).await;
-        assert_eq!(names(&place).await, [newest]);
+        let store = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
+        saved(&store, "a", NOW + 30 * 86_400_000, 1).await;
+        let newest = saved(&store, "a", NOW, 1).await;
+        assert_eq!(names(&store).await, [newest]);
     }
 }

@@ -9,7 +9,7 @@ use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, local::LocalFileSy
 
 use super::{
     manifest::{Manifest, UnknownFormat, is_name, name_at},
-    retention::CLOCKS_DIFFER_MS,
+    retention::MAX_CLOCK_SKEW_MS,
 };
 use crate::{config::Usage, s3};
 
@@ -17,7 +17,7 @@ pub(super) const MANIFEST: &str = "MANIFEST";
 /// Reserves a folder for one cluster. It is created first and holds the cluster's id.
 const OWNER: &str = "CLUSTER";
 /// How far a name may run ahead of the clock and still sort after all earlier snapshots.
-const MAX_AHEAD_MS: u64 = CLOCKS_DIFFER_MS - 60_000;
+const MAX_AHEAD_MS: u64 = MAX_CLOCK_SKEW_MS - 60_000;
 /// Stands for the newest snapshot.
 const LATEST: &str = "latest";
 
@@ -87,7 +87,7 @@ impl SnapshotStore {
     }
 
     /// Reserves a name for a snapshot taken at this time. It sorts after those of earlier snapshots from the same second.
-    pub(super) async fn take_name(&self, taken_at_ms: u64, cluster: &str) -> anyhow::Result<String> {
+    pub(super) async fn reserve_name(&self, taken_at_ms: u64, cluster: &str) -> anyhow::Result<String> {
         let name_in = |ahead_ms| name_at(taken_at_ms.saturating_add(ahead_ms));
         let existing = match self.names().await {
             // Credentials may be write-only. `object_store` reports the status of a listing only as text.
@@ -96,7 +96,7 @@ impl SnapshotStore {
         };
         let newest = existing.into_iter().rfind(|name| *name <= name_in(MAX_AHEAD_MS)).unwrap_or_default();
         let candidates: Vec<String> =
-            (0..CLOCKS_DIFFER_MS).step_by(1_000).map(name_in).filter(|name| *name > newest).collect();
+            (0..MAX_CLOCK_SKEW_MS).step_by(1_000).map(name_in).filter(|name| *name > newest).collect();
         for name in candidates {
             let (path, owner) = (self.path(&name, OWNER), Bytes::from(format!("{cluster}\n")));
             match self.store.put_opts(&path, owner.clone().into(), PutMode::Create.into()).await {

@@ -21,7 +21,7 @@ use tonic::Status;
 use super::file;
 
 /// Maximum concurrent snapshots. Each keeps old rows on disk.
-const AT_ONCE: usize = 2;
+const MAX_CONCURRENT: usize = 2;
 /// How long the receiver may take to accept a chunk.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Number of buffered chunks.
@@ -45,7 +45,7 @@ pub(crate) struct Snapshotter {
 
 impl Snapshotter {
     pub(crate) fn new(node: Arc<ClusterNode>) -> Self {
-        Self { node, turns: Arc::new(Semaphore::new(AT_ONCE)) }
+        Self { node, turns: Arc::new(Semaphore::new(MAX_CONCURRENT)) }
     }
 
     pub(crate) fn node(&self) -> &ClusterNode {
@@ -59,7 +59,7 @@ impl Snapshotter {
     ) -> Result<ReceiverStream<Result<SnapshotPart, Status>>, Status> {
         let turn = self.turns.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
-                "{AT_ONCE} snapshots are already in progress; try again later"
+                "{MAX_CONCURRENT} snapshots are already in progress; try again later"
             ))
         })?;
         // Boxed, because the future's type is nested too deeply for the compiler once services are composed.

@@ -147,9 +147,9 @@ impl SeedIndex {
     pub(crate) fn new(kind: ScopeKind, seeds: &[Url]) -> Self {
         match kind {
             ScopeKind::Any => Self::Any,
-            ScopeKind::Host => Self::Hosts(seeds.iter().map(|seed| place_host(seed).to_owned()).collect()),
+            ScopeKind::Host => Self::Hosts(seeds.iter().map(|seed| scope_host(seed).to_owned()).collect()),
             ScopeKind::Domain => {
-                Self::Domains(seeds.iter().map(|seed| place_domain(seed).to_owned()).collect())
+                Self::Domains(seeds.iter().map(|seed| scope_domain(seed).to_owned()).collect())
             }
             ScopeKind::Prefix => Self::Prefixes(prefixes(seeds)),
         }
@@ -158,9 +158,9 @@ impl SeedIndex {
     fn excludes(&self, url: &Url) -> Option<OutReason> {
         match self {
             Self::Any => None,
-            Self::Hosts(hosts) => (!hosts.contains(place_host(url))).then_some(OutReason::Host),
-            Self::Domains(domains) => (!domains.contains(place_domain(url))).then_some(OutReason::Domain),
-            Self::Prefixes(hosts) => match hosts.get(place_host(url)) {
+            Self::Hosts(hosts) => (!hosts.contains(scope_host(url))).then_some(OutReason::Host),
+            Self::Domains(domains) => (!domains.contains(scope_domain(url))).then_some(OutReason::Domain),
+            Self::Prefixes(hosts) => match hosts.get(scope_host(url)) {
                 None => Some(OutReason::Host),
                 Some(prefixes) => (!begins_with_one(url.path(), prefixes)).then_some(OutReason::Prefix),
             },
@@ -171,7 +171,7 @@ impl SeedIndex {
 /// A compiled scope.
 #[derive(Clone, Debug)]
 pub struct Scope {
-    places: SeedIndex,
+    index: SeedIndex,
     include: Option<RegexSet>,
     exclude: Option<RegexSet>,
 }
@@ -186,21 +186,27 @@ impl Scope {
         include: &[String],
         exclude: &[String],
     ) -> Result<Self, ScopeError> {
-        let places = SeedIndex::new(kind, seeds);
-        Ok(Self { places, include: compile("include", include)?, exclude: compile("exclude", exclude)? })
+        let index = SeedIndex::new(kind, seeds);
+        Ok(Self { index, include: compile("include", include)?, exclude: compile("exclude", exclude)? })
     }
 
     /// Checks whether a canonical URL is in scope.
-    pub fn judge(&self, url: &Url) -> Verdict {
-        self.judge_with(url, None)
+    pub fn check(&self, url: &Url) -> Verdict {
+        self.check_with(url, None)
     }
 
-    /// Judges a canonical URL as if the seeds of `more` were seeds of this scope too.
-    pub(crate) fn judge_with(&self, url: &Url, more: Option<&SeedIndex>) -> Verdict {
+    /// The former name of [`Self::check`].
+    #[deprecated(note = "renamed to `check`")]
+    pub fn judge(&self, url: &Url) -> Verdict {
+        self.check(url)
+    }
+
+    /// Checks a canonical URL as if the seeds of `more` were seeds of this scope too.
+    pub(crate) fn check_with(&self, url: &Url, more: Option<&SeedIndex>) -> Verdict {
         if !matches!(url.scheme(), "http" | "https") {
             return Verdict::Out(OutReason::Scheme);
         }
-        match (self.places.excludes(url), more.map(|more| more.excludes(url))) {
+        match (self.index.excludes(url), more.map(|more| more.excludes(url))) {
             (None, _) | (_, Some(None)) => {}
             (Some(OutReason::Host), Some(Some(reason))) | (Some(reason), _) => return Verdict::Out(reason),
         }
@@ -215,11 +221,11 @@ impl Scope {
 }
 
 /// Host and explicit port. Default ports are omitted, so http and https count as one host.
-fn place_host(url: &Url) -> &str {
+fn scope_host(url: &Url) -> &str {
     &url[Position::BeforeHost..Position::AfterPort]
 }
 
-fn place_domain(url: &Url) -> &str {
+fn scope_domain(url: &Url) -> &str {
     registrable_domain(url).or(url.host_str()).unwrap_or("")
 }
 
@@ -228,7 +234,7 @@ fn prefixes(seeds: &[Url]) -> HashMap<String, Vec<String>> {
     for seed in seeds {
         let path = seed.path();
         let folder = &path[..path.rfind('/').map_or(0, |at| at + 1)];
-        hosts.entry(place_host(seed).to_owned()).or_default().push(folder.to_owned());
+        hosts.entry(scope_host(seed).to_owned()).or_default().push(folder.to_owned());
     }
     for folders in hosts.values_mut() {
         folders.sort_unstable();
@@ -282,8 +288,8 @@ mod tests {
         Scope::new(kind, &urls(seeds), &[], &[]).unwrap()
     }
 
-    fn judge(scope: &Scope, url: &str) -> Verdict {
-        scope.judge(&Url::parse(url).unwrap())
+    fn check(scope: &Scope, url: &str) -> Verdict {
+        scope.check(&Url::parse(url).unwrap())
     }
 
     #[test]
@@ -317,7 +323,7 @@ mod tests {
             (Kind::Any, &one, "https://elsewhere.test:1/", In),
             (Kind::Any, &one, "data:text/plain,x", Out(Scheme)),
         ] {
-            assert_eq!(judge(&scope(kind, seeds), url), expected, "{kind} {seeds:?} {url}");
+            assert_eq!(check(&scope(kind, seeds), url), expected, "{kind} {seeds:?} {url}");
         }
     }
 
@@ -327,11 +333,11 @@ mod tests {
         let seeds = urls(&["http://a.test/"]);
         let scope =
             Scope::new(ScopeKind::Host, &seeds, &list(&["/docs/", r"\.html$"]), &list(&["print="])).unwrap();
-        assert_eq!(judge(&scope, "http://a.test/docs/x"), Verdict::In);
-        assert_eq!(judge(&scope, "http://a.test/b.html"), Verdict::In);
-        assert_eq!(judge(&scope, "http://a.test/b.pdf"), Verdict::Out(OutReason::NotIncluded));
-        assert_eq!(judge(&scope, "http://a.test/docs/x?print=1"), Verdict::Out(OutReason::Excluded));
-        assert_eq!(judge(&scope, "http://b.test/docs/x"), Verdict::Out(OutReason::Host));
+        assert_eq!(check(&scope, "http://a.test/docs/x"), Verdict::In);
+        assert_eq!(check(&scope, "http://a.test/b.html"), Verdict::In);
+        assert_eq!(check(&scope, "http://a.test/b.pdf"), Verdict::Out(OutReason::NotIncluded));
+        assert_eq!(check(&scope, "http://a.test/docs/x?print=1"), Verdict::Out(OutReason::Excluded));
+        assert_eq!(check(&scope, "http://b.test/docs/x"), Verdict::Out(OutReason::Host));
 
         let error = Scope::new(ScopeKind::Any, &seeds, &[], &list(&["ok", "(oops"])).unwrap_err().to_string();
         assert!(error.contains("exclude pattern `(oops`") && error.contains("unclosed group"), "{error}");

@@ -69,7 +69,7 @@ impl Fault {
     /// For an established connection.
     pub(super) fn of_close(error: &ConnectionError) -> Self {
         let lost = |kind| Self::new(kind, format!("the QUIC connection ended: {error}"));
-        // The server judges a client certificate after the client has completed its handshake.
+        // The server verifies a client certificate after the client has completed its handshake.
         Self::of_tls(error).unwrap_or_else(|| match error {
             ConnectionError::ApplicationClosed(close)
                 if [0, Code::H3_NO_ERROR.value()].contains(&close.error_code.into_inner()) =>

@@ -16,7 +16,7 @@ use crate::{items::FILE as ITEMS, sink::OutDir};
 
 const PAGES: &str = "pages.jsonl";
 /// `--partial` does not wait for a node that has sent no heartbeat for this long.
-const SILENT_MS: u64 = 3_000;
+const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 
 /// The totals of an export.
 pub(super) struct ExportCounts {
@@ -76,7 +76,7 @@ impl ExportCounts {
 }
 
 /// Gathers the records of the job `name` under `out`. With `partial`, nodes that fail are left out.
-pub(super) async fn gather(
+pub(super) async fn download(
     client: &Client,
     name: &str,
     out: &Path,
@@ -98,7 +98,7 @@ pub(super) async fn gather(
     let (mut files, mut missing) = (Files::new(out.clone())?, Vec::new());
     for node in nodes {
         let (id, before) = (node.id, files.lengths.clone());
-        if partial && node.silent_ms > SILENT_MS {
+        if partial && node.silent_ms > HEARTBEAT_TIMEOUT_MS {
             missing.push((id, format!("no heartbeat for {} s", node.silent_ms / 1_000)));
         } else if let Err(why) = receive(client, name, id, &mut files).await? {
             ensure!(

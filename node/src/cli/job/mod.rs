@@ -159,7 +159,7 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
         }
         JobCommand::Show { to, name, json } => {
             let client = to.client()?;
-            let shown = show::look(&client, &name).await?;
+            let shown = show::fetch_status(&client, &name).await?;
             say(&if json { show::json(&shown).to_string() } else { show::text(&shown) })
         }
         JobCommand::Wait { to, name, json } => wait(&to.client()?, &name, json, None).await,
@@ -174,7 +174,7 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
             if lines.is_empty() { Ok(Exit::Done) } else { say(&lines.join("\n")) }
         }
         JobCommand::Export { to, name, out, replace, partial, json } => {
-            let done = export::gather(&to.client()?, &name, &out, replace, partial).await?;
+            let done = export::download(&to.client()?, &name, &out, replace, partial).await?;
             say(&if json { done.json().to_string() } else { done.text() })
         }
     }
@@ -257,7 +257,7 @@ async fn wait(
     json: bool,
     upload: Option<seeds::Upload>,
 ) -> anyhow::Result<Exit> {
-    let job = show::until_end(client, name).await?;
+    let job = show::wait_for_end(client, name).await?;
     let nodes = match job.state() {
         // The nodes report the cause.
         v1::JobState::Failed => show::on_nodes(client, name, 0).await?,

@@ -10,16 +10,16 @@ use super::sinks;
 use crate::record::rfc3339_ms;
 
 /// How often to poll the job's status.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Nodes without a heartbeat for this long are skipped.
-const SILENT_MS: u64 = 3_000;
+const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 /// How long a job must stay failed before waiting ends. Nodes retry every five seconds, and the cause may
 /// just have been fixed.
-const FAILED_FOR: Duration = Duration::from_secs(12);
+const FAILURE_GRACE: Duration = Duration::from_secs(12);
 /// Open breakers that the text form lists.
 const MAX_BREAKERS: usize = 20;
 /// How often a line is printed.
-const LINE: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A job and its status on each node.
 pub(super) struct JobView {
@@ -28,7 +28,7 @@ pub(super) struct JobView {
 }
 
 /// Fetches a job's status from all nodes.
-pub(super) async fn look(client: &Client, name: &str) -> anyhow::Result<JobView> {
+pub(super) async fn fetch_status(client: &Client, name: &str) -> anyhow::Result<JobView> {
     let job = client.show_job(name).await?;
     Ok(JobView { job, nodes: on_nodes(client, name, 0).await? })
 }
@@ -40,7 +40,7 @@ pub(super) async fn on_nodes(
 ) -> anyhow::Result<Vec<(u64, Result<v1::JobOnNodeReply, String>)>> {
     let nodes = client.status().await?.nodes;
     let asked = nodes.into_iter().map(|node| async move {
-        if node.silent_ms > SILENT_MS {
+        if node.silent_ms > HEARTBEAT_TIMEOUT_MS {
             return (node.id, Err(format!("no heartbeat for {} s", node.silent_ms / 1_000)));
         }
         let reply = client.job_on_node(name, node.id, lines).await;
@@ -50,7 +50,7 @@ pub(super) async fn on_nodes(
 }
 
 /// Waits until a job ends, printing progress to stderr.
-pub(super) async fn until_end(client: &Client, name: &str) -> anyhow::Result<v1::Job> {
+pub(super) async fn wait_for_end(client: &Client, name: &str) -> anyhow::Result<v1::Job> {
     let mut said = tokio::time::Instant::now();
     let mut failed = None;
     loop {
@@ -64,17 +64,17 @@ pub(super) async fn until_end(client: &Client, name: &str) -> anyhow::Result<v1:
             },
             v1::JobState::Failed => {
                 let since = failed.get_or_insert_with(tokio::time::Instant::now);
-                if since.elapsed() >= FAILED_FOR {
+                if since.elapsed() >= FAILURE_GRACE {
                     return Ok(job);
                 }
             }
             _ => failed = None,
         }
-        if said.elapsed() >= LINE {
+        if said.elapsed() >= PROGRESS_INTERVAL {
             said = tokio::time::Instant::now();
             eprintln!("{}{note}", line(&job));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -234,8 +234,12 @@ impl Requester {
     }
 
     fn without_rules(&self) -> RobotsFetched {
-        let verdict =
-            RobotsVerdict::judge(RobotsAnswer::RedirectsExceeded, &self.robots, None, self.clock.now_ms());
+        let verdict = RobotsVerdict::from_answer(
+            RobotsAnswer::RedirectsExceeded,
+            &self.robots,
+            None,
+            self.clock.now_ms(),
+        );
         RobotsFetched { verdict, result: FetchResult::Abandoned, redirected: false, cause: None }
     }
 
@@ -249,7 +253,7 @@ impl Requester {
         sent: &(dyn Fn() + Send + Sync),
     ) -> RobotsFetched {
         let verdict = |answer: RobotsAnswer<'_>, url: Option<&Url>| {
-            RobotsVerdict::judge_at(answer, url, &self.robots, previous.as_deref(), self.clock.now_ms())
+            RobotsVerdict::from_answer_at(answer, url, &self.robots, previous.as_deref(), self.clock.now_ms())
         };
         let mut fetched = self.without_rules();
         let Ok(mut url) = Url::parse(host_key).and_then(|host| host.join("/robots.txt")) else {

@@ -34,7 +34,7 @@ use crate::{
         parse::{
             extractor::Extractor,
             link_rules::{LinkRules, Source},
-            page::{Parsed, RuleResults, harvest},
+            page::{Parsed, RuleResults, parse_response},
         },
         schedule::scheduler::{Feedback, LeasedTask},
         status::{stats::Stats, watch::Watch},
@@ -135,7 +135,7 @@ impl Visitor {
             let Reply { result: exchange, source, cookies_changed, .. } = reply;
             record.optional.source = source.map(String::from);
             let host = Some(classify::host_result(&exchange, SystemTime::now()));
-            let meaning = classify::classify(&work.url, &exchange);
+            let class = classify::classify(&work.url, &exchange);
             describe(&mut record.page, &exchange);
             self.watch.activity().request(&work.url, &record.page);
             if let Ok(response) = &exchange {
@@ -148,7 +148,7 @@ impl Visitor {
                 }
             }
             self.report_seed_failure(work, &exchange);
-            let visited = match meaning {
+            let visited = match class {
                 ResponseClass::Page => self.page(work, record, exchange).await,
                 ResponseClass::Incomplete
                     if work.failures + 1 < self.max_attempts.min(INCOMPLETE_ATTEMPTS) =>
@@ -159,12 +159,12 @@ impl Visitor {
                 ResponseClass::Redirect(target) => {
                     self.redirect(work, record, exchange, target, cookies_changed)
                 }
-                ResponseClass::BrokenRedirect(word) => {
-                    self.settle(work, record, exchange, "failed", Some(word.into()))
+                ResponseClass::BrokenRedirect(code) => {
+                    self.complete(work, record, exchange, "failed", Some(code.into()))
                 }
                 ResponseClass::Retry(reason) => self.retry(work, record, exchange, reason),
                 // Refused locally, or failed permanently.
-                ResponseClass::Failed(word) => self.lost(work, record, exchange, "refused", word.into()),
+                ResponseClass::Failed(code) => self.fail(work, record, exchange, "refused", code.into()),
             };
             Visited { host, feedback, ..visited }
         };
@@ -267,7 +267,7 @@ impl Visitor {
     ) -> Visited {
         let response = match exchange {
             Ok(response) => response,
-            Err(_) => return self.lost(work, record, exchange, "failed", "protocol".into()),
+            Err(_) => return self.fail(work, record, exchange, "failed", "protocol".into()),
         };
         let version = self.extractor.current();
         let follow_only = version.as_ref().is_some_and(|version| version.rules.follow_only());
@@ -296,7 +296,7 @@ impl Visitor {
         let inline = response.body.len() <= INLINE_BODY;
         let read = |response: &Fetched, record: &mut PageRecord| {
             let _span = telemetry::parse_span();
-            harvest(&source, response, follow, record)
+            parse_response(&source, response, follow, record)
         };
         let Parsed { outlinks, skipped, is_page, reloads } = if inline {
             read(&response, &mut record.page)
@@ -324,7 +324,7 @@ impl Visitor {
         let error = (confirmed.is_none() && !self.requester.is_success(status))
             .then(|| Cow::from(format!("status_{}", status.as_u16())));
         let outcome = if is_page { "fetched" } else { "sitemap" };
-        let mut visited = self.settle(work, record, Ok(response), outcome, error);
+        let mut visited = self.complete(work, record, Ok(response), outcome, error);
         visited.outlinks.splice(..0, outlinks);
         visited
     }
@@ -343,7 +343,7 @@ impl Visitor {
             Ok(next) => next,
             Err(error) => {
                 record.page.notes.push(error.to_string());
-                return self.settle(work, record, exchange, "failed", Some("redirect_invalid".into()));
+                return self.complete(work, record, exchange, "failed", Some("redirect_invalid".into()));
             }
         };
         record.page.redirect_to = Some(url.to_string());
@@ -362,10 +362,10 @@ impl Visitor {
                 return Visited::again(0, "cookie".into(), last_attempt);
             }
             Hop::ToItself | Hop::Loop => {
-                return self.settle(work, record, exchange, "failed", Some("redirect_loop".into()));
+                return self.complete(work, record, exchange, "failed", Some("redirect_loop".into()));
             }
             Hop::TooMany => {
-                return self.settle(work, record, exchange, "failed", Some("too_many_redirects".into()));
+                return self.complete(work, record, exchange, "failed", Some("too_many_redirects".into()));
             }
             Hop::Follow(_) if may_be_gate && !last_attempt => {
                 let outlinks = vec![redirect::to_gate(&source, &url)];
@@ -383,7 +383,7 @@ impl Visitor {
                 self.report_dead_end(work, &record.page);
             }
         }
-        let mut visited = self.settle(work, record, exchange, "redirected", None);
+        let mut visited = self.complete(work, record, exchange, "redirected", None);
         visited.outlinks.splice(..0, outlinks);
         visited
     }
@@ -400,7 +400,7 @@ impl Visitor {
         let attempts =
             exchange.as_ref().err().map_or(self.max_attempts, |failure| self.attempts(&Cause::of(failure)));
         if work.failures + 1 >= attempts {
-            return self.lost(work, record, exchange, "failed", reason.into());
+            return self.fail(work, record, exchange, "failed", reason.into());
         }
         Stats::add(&self.watch.stats.retries, 1);
         let salt = self.rules.fingerprint(&work.task.url) as u64;
@@ -409,7 +409,7 @@ impl Visitor {
     }
 
     /// Completes a URL that got a final response, which may be a broken redirect.
-    fn settle(
+    fn complete(
         &self,
         work: &LeasedTask,
         record: Draft,
@@ -435,20 +435,20 @@ impl Visitor {
         self.recorded(work, record, exchange.ok(), outcome, error, done)
     }
 
-    fn refuse(&self, work: &LeasedTask, record: Draft, word: &'static str) -> Visited {
-        self.watch.stats.error(word);
+    fn refuse(&self, work: &LeasedTask, record: Draft, code: &'static str) -> Visited {
+        self.watch.stats.error(code);
         let done = Outcome::Done { units: 0, bytes: 0 };
-        self.recorded(work, record, None, "refused", Some(word.into()), done)
+        self.recorded(work, record, None, "refused", Some(code.into()), done)
     }
 
     /// Dead-letters a URL after an exchange.
-    fn lost(
+    fn fail(
         &self,
         work: &LeasedTask,
         mut record: Draft,
         exchange: Result<Fetched, FetchFailure>,
         outcome: &'static str,
-        word: Cow<'static, str>,
+        code: Cow<'static, str>,
     ) -> Visited {
         let response = match exchange {
             Ok(response) => Some(response),
@@ -457,7 +457,7 @@ impl Visitor {
                 None
             }
         };
-        self.give_up(work, record, response, outcome, word)
+        self.give_up(work, record, response, outcome, code)
     }
 
     fn give_up(
@@ -466,11 +466,11 @@ impl Visitor {
         record: Draft,
         response: Option<Fetched>,
         outcome: &'static str,
-        word: Cow<'static, str>,
+        code: Cow<'static, str>,
     ) -> Visited {
         Stats::add(&self.watch.stats.failed, 1);
-        let dead = Outcome::Dead { reason: word.to_string(), units: 0, bytes: 0 };
-        self.recorded(work, record, response, outcome, Some(word), dead)
+        let dead = Outcome::Dead { reason: code.to_string(), units: 0, bytes: 0 };
+        self.recorded(work, record, response, outcome, Some(code), dead)
     }
 
     fn recorded(

@@ -106,7 +106,7 @@ impl LinkRules {
     /// The scope root that `url` needs as a seed: `None` if the job's stored seeds cover it.
     pub(crate) fn own_root(&self, url: &Url) -> Option<Url> {
         let outside = matches!(
-            self.scope.judge(url),
+            self.scope.check(url),
             Verdict::Out(OutReason::Host | OutReason::Domain | OutReason::Prefix)
         );
         outside.then(|| canonical::join(url, "./", &self.canonical).ok()).flatten()
@@ -146,7 +146,7 @@ impl<'a> Source<'a> {
 
     /// Whether a link from here to a canonical URL is in scope.
     pub(crate) fn scope(&self, url: &Url) -> Verdict {
-        self.rules.scope.judge_with(url, self.root_scope.as_ref())
+        self.rules.scope.check_with(url, self.root_scope.as_ref())
     }
 
     /// Classifies the absolute URL `link`, to be fetched at `depth`.

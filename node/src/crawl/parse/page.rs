@@ -60,7 +60,7 @@ pub(crate) struct RuleResults<'a> {
 }
 
 /// Parses the response to `source`: fills the record's content fields and returns the links to queue.
-pub(crate) fn harvest(
+pub(crate) fn parse_response(
     source: &Source<'_>,
     response: &Fetched,
     follow: RuleResults<'_>,
