@@ -225,6 +225,11 @@ impl RobotsVerdict {
         self.failures
     }
 
+    /// Approximate heap size of the rules, in bytes.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.rules.patterns().map(|(_, pattern)| pattern.len() + 64).sum()
+    }
+
     /// The site's crawl-delay.
     pub fn crawl_delay(&self) -> Option<Duration> {
         self.rules.crawl_delay()
