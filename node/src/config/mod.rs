@@ -8,6 +8,7 @@ pub mod options;
 pub(crate) mod redact;
 pub mod resolve;
 pub(crate) mod transport;
+mod types;
 pub(crate) mod units;
 
 pub use options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, PolitenessBy, Switch};

@@ -1,9 +1,11 @@
 //! Processes one URL: fetches it, classifies the response and parses the page. The shell around
 //! [`super::classify`] and [`crate::crawl::parse::page`].
 
+mod record;
+mod seed_warnings;
+
 use std::{
     borrow::Cow,
-    fmt,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -11,12 +13,11 @@ use std::{
     time::SystemTime,
 };
 
-use bytes::Bytes;
 use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
 use dolomedes_raft::command::{NewMessage, Outcome};
-use http::Version;
 use url::Url;
 
+use self::record::{Draft, describe};
 use super::{
     cause::Cause,
     classify::{self, ResponseClass},
@@ -24,7 +25,7 @@ use super::{
     preflight::Causes,
     redirect::{self, Hop},
     request::Requester,
-    revisit::{self, Revisit},
+    revisit::Revisit,
 };
 use crate::{
     clock::Clock,
@@ -44,9 +45,8 @@ use crate::{
     items::Output,
     middleware::{Call, Reply},
     politeness::FetchResult,
-    record::{Exchange, OptionalKeys, PageRecord, Timings, Truncated, millis, rfc3339_ms},
+    record::PageRecord,
     telemetry,
-    totals::Class,
 };
 
 /// Bodies up to this size are parsed inline. Larger ones would delay the thread's other requests, so they are
@@ -83,14 +83,6 @@ impl Visited {
             feedback: None,
         }
     }
-}
-
-/// A URL's record, and what was extracted for it, before they are serialised.
-struct Draft {
-    page: PageRecord,
-    optional: OptionalKeys,
-    revisit: Option<Revisit>,
-    items: Bytes,
 }
 
 /// State shared by all visits.
@@ -193,26 +185,6 @@ impl Visitor {
         self.give_up(&work, record, None, "failed", reason.into())
     }
 
-    fn blank_record(&self, work: &LeasedTask, revisit: Option<Revisit>) -> Draft {
-        let task = &work.task;
-        let page = PageRecord {
-            url: task.url.clone(),
-            attempt: work.attempt,
-            depth: task.depth,
-            hops: u32::try_from(task.via.len()).unwrap_or(u32::MAX),
-            referrer: task.referrer_url().map(str::to_owned),
-            fetched_at: rfc3339_ms(self.clock.now_ms()),
-            job: self.job.clone(),
-            trace_id: format!("{:032x}", self.rules.fingerprint(&task.url)),
-            ..PageRecord::default()
-        };
-        let optional = OptionalKeys {
-            content: self.extractor.adds_content().then_some(None),
-            ..OptionalKeys::default()
-        };
-        Draft { page, optional, revisit, items: Bytes::new() }
-    }
-
     /// Notes that a server has responded.
     pub(crate) fn on_reached(&self) {
         self.nothing_reached.store(false, Relaxed);
@@ -221,42 +193,6 @@ impl Visitor {
     /// The attempts that a failure deserves.
     pub(crate) fn attempts(&self, cause: &Cause) -> u32 {
         cause.attempts(self.max_attempts, self.nothing_reached.load(Relaxed))
-    }
-
-    /// Tells the user of a problem with `work` if it is a seed.
-    pub(crate) fn warn_of_seed(&self, work: &LeasedTask, problem: fmt::Arguments<'_>) {
-        if work.task.is_seed() {
-            self.watch.warn(
-                "seeds",
-                &self.job,
-                self.clock.now_ms(),
-                format!("seed {} {problem}", work.task.url),
-            );
-        }
-    }
-
-    fn report_seed_failure(&self, work: &LeasedTask, exchange: &Result<Fetched, FetchFailure>) {
-        match exchange.as_ref().map(|response| response.status.as_u16()) {
-            Err(failure) => self.warn_of_seed(work, format_args!("cannot be reached: {}", Cause::of(failure))),
-            Ok(401) => self.warn_of_seed(work, format_args!(
-                "has status 401; start over with --fresh and a valid login in the URL or in --header, and name hosts other than the seed's with --credentials-host"
-            )),
-            Ok(status @ 400..) => self.warn_of_seed(work, format_args!("has status {status}")),
-            Ok(_) => {}
-        }
-    }
-
-    /// Tells the user when the scope leaves nothing to follow from a seed.
-    fn report_dead_end(&self, work: &LeasedTask, record: &PageRecord) {
-        if record.links.followed > 0 || record.links.out_of_scope == 0 {
-            return;
-        }
-        match &record.redirect_to {
-            Some(target) => self.warn_of_seed(work, format_args!(
-                "redirects to another site, {target}, which is not followed; add that URL as a seed to crawl it"
-            )),
-            None => self.warn_of_seed(work, format_args!("has only links that are out of scope; see --scope, --include and --exclude")),
-        }
     }
 
     async fn page(
@@ -472,123 +408,4 @@ impl Visitor {
         let dead = Outcome::Dead { reason: code.to_string(), units: 0, bytes: 0 };
         self.recorded(work, record, response, outcome, Some(code), dead)
     }
-
-    fn recorded(
-        &self,
-        work: &LeasedTask,
-        mut record: Draft,
-        response: Option<Fetched>,
-        outcome: &'static str,
-        error: Option<Cow<'static, str>>,
-        result: Outcome,
-    ) -> Visited {
-        let class = match (outcome, &error) {
-            ("fetched", None) => Class::Ok,
-            ("fetched", Some(_)) => Class::ErrorStatus,
-            ("redirected", _) => Class::Redirect,
-            ("refused", _) => Class::Refused,
-            ("sitemap", _) => Class::Sitemap,
-            _ => Class::Failed,
-        };
-        record.page.outcome = outcome.into();
-        record.page.error = error;
-        telemetry::recorded(&record.page);
-        self.watch.activity().record(&record.page, &record.items);
-        let outlinks = self.track_change(work, &mut record).into_iter().collect();
-        let line = match record.page.to_line_with(&record.optional) {
-            Ok(line) => line,
-            Err(reason) => {
-                tracing::error!(url = record.page.url, %reason, "cannot serialize a record as JSON");
-                let reduced = PageRecord {
-                    url: record.page.url.clone(),
-                    outcome: "failed".into(),
-                    ..PageRecord::default()
-                };
-                reduced.to_line().unwrap_or_default()
-            }
-        };
-        let _room = response.as_ref().and_then(|response| response.room.clone());
-        let exchange = response.and_then(|response| self.exchange(work, &record.page, response));
-        let trace_id = self.rules.fingerprint(&work.task.url);
-        let recorded =
-            Recorded { trace_id, class, line: Bytes::from(line), items: record.items, exchange, _room };
-        Visited { outcome: result, outlinks, record: Some(recorded), host: None, feedback: None }
-    }
-
-    /// In a recrawl, marks what changed and returns the URL's next scheduled visit.
-    fn track_change(&self, work: &LeasedTask, record: &mut Draft) -> Option<NewMessage> {
-        let Revisit { round, last, .. } = record.revisit.take().or(self.recrawls.then(Revisit::default))?;
-        let version = revisit::Version::of(&record.page);
-        record.optional.change = version.as_ref().map(|version| version.change_since(&last));
-        self.watch.stats.count_change(record.optional.change.unwrap_or("unknown"));
-        let delay_ms = self.every_ms?;
-        let next = Revisit::message(
-            &self.rules,
-            &work.url,
-            &work.task,
-            round.wrapping_add(1),
-            version.unwrap_or(last),
-        );
-        Some(NewMessage { delay_ms, ..next })
-    }
-
-    /// The raw exchange for the WARC sink, if it was kept.
-    fn exchange(&self, work: &LeasedTask, record: &PageRecord, response: Fetched) -> Option<Exchange> {
-        let protocol = response.protocol().to_owned();
-        let tls = response.tls.as_ref().and_then(|tls| tls.version).and_then(|version| match version {
-            "TLSv1.2" => Some("tls/1.2".to_owned()),
-            "TLSv1.3" => Some("tls/1.3".to_owned()),
-            _ => None,
-        });
-        Some(Exchange {
-            url: work.task.url.clone(),
-            fetched_at_ms: self
-                .clock
-                .now_ms()
-                .saturating_sub(u64::try_from(response.timings.total.as_millis()).unwrap_or(0)),
-            took_ms: u64::try_from(response.timings.total.as_millis()).unwrap_or(u64::MAX),
-            remote_ip: response.remote_addr.map(|address| address.ip()),
-            protocols: std::iter::once(protocol).chain(tls).collect(),
-            request_head: response.request_head?,
-            response_head: response.response_head?,
-            body: response.wire?,
-            truncated: response.truncated.map(|cut| match cut {
-                Cut::WireSize | Cut::DecodedSize | Cut::Ratio => Truncated::Length,
-                Cut::Incomplete => Truncated::Disconnect,
-                _ => Truncated::Unspecified,
-            }),
-            decoded_digest: record.digest.clone(),
-            via: record.referrer.clone(),
-            depth: work.task.depth,
-        })
-    }
-}
-
-/// Copies the exchange's status, sizes and timings into the record.
-fn describe(record: &mut PageRecord, exchange: &Result<Fetched, FetchFailure>) {
-    let timings = match exchange {
-        Ok(response) => {
-            record.status = Some(response.status.as_u16());
-            record.protocol = Some(Cow::Borrowed(match response.version {
-                Version::HTTP_3 => "HTTP/3",
-                Version::HTTP_2 => "HTTP/2",
-                Version::HTTP_10 => "HTTP/1.0",
-                _ => "HTTP/1.1",
-            }));
-            record.bytes_wire = response.wire_bytes;
-            record.bytes_decoded = response.decoded_bytes;
-            record.truncated = response.truncated.is_some();
-            record.cap = response.truncated.map(|cut| cut.as_str().into());
-            record.remote_addr = response.remote_addr.map(|address| address.to_string());
-            &response.timings
-        }
-        Err(failure) => &failure.timings,
-    };
-    record.timings = Timings {
-        dns: timings.dns.map(millis),
-        connect: timings.connect.map(millis),
-        tls: timings.tls.map(millis),
-        first_byte: timings.first_byte.map(millis),
-        total: Some(millis(timings.total)),
-    };
 }
