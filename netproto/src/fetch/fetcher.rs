@@ -127,7 +127,7 @@ impl Fetcher {
     #[deprecated(note = "renamed to `fetch_notifying`")]
     pub async fn fetch_telling(
         &self,
-        mut request: Request,
+        request: Request,
         sent: &(dyn Fn() + Send + Sync),
     ) -> Result<Fetched, FetchFailure> {
         self.fetch_notifying(request, sent).await
