@@ -14,21 +14,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::totals::Class;
 
-/// A short stable word that scripts may compare.
+/// A short, stable identifier that scripts can match on.
 pub type Word = Cow<'static, str>;
 
-/// One line of pages.jsonl. Keys are always present; what is not known is null.
+/// One line of pages.jsonl. Every key is always present; unknown values are null.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PageRecord {
-    /// The canonical URL that was asked for.
+    /// The canonical URL that was requested.
     pub url: String,
     /// HTTP status; null where there was no response.
     pub status: Option<u16>,
-    /// What became of the URL in the end: `fetched`, `redirected`, `failed`, `refused_robots`, `skipped` …
+    /// The final result: `fetched`, `redirected`, `failed`, `refused_robots`, `skipped` …
     pub outcome: Word,
-    /// Why it failed, a short stable word; null if it did not.
+    /// The error code, if it failed.
     pub error: Option<Word>,
-    /// 1 for the first try.
+    /// The attempt number, from 1.
     pub attempt: u32,
     /// Links between it and a seed.
     pub depth: u32,
@@ -36,7 +36,7 @@ pub struct PageRecord {
     pub hops: u32,
     /// Text of the first title element, white space collapsed.
     pub title: Option<String>,
-    /// As the server said, without parameters, in lower case.
+    /// The media type from the response, without parameters, in lower case.
     pub content_type: Option<String>,
     /// WHATWG name of the encoding that the page was decoded with.
     pub charset: Option<String>,
@@ -50,25 +50,25 @@ pub struct PageRecord {
     pub digest: Option<String>,
     /// Target of the redirect.
     pub redirect_to: Option<String>,
-    /// Body bytes received, content codings in place.
+    /// Body bytes received, before decompression.
     pub bytes_wire: u64,
-    /// Body bytes after content codings were undone.
+    /// Body bytes after decompression.
     pub bytes_decoded: u64,
-    /// Whether less than the whole body was taken.
+    /// Whether the body is incomplete.
     pub truncated: bool,
-    /// The limit that was reached, a short stable word.
+    /// The name of the limit that was reached.
     pub cap: Option<Word>,
-    /// Where the time went.
+    /// The duration of each phase of the request.
     pub timings: Timings,
-    /// What was found in it.
+    /// Counts of the page's links.
     pub links: LinkCounts,
-    /// What the page asks of robots.
+    /// The page's robots directives.
     pub robots: RobotsFlags,
     /// Header `etag`.
     pub etag: Option<String>,
     /// Header `last-modified`.
     pub last_modified: Option<String>,
-    /// Anything else worth telling a person, such as `trap suspected: …`.
+    /// Human-readable remarks, such as `trap suspected: …`.
     pub notes: Vec<String>,
     /// URL of the page with the first link to it; null for seeds.
     pub referrer: Option<String>,
@@ -78,7 +78,7 @@ pub struct PageRecord {
     pub fetched_at: String,
     /// Name of the job.
     pub job: String,
-    /// 32 hexadecimal digits, the same for every try of a URL.
+    /// 32 hexadecimal digits, the same for every attempt at a URL.
     pub trace_id: String,
 }
 
@@ -99,7 +99,7 @@ pub(crate) struct OptionalKeys {
 /// Milliseconds spent on each phase; null where it did not happen (a reused connection has no `connect`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Timings {
-    /// Name look-up.
+    /// DNS lookup.
     pub dns: Option<f64>,
     /// TCP connect.
     pub connect: Option<f64>,
@@ -107,11 +107,11 @@ pub struct Timings {
     pub tls: Option<f64>,
     /// Request sent to first byte of the response.
     pub first_byte: Option<f64>,
-    /// All of it.
+    /// The whole request.
     pub total: Option<f64>,
 }
 
-/// A duration as [`Timings`] have it: milliseconds with three decimals.
+/// Converts a duration to the unit of [`Timings`]: milliseconds with three decimals.
 pub fn millis(duration: Duration) -> f64 {
     duration.as_micros() as f64 / 1000.0
 }
@@ -121,17 +121,17 @@ pub fn millis(duration: Duration) -> f64 {
 pub struct LinkCounts {
     /// All links.
     pub found: u32,
-    /// Those handed to the frontier.
+    /// Sent to the frontier.
     pub followed: u32,
-    /// Left out because the page or the link says nofollow.
+    /// Skipped because the page or the link is marked nofollow.
     pub nofollow: u32,
-    /// Left out by scope or patterns.
+    /// Skipped by scope or patterns.
     pub out_of_scope: u32,
-    /// Left out by the trap defence.
+    /// Skipped as part of a crawler trap.
     pub trap: u32,
 }
 
-/// What meta robots and X-Robots-Tag say.
+/// Directives from meta robots and X-Robots-Tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RobotsFlags {
     /// `noindex` or `none`.
@@ -143,14 +143,14 @@ pub struct RobotsFlags {
 }
 
 impl PageRecord {
-    /// The line, without its line feed. Made once, when the record goes into the spool.
+    /// Serialises the record, without a trailing newline.
     pub fn to_line(&self) -> serde_json::Result<Vec<u8>> {
         let mut line = Vec::with_capacity(1024);
         serde_json::to_writer(&mut line, self)?;
         Ok(line)
     }
 
-    /// The line with further keys.
+    /// As [`Self::to_line`], with optional keys.
     pub(crate) fn to_line_with(&self, optional: &OptionalKeys) -> serde_json::Result<Vec<u8>> {
         #[derive(Serialize)]
         struct Both<'a> {
@@ -190,7 +190,7 @@ fn civil_from_days(days: u64) -> (u64, u64, u64) {
     (era * 400 + year_of_era + u64::from(month <= 2), month, day)
 }
 
-/// A record as it lies in the spool: everything that its completion and its sinks need.
+/// A spool record: the output for the sinks, and the data to resubmit its completion after a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
     /// The queue of the job.
@@ -199,26 +199,26 @@ pub struct Envelope {
     pub consumer: Consumer,
     /// The lease that it worked under.
     pub lease: LeaseRef,
-    /// The message that was worked off.
+    /// The URL's message in the frontier.
     pub message: MessageId,
     /// Its attempt, from 1.
     pub attempt: u32,
-    /// What the record counts as.
+    /// The total that the record counts towards.
     pub class: Class,
-    /// What was, or would have been, reported of it.
+    /// The outcome that its completion reports.
     pub outcome: Outcome,
-    /// What was learnt about the host.
+    /// The host's politeness delay, hold and state.
     pub pace: Option<Pace>,
     /// The line of pages.jsonl, without its line feed.
     pub line: Bytes,
-    /// What went over the wire, if it is to be archived.
+    /// The request and response, if they are archived.
     pub exchange: Option<Exchange>,
 }
 
 /// One HTTP exchange as a WARC describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exchange {
-    /// The URL asked for.
+    /// The requested URL.
     pub url: String,
     /// When the request began, milliseconds since the UNIX epoch.
     pub fetched_at_ms: u64,
@@ -226,15 +226,15 @@ pub struct Exchange {
     pub took_ms: u64,
     /// The server.
     pub remote_ip: Option<IpAddr>,
-    /// Protocols of the exchange, in the words of the WARC-Protocol proposal: `h2`, `http/1.1`, `tls/1.3`.
+    /// Protocols of the exchange, as named by the WARC-Protocol proposal: `h2`, `http/1.1`, `tls/1.3`.
     pub protocols: Vec<String>,
     /// Request line and headers, made by [`crate::sink::request_head`].
     pub request_head: Bytes,
     /// Status line and headers, made by [`crate::sink::response_head`].
     pub response_head: Bytes,
-    /// The body as received: transfer codings undone, content codings in place.
+    /// The body without transfer codings, but still with its content codings.
     pub body: Bytes,
-    /// Why the body is not whole.
+    /// Why the body is incomplete.
     pub truncated: Option<Truncated>,
     /// [`PageRecord::digest`].
     pub decoded_digest: Option<String>,
@@ -244,16 +244,16 @@ pub struct Exchange {
     pub depth: u32,
 }
 
-/// Reasons of a partial body, as WARC 1.1 section 5.13 words them.
+/// The reasons for a truncated body, from WARC 1.1 section 5.13.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Truncated {
-    /// A limit on its size.
+    /// The size limit was reached.
     Length,
-    /// A limit on its time.
+    /// The time limit was reached.
     Time,
     /// The connection ended early.
     Disconnect,
-    /// Another one.
+    /// Any other reason.
     Unspecified,
 }
 
@@ -284,7 +284,7 @@ struct WithItems {
 }
 
 impl Envelope {
-    /// What to hand in, for the record with sequence number `sequence`, if its completion was never judged.
+    /// The completion to resubmit for this record, whose sequence number is `sequence`.
     pub fn completion(&self, sequence: u64) -> Completion {
         let (id, attempt) = (self.message, self.attempt);
         let result = MessageResult { id, attempt, outcome: self.outcome.clone(), sequence };
@@ -319,7 +319,7 @@ impl Envelope {
         out.finish()
     }
 
-    /// Reads the bytes of a spool record. Shares them; nothing large is copied.
+    /// Decodes a spool record. Large fields share `bytes` instead of copying it.
     pub fn decode(bytes: &Bytes) -> dolomedes_storage::Result<Self> {
         Ok(Self::decode_with_items(bytes)?.0)
     }
@@ -335,7 +335,7 @@ impl Envelope {
     /// Reads a spool record and its items, if it has any.
     pub(crate) fn decode_with_items(bytes: &Bytes) -> dolomedes_storage::Result<(Self, Bytes)> {
         use dolomedes_storage::Error;
-        const PLACE: &str = "a record of the spool";
+        const PLACE: &str = "a spool record";
         match bytes.first() {
             Some(&ITEMS_FORMAT) => {
                 let record = WithItems::decode(bytes.slice(1..))
@@ -354,7 +354,7 @@ impl Envelope {
     fn decode_current(bytes: &Bytes) -> Result<Self, DecodeError> {
         let mut from = Decoder::new("spool record", bytes);
         if from.u8()? != FORMAT {
-            return Err(from.error("there is no such format"));
+            return Err(from.error("unknown format"));
         }
         let share = |part: &[u8]| bytes.slice_ref(part);
         let envelope = Self {
@@ -363,7 +363,7 @@ impl Envelope {
             lease: LeaseRef { key: share(from.bytes()?), fence: from.uint()? },
             message: MessageId { index: from.uint()?, ordinal: from.uint32()? },
             attempt: from.uint32()?,
-            class: Class::from_number(from.u8()?).ok_or_else(|| from.error("there is no such class"))?,
+            class: Class::from_number(from.u8()?).ok_or_else(|| from.error("unknown class"))?,
             outcome: decode_outcome(&mut from)?,
             pace: from.option(|from| {
                 Ok(Pace {
@@ -393,7 +393,7 @@ fn decode_outcome(from: &mut Decoder<'_>) -> Result<Outcome, DecodeError> {
         0 => Outcome::Done { units: from.uint32()?, bytes: from.uint()? },
         1 => Outcome::Retry { after_ms: from.uint()?, reason: from.str()?.to_owned(), free: from.bool()? },
         2 => Outcome::Dead { reason: from.str()?.to_owned(), units: from.uint32()?, bytes: from.uint()? },
-        _ => return Err(from.error("there is no such outcome")),
+        _ => return Err(from.error("unknown outcome")),
     })
 }
 
@@ -433,7 +433,7 @@ fn decode_exchange(from: &mut Decoder<'_>, share: impl Fn(&[u8]) -> Bytes) -> Re
             let bytes = from.bytes()?;
             let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
             v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-                .map_err(|_| from.error("an address has neither 4 nor 16 bytes"))
+                .map_err(|_| from.error("an IP address must have 4 or 16 bytes"))
         })?,
         protocols: from.list(|from| Ok(from.str()?.to_owned()))?,
         request_head: share(from.bytes()?),
@@ -445,7 +445,7 @@ fn decode_exchange(from: &mut Decoder<'_>, share: impl Fn(&[u8]) -> Bytes) -> Re
             2 => Some(Truncated::Time),
             3 => Some(Truncated::Disconnect),
             4 => Some(Truncated::Unspecified),
-            _ => return Err(from.error("there is no such reason of truncation")),
+            _ => return Err(from.error("unknown truncation reason")),
         },
         decoded_digest: from.option(|from| Ok(from.str()?.to_owned()))?,
         via: from.option(|from| Ok(from.str()?.to_owned()))?,
@@ -460,7 +460,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
+    fn dates_are_formatted_as_rfc3339() {
         for (ms, text) in [
             (0, "1970-01-01T00:00:00.000Z"),
             (951_782_399_999, "2000-02-28T23:59:59.999Z"),
@@ -582,7 +582,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(128))]
 
         #[test]
-        fn envelopes_come_back_as_they_were(envelope in envelopes(), cut in any::<prop::sample::Index>()) {
+        fn envelopes_round_trip(envelope in envelopes(), cut in any::<prop::sample::Index>()) {
             let bytes = Bytes::from(envelope.encode());
             prop_assert_eq!(&Envelope::decode(&bytes).unwrap(), &envelope);
             let short = bytes.slice(..cut.index(bytes.len()));
@@ -590,7 +590,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_decoding_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn decoding_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let mut bytes = bytes;
             bytes.insert(0, FORMAT);
             let _ = Envelope::decode(&Bytes::from(bytes));

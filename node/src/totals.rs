@@ -1,11 +1,11 @@
-//! What the records of a job count up to. Kept beside the records themselves, in the mark of their sink, so that after
-//! a crash the totals are exactly those of the records that are there.
+//! A job's record counts by class. They are stored with the sink's committed offset, so they match the output exactly, even
+//! after a crash.
 
 use std::array;
 
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 
-/// What a record counts as. The numbers are stored; new classes are added at the end.
+/// The category of a record. The numbers are stored, so add new classes at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Class {
@@ -15,7 +15,7 @@ pub enum Class {
     ErrorStatus,
     /// A redirect.
     Redirect,
-    /// No page came of it: given up, or a redirect that leads nowhere.
+    /// A permanent failure, or a redirect that cannot be followed.
     Failed,
     /// Not requested: robots.txt or a guard.
     Refused,
@@ -64,11 +64,11 @@ impl Totals {
         });
     }
 
-    /// Reads totals; classes that were added since count nothing.
+    /// Decodes totals. Classes that were added after they were written start at zero.
     pub(crate) fn decode(from: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let counts = from.list(Decoder::uint)?;
         if counts.len() > Class::ALL.len() {
-            return Err(from.error("there are more classes of records than this release knows"));
+            return Err(from.error("unknown record class; a newer release wrote it"));
         }
         Ok(Self(array::from_fn(|at| counts.get(at).copied().unwrap_or(0))))
     }
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn totals_survive_the_mark() {
+    fn totals_round_trip() {
         let mut totals = Totals::default();
         Class::ALL
             .iter()

@@ -1,4 +1,4 @@
-//! `dolomedes crawl`: options in, crawl, progress, summary and exit code out.
+//! `dolomedes crawl`: runs an embedded crawl, shows its progress and prints its summary.
 
 use std::{io::Write as _, sync::Arc, time::Duration};
 
@@ -29,10 +29,10 @@ pub(super) fn run(CrawlArgs { options, http }: CrawlArgs) -> anyhow::Result<Exit
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let ending = runtime.block_on(crawl_and_report(config, &http));
+    let exit = runtime.block_on(crawl_and_report(config, &http));
     // Tasks may still hold the engine, whose threads must end before the process does.
     runtime.shutdown_timeout(Duration::from_secs(2));
-    ending
+    exit
 }
 
 async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Result<Exit> {
@@ -65,7 +65,7 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
     })
 }
 
-/// A future that ends with the number of the first signal to stop. A second one ends the process at once, which is
+/// Resolves to the number of the first SIGINT or SIGTERM. A second signal ends the process at once, which is
 /// as safe as a crash: nothing acknowledged is lost.
 fn signals(
     stop: CancellationToken,
@@ -84,7 +84,7 @@ fn signals(
             }
         };
         crate::telemetry::notice!(
-            "stopping: waiting a moment for running requests; once more to stop at once"
+            "stopping: waiting for requests in flight; press Ctrl-C again to exit immediately"
         );
         stop.cancel();
         tokio::spawn(second(interrupt, terminate));
@@ -97,7 +97,7 @@ async fn second(mut interrupt: Signal, mut terminate: Signal) {
         _ = interrupt.recv() => libc::SIGINT,
         _ = terminate.recv() => libc::SIGTERM,
     };
-    crate::telemetry::notice!("stopped at once; run the same command to go on");
+    crate::telemetry::notice!("aborted; run the same command to resume");
     std::process::exit(128 + number);
 }
 

@@ -14,16 +14,16 @@ use crate::crawl::{Stats, Watch};
 const REDRAW: Duration = Duration::from_millis(500);
 /// How often a pipe gets a line.
 const LINE: Duration = Duration::from_secs(5);
-/// Hosts shown at most.
+/// The maximum number of hosts shown.
 const HOSTS_SHOWN: usize = 8;
 
-/// Shows the crawl until dropped or cancelled.
+/// Shows progress until the future is dropped.
 pub(super) async fn show(watch: Arc<Watch>, screen: MultiProgress, with_hosts: bool) {
-    let said = watch.clone();
+    let status = watch.clone();
     let resuming = async move {
-        let before = said.resumed().await;
+        let before = status.resumed().await;
         eprintln!(
-            "resuming: {} pages are done, {} URLs wait, {} were in work",
+            "resuming: {} pages done, {} URLs queued, {} interrupted",
             HumanCount(before.units),
             HumanCount(before.ready + before.delayed),
             HumanCount(before.leased),
@@ -60,8 +60,8 @@ async fn redraw(watch: &Watch, screen: &MultiProgress, with_hosts: bool) {
                 let Ok(style) = ProgressStyle::with_template("  {msg}") else { return };
                 host_lines.push(screen.add(ProgressBar::new_spinner().with_style(style)));
             }
-            for (place, bar) in host_lines.iter().enumerate() {
-                bar.set_message(hosts.get(place).cloned().unwrap_or_default());
+            for (row, bar) in host_lines.iter().enumerate() {
+                bar.set_message(hosts.get(row).cloned().unwrap_or_default());
             }
         }
     }
@@ -140,7 +140,7 @@ impl Meter {
         let errors: Vec<String> =
             stats.errors().iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         format!(
-            "{} pages, {:.0}/s, {}, queue {} (+{} later), {} in flight, {} hosts{}{lags}{}{}",
+            "{} pages, {:.0}/s, {}, queue {} (+{} delayed), {} in flight, {} hosts{}{lags}{}{}",
             HumanCount(pages),
             self.rate,
             HumanBytes(Stats::get(&stats.bytes_wire)),

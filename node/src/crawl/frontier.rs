@@ -1,4 +1,4 @@
-//! The way from a crawl to its queue: the one group of an embedded node, or a group of a cluster, wherever it is led.
+//! A crawl's access to its queue, which is in the Raft group of an embedded node or in one of a cluster's groups.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,14 +12,14 @@ use dolomedes_raft::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// First pause before a cluster is asked again, and the longest.
+/// The delays between attempts to reach a cluster's leader.
 const PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
-/// See the module. Cheap to clone.
+/// A handle for commands and reads on a job's queue. Cheap to clone.
 #[derive(Clone)]
 pub(crate) enum Frontier {
-    /// On this node alone.
+    /// In this process.
     Embedded(Group),
     /// In a cluster.
     Cluster(Shared),
@@ -28,20 +28,20 @@ pub(crate) enum Frontier {
 /// A job's queue in a cluster.
 #[derive(Clone)]
 pub(crate) struct Shared {
-    /// The node that this is.
+    /// The local node.
     pub node: Arc<ClusterNode>,
-    /// The group that keeps the queue.
+    /// The group that stores the queue.
     pub group: u32,
     /// The queue's name.
     pub name: String,
-    /// Ends waiting for a leader: the node is closing.
+    /// Cancelled at shutdown, to stop waiting for a leader.
     pub closing: CancellationToken,
 }
 
 impl Frontier {
-    /// Has a command of the crawl carried out. In a cluster, it is repeated until its outcome is known, however long
-    /// there is no leader, or until the node closes: puts are known by fingerprint, results by sequence number, and
-    /// renewals and attaching may happen twice. Not so claims: what was granted twice would be lost once.
+    /// Submits a command. In a cluster, it is retried until its outcome is known or the node shuts down. Puts are
+    /// idempotent by fingerprint and results by sequence number, and a repeated renewal or attach is harmless. A claim
+    /// with an unknown outcome is not retried, because that would orphan the leases of the first attempt.
     ///
     /// # Errors
     /// [`SubmitError::Unknown`] only for claims.
@@ -50,11 +50,11 @@ impl Frontier {
             Self::Embedded(group) => return group.submit(command).await,
             Self::Cluster(shared) => shared,
         };
-        let repeatable = !matches!(command, Command::Claim { .. });
-        shared.until_known(repeatable, || shared.node.submit(shared.group, command.clone())).await
+        let idempotent = !matches!(command, Command::Claim { .. });
+        shared.with_retries(idempotent, || shared.node.submit(shared.group, command.clone())).await
     }
 
-    /// How many crawlers work on the job, about.
+    /// The approximate number of nodes that work on the job.
     pub(crate) fn crawlers(&self) -> usize {
         match self {
             Self::Embedded(_) => 1,
@@ -62,12 +62,12 @@ impl Frontier {
         }
     }
 
-    /// The numbers of the job's queue.
+    /// The state and counters of the job's queue.
     pub(crate) async fn info(&self, queue: QueueId) -> anyhow::Result<QueueInfo> {
         Ok(self.described(queue).await?.0)
     }
 
-    /// The numbers of the job's queue, and its description.
+    /// As [`Self::info`], with the job's spec.
     pub(crate) async fn described(&self, queue: QueueId) -> anyhow::Result<(QueueInfo, Bytes)> {
         let found = match self {
             Self::Embedded(group) => {
@@ -78,29 +78,29 @@ impl Frontier {
                 })?
             }
             Self::Cluster(shared) => {
-                shared.until_known(true, || shared.node.queue(shared.group, &shared.name)).await?
+                shared.with_retries(true, || shared.node.queue(shared.group, &shared.name)).await?
             }
         };
-        found.filter(|(info, _)| info.id == queue).context("the job has vanished from the state machine")
+        found.filter(|(info, _)| info.id == queue).context("the job no longer exists")
     }
 
     /// A checkpoint of the cluster; an embedded crawl has none.
     pub(super) async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
         match self {
             Self::Embedded(_) => Ok(None),
-            Self::Cluster(shared) => shared.until_known(true, || shared.node.checkpoint(name)).await,
+            Self::Cluster(shared) => shared.with_retries(true, || shared.node.checkpoint(name)).await,
         }
     }
 
-    /// Up to which of its records a worker's results have been judged; `None`: there never was such a worker.
-    pub(crate) async fn judged_upto(&self, worker: u64) -> anyhow::Result<Option<u64>> {
+    /// The sequence number of the worker's last accepted or rejected record; `None` for an unknown worker.
+    pub(crate) async fn decided_upto(&self, worker: u64) -> anyhow::Result<Option<u64>> {
         let found = match self {
             Self::Embedded(group) => {
                 let number = group.number();
                 group.view(|reader, generation| State::new(reader, number, generation).consumer(worker))?
             }
             Self::Cluster(shared) => {
-                shared.until_known(true, || shared.node.consumer(shared.group, worker)).await?
+                shared.with_retries(true, || shared.node.consumer(shared.group, worker)).await?
             }
         };
         Ok(found.map(|consumer| consumer.judged_upto))
@@ -108,9 +108,9 @@ impl Frontier {
 }
 
 impl Shared {
-    async fn until_known<T, F: Future<Output = Result<T, SubmitError>>>(
+    async fn with_retries<T, F: Future<Output = Result<T, SubmitError>>>(
         &self,
-        repeatable: bool,
+        idempotent: bool,
         ask: impl Fn() -> F,
     ) -> Result<T, SubmitError> {
         let mut pause = PAUSE;
@@ -121,7 +121,7 @@ impl Shared {
             };
             match answer {
                 Err(SubmitError::NotLeader { .. } | SubmitError::Overloaded) => {}
-                Err(SubmitError::Unknown) if repeatable => {}
+                Err(SubmitError::Unknown) if idempotent => {}
                 known => return known,
             }
             tokio::select! {

@@ -1,5 +1,5 @@
-//! Opening a job: the spool and the sinks; and taking up what an earlier run left unfinished, so that no record is repeated
-//! or lost. For an embedded node, the queue with its description, too.
+//! Opens a job's spool and sinks, and recovers the records that an earlier run left undecided. An embedded crawl also
+//! creates or reconfigures its queue here.
 
 use std::{collections::HashSet, path::PathBuf, sync::Arc};
 
@@ -34,42 +34,42 @@ use crate::{
     totals::Class,
 };
 
-/// The name of the one job of an embedded crawl.
+/// The job name of an embedded crawl.
 pub(super) const JOB: &str = "crawl";
-/// The worker number of the one node.
+/// The worker number of an embedded crawl.
 pub(super) const WORKER: u64 = 1;
-/// URLs waiting at most: far above any crawl on one disk.
+/// The maximum number of queued URLs, far more than fit on one disk.
 const CAPACITY: u64 = 1 << 40;
-/// Bytes of seeds in a job's stored description, which has 1 MiB at most. Further seeds carry their own scope.
+/// Bytes of seeds in a job's stored spec, which is limited to 1 MiB. Further seeds carry their own scope.
 const MAX_STORED_SEED_BYTES: usize = 768 << 10;
 /// Records handed in again by one command at most.
 const RECOVERY_RECORDS: usize = 512;
-/// Bytes of the spool that are read at once when it is taken up.
+/// Bytes of the spool that recovery reads at a time.
 const RECOVERY_BYTES: usize = 4 << 20;
 
-/// Where a node works on a job.
+/// A node's names and directories for one job.
 #[derive(Clone, Debug)]
 pub(crate) struct JobDirs {
     /// The job's name.
     pub job: String,
-    /// The node as a worker on the job.
+    /// The node's worker number in this job.
     pub worker: u64,
     /// Directory of the spool.
     pub spool: PathBuf,
-    /// Directory of the sinks' marks.
+    /// Directory of the sinks' committed offsets.
     pub sinks: PathBuf,
-    /// What the names of WARC files begin with.
+    /// The prefix of WARC file names.
     pub warc_name: String,
 }
 
-/// A job as the state machine has it.
+/// A job as stored in the state machine.
 #[derive(Clone, Debug)]
 pub(crate) struct AttachedJob {
     /// Its queue.
     pub queue: QueueId,
-    /// Its description, with all seeds that it ever had and the key of its fingerprints.
+    /// Its spec, with the seeds of all runs and the key for URL fingerprints.
     pub spec: JobSpec,
-    /// The state in which it was found; `None` for a new one.
+    /// Its state before this run; `None` for a new job.
     pub before: Option<QueueState>,
 }
 
@@ -113,58 +113,58 @@ pub(super) async fn embedded(config: &CrawlConfig, clock: Clock) -> anyhow::Resu
     Ok(Embedded::open(&config.data_dir, options).await?)
 }
 
-/// Opens the job `taken` at `place`, where `config` says how to work on it.
+/// Opens the sinks, recovers the spool, attaches to the job and enqueues its seeds.
 pub(super) async fn open(
     frontier: &Frontier,
-    place: &JobDirs,
-    taken: AttachedJob,
+    dirs: &JobDirs,
+    job: AttachedJob,
     config: &CrawlConfig,
     watch: &Arc<Watch>,
     clock: Clock,
 ) -> anyhow::Result<Job> {
-    let AttachedJob { queue, spec, before } = taken;
+    let AttachedJob { queue, spec, before } = job;
     // The scope is that of all seeds that the job ever had.
     let whole =
         CrawlConfig { job: JobSpec { seeds: spec.seeds.clone(), ..config.job.clone() }, ..config.clone() };
     let rules = Arc::new(LinkRules::new(&whole, spec.hash_seed, year(clock))?);
 
-    let marks = CommittedOffsets::open(&place.sinks)?;
-    let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&config.job.out, &marks)?)];
-    let had_rules = Items::was_used(&marks)?;
+    let offsets = CommittedOffsets::open(&dirs.sinks)?;
+    let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&config.job.out, &offsets)?)];
+    let had_rules = Items::was_used(&offsets)?;
     if config.extract.rules.is_some() {
-        if !had_rules && marks.start() > 0 {
+        if !had_rules && offsets.start() > 0 {
             watch.notify(
                 "warning: the rules apply only to pages that are not fetched yet; use --fresh to start over"
                     .into(),
             );
         }
-        sinks.push(Box::new(Items::open(&config.job.out, &marks)?));
+        sinks.push(Box::new(Items::open(&config.job.out, &offsets)?));
     } else if had_rules {
         bail!("this crawl extracts items; resume it with --rules, or use --fresh to start over");
     }
     if config.job.warc {
         let warc = WarcOptions {
-            name: place.warc_name.clone(),
+            name: dirs.warc_name.clone(),
             rotate_bytes: config.run.warc_size,
             ..WarcOptions::default()
         };
-        sinks.push(Box::new(Warc::open(&config.job.out, &marks, warc)?));
+        sinks.push(Box::new(Warc::open(&config.job.out, &offsets, warc)?));
     }
     let in_cluster = matches!(frontier, Frontier::Cluster(_));
-    let node = in_cluster.then(|| place.warc_name.clone());
-    let origin = Origin { job: place.job.clone(), node, spool: place.spool.clone() };
-    let (outputs, spool) = Outputs::open(config, origin, &marks, sinks)?;
+    let node = in_cluster.then(|| dirs.warc_name.clone());
+    let origin = Origin { job: dirs.job.clone(), node, spool: dirs.spool.clone() };
+    let (outputs, spool) = Outputs::open(config, origin, &offsets, sinks)?;
     watch.set_delivery(outputs.progress.clone());
     for name in &outputs.late {
         watch.notify(format!(
             "warning: sink {name} gets only pages that are not fetched yet; use --fresh to start over"
         ));
     }
-    hand_in_again(frontier, place, spool.reader(), spool.last_seq()).await?;
+    resubmit_undecided(frontier, dirs, spool.reader(), spool.last_seq()).await?;
     if before.is_some() {
         watch.set_resumed(frontier.info(queue).await?.counters);
     }
-    let consumer = attach(frontier, place, spool.last_seq(), &outputs).await?;
+    let consumer = attach(frontier, dirs, spool.last_seq(), &outputs).await?;
     let mut replica = None;
     if in_cluster && config.sinks.covers(config.extract.rules.is_some(), config.job.warc) {
         replica = Some(Replica::start(frontier, consumer, outputs.progress.remote_offset()).await?);
@@ -174,7 +174,7 @@ pub(super) async fn open(
         replica,
         failing: HashSet::new(),
         watch: watch.clone(),
-        job: place.job.clone(),
+        job: dirs.job.clone(),
         clock,
     };
 
@@ -199,12 +199,12 @@ fn year(clock: Clock) -> u16 {
     date.get(..4).and_then(|year| year.parse().ok()).unwrap_or(2_026)
 }
 
-/// The rules of a crawl's queue. `retention_ms`: how long what was done is remembered.
+/// The configuration of a crawl's queue, which keeps completed messages for `retention_ms`.
 pub(crate) fn queue_rules(config: &CrawlConfig, retention_ms: u64) -> QueueConfig {
     let run = &config.run;
     QueueConfig {
         max_attempts: run.max_attempts,
-        // Settled by the crawl itself, so that there is a record of it.
+        // The crawl enforces this limit itself, so that the URL gets a record.
         max_lost: u32::MAX,
         capacity: CAPACITY,
         key_delay_ms: run.delay_ms,
@@ -219,7 +219,7 @@ pub(crate) fn queue_rules(config: &CrawlConfig, retention_ms: u64) -> QueueConfi
     }
 }
 
-/// Creates the job, or checks that the stored one can go on under `config` and gives it the new limits.
+/// Creates the job, or checks that the stored one can resume under `config` and updates its limits.
 pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Result<AttachedJob> {
     let rules = queue_rules(config, 0);
     let number = group.number();
@@ -241,17 +241,17 @@ pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Res
         return Ok(AttachedJob { queue, spec, before: None });
     };
     let mut spec: JobSpec = serde_json::from_slice(&spec)
-        .context("the data directory's job has a description that this release cannot read")?;
+        .context("this release cannot read the job spec in the data directory")?;
     spec.check_resumable(&config.job)?;
     store_seeds(&mut spec, &config.job.seeds);
     let configure =
         Command::ConfigureQueue { queue, config: rules, spec: Some(Bytes::from(serde_json::to_vec(&spec)?)) };
-    let reply = group.submit(configure).await.context("cannot go on with the job")?;
-    ensure!(reply == Reply::Done, "cannot go on with the job: {reply:?}");
+    let reply = group.submit(configure).await.context("cannot resume the job")?;
+    ensure!(reply == Reply::Done, "cannot resume the job: {reply:?}");
     Ok(AttachedJob { queue, spec, before: Some(info.state) })
 }
 
-/// Adds new seeds to the description as long as they fit.
+/// Adds new seeds to the spec as long as they fit.
 fn store_seeds(spec: &mut JobSpec, seeds: &[String]) {
     let json_bytes = |seed: &String| seed.len() + r#""","#.len();
     let mut known: HashSet<String> = spec.seeds.iter().cloned().collect();
@@ -270,18 +270,18 @@ pub(crate) fn random_seed() -> anyhow::Result<u64> {
     let mut bytes = [0; 8];
     std::fs::File::open("/dev/urandom")
         .and_then(|mut file| file.read_exact(&mut bytes))
-        .context("cannot draw a random number from /dev/urandom")?;
+        .context("cannot read a random number from /dev/urandom")?;
     Ok(u64::from_le_bytes(bytes))
 }
 
-/// Hands in the completions that an earlier run had spooled and that were never judged, under their own fences.
-async fn hand_in_again(
+/// Resubmits the completions of spooled records that the state machine has neither accepted nor rejected.
+async fn resubmit_undecided(
     frontier: &Frontier,
-    place: &JobDirs,
+    dirs: &JobDirs,
     mut reader: SpoolReader,
     last_seq: u64,
 ) -> anyhow::Result<()> {
-    let judged_upto = frontier.judged_upto(place.worker).await?.unwrap_or(0);
+    let judged_upto = frontier.decided_upto(dirs.worker).await?.unwrap_or(0);
     ensure!(
         judged_upto <= last_seq,
         "the data directory is damaged: records up to {judged_upto} were acknowledged, but the spool ends at {}; start \
@@ -320,14 +320,14 @@ async fn hand_in_again(
     Ok(())
 }
 
-/// Begins a new incarnation, whose receipt says which undelivered records of the spool are real.
+/// Starts a new incarnation, whose receipt decides which spooled records are delivered.
 async fn attach(
     frontier: &Frontier,
-    place: &JobDirs,
+    dirs: &JobDirs,
     last_seq: u64,
     outputs: &Outputs,
 ) -> anyhow::Result<Consumer> {
-    let attach = Command::Attach { node: place.worker };
+    let attach = Command::Attach { node: dirs.worker };
     let reply = frontier.submit(attach).await.context("cannot attach to the job")?;
     let Reply::Attached(Attached { consumer, judged_upto, refused, leases_ended }) = reply else {
         bail!("cannot attach to the job: {reply:?}");
@@ -340,7 +340,7 @@ async fn attach(
     Ok(consumer)
 }
 
-/// The numbers of the job at its end.
+/// Builds the final summary of a run.
 pub(super) async fn summarize(
     frontier: &Frontier,
     queue: QueueId,

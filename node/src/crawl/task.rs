@@ -1,11 +1,11 @@
-//! What a frontier message of a crawl says: the URL and how it was come by. Bytes ↔ values only.
+//! The payload of a frontier message: a URL and how it was discovered.
 
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 
 /// Redirects followed from one URL, as in the Fetch Standard.
 pub(crate) const MAX_HOPS: usize = 20;
 
-/// What to expect behind a URL.
+/// The kind of resource expected at a URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskKind {
     /// A page or any other resource that a link led to.
@@ -20,11 +20,11 @@ pub enum TaskKind {
 /// One URL to fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {
-    /// The URL to request: canonical, unless a redirect insisted on another spelling.
+    /// The URL to request: canonical, unless a redirect requires another spelling.
     pub url: String,
     /// Links followed from a seed; redirects do not add to it.
     pub depth: u32,
-    /// What is expected there.
+    /// The expected kind of resource.
     pub kind: TaskKind,
     /// Fingerprints of the URLs that redirected here, first to last; at most [`MAX_HOPS`].
     pub via: Vec<u128>,

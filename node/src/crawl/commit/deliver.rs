@@ -60,7 +60,7 @@ impl Replica {
             {
                 Reply::Done => self.offset = Some(upto),
                 Reply::Refused(refusal) => bail!("{FAILED}: {refusal}"),
-                other => bail!("{FAILED}: unexpected answer {other:?}"),
+                other => bail!("{FAILED}: unexpected reply {other:?}"),
             }
         }
         Ok(())
@@ -71,7 +71,7 @@ impl Supervisor {
     /// Runs beside the crawl until dropped.
     pub(crate) async fn run(&mut self) -> Infallible {
         // Whatever keeps the offset from being replicated also fails the crawl's own commands, which ends the run.
-        while self.look().await.is_ok() {
+        while self.check().await.is_ok() {
             tokio::time::sleep(POLL).await;
         }
         std::future::pending().await
@@ -97,7 +97,7 @@ impl Supervisor {
     async fn drain(&mut self, stopped: bool, stop: &CancellationToken) -> anyhow::Result<()> {
         let (mut lag, mut advanced) = (0, Instant::now());
         loop {
-            let mut behind = self.look().await?;
+            let mut behind = self.check().await?;
             behind.retain(|sink| sink.lag > 0);
             let Some(first) = behind.first() else { return Ok(()) };
             self.outputs.failure().map_or(Ok(()), Err)?;
@@ -119,8 +119,8 @@ impl Supervisor {
         }
     }
 
-    /// Reports news. The replicated offset is then at least as recent as the returned status.
-    async fn look(&mut self) -> anyhow::Result<Vec<SinkStatus>> {
+    /// Reports sink errors and recoveries. The replicated offset is then at least as recent as the returned status.
+    async fn check(&mut self) -> anyhow::Result<Vec<SinkStatus>> {
         let (sinks, now) = (self.outputs.progress.sinks(), self.clock.now_ms());
         for SinkStatus { name, rejected, error, .. } in &sinks {
             if *rejected > 0 {
@@ -128,15 +128,15 @@ impl Supervisor {
                     format!("sink {name} rejected records; see `rejected/` in the output for the reasons");
                 self.watch.warn("sinks", &self.job, now, text);
             }
-            let news = match error {
+            let message = match error {
                 Some(error) if self.failing.insert(name.clone()) => {
                     format!("warning: sink {name}: {error}; retrying")
                 }
                 None if self.failing.remove(name) => format!("sink {name} has recovered"),
                 _ => continue,
             };
-            self.watch.notify(news.clone());
-            self.watch.say(&self.job, now, news);
+            self.watch.notify(message.clone());
+            self.watch.say(&self.job, now, message);
         }
         if let Some(replica) = &mut self.replica {
             replica.advance(self.outputs.progress.remote_offset()).await?;

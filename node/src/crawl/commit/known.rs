@@ -1,10 +1,10 @@
-//! A node-local cache of fingerprints that the frontier is known to have accepted, so that the great majority of links,
-//! which are known, never travel to it. Exact: it stores whole fingerprints and forgets by overwriting, so it can
-//! only answer "not known here", never wrongly "known". Not the authority; that is the seen set in the state machine.
+//! A node-local cache of the frontier's seen set. Most links are duplicates, and the cache keeps them out of the Raft log.
+//! It stores whole fingerprints, so it has false negatives after an eviction but no false positives. The seen set in the
+//! state machine remains authoritative.
 
 use std::sync::{Mutex, PoisonError};
 
-/// Entries per set: a fingerprint can stand in any place of its set, and the oldest one there gives way.
+/// Entries per set. A full set evicts its oldest entry.
 const WAYS: usize = 4;
 /// Independently locked parts.
 const SHARDS: usize = 64;
@@ -27,23 +27,23 @@ impl KnownCache {
         Self { shards, sets_per_shard }
     }
 
-    fn place(&self, fingerprint: u128) -> (usize, usize) {
+    fn locate(&self, fingerprint: u128) -> (usize, usize) {
         let shard = (fingerprint as usize) % SHARDS;
         let set = ((fingerprint >> 64) as usize) % self.sets_per_shard;
         (shard, set)
     }
 
-    /// Whether the fingerprint is surely known to the frontier.
+    /// Whether the frontier certainly has the fingerprint.
     pub(crate) fn contains(&self, fingerprint: u128) -> bool {
-        let (shard, set) = self.place(fingerprint);
-        // A thread that panicked while holding the lock can have left nothing half-written that matters here.
+        let (shard, set) = self.locate(fingerprint);
+        // Poisoning is harmless: every entry is valid at all times.
         let sets = self.shards[shard].lock().unwrap_or_else(PoisonError::into_inner);
         fingerprint != 0 && sets[set].contains(&fingerprint)
     }
 
-    /// Remembers a fingerprint that the frontier has accepted or called a duplicate.
+    /// Adds a fingerprint that the frontier has accepted or reported as a duplicate.
     pub(crate) fn insert(&self, fingerprint: u128) {
-        let (shard, set) = self.place(fingerprint);
+        let (shard, set) = self.locate(fingerprint);
         let mut sets = self.shards[shard].lock().unwrap_or_else(PoisonError::into_inner);
         let ways = &mut sets[set];
         if !ways.contains(&fingerprint) {

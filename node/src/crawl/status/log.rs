@@ -1,4 +1,4 @@
-//! What a node has to say about a job: its newest lines, kept in memory.
+//! A node's in-memory event log for one job.
 
 use std::{
     collections::VecDeque,
@@ -8,7 +8,7 @@ use std::{
 /// Lines kept for each job.
 const LINES: usize = 500;
 
-/// See the module.
+/// A ring buffer of timestamped lines.
 #[derive(Debug, Default)]
 pub(crate) struct JobLog {
     lines: Mutex<VecDeque<(u64, String)>>,
@@ -24,9 +24,9 @@ impl JobLog {
         lines.push_back((at_ms, text));
     }
 
-    /// The newest lines, the oldest of them first.
-    pub(crate) fn newest(&self, most: usize) -> Vec<(u64, String)> {
+    /// The last `limit` lines, oldest first.
+    pub(crate) fn newest(&self, limit: usize) -> Vec<(u64, String)> {
         let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.iter().skip(lines.len().saturating_sub(most)).cloned().collect()
+        lines.iter().skip(lines.len().saturating_sub(limit)).cloned().collect()
     }
 }

@@ -1,5 +1,5 @@
-//! What a running crawl counts for its watchers: relaxed atomics, one writer side, any reader. Not the truth about the
-//! job, which is in the state machine's counters and in the records.
+//! Live statistics of a crawl, in relaxed atomics. They are for display only: the state machine's counters and the records
+//! are authoritative.
 
 use std::{
     collections::BTreeMap,
@@ -19,29 +19,29 @@ const MAX_PATTERNS: usize = 1_000;
 pub struct Stats {
     /// Pages recorded (responses that are not redirects).
     pub pages: AtomicU64,
-    /// Of these with a 2xx status.
+    /// Pages with a 2xx status.
     pub ok: AtomicU64,
-    /// URLs given up.
+    /// URLs that failed permanently.
     pub failed: AtomicU64,
     /// Attempts that will be repeated.
     pub retries: AtomicU64,
-    /// Bodies as received.
+    /// Body bytes received.
     pub bytes_wire: AtomicU64,
-    /// Bodies decoded.
+    /// Body bytes after decompression.
     pub bytes_decoded: AtomicU64,
-    /// Requests running now.
+    /// Requests in flight.
     pub in_flight: AtomicU64,
-    /// Requests that may run at once now.
+    /// The current concurrency limit.
     pub limit: AtomicU64,
-    /// Hosts held now.
+    /// Leased hosts.
     pub hosts: AtomicU64,
-    /// How much of its share the crawl takes, in hundredths.
+    /// The node's load-balancing weight, as a percentage of its fair share.
     pub weight: AtomicU64,
     /// Circuit breakers for 403 and 429 that this node opened and that are still open.
     pub open_breakers: AtomicU64,
     /// How often this node has opened one.
     pub breaker_trips: AtomicU64,
-    /// Failures by their short word; the words are a fixed vocabulary, so the map is bounded.
+    /// Failures by error code. The set of codes is fixed, so the map is bounded.
     errors: Mutex<BTreeMap<String, u64>>,
     /// Links skipped as parts of traps, by URL pattern.
     skipped: Mutex<BTreeMap<String, u64>>,

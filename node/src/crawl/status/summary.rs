@@ -1,4 +1,4 @@
-//! The result of a crawl, for people and for scripts.
+//! The summary of a crawl, as text or JSON.
 
 use std::{collections::BTreeMap, fmt, path::PathBuf};
 
@@ -14,21 +14,20 @@ pub enum End {
     Finished,
     /// A budget of the job is used up.
     BudgetReached,
-    /// It was told to stop; the same command goes on.
+    /// The run was interrupted; the same command resumes it.
     Stopped,
 }
 
-/// The numbers of a job. `pages`, `failed` and what follows count the whole job, over all its runs, except where a
-/// field says otherwise.
+/// A job's totals. They cover all its runs, unless a field says otherwise.
 #[derive(Clone, Debug, Serialize)]
 pub struct Summary {
     /// Why this run ended.
     pub end: End,
     /// Pages fetched (responses that are not redirects).
     pub pages: u64,
-    /// Of these with a 2xx status.
+    /// Pages with a 2xx status.
     pub ok: u64,
-    /// URLs that did not end with a 2xx status or a redirect: refused, error statuses, given up.
+    /// URLs that ended with neither a 2xx status nor a redirect: disallowed, error statuses and dead letters.
     pub failed: u64,
     /// Redirects.
     pub redirects: u64,
@@ -42,7 +41,7 @@ pub struct Summary {
     pub urls: u64,
     /// URLs still to fetch.
     pub queued: u64,
-    /// URLs given up.
+    /// Dead letters: URLs that will not be retried.
     pub dead: u64,
     /// Failures of this run by kind, retried ones included.
     pub errors: BTreeMap<String, u64>,
@@ -54,7 +53,7 @@ pub struct Summary {
     pub rules: BTreeMap<String, RuleCounts>,
     /// Whether the job was finished before this run began.
     pub already_finished: bool,
-    /// Where the records are.
+    /// The output directory.
     pub out: PathBuf,
 }
 
@@ -62,7 +61,7 @@ pub struct Summary {
 const PATTERNS_SHOWN: usize = 10;
 
 impl Summary {
-    /// Whether the crawl ended without a single page because its seeds were given up.
+    /// Whether the crawl ended without a single page because its seeds failed.
     pub fn no_seed_reached(&self) -> bool {
         self.end == End::Finished && self.pages == 0 && self.dead > 0
     }
@@ -78,8 +77,8 @@ impl fmt::Display for Summary {
                 "this crawl is finished already; use --refresh to look for changes, or --fresh to start over"
             }
             (End::Finished, _) => "finished",
-            (End::BudgetReached, _) => "budget reached; run again with a higher one to go on",
-            (End::Stopped, _) => "stopped; run the same command to go on",
+            (End::BudgetReached, _) => "budget reached; run again with a higher limit to continue",
+            (End::Stopped, _) => "stopped; run the same command to resume",
         };
         writeln!(f, "{head}")?;
         writeln!(

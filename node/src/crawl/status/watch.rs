@@ -1,4 +1,4 @@
-//! What a running crawl shows to whoever looks: its counts, the job's counters, and a line per busy host.
+//! The live status of a crawl: its statistics, the job's counters, and a line per busy host.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -20,10 +20,10 @@ use crate::{
 
 /// Distinct warnings per topic and run. The records have the details of all others.
 const MAX_WARNINGS: usize = 50;
-/// Notices that wait to be taken. On a cluster node they never are.
+/// The maximum number of unread notices. A cluster node never reads them.
 const MAX_NOTICES: usize = 256;
 
-/// Shared between the crawl, which writes, and its watchers.
+/// Status that the crawl writes, and that progress output, metrics and the dashboard read.
 #[derive(Debug, Default)]
 pub struct Watch {
     /// Counts of this process.
@@ -32,7 +32,7 @@ pub struct Watch {
     hosts: Mutex<Vec<String>>,
     pub(crate) blocked: Mutex<BTreeMap<String, BlockedHost>>,
     resumed: OnceLock<Counters>,
-    told: Notify,
+    resumed_set: Notify,
     activity: Arc<Activity>,
     control: Control,
     log: Arc<JobLog>,
@@ -45,7 +45,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// A watch of a crawl that speaks into `log`.
+    /// Creates the status of a crawl that logs its events to `log`.
     pub(crate) fn new(log: Arc<JobLog>) -> Self {
         Self { log, ..Self::default() }
     }
@@ -64,7 +64,7 @@ impl Watch {
         &self.control
     }
 
-    /// Says something about the crawl of `job`.
+    /// Writes an event to the process log and the job's log.
     pub(crate) fn say(&self, job: &str, at_ms: u64, text: String) {
         tracing::info!(job, "{text}");
         self.log.say(at_ms, text);
@@ -97,7 +97,7 @@ impl Watch {
         self.say(job, at_ms, text);
     }
 
-    /// Leaves a message for the terminal.
+    /// Queues a message for the terminal.
     pub(crate) fn notify(&self, text: String) {
         let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
         if notices.len() < MAX_NOTICES {
@@ -153,26 +153,26 @@ impl Watch {
         *self.counters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A line per host, the busiest first, `most` at most.
-    pub fn hosts(&self, most: usize) -> Vec<String> {
-        self.hosts.lock().unwrap_or_else(PoisonError::into_inner).iter().take(most).cloned().collect()
+    /// One line for each of up to `limit` hosts, the busiest first.
+    pub fn hosts(&self, limit: usize) -> Vec<String> {
+        self.hosts.lock().unwrap_or_else(PoisonError::into_inner).iter().take(limit).cloned().collect()
     }
 
-    /// The counters with which an earlier run of the job ended, once they are known; never, if there was none.
+    /// Waits for the counters that the previous run ended with. Never returns for a new job.
     pub async fn resumed(&self) -> Counters {
         loop {
-            let told = self.told.notified();
+            let resumed_set = self.resumed_set.notified();
             if let Some(counters) = self.resumed.get() {
                 return *counters;
             }
-            told.await;
+            resumed_set.await;
         }
     }
 
     pub(crate) fn set_resumed(&self, counters: Counters) {
-        // Said once per run; a second time could only say the same.
+        // Only the first value of a run counts.
         let _ = self.resumed.set(counters);
-        self.told.notify_waiters();
+        self.resumed_set.notify_waiters();
     }
 
     pub(crate) fn set_counters(&self, counters: Counters) {
