@@ -17,7 +17,7 @@ fn drill(args: &[&str]) -> Value {
     command.args(["drill", "--rounds", "1", "--json"]).args(args);
     let finished = Process::start(command).wait(TIMEOUT);
     let report = finished.stdout.lines().last().and_then(|line| serde_json::from_str(line).ok());
-    report.unwrap_or_else(|| panic!("{}", finished.story()))
+    report.unwrap_or_else(|| panic!("{}", finished.diagnostics()))
 }
 
 #[track_caller]

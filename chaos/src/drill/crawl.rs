@@ -165,7 +165,7 @@ impl Crawl {
         // A finished job resumes if a node that held some of its records is removed.
         eventually("the crawl ends", time_limit, || {
             let finished = cluster.command(&["job", "show", &self.name, "--json"]);
-            let shown: Value = serde_json::from_str(&finished.stdout).map_err(|_| finished.story())?;
+            let shown: Value = serde_json::from_str(&finished.stdout).map_err(|_| finished.diagnostics())?;
             if shown["state"] == "finished" { Ok(()) } else { Err(format!("{shown:#}")) }
         });
         let out_text = out.display().to_string();
@@ -173,7 +173,7 @@ impl Crawl {
         let records = eventually("the records are exported", TIMEOUT, || {
             let exported = cluster.command(&["job", "export", &self.name, "--replace", "--out", &out_text]);
             if exported.code != Some(0) {
-                return Err(exported.story());
+                return Err(exported.diagnostics());
             }
             Records::read(out).map_err(|error| error.to_string())
         });

@@ -131,7 +131,7 @@ impl Machines {
         self.gone.insert(node, removed.dir().clone());
         let finished = self.cluster.command(&["cluster", "remove", &node.to_string()]);
         if finished.code != Some(0) {
-            return Err(Stop::Broken(finished.story()));
+            return Err(Stop::Broken(finished.diagnostics()));
         }
         let Some(process) = process else { return Ok(()) };
         self.stop_injectors(node);
@@ -142,7 +142,7 @@ impl Machines {
             true => Ok(()),
             false => Err(Stop::Broken(format!(
                 "node {node} did not exit as a removed node should: {}",
-                ended.story()
+                ended.diagnostics()
             ))),
         }
     }
@@ -194,7 +194,9 @@ impl Machines {
         let finished = self.cluster.kill(place);
         match finished.signal == Some(9) || self.may_exit.remove(&node) {
             true => Ok(()),
-            false => Err(Stop::Broken(format!("node {node} exited unexpectedly: {}", finished.story()))),
+            false => {
+                Err(Stop::Broken(format!("node {node} exited unexpectedly: {}", finished.diagnostics())))
+            }
         }
     }
 
@@ -207,7 +209,7 @@ impl Machines {
         self.process(node)?;
         let place = self.place(node)?;
         let finished = self.cluster.stop(place);
-        if finished.code == Some(143) { Ok(()) } else { Err(Stop::Broken(finished.story())) }
+        if finished.code == Some(143) { Ok(()) } else { Err(Stop::Broken(finished.diagnostics())) }
     }
 
     /// Restarts a stopped node.
@@ -267,14 +269,14 @@ impl Machines {
         let has_no_memory = OUT_OF_MEMORY.iter().any(|said| finished.stderr.contains(said));
         match finished.code == Some(1) || finished.signal == Some(ABORTED) && has_no_memory {
             true => Ok(()),
-            false => Err(Stop::Broken(finished.story())),
+            false => Err(Stop::Broken(finished.diagnostics())),
         }
     }
 
     /// Starts a node that must exit with an error, and returns its output.
     pub(super) fn refused(&mut self, node: u64) -> Result<Finished, Stop> {
         let finished = Process::start(node_command(&self.dir(node)?)).wait(TIMEOUT);
-        if finished.code == Some(1) { Ok(finished) } else { Err(Stop::Broken(finished.story())) }
+        if finished.code == Some(1) { Ok(finished) } else { Err(Stop::Broken(finished.diagnostics())) }
     }
 }
 
@@ -306,7 +308,7 @@ impl Machines {
 impl Drop for Machines {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            say(self.cluster.stories());
+            say(self.cluster.diagnostics());
         }
         self.injectors.clear();
         // A process blocked on a frozen disk cannot be killed.

@@ -250,7 +250,7 @@ impl Rig {
     /// Aborts the drill. On an external cluster, undoes the faults and deletes the workload's data.
     pub(super) fn give_up(&mut self) {
         if self.machines.are_local() {
-            say(self.machines.cluster.stories());
+            say(self.machines.cluster.diagnostics());
             return;
         }
         if let Err(Stop::Unavailable(error) | Stop::Broken(error)) = self.machines.undo_faults() {

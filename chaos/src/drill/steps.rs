@@ -184,8 +184,11 @@ impl Rig {
                     let finished = self.machines.refused(node)?;
                     self.note(EventKind::Seen, format!("node {node} refuses to start"));
                     if !finished.stderr.contains(&refused.saying) {
-                        let text =
-                            format!("the node's error lacks `{}`: {}", refused.saying, finished.story());
+                        let text = format!(
+                            "the node's error lacks `{}`: {}",
+                            refused.saying,
+                            finished.diagnostics()
+                        );
                         return Err(Stop::Broken(text));
                     }
                 }

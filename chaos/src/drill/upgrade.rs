@@ -54,7 +54,7 @@ impl Rig {
                 return Err(Stop::Broken(format!(
                     "the old `{}` failed: {}",
                     args.join(" "),
-                    finished.story()
+                    finished.diagnostics()
                 )));
             }
         }
