@@ -1,13 +1,11 @@
 //! In-memory models of `dolomedes_storage::spool` and `dolomedes::sink`. Unlike the real files, they can lose unsynced writes
 //! in a simulated power cut.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
-use dolomedes::{record::Envelope, totals::Class};
-use dolomedes_raft::command::{Attached, Command, Outcome};
+use dolomedes::{crawl::commit::recovery, record::Envelope, totals::Class};
+use dolomedes_raft::command::{Command, Outcome};
 
-use super::{Expected, Stop};
+use super::{Expected, Stop, broken};
 
 /// A record in the sink's file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,22 +66,12 @@ impl Files {
         self.spool.get(usize::try_from(sequence.checked_sub(1)?).ok()?).cloned()
     }
 
-    /// The command that resubmits the completion of a spooled record.
-    pub(crate) fn complete_again(&self, sequence: u64) -> Result<Option<Command>, Stop> {
-        let Some(body) = self.spooled(sequence) else { return Ok(None) };
-        let envelope = Envelope::decode(&body)?;
-        let completions = vec![envelope.completion(sequence)];
-        let (queue, consumer) = (envelope.queue, envelope.consumer);
-        Ok(Some(Command::Complete { queue, consumer, completions, released_upto: 0 }))
-    }
-
-    /// Whether each record after the committed offset was accepted, according to the receipt.
-    pub(super) fn verdicts(&self, attached: &Attached) -> BTreeMap<u64, bool> {
-        let refused: BTreeSet<u64> = attached.refused.iter().copied().collect();
-        let accepted = |sequence: u64| sequence <= attached.judged_upto && !refused.contains(&sequence);
-        (self.committed_offset + 1..=self.last_sequence())
-            .map(|sequence| (sequence, accepted(sequence)))
-            .collect()
+    /// The commands that resubmit the completions of the records after `decided_upto`, and the number of those records.
+    pub(crate) fn resubmissions(&self, decided_upto: u64) -> Result<(Vec<Command>, u64), Stop> {
+        let undecided = recovery::undecided(decided_upto, self.last_sequence())
+            .map_err(|error| broken("11: damage", error.to_string()))?;
+        let records = undecided.filter_map(|sequence| Some((sequence, self.spooled(sequence)?)));
+        Ok((recovery::resubmissions(records)?, self.last_sequence() - decided_upto))
     }
 
     /// Writes a record into the sink, unsynced.

@@ -1,37 +1,37 @@
-//! A model of `dolomedes::crawl::driver` around the real host scheduler, robots rules and spool records. The caller owns time
+//! A model of `dolomedes::crawl::driver` around the real host scheduler, robots rules and commit pipeline. The caller owns time
 //! and the log: the crawler emits commands and timed events, and is fed their results. The [crawl simulator](crate::sim) runs
 //! one crawler, and the [cluster simulator](crate::cluster) one per node.
 
+mod commit;
 mod environment;
 mod events;
 mod files;
-mod finish;
 mod web;
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use dolomedes::{
-    crawl::{HostId, HostScheduler, LeasedTask, Start, Task},
+    crawl::{
+        HostId, HostScheduler, LeasedTask, Start, Task,
+        commit::{Finished, Pipeline, Recorded, recovery},
+    },
     politeness::FetchResult,
     robots::{RobotsAnswer, RobotsPolicy, RobotsVerdict},
     totals::Class,
     url::fingerprint,
 };
 use dolomedes_raft::command::{
-    Attached, Command, Consumer, LeaseRef, NewMessage, Outcome, Pace, PutStatus, QueueId, QueueState, Reply,
+    Attached, Command, Consumer, LeaseRef, NewMessage, Outcome, Pace, QueueId, QueueState, Reply,
 };
 
 pub use self::web::Expected;
+use self::web::{Answer, host_of};
 pub(crate) use self::{
     environment::{Context, Environment},
     events::Events,
     files::Files,
     web::Web,
-};
-use self::{
-    finish::{Batch, Finished, Finisher},
-    web::{Answer, host_of},
 };
 use crate::invariant::Violation;
 
@@ -94,15 +94,15 @@ pub enum Sabotage {
 pub(crate) enum Waiter {
     Claimed { asked_at: u64 },
     Renewed { leases: Vec<LeaseRef>, asked_at: u64 },
-    Put(Batch),
-    Completed(Batch),
+    Put,
+    Completed,
 }
 
 /// A scheduled event.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A sync of the spool is done.
-    SpoolSynced(Option<Batch>),
+    /// The spool is synced, including the records with these sequence numbers.
+    SpoolSynced(Vec<u64>),
     /// The sink is to be synced.
     Deliver,
     /// Leases are due to be checked.
@@ -131,8 +131,14 @@ pub(crate) struct Crawler {
     queue: QueueId,
     consumer: Consumer,
     scheduler: HostScheduler,
-    finisher: Finisher,
-    /// Results handed to the finisher and not settled yet.
+    pipeline: Pipeline,
+    /// Results that the pipeline has no room for yet.
+    backlog: VecDeque<Finished>,
+    /// Whether to deliver each decided record after the sink's committed offset.
+    verdicts: Vec<(u64, bool)>,
+    /// Whether an [`Event::Deliver`] is scheduled.
+    delivering: bool,
+    /// Results that are not committed yet.
     outstanding: usize,
     asking: usize,
     renewing: bool,
@@ -153,17 +159,15 @@ impl Crawler {
         attached: &Attached,
         scheduler: HostScheduler,
     ) -> Self {
-        let consumer = attached.consumer;
+        let (consumer, last_sequence) = (attached.consumer, context.files.last_sequence());
         Self {
             queue,
             consumer,
             scheduler,
-            finisher: Finisher::new(
-                queue,
-                consumer,
-                context.files.committed_offset(),
-                context.files.verdicts(attached),
-            ),
+            pipeline: Pipeline::new(queue, consumer, last_sequence),
+            backlog: VecDeque::new(),
+            verdicts: recovery::verdicts(attached, context.files.committed_offset(), last_sequence),
+            delivering: false,
             outstanding: 0,
             asking: 0,
             renewing: false,
@@ -186,7 +190,7 @@ impl Crawler {
 
     /// The next timer, on the crawler's own clock.
     pub(crate) fn next_timeout(&self) -> Option<u64> {
-        self.scheduler.next_timeout()
+        self.scheduler.next_timeout().into_iter().chain(self.pipeline.next_timeout()).min()
     }
 
     /// Sets the numbers of active hosts and of crawlers, for load balancing.
@@ -204,28 +208,13 @@ impl Crawler {
         (idle && self.scheduler.is_empty() && finished).then_some(End::Finished)
     }
 
-    /// Writes all accepted records to the sink.
-    pub(crate) fn deliver(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
-        self.finisher.deliver(context)
-    }
-
     /// Does everything that can be done now.
     pub(crate) fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
         let now = context.now;
+        // A committed batch can free a host or call for a claim.
+        self.commit(context)?;
         while let Some(returned) = self.scheduler.poll_return(now) {
-            let messages = returned.messages.iter().map(|&(id, attempt)| (Some(id), attempt));
-            for (id, attempt) in messages.chain([(None, 0)]) {
-                self.finish(Finished {
-                    lease: returned.lease.clone(),
-                    id,
-                    attempt,
-                    outcome: Outcome::Retry { after_ms: 0, reason: "given_back".into(), free: true },
-                    outlinks: Vec::new(),
-                    record: None,
-                    pace: id.is_none().then(|| returned.pace.clone()),
-                    release: id.is_none() && returned.release,
-                });
-            }
+            self.finish(returned.into());
         }
         while let Some(start) = self.scheduler.poll_start(now) {
             self.start(context, start)?;
@@ -242,7 +231,7 @@ impl Crawler {
             self.asking += 1;
             self.commands.push((claim, Waiter::Claimed { asked_at: now }));
         }
-        self.finisher.advance(context, &mut self.commands, &mut self.later)
+        self.commit(context)
     }
 
     fn start(&mut self, context: &mut Context<'_>, start: Start) -> Result<(), Stop> {
@@ -283,8 +272,8 @@ impl Crawler {
                 self.scheduler.review(0, now);
                 self.renew(now);
             }
-            Event::Deliver => self.finisher.deliver(context)?,
-            Event::SpoolSynced(batch) => self.finisher.spool_synced(context, batch)?,
+            Event::Deliver => self.deliver(context)?,
+            Event::SpoolSynced(sequences) => self.handle_synced(context, sequences)?,
             Event::Sent { host, name } => {
                 context.environment.politeness.sent(&name, context.at)?;
                 if context.environment.sabotage != Sabotage::DelayFromBeginning {
@@ -320,21 +309,12 @@ impl Crawler {
             }
             Event::Settled { host, lease, work, reason } => {
                 let after = self.scheduler.handle_result(host, None, now);
-                let url = work.task.url.clone();
                 let (class, outcome) = match reason {
                     "robots" => (Class::Refused, Outcome::Done { units: 0, bytes: 0 }),
                     _ => (Class::Failed, dead(reason)),
                 };
-                self.finish(Finished {
-                    lease,
-                    id: Some(work.id),
-                    attempt: work.attempt,
-                    outcome,
-                    outlinks: Vec::new(),
-                    record: Some((class, url)),
-                    pace: after.pace,
-                    release: after.release,
-                });
+                let finished = Finished::new(lease, work.id, work.attempt, outcome, after);
+                self.finish(finished.with_record(Some(record(class, &work.task.url))));
             }
         }
         Ok(())
@@ -368,39 +348,27 @@ impl Crawler {
         if context.environment.sabotage == Sabotage::HoldNotReplicated {
             after.pace = Some(Pace { hold_ms: 0, delay_ms: 0, note: None });
         }
-        let mut finished = Finished {
-            lease,
-            id: Some(work.id),
-            attempt: work.attempt,
-            outcome: Outcome::Done { units: 0, bytes: 0 },
-            outlinks: Vec::new(),
-            record: None,
-            pace: after.pace,
-            release: after.release,
-        };
-        match answer {
+        let mut outlinks = Vec::new();
+        let (outcome, class) = match answer {
             Answer::Response { status: status @ (200 | 404), bytes, links, .. } => {
-                finished.outcome = Outcome::Done { units: 1, bytes };
-                finished.outlinks = links.iter().map(|link| message(link, work.task.depth + 1)).collect();
+                outlinks.extend(links.iter().map(|link| message(link, work.task.depth + 1)));
                 let class = if status == 200 { Class::Ok } else { Class::ErrorStatus };
-                finished.record = Some((class, url.clone()));
+                (Outcome::Done { units: 1, bytes }, Some(class))
             }
-            _ if work.failures + 1 >= MAX_ATTEMPTS => {
-                finished.outcome = dead("failed");
-                finished.record = Some((Class::Failed, url.clone()));
-            }
+            _ if work.failures + 1 >= MAX_ATTEMPTS => (dead("failed"), Some(Class::Failed)),
             _ => {
                 let after_ms = RETRY_DELAY * context.environment.web.second_ms() * 3u64.pow(work.failures);
-                finished.outcome = Outcome::Retry { after_ms, reason: "failed".into(), free: false };
+                (Outcome::Retry { after_ms, reason: "failed".into(), free: false }, None)
             }
-        }
-        context.trace(format!("got {status:?} for {url}: {:?}", finished.outcome));
-        self.finish(finished);
+        };
+        context.trace(format!("got {status:?} for {url}: {outcome:?}"));
+        let finished = Finished::new(lease, work.id, work.attempt, outcome, after);
+        self.finish(finished.with_outlinks(outlinks).with_record(class.map(|class| record(class, url))));
     }
 
     fn finish(&mut self, result: Finished) {
         self.outstanding += 1;
-        self.finisher.finish(result);
+        self.backlog.push_back(result);
     }
 
     fn renew(&mut self, now: u64) {
@@ -456,30 +424,25 @@ impl Crawler {
                     self.scheduler.handle_renewed(lease, stands, asked_at, now);
                 }
             }
-            (Waiter::Put(mut batch), Reply::Put(statuses)) => {
-                if statuses.iter().any(|status| matches!(status, PutStatus::Full | PutStatus::Invalid)) {
-                    return Err(broken("2: URLs", format!("links were rejected: {statuses:?}")));
-                }
-                batch.grew = statuses.contains(&PutStatus::Accepted);
-                self.finisher.outlinks_put(batch);
-            }
-            (Waiter::Completed(batch), Reply::Completed(verdicts)) => {
-                self.finisher.completed(context, &batch, &verdicts);
-                self.outstanding -= batch.results.len();
-                let mut freed = false;
-                for ((finished, _), verdict) in batch.results.iter().zip(&verdicts) {
-                    self.scheduler.handle_verdict(&finished.lease, verdict.stands, verdict.ready_left, now);
-                    freed |= !verdict.stands && verdict.ready_left > 0;
-                }
-                if batch.grew || freed || self.outstanding == 0 {
-                    self.scheduler.want_claim(now);
-                }
-            }
+            (Waiter::Put, reply) => self.handle_put(context, reply)?,
+            (Waiter::Completed, reply) => self.handle_completed(context, reply)?,
             (waiter, reply) => {
                 return Err(broken("2: answers", format!("{waiter:?} was answered with {reply:?}")));
             }
         }
         Ok(())
+    }
+}
+
+/// A record whose line is just the URL.
+fn record(class: Class, url: &str) -> Recorded {
+    Recorded {
+        trace_id: 0,
+        class,
+        line: url.to_owned().into(),
+        items: Bytes::new(),
+        exchange: None,
+        _room: None,
     }
 }
 

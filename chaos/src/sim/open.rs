@@ -55,7 +55,7 @@ fn submit(world: &mut World, log: &mut Log<Option<Waiter>>, command: Command) ->
     log.propose(&mut world.disk, stamp)?;
     world.now += world.environment.rng.u64(1..=5);
     let Some(mut applied) = log.flush(&mut world.disk)? else {
-        return Err(broken("1: acknowledged", "an entry has vanished".into()));
+        return Err(broken("1: acknowledged", "a log entry is missing".into()));
     };
     world.applied(applied.index, &applied.entry, &applied.replies)?;
     match applied.replies.pop() {
@@ -95,20 +95,14 @@ fn open_job(world: &mut World, log: &mut Log<Option<Waiter>>) -> Result<(QueueId
 
 /// Resubmits undecided completions, then attaches as a new incarnation.
 fn recover(world: &mut World, log: &mut Log<Option<Waiter>>) -> Result<Attached, Stop> {
-    let judged_upto = log::state(&world.disk).consumer(WORKER)?.map_or(0, |consumer| consumer.judged_upto);
-    let last = world.disk.files.last_sequence();
-    if judged_upto > last {
-        let text = format!("records up to {judged_upto} were acknowledged, but the spool ends at {last}");
-        return Err(broken("11: damage", text));
-    }
-    for sequence in judged_upto + 1..=last {
-        if world.environment.sabotage == Sabotage::NoTakeUp {
-            break;
+    let decided_upto = log::state(&world.disk).consumer(WORKER)?.map_or(0, |consumer| consumer.judged_upto);
+    let (commands, records) = world.disk.files.resubmissions(decided_upto)?;
+    if world.environment.sabotage != Sabotage::NoTakeUp {
+        for complete in commands {
+            let reply = submit(world, log, complete)?;
+            world.trace(&format!("resubmitted records after {decided_upto}: {reply:?}"));
         }
-        let Some(complete) = world.disk.files.complete_again(sequence)? else { continue };
-        let reply = submit(world, log, complete)?;
-        world.coverage.taken_up += 1;
-        world.trace(&format!("recovered record {sequence}: {reply:?}"));
+        world.coverage.taken_up += records;
     }
     let Reply::Attached(attached) = submit(world, log, Command::Attach { node: WORKER })? else {
         return Err(broken("5: incarnations", "cannot attach".into()));

@@ -1,9 +1,10 @@
 //! A crawl's access to its queue, which is in the Raft group of an embedded node or in one of a cluster's groups.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use dolomedes_netproto::backoff::Backoff;
 use dolomedes_raft::{
     cluster::ClusterNode,
     command::{Command, QueueId, Reply},
@@ -13,8 +14,7 @@ use dolomedes_raft::{
 use tokio_util::sync::CancellationToken;
 
 /// The delays between attempts to reach a cluster's leader.
-const PAUSE: Duration = Duration::from_millis(20);
-const MAX_PAUSE: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::from_millis(20, 500);
 
 /// A handle for commands and reads on a job's queue. Cheap to clone.
 #[derive(Clone)]
@@ -93,7 +93,7 @@ impl Frontier {
     }
 
     /// The sequence number of the worker's last accepted or rejected record; `None` for an unknown worker.
-    pub(crate) async fn decided_upto(&self, worker: u64) -> anyhow::Result<Option<u64>> {
+    pub(crate) async fn judged_upto(&self, worker: u64) -> anyhow::Result<Option<u64>> {
         let found = match self {
             Self::Embedded(group) => {
                 let number = group.number();
@@ -113,7 +113,7 @@ impl Shared {
         idempotent: bool,
         ask: impl Fn() -> F,
     ) -> Result<T, SubmitError> {
-        let mut pause = PAUSE;
+        let mut backoff = BACKOFF;
         loop {
             let answer = tokio::select! {
                 answer = ask() => answer,
@@ -125,10 +125,9 @@ impl Shared {
                 known => return known,
             }
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(backoff.next_delay()) => {}
                 () = self.closing.cancelled() => return Err(SubmitError::Closed),
             }
-            pause = (pause * 2).min(MAX_PAUSE);
         }
     }
 }

@@ -3,10 +3,10 @@
 
 use std::{collections::HashSet, path::PathBuf, sync::Arc};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use dolomedes_raft::{
-    command::{Attached, Command, Consumer, Counters, QueueConfig, QueueId, QueueState, Reply},
+    command::{Command, Consumer, Counters, QueueConfig, QueueId, QueueState, Reply},
     embedded::{Embedded, EmbeddedOptions},
     group::{Group, GroupOptions},
     machine::read::State,
@@ -21,7 +21,8 @@ use super::{
     Ended, RunResult, Stats, Summary, Watch,
     commit::{
         deliver::{Replica, Supervisor},
-        finisher::{commands, enqueue},
+        finisher::enqueue,
+        recovery,
     },
     frontier::Frontier,
     parse::link_rules::LinkRules,
@@ -29,7 +30,6 @@ use super::{
 use crate::{
     clock::Clock,
     config::{CrawlConfig, JobSpec},
-    record::Envelope,
     sink::{CommittedOffsets, Items, JsonLines, Origin, Outputs, Sink, Warc, WarcOptions},
     totals::Class,
 };
@@ -42,8 +42,6 @@ pub(super) const WORKER: u64 = 1;
 const CAPACITY: u64 = 1 << 40;
 /// Bytes of seeds in a job's stored spec, which is limited to 1 MiB. Further seeds carry their own scope.
 const MAX_STORED_SEED_BYTES: usize = 768 << 10;
-/// Records handed in again by one command at most.
-const RECOVERY_RECORDS: usize = 512;
 /// Bytes of the spool that recovery reads at a time.
 const RECOVERY_BYTES: usize = 4 << 20;
 
@@ -281,40 +279,16 @@ async fn resubmit_undecided(
     mut reader: SpoolReader,
     last_seq: u64,
 ) -> anyhow::Result<()> {
-    let judged_upto = frontier.decided_upto(dirs.worker).await?.unwrap_or(0);
-    ensure!(
-        judged_upto <= last_seq,
-        "the data directory is damaged: records up to {judged_upto} were acknowledged, but the spool ends at {}; start \
-         over with --fresh",
-        last_seq
-    );
-    let mut next = judged_upto + 1;
+    let decided_upto = frontier.judged_upto(dirs.worker).await?.unwrap_or(0);
+    let undecided = recovery::undecided(decided_upto, last_seq)
+        .map_err(|error| anyhow!("the data directory is damaged: {error}; start over with --fresh"))?;
+    let mut next = *undecided.start();
     while next <= last_seq {
         let entries = reader.read(next, last_seq, RECOVERY_BYTES)?;
         let Some(last) = entries.last() else { break };
         next = last.seq + 1;
-        let mut envelopes = Vec::with_capacity(entries.len());
-        for entry in entries {
-            envelopes.push((entry.seq, Envelope::decode(&entry.body)?));
-        }
-        // Those of one worker go in together: one sync each would be felt at every start after a crash.
-        let alike =
-            |a: &(u64, Envelope), b: &(u64, Envelope)| (a.1.queue, a.1.consumer) == (b.1.queue, b.1.consumer);
-        for together in envelopes.chunk_by(alike).flat_map(|run| run.chunks(RECOVERY_RECORDS)) {
-            let Some((_, first)) = together.first() else { continue };
-            for completions in
-                commands(together.iter().map(|(seq, envelope)| envelope.completion(*seq)).collect())
-            {
-                let command = Command::Complete {
-                    queue: first.queue,
-                    consumer: first.consumer,
-                    completions,
-                    released_upto: 0,
-                };
-                // Refused as a whole under an epoch that was superseded: the receipt does not cover the records then, and
-                // they are not real.
-                frontier.submit(command).await.context("cannot hand in what an earlier run had finished")?;
-            }
+        for command in recovery::resubmissions(entries.into_iter().map(|entry| (entry.seq, entry.body)))? {
+            frontier.submit(command).await.context("cannot commit the results of the previous run")?;
         }
     }
     Ok(())
@@ -329,15 +303,12 @@ async fn attach(
 ) -> anyhow::Result<Consumer> {
     let attach = Command::Attach { node: dirs.worker };
     let reply = frontier.submit(attach).await.context("cannot attach to the job")?;
-    let Reply::Attached(Attached { consumer, judged_upto, refused, leases_ended }) = reply else {
+    let Reply::Attached(receipt) = reply else {
         bail!("cannot attach to the job: {reply:?}");
     };
-    tracing::info!(epoch = consumer.epoch, leases_ended, "attached");
-    let refused: HashSet<u64> = refused.into_iter().collect();
-    let first = outputs.progress.released() + 1;
-    let verdicts = (first..=last_seq).map(|seq| (seq, seq <= judged_upto && !refused.contains(&seq)));
-    outputs.judge(verdicts.collect())?;
-    Ok(consumer)
+    tracing::info!(epoch = receipt.consumer.epoch, leases_ended = receipt.leases_ended, "attached");
+    outputs.judge(recovery::verdicts(&receipt, outputs.progress.released(), last_seq))?;
+    Ok(receipt.consumer)
 }
 
 /// Builds the final summary of a run.

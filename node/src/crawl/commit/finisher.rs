@@ -1,54 +1,238 @@
-//! Finishing pages, in the order that makes a crash harmless: outlinks are put first, then the record is durable in the
-//! spool, then the completion goes in under its fence, and only then is the record delivered. Three stages, each with
-//! its own task, batching whatever has gathered while the disk was busy.
+//! The shell of the commit [`Pipeline`]: one task that runs its effects against the frontier, the spool and the sinks.
 
-use std::{
-    collections::{HashSet, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context as _, bail};
-use dolomedes_raft::command::{
-    Command, Completion, Consumer, LeaseRef, MessageId, MessageResult, NewMessage, Outcome, Pace, PutStatus,
-    QueueId, Reply,
-};
+use anyhow::Context as _;
+use dolomedes_raft::command::{Command, Consumer, NewMessage, QueueId, Reply};
 use dolomedes_storage::spool::Spool;
-use tokio::sync::mpsc;
+use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use tokio::{
+    sync::mpsc,
+    task::spawn_blocking,
+    time::{Instant, sleep, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use super::{CommittedBatch, Recorded};
+use super::{
+    Effect, Pipeline, SpoolRecord,
+    outbox::{FULL_RETRY_MS, Outbox},
+    pipeline::MIN_LINGER_MS,
+};
 use crate::{
-    crawl::{
-        frontier::Frontier,
-        parse::{link_rules::LinkRules, page::message_bytes},
-        schedule::host_state::HostState,
-    },
-    record::Envelope,
+    crawl::{frontier::Frontier, parse::link_rules::LinkRules},
     sink::Outputs,
     telemetry,
-    totals::Class,
 };
 
-/// Results that one batch takes at most.
-const BATCH: usize = 512;
-/// How long results gather before they are finished together.
-const GATHER: Duration = Duration::from_millis(5);
-/// Outlinks that one `Put` carries at most.
-const PUT_MESSAGES: usize = 4_096;
-/// Bytes of payload that one `Put` carries at most, well below what a command may have.
-const PUT_BYTES: usize = 512 << 10;
-/// Bytes that one `Complete` carries, about.
-const COMPLETE_BYTES: usize = 1 << 20;
-/// Batches between two stages at most.
-const STAGE_DEPTH: usize = 2;
-/// How long to wait before a full frontier, or a full spool, is tried again.
-const FULL_WAIT: Duration = Duration::from_millis(250);
+const PUT_FAILED: &str = "cannot queue links";
+const SPOOL_FAILED: &str = "cannot write records to the spool";
+const COMPLETE_FAILED: &str = "cannot commit results";
+const DELIVERY_FAILED: &str = "records cannot be delivered";
 
-/// The result of one message, on its way to be finished.
-#[derive(Debug)]
+/// Commits the results of one run of a job.
+pub(crate) struct Finisher {
+    pub frontier: Frontier,
+    pub queue: QueueId,
+    pub consumer: Consumer,
+    pub rules: Arc<LinkRules>,
+    pub delivery: Arc<Outputs>,
+    pub stop: CancellationToken,
+}
+
+type Reports = mpsc::UnboundedSender<anyhow::Result<CommittedBatch>>;
+
+/// The result of an effect.
+enum Event {
+    Put(Reply),
+    Synced(Box<Spool>),
+    Completed(Reply),
+}
+
+impl Finisher {
+    /// Starts the task. The sender buffers `depth` results, and the receiver yields each committed batch or error. After an
+    /// error, or once the sender is dropped, the task finishes what it can, closes the spool and then ends the receiver.
+    pub(crate) fn start<T: Into<super::Finished> + Send + 'static>(
+        mut self,
+        spool: Spool,
+        depth: usize,
+    ) -> (mpsc::Sender<T>, mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>) {
+        let (sender, results) = mpsc::channel(depth);
+        // Bounded in effect: there is at most one report for each result that the receiver's owner has sent.
+        let (reports, receiver) = mpsc::unbounded_channel();
+        // A failure cancels this token, but must not look like a request to stop the crawl.
+        self.stop = self.stop.child_token();
+        tokio::spawn(async move {
+            let run = Run {
+                finisher: &self,
+                reports: &reports,
+                pipeline: Pipeline::new(self.queue, self.consumer, spool.last_seq()),
+                spool: Some(Box::new(spool)),
+                in_flight: FuturesUnordered::new(),
+                started: Instant::now(),
+            };
+            run.until_drained(results).await;
+            drop(self);
+        });
+        (sender, receiver)
+    }
+
+    async fn put(&self, links: Vec<NewMessage>) -> anyhow::Result<Event> {
+        put(&self.frontier, self.queue, links).await.map(Event::Put)
+    }
+
+    async fn spool(&self, mut spool: Box<Spool>, records: Vec<SpoolRecord>) -> anyhow::Result<Event> {
+        // A stopping crawl exceeds the limit by what is in flight, so that a sink that is down cannot hold it up.
+        while spool.is_full() && !self.stop.is_cancelled() {
+            self.delivery.progress.flush();
+            if let Some(failure) = self.delivery.failure() {
+                return Err(failure.context(DELIVERY_FAILED));
+            }
+            sleep(Duration::from_millis(FULL_RETRY_MS)).await;
+        }
+        let write = move || {
+            let _spans: Vec<_> =
+                records.iter().filter_map(|record| telemetry::write_span(record.trace_id)).collect();
+            spool.append_batch(records.into_iter().map(SpoolRecord::encode))?;
+            spool.sync()?;
+            anyhow::Ok(Event::Synced(spool))
+        };
+        spawn_blocking(write).await?.context(SPOOL_FAILED)
+    }
+
+    async fn complete(&self, command: Command) -> anyhow::Result<Event> {
+        self.frontier.submit(command).await.map(Event::Completed).context(COMPLETE_FAILED)
+    }
+}
+
+/// The state of the task.
+struct Run<'a> {
+    finisher: &'a Finisher,
+    reports: &'a Reports,
+    pipeline: Pipeline,
+    /// `None` during a write.
+    spool: Option<Box<Spool>>,
+    in_flight: FuturesUnordered<BoxFuture<'a, anyhow::Result<Event>>>,
+    started: Instant,
+}
+
+impl Run<'_> {
+    async fn until_drained<T: Into<super::Finished>>(mut self, mut results: mpsc::Receiver<T>) {
+        let (mut closed, mut failed) = (false, false);
+        loop {
+            let now = self.now();
+            while !failed
+                && self.pipeline.has_room()
+                && let Ok(result) = results.try_recv()
+            {
+                self.pipeline.push(result.into(), now);
+            }
+            let step =
+                if let Some(effect) = self.pipeline.poll(now, self.finisher.delivery.progress.released()) {
+                    self.execute(effect)
+                } else {
+                    // While a batch fills, collecting results on a timer is cheaper than waking up for each one.
+                    let timeout = self.pipeline.next_timeout().filter(|_| !failed);
+                    let wake = Duration::from_millis(timeout.unwrap_or(now).min(now + MIN_LINGER_MS));
+                    let awaits_result = !closed && !failed && timeout.is_none() && self.pipeline.has_room();
+                    tokio::select! {
+                        Some(event) = self.in_flight.next() => event.and_then(|event| self.handle(event)),
+                        () = sleep_until(self.started + wake), if timeout.is_some() => Ok(()),
+                        result = results.recv(), if awaits_result => {
+                            match result {
+                                Some(result) => self.pipeline.push(result.into(), self.now()),
+                                None => closed = true,
+                            }
+                            Ok(())
+                        }
+                        else => return,
+                    }
+                };
+            if let Err(error) = step {
+                failed = true;
+                self.finisher.stop.cancel();
+                self.report(Err(error));
+            }
+        }
+    }
+
+    fn now(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
+    }
+
+    fn execute(&mut self, effect: Effect) -> anyhow::Result<()> {
+        let finisher = self.finisher;
+        match effect {
+            Effect::Put(links) => self.in_flight.push(Box::pin(finisher.put(links))),
+            Effect::Spool(records) => {
+                let spool = self.spool.take().context(SPOOL_FAILED)?;
+                self.in_flight.push(Box::pin(finisher.spool(spool, records)));
+            }
+            Effect::Complete(command) => self.in_flight.push(Box::pin(finisher.complete(command))),
+            Effect::Deliver(verdicts) => finisher.delivery.judge(verdicts).context(DELIVERY_FAILED)?,
+            Effect::Committed(batch) => self.report(Ok(batch)),
+        }
+        Ok(())
+    }
+
+    fn handle(&mut self, event: Event) -> anyhow::Result<()> {
+        match event {
+            Event::Put(reply) => {
+                let (known, now) = (&self.finisher.rules.known, self.now());
+                let new = self.pipeline.handle_put(reply, now, |fingerprint| known.insert(fingerprint));
+                telemetry::count_new_links(new.context(PUT_FAILED)?);
+            }
+            Event::Synced(spool) => {
+                self.spool = Some(spool);
+                self.pipeline.handle_synced();
+            }
+            Event::Completed(reply) => self.pipeline.handle_completed(reply).context(COMPLETE_FAILED)?,
+        }
+        Ok(())
+    }
+
+    fn report(&self, report: anyhow::Result<CommittedBatch>) {
+        if self.reports.send(report).is_err() {
+            // The crawl was dropped, so stop waiting for its sinks.
+            self.finisher.stop.cancel();
+        }
+    }
+}
+
+/// Enqueues messages that belong to no result, such as seeds, and returns how many were new. `on_known` gets each fingerprint
+/// that the frontier then has.
+pub(crate) async fn enqueue(
+    frontier: &Frontier,
+    queue: QueueId,
+    messages: Vec<NewMessage>,
+    on_known: impl Fn(u128),
+) -> anyhow::Result<u64> {
+    let (mut outbox, mut accepted) = (Outbox::new(messages), 0);
+    while let Some(messages) = outbox.poll() {
+        let reply = put(frontier, queue, messages).await?;
+        let outcome = outbox.handle(reply, &on_known).context(PUT_FAILED)?;
+        accepted += outcome.accepted;
+        if outcome.is_full {
+            sleep(Duration::from_millis(FULL_RETRY_MS)).await;
+        }
+    }
+    Ok(accepted)
+}
+
+async fn put(frontier: &Frontier, queue: QueueId, messages: Vec<NewMessage>) -> anyhow::Result<Reply> {
+    let spans = telemetry::Enqueue::begin(&messages);
+    let reply = frontier.submit(Command::Put { queue, messages }).await.context(PUT_FAILED)?;
+    if let Reply::Put(statuses) = &reply {
+        spans.end(statuses);
+    }
+    Ok(reply)
+}
+
+// Transitional: delete from here once the driver uses `commit::Finished`.
+use dolomedes_raft::command::{Completion, LeaseRef, MessageId, MessageResult, Outcome, Pace};
+
 pub(crate) struct Finished {
     pub lease: LeaseRef,
-    /// The message; `None` only gives the lease back.
     pub id: Option<MessageId>,
     pub attempt: u32,
     pub outcome: Outcome,
@@ -56,14 +240,20 @@ pub(crate) struct Finished {
     pub record: Option<Recorded>,
     pub pace: Option<Pace>,
     pub release: bool,
-    /// What it takes in memory, about; see [`Finished::weigh`].
     pub bytes: usize,
+}
+
+impl From<Finished> for super::Finished {
+    fn from(Finished { lease, id, attempt, outcome, outlinks, record, pace, release, .. }: Finished) -> Self {
+        let results = Vec::from_iter(id.map(|id| MessageResult { id, attempt, outcome, sequence: 0 }));
+        Self::of(Completion { lease, results, pace, release }).with_outlinks(outlinks).with_record(record)
+    }
 }
 
 impl Finished {
     /// Notes what it takes in memory, once it is complete.
     pub(crate) fn weigh(&mut self) {
-        let outlinks: usize = self.outlinks.iter().map(message_bytes).sum();
+        let outlinks: usize = self.outlinks.iter().map(crate::crawl::parse::page::message_bytes).sum();
         let record = self.record.as_ref().map_or(0, |record| {
             record.line.len()
                 + record.items.len()
@@ -85,329 +275,5 @@ impl Finished {
             release: false,
             bytes: 0,
         }
-    }
-}
-
-/// What is written down about it.
-#[derive(Debug)]
-pub(crate) struct Recorded {
-    pub trace_id: u128,
-    pub class: Class,
-    pub line: bytes::Bytes,
-    /// Lines of items.jsonl.
-    pub items: bytes::Bytes,
-    pub exchange: Option<crate::record::Exchange>,
-    /// The place in memory of a large body, and so of what was found in it, until it is in the spool.
-    pub _room: Option<Arc<tokio::sync::OwnedSemaphorePermit>>,
-}
-
-/// What a finished batch tells the crawl.
-#[derive(Debug)]
-pub(crate) struct CommittedBatch {
-    /// Results in the batch.
-    pub results: usize,
-    /// What they took in memory.
-    pub bytes: usize,
-    /// Whether any outlink was new.
-    pub grew: bool,
-    /// Per lease: whether it stands, and what is left ready behind it.
-    pub leases: Vec<(LeaseRef, bool, u64)>,
-}
-
-/// What the stages share.
-pub(crate) struct Finisher {
-    pub frontier: Frontier,
-    pub queue: QueueId,
-    pub consumer: Consumer,
-    pub rules: Arc<LinkRules>,
-    pub delivery: Arc<Outputs>,
-    pub stop: CancellationToken,
-}
-
-struct Sequenced {
-    results: Vec<(Finished, u64)>,
-    grew: bool,
-}
-
-impl Finisher {
-    /// Starts the stages. Results go into the returned sender, of the given depth; what became of them comes out of
-    /// the receiver, which ends with an error if a stage fails and after the last batch once the sender is dropped.
-    pub(crate) fn start(
-        self,
-        spool: Spool,
-        depth: usize,
-    ) -> (mpsc::Sender<Finished>, mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>) {
-        let this = Arc::new(self);
-        let (results_in, results) = mpsc::channel(depth);
-        let (linked_in, linked) = mpsc::channel(STAGE_DEPTH);
-        let (spooled_in, spooled) = mpsc::channel(STAGE_DEPTH);
-        // One message per batch; batches in flight are bounded by the stages' depths.
-        let (settled_in, settled) = mpsc::unbounded_channel();
-        tokio::spawn(report(settled_in.clone(), this.clone().put_outlinks(results, linked_in)));
-        let spooling = this.clone();
-        let reported = settled_in.clone();
-        tokio::task::spawn_blocking(move || {
-            if let Err(error) = spooling.spool_records(spool, linked, &spooled_in) {
-                let _ = reported.send(Err(error));
-            }
-        });
-        tokio::spawn(report(settled_in.clone(), this.complete(spooled, settled_in)));
-        (results_in, settled)
-    }
-
-    async fn put_outlinks(
-        self: Arc<Self>,
-        mut results: mpsc::Receiver<Finished>,
-        next: mpsc::Sender<(Vec<Finished>, bool)>,
-    ) -> anyhow::Result<()> {
-        let mut batch = Vec::new();
-        while results.recv_many(&mut batch, BATCH).await > 0 {
-            // An entry of the log costs about as much as four pages, whatever is in it.
-            tokio::time::sleep(GATHER).await;
-            while batch.len() < BATCH
-                && let Ok(result) = results.try_recv()
-            {
-                batch.push(result);
-            }
-            let mut finished = std::mem::take(&mut batch);
-            let mut seen = HashSet::new();
-            let outlinks: Vec<NewMessage> = finished
-                .iter_mut()
-                .flat_map(|result| std::mem::take(&mut result.outlinks))
-                .filter(|message| message.fingerprint.is_none_or(|identity| seen.insert(identity)))
-                .collect();
-            let new =
-                enqueue(&self.frontier, self.queue, outlinks, |known| self.rules.known.insert(known)).await?;
-            telemetry::count_new_links(new);
-            if next.send((finished, new > 0)).await.is_err() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    fn spool_records(
-        &self,
-        mut spool: Spool,
-        mut batches: mpsc::Receiver<(Vec<Finished>, bool)>,
-        next: &mpsc::Sender<Sequenced>,
-    ) -> anyhow::Result<()> {
-        while let Some((finished, grew)) = batches.blocking_recv() {
-            // A stopping crawl exceeds the limit by what is in flight, so that a sink that is down cannot hold it up.
-            while spool.is_full() && !self.stop.is_cancelled() && !next.is_closed() {
-                self.delivery.progress.flush();
-                // The sinks are behind; if they have failed, waiting is in vain.
-                if let Some(failure) = self.delivery.failure() {
-                    return Err(failure.context("records cannot be delivered"));
-                }
-                std::thread::sleep(FULL_WAIT);
-            }
-            let spans: Vec<_> = finished
-                .iter()
-                .filter_map(|result| telemetry::write_span(result.record.as_ref()?.trace_id))
-                .collect();
-            let mut results = Vec::with_capacity(finished.len());
-            let mut wrote = false;
-            for mut result in finished {
-                let sequence = match (result.id, result.record.take()) {
-                    (Some(id), Some(record)) => {
-                        wrote = true;
-                        let items = record.items.clone();
-                        let envelope = self.envelope(&result, id, record);
-                        spool.append(&envelope.encode_with_items(items)).context("cannot keep a record")?
-                    }
-                    _ => 0,
-                };
-                results.push((result, sequence));
-            }
-            if wrote {
-                spool.sync().context("cannot keep records")?;
-            }
-            drop(spans);
-            if next.blocking_send(Sequenced { results, grew }).is_err() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    fn envelope(&self, result: &Finished, id: MessageId, record: Recorded) -> Envelope {
-        // Other host state can be learnt again after a crash, but a login cannot.
-        let has_cookies = |note: &bytes::Bytes| !HostState::session(note).cookies.is_empty();
-        Envelope {
-            queue: self.queue,
-            consumer: self.consumer,
-            lease: result.lease.clone(),
-            message: id,
-            attempt: result.attempt,
-            class: record.class,
-            outcome: result.outcome.clone(),
-            pace: result
-                .pace
-                .as_ref()
-                .map(|pace| Pace { note: pace.note.clone().filter(has_cookies), ..*pace }),
-            line: record.line,
-            exchange: record.exchange,
-        }
-    }
-
-    async fn complete(
-        self: Arc<Self>,
-        mut batches: mpsc::Receiver<Sequenced>,
-        settled: mpsc::UnboundedSender<anyhow::Result<CommittedBatch>>,
-    ) -> anyhow::Result<()> {
-        while let Some(Sequenced { results, grew }) = batches.recv().await {
-            let count = results.len();
-            let bytes = results.iter().map(|(result, _)| result.bytes).sum();
-            let mut settlement = CommittedBatch { results: count, bytes, grew, leases: Vec::new() };
-            for completions in commands(completions(results)) {
-                settlement.leases.extend(self.hand_in(completions).await?);
-            }
-            if settled.send(Ok(settlement)).is_err() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Submits completions and passes the verdicts on their records on. Returns what became of the leases.
-    async fn hand_in(&self, completions: Vec<Completion>) -> anyhow::Result<Vec<(LeaseRef, bool, u64)>> {
-        let sequences: Vec<Vec<u64>> = completions
-            .iter()
-            .map(|completion| completion.results.iter().map(|result| result.sequence).collect())
-            .collect();
-        let leases: Vec<LeaseRef> = completions.iter().map(|completion| completion.lease.clone()).collect();
-        let command = Command::Complete {
-            queue: self.queue,
-            consumer: self.consumer,
-            completions,
-            released_upto: self.delivery.progress.released(),
-        };
-        let verdicts = match self.frontier.submit(command).await.context("cannot hand results in")? {
-            Reply::Completed(verdicts) => verdicts,
-            Reply::Refused(refusal) => bail!("cannot hand results in: {refusal}"),
-            other => bail!("cannot hand results in: unexpected answer {other:?}"),
-        };
-        let mut records = Vec::with_capacity(leases.len());
-        let mut after = Vec::with_capacity(leases.len());
-        for ((lease, verdict), sequences) in leases.into_iter().zip(verdicts).zip(sequences) {
-            let judged = sequences.into_iter().zip(&verdict.accepted);
-            records
-                .extend(judged.filter(|(sequence, _)| *sequence > 0).map(|(sequence, &ok)| (sequence, ok)));
-            after.push((lease, verdict.stands, verdict.ready_left));
-        }
-        self.delivery.judge(records).context("records cannot be delivered")?;
-        Ok(after)
-    }
-}
-
-/// Queues messages and returns how many were new. `on_known` gets each fingerprint that the frontier then has.
-pub(crate) async fn enqueue(
-    frontier: &Frontier,
-    queue: QueueId,
-    messages: Vec<NewMessage>,
-    on_known: impl Fn(u128),
-) -> anyhow::Result<u64> {
-    let mut messages = VecDeque::from(messages);
-    let mut accepted = 0;
-    while !messages.is_empty() {
-        let mut bytes = 0;
-        let fits = messages.iter().take(PUT_MESSAGES).take_while(|message| {
-            bytes += message.payload.len() + message.key.len();
-            bytes <= PUT_BYTES
-        });
-        let fits = fits.count().max(1);
-        let sent: Vec<NewMessage> = messages.drain(..fits).collect();
-        let identities: Vec<Option<u128>> = sent.iter().map(|message| message.fingerprint).collect();
-        let retained = sent.clone();
-        let put = Command::Put { queue, messages: sent };
-        let spans = telemetry::Enqueue::begin(&retained);
-        let statuses = match frontier.submit(put).await.context("cannot queue links")? {
-            Reply::Put(statuses) => statuses,
-            Reply::Refused(refusal) => bail!("cannot queue links: {refusal}"),
-            other => bail!("cannot queue links: unexpected answer {other:?}"),
-        };
-        spans.end(&statuses);
-        let mut again = VecDeque::new();
-        for ((status, identity), message) in statuses.into_iter().zip(identities).zip(retained) {
-            match status {
-                PutStatus::Accepted | PutStatus::Duplicate => {
-                    accepted += u64::from(status == PutStatus::Accepted);
-                    identity.into_iter().for_each(&on_known);
-                }
-                PutStatus::Full => again.push_back(message),
-                PutStatus::Invalid => {
-                    tracing::warn!(key = ?message.key, "a link exceeds the frontier's bounds and is left out");
-                }
-            }
-        }
-        if !again.is_empty() {
-            // Back-pressure: completions make room.
-            tokio::time::sleep(FULL_WAIT).await;
-            again.append(&mut messages);
-            messages = again;
-        }
-    }
-    Ok(accepted)
-}
-
-/// Cuts completions into commands that stay well below what one may have: notes are up to 64 KiB each.
-pub(crate) fn commands(completions: Vec<Completion>) -> Vec<Vec<Completion>> {
-    /// Bytes of a result, about.
-    const RESULT: usize = 300;
-    let mut commands: Vec<Vec<Completion>> = Vec::new();
-    let mut bytes = COMPLETE_BYTES;
-    for completion in completions {
-        let note = completion.pace.as_ref().and_then(|pace| pace.note.as_ref()).map_or(0, bytes::Bytes::len);
-        let size = completion.lease.key.len() + note + RESULT * (completion.results.len() + 1);
-        match commands.last_mut().filter(|_| bytes + size <= COMPLETE_BYTES) {
-            Some(command) => {
-                bytes += size;
-                command.push(completion);
-            }
-            None => {
-                bytes = size;
-                commands.push(vec![completion]);
-            }
-        }
-    }
-    commands
-}
-
-/// Groups results by lease. Sequence numbers must rise from completion to completion, so a lease that comes again after
-/// another with records begins a new completion.
-fn completions(results: Vec<(Finished, u64)>) -> Vec<Completion> {
-    let mut completions: Vec<Completion> = Vec::new();
-    for (finished, sequence) in results {
-        let (attempt, outcome) = (finished.attempt, finished.outcome);
-        let result = finished.id.map(|id| MessageResult { id, attempt, outcome, sequence });
-        match completions.last_mut().filter(|last| last.lease == finished.lease) {
-            Some(last) => {
-                last.results.extend(result);
-                last.release |= finished.release;
-                if let Some(mut pace) = finished.pace {
-                    // Of several, the newest; but a note that only an earlier one carried still counts.
-                    pace.note = pace.note.or_else(|| last.pace.as_mut().and_then(|pace| pace.note.take()));
-                    last.pace = Some(pace);
-                }
-            }
-            None => completions.push(Completion {
-                lease: finished.lease,
-                results: result.into_iter().collect(),
-                pace: finished.pace,
-                release: finished.release,
-            }),
-        }
-    }
-    completions
-}
-
-async fn report(
-    settled: mpsc::UnboundedSender<anyhow::Result<CommittedBatch>>,
-    stage: impl Future<Output = anyhow::Result<()>>,
-) {
-    if let Err(error) = stage.await {
-        // Nobody to tell only if the crawl has ended already.
-        let _ = settled.send(Err(error));
     }
 }

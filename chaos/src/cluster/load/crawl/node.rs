@@ -181,29 +181,19 @@ impl Node {
     /// Recovers the previous incarnation's spool. Returns `None` if the node stops.
     async fn open(&mut self) -> Result<Option<Crawler>, Stop> {
         let worker = WORKERS + self.number;
-        let judged_upto = loop {
+        let decided_upto = loop {
             match self.client.read(|state| state.consumer(worker)).await {
                 Some(known) => break known.map_or(0, |known| known.judged_upto),
                 None if self.client.has_ended() => return Ok(None),
                 None => {}
             }
         };
-        let last = self.context(|context| context.files.last_sequence());
-        if judged_upto > last {
-            let text = format!(
-                "records up to {judged_upto} of node {} were acknowledged, but its spool ends at {last}",
-                self.number
-            );
-            return Err(broken("11: damage", text));
-        }
-        for sequence in judged_upto + 1..=last {
-            let Some(complete) = self.context(|context| context.files.complete_again(sequence))? else {
-                continue;
-            };
+        let (commands, records) = self.context(|context| context.files.resubmissions(decided_upto))?;
+        for complete in commands {
             let Some(reply) = self.client.submit_with_retries(&complete).await else { return Ok(None) };
             self.context(|context| context.environment.politeness.applied(&complete, &reply));
-            self.crawl.world.count("completions handed in again", 1);
         }
+        self.crawl.world.count("completions handed in again", records);
         let attached = match self.client.submit_with_retries(&Command::Attach { node: worker }).await {
             Some(Reply::Attached(attached)) => attached,
             Some(other) => return Err(broken("5: incarnations", format!("cannot attach: {other:?}"))),
