@@ -138,8 +138,8 @@ async fn inject_one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> 
                 world.trace(format!("node {leader} transfers leadership to {node}"));
                 let world = world.clone();
                 tokio::spawn(async move {
-                    let handed = timeout(CHANGE, group.transfer_leadership(node)).await;
-                    world.count("transfers", u64::from(matches!(handed, Ok(Ok(_)))));
+                    let transfer = timeout(CHANGE, group.transfer_leadership(node)).await;
+                    world.count("transfers", u64::from(matches!(transfer, Ok(Ok(_)))));
                 });
             }
         }

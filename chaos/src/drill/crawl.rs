@@ -189,9 +189,10 @@ impl Crawl {
             if gap + JITTER >= DELAY {
                 continue;
             }
-            let who = if one.connection == next.connection { "one connection" } else { "two connections" };
+            let connections =
+                if one.connection == next.connection { "one connection" } else { "two connections" };
             let text = format!(
-                "two requests arrived {} ms apart over {who}, {:.2} s into the crawl: {}, {}",
+                "two requests arrived {} ms apart over {connections}, {:.2} s into the crawl: {}, {}",
                 gap.as_millis(),
                 (one.at - self.begun).as_secs_f64(),
                 one.url,

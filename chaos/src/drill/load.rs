@@ -161,7 +161,7 @@ pub(super) struct Histories {
     /// For each register.
     pub(super) ops: Vec<Vec<Op>>,
     pub(super) written: Vec<Change>,
-    pub(super) told: Vec<Change>,
+    pub(super) watched: Vec<Change>,
     pub(super) counts: Option<Counts>,
 }
 
@@ -300,7 +300,7 @@ impl Histories {
                     self.ops[key].push(op);
                 }
             }
-            ClientHistory::Watch(told) => self.told.extend(told),
+            ClientHistory::Watch(watched) => self.watched.extend(watched),
         }
         Ok(())
     }
@@ -310,7 +310,7 @@ impl Histories {
         let mut undecided = Vec::new();
         let mut found = self.counts.map(|counts| self.queue.check(counts)).unwrap_or_default();
         found.extend(crate::history::locks::check(&self.guarded));
-        found.extend(crate::history::watch::check(&self.written, &self.told, &[]));
+        found.extend(crate::history::watch::check(&self.written, &self.watched, &[]));
         for (key, ops) in self.ops.iter().enumerate() {
             match crate::history::register::check(&format!("register {key}"), ops) {
                 Ok(()) => {}

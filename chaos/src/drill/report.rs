@@ -155,7 +155,7 @@ impl Report {
                 "registry operations",
                 seen.ops.iter().map(Vec::len).sum::<usize>() as u64,
             ),
-            Count::new("changes_watched", "watch events", seen.told.len() as u64),
+            Count::new("changes_watched", "watch events", seen.watched.len() as u64),
         ];
         match crawled {
             Some(crawled) => self.counts.extend([
@@ -173,8 +173,8 @@ impl Report {
         let (verdict, found) = match &self.verdict {
             Verdict::Kept => ("kept", Vec::new()),
             Verdict::Broken(found) => {
-                let told = |found: &Violation| json!({ "promise": found.promise, "text": found.text });
-                ("broken", found.iter().map(told).collect())
+                let to_json = |found: &Violation| json!({ "promise": found.promise, "text": found.text });
+                ("broken", found.iter().map(to_json).collect())
             }
             Verdict::Unknown(reason) => ("unknown", vec![json!({ "text": reason })]),
         };

@@ -103,7 +103,7 @@ impl Rig {
 fn wait_for_requests(site: &Site, wanted: usize) {
     let mut seen = site.log().len();
     while seen < wanted {
-        seen = eventually("the crawl goes on", TIMEOUT, || {
+        seen = eventually("the crawl makes progress", TIMEOUT, || {
             Some(site.log().len()).filter(|now| *now > seen).ok_or(seen)
         });
     }

@@ -22,9 +22,9 @@ impl Rig {
     }
 
     /// Resolves a selector to nodes, which `it` then refers to.
-    fn who(&mut self, who: &Selector) -> Result<Vec<u64>, Stop> {
+    fn select(&mut self, target: &Selector) -> Result<Vec<u64>, Stop> {
         let mut found = Vec::new();
-        for word in who.words() {
+        for word in target.words() {
             let nodes = &self.machines.cluster.nodes;
             match word.as_str() {
                 "leader" => found.push(nodes[self.leader()].id),
@@ -53,7 +53,7 @@ impl Rig {
             }
         }
         if found.is_empty() {
-            return Err(Stop::Unavailable(format!("`{}` matches no node", who.words().join(", "))));
+            return Err(Stop::Unavailable(format!("`{}` matches no node", target.words().join(", "))));
         }
         self.it.clone_from(&found);
         Ok(found)
@@ -62,12 +62,12 @@ impl Rig {
     /// Applies `act` to the selected nodes. A fault is recorded before it is applied, any other event afterwards.
     fn each(
         &mut self,
-        who: &Selector,
+        target: &Selector,
         what: EventKind,
         text: &str,
         act: fn(&mut Machines, u64) -> Result<(), Stop>,
     ) -> Result<(), Stop> {
-        let nodes = self.who(who)?;
+        let nodes = self.select(target)?;
         let names: Vec<String> = nodes.iter().map(u64::to_string).collect();
         let text = format!("node {} {text}", names.join(", "));
         if what == EventKind::Fault {
@@ -82,10 +82,10 @@ impl Rig {
 
     /// All links from the first set to the second.
     fn pairs(&mut self, [from, to]: &[Selector; 2]) -> Result<Pairs, Stop> {
-        let is_rest = |who: &Selector| who.words().iter().any(|word| word == "others");
-        let mut end = |who: &Selector| match who.words() {
+        let is_rest = |target: &Selector| target.words().iter().any(|word| word == "others");
+        let mut end = |target: &Selector| match target.words() {
             [word] if word == CLIENTS => Ok(vec![None]),
-            _ => self.who(who).map(|nodes| nodes.into_iter().map(Some).collect()),
+            _ => self.select(target).map(|nodes| nodes.into_iter().map(Some).collect()),
         };
         // Resolve `others` last, since it depends on the other side.
         let (from, to): (Vec<_>, Vec<_>) = match is_rest(from) {
@@ -105,10 +105,10 @@ impl Rig {
     fn cut(&mut self, pairs: &Pairs, back: bool) -> Result<(), Stop> {
         let name = |end: Option<u64>| end.map_or_else(|| CLIENTS.to_owned(), |node| node.to_string());
         let arrow = if back { "and" } else { "to" };
-        let told: Vec<String> =
+        let described: Vec<String> =
             pairs.iter().map(|(from, to)| format!("{} {arrow} {}", name(*from), name(*to))).collect();
         let between = if back { "between" } else { "from" };
-        self.note(EventKind::Fault, format!("traffic is blocked {between} {}", told.join(", ")));
+        self.note(EventKind::Fault, format!("traffic is blocked {between} {}", described.join(", ")));
         let contrary = pairs.iter().filter(|_| back).map(|(from, to)| (*to, *from));
         let all: Pairs = pairs.iter().copied().chain(contrary).collect();
         self.machines.cut(&all)
@@ -145,8 +145,8 @@ impl Rig {
         use EventKind::{Fault, Healed};
         match step {
             Step::Call(names) => {
-                for (name, who) in names {
-                    let nodes = self.who(who)?;
+                for (name, target) in names {
+                    let nodes = self.select(target)?;
                     self.names.insert(name.clone(), nodes);
                 }
             }
@@ -178,9 +178,9 @@ impl Rig {
                     return Err(Stop::Broken(format!("node {leader} is still the leader")));
                 }
             }
-            Step::Ended(who) => self.each(who, EventKind::Seen, "has exited", Machines::ended)?,
+            Step::Ended(target) => self.each(target, EventKind::Seen, "has exited", Machines::ended)?,
             Step::Refused(refused) => {
-                for node in self.who(&refused.node)? {
+                for node in self.select(&refused.node)? {
                     let finished = self.machines.refused(node)?;
                     self.note(EventKind::Seen, format!("node {node} refuses to start"));
                     if !finished.stderr.contains(&refused.saying) {
@@ -194,24 +194,26 @@ impl Rig {
                 }
             }
 
-            Step::Kill(who) => self.each(who, Fault, "is killed", Machines::kill)?,
-            Step::Stop(who) => self.each(who, Fault, "is stopped with SIGTERM", Machines::stop)?,
-            Step::Start(who) => self.each(who, Healed, "is up again", Machines::start)?,
-            Step::Upgrade(who) => self.each(who, Fault, "restarts with the new binary", Machines::upgrade)?,
-            Step::Freeze(who) => self.each(who, Fault, "is frozen", Machines::freeze)?,
-            Step::Thaw(who) => self.each(who, Healed, "resumes", Machines::thaw)?,
-            Step::Starve(who) => self.each(who, Fault, "is throttled to 5% CPU", Machines::starve)?,
-            Step::Feed(who) => self.each(who, Healed, "is no longer throttled", Machines::feed)?,
-            Step::NoDescriptors(who) => {
-                let act = |machines: &mut Machines, node| machines.limit(node, Limit::Descriptors);
-                self.each(who, Fault, "runs out of file descriptors", act)?;
+            Step::Kill(target) => self.each(target, Fault, "is killed", Machines::kill)?,
+            Step::Stop(target) => self.each(target, Fault, "is stopped with SIGTERM", Machines::stop)?,
+            Step::Start(target) => self.each(target, Healed, "is up again", Machines::start)?,
+            Step::Upgrade(target) => {
+                self.each(target, Fault, "restarts with the new binary", Machines::upgrade)?
             }
-            Step::NoMemory(who) => {
+            Step::Freeze(target) => self.each(target, Fault, "is frozen", Machines::freeze)?,
+            Step::Thaw(target) => self.each(target, Healed, "resumes", Machines::thaw)?,
+            Step::Starve(target) => self.each(target, Fault, "is throttled to 5% CPU", Machines::starve)?,
+            Step::Feed(target) => self.each(target, Healed, "is no longer throttled", Machines::feed)?,
+            Step::NoDescriptors(target) => {
+                let act = |machines: &mut Machines, node| machines.limit(node, Limit::Descriptors);
+                self.each(target, Fault, "runs out of file descriptors", act)?;
+            }
+            Step::NoMemory(target) => {
                 let act = |machines: &mut Machines, node| machines.limit(node, Limit::Memory);
-                self.each(who, Fault, "has its memory capped", act)?;
+                self.each(target, Fault, "has its memory capped", act)?;
             }
             Step::SetClock(clock) => {
-                for node in self.who(&clock.node)? {
+                for node in self.select(&clock.node)? {
                     self.machines.set_clock(node, clock.off_by.0)?;
                     let text =
                         format!("node {node} will restart with a clock offset of {} s", clock.off_by.0);
@@ -244,53 +246,53 @@ impl Rig {
                 self.note(Healed, "the network is healed");
             }
 
-            Step::CutPower(who) => {
-                self.each(who, Fault, "loses power", Machines::halt)?;
+            Step::CutPower(target) => {
+                self.each(target, Fault, "loses power", Machines::halt)?;
                 // Halt all nodes before any disk fails, so that they lose power together.
                 let nodes = self.it.clone();
                 nodes.iter().try_for_each(|node| self.machines.inject_disk_fault(*node, Disk::shut_down))?;
                 nodes.into_iter().try_for_each(|node| self.machines.kill(node))?;
             }
-            Step::BreakDisk(who) => {
+            Step::BreakDisk(target) => {
                 let act = |machines: &mut Machines, node| {
                     machines.halt(node)?;
                     machines.inject_disk_fault(node, Disk::shut_down)?;
                     machines.thaw(node)
                 };
-                self.each(who, Fault, "has a failed disk", act)?;
+                self.each(target, Fault, "has a failed disk", act)?;
             }
-            Step::FailSyncs(who) => self.each(who, Fault, "gets fsync errors", Machines::fail_syncs)?,
-            Step::ReadOnlyDisk(who) => {
+            Step::FailSyncs(target) => self.each(target, Fault, "gets fsync errors", Machines::fail_syncs)?,
+            Step::ReadOnlyDisk(target) => {
                 let act = |machines: &mut Machines, node| {
                     machines.halt(node)?;
                     machines.inject_disk_fault(node, Disk::refuse_writes)?;
                     machines.thaw(node)
                 };
-                self.each(who, Fault, "has a read-only disk", act)?;
+                self.each(target, Fault, "has a read-only disk", act)?;
             }
-            Step::FillDisk(who) => {
+            Step::FillDisk(target) => {
                 let act = |machines: &mut Machines, node| machines.inject_disk_fault(node, Disk::fill);
-                self.each(who, Fault, "has a full disk", act)?;
+                self.each(target, Fault, "has a full disk", act)?;
             }
-            Step::HangDisk(who) => {
+            Step::HangDisk(target) => {
                 let act = |machines: &mut Machines, node| machines.inject_disk_fault(node, Disk::hang);
-                self.each(who, Fault, "has a stalled disk", act)?;
+                self.each(target, Fault, "has a stalled disk", act)?;
             }
-            Step::MendDisk(who) => {
-                self.each(who, Healed, "has a healthy disk again", Machines::repair_disk)?
+            Step::MendDisk(target) => {
+                self.each(target, Healed, "has a healthy disk again", Machines::repair_disk)?
             }
-            Step::LoseDisk(who) => {
-                self.each(who, Fault, "has lost its disk", |machines, node| machines.lose_data(node))?;
+            Step::LoseDisk(target) => {
+                self.each(target, Fault, "has lost its disk", |machines, node| machines.lose_data(node))?;
             }
-            Step::CopyDisk(who) => {
-                self.who(who)?.into_iter().try_for_each(|node| self.machines.keep_data(node))?;
+            Step::CopyDisk(target) => {
+                self.select(target)?.into_iter().try_for_each(|node| self.machines.keep_data(node))?;
             }
-            Step::PutBackDisk(who) => {
+            Step::PutBackDisk(target) => {
                 let act = |machines: &mut Machines, node| machines.put_back_data(node);
-                self.each(who, Fault, "has its disk rolled back", act)?;
+                self.each(target, Fault, "has its disk rolled back", act)?;
             }
             Step::Damage(damage) => {
-                for node in self.who(&damage.node)? {
+                for node in self.select(&damage.node)? {
                     let done = self.machines.damage(node, &damage.file, damage.how)?;
                     self.note(Fault, format!("node {node} is damaged: {done}"));
                 }
@@ -302,9 +304,9 @@ impl Rig {
                     self.note(Healed, format!("node {node} has joined"));
                 }
             }
-            Step::Remove(who) => self.each(who, Fault, "is removed", Machines::remove)?,
-            Step::Replace(who) => {
-                for node in self.who(who)? {
+            Step::Remove(target) => self.each(target, Fault, "is removed", Machines::remove)?,
+            Step::Replace(target) => {
+                for node in self.select(target)? {
                     let new = self.machines.join()?;
                     self.machines.remove(node)?;
                     self.note(Healed, format!("node {node} is replaced by {new}"));

@@ -170,9 +170,9 @@ impl Politeness {
             let key = String::from_utf8_lossy(&completion.lease.key).into_owned();
             let host = self.hosts.entry(key).or_default();
             for (result, accepted) in completion.results.iter().zip(&verdict.accepted) {
-                let told =
+                let is_reported =
                     |wait: &&mut Wait| (wait.message, wait.fence) == (result.id, completion.lease.fence);
-                for wait in host.waits.iter_mut().filter(told) {
+                for wait in host.waits.iter_mut().filter(is_reported) {
                     wait.kept |= *accepted && completion.pace.is_some();
                 }
             }

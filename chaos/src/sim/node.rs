@@ -9,7 +9,7 @@ use crate::crawler::{self, Crawler, End, Events, Waiter};
 const SYNC_LOG_MS: u64 = 10;
 /// Simulated time in which every crawl must be over.
 const TIMEOUT_MS: u64 = 24 * 3_600_000;
-/// Events of one run at most.
+/// The maximum number of events in one run.
 const MAX_EVENTS: u64 = 2_000_000;
 
 /// What happens next.
@@ -31,7 +31,7 @@ pub(super) struct Node {
     log: Log<Option<Waiter>>,
     crawler: Crawler,
     events: Events<Event>,
-    /// When the last of the log's syncs under way will be done.
+    /// When the last pending sync of the log ends.
     log_busy_until: u64,
     already_finished: bool,
 }

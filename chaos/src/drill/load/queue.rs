@@ -158,8 +158,8 @@ pub(super) async fn consume(
 pub(super) async fn drained(shared: &Shared, queue: &str, timeout: Duration) -> Result<Counts, String> {
     let begun = Instant::now();
     loop {
-        let told = shared.client.describe_queue(queue).await.map_err(|error| error.to_string())?;
-        let counts = told.counts.unwrap_or_default();
+        let described = shared.client.describe_queue(queue).await.map_err(|error| error.to_string())?;
+        let counts = described.counts.unwrap_or_default();
         if counts.ready + counts.delayed + counts.leased == 0 {
             return Ok(Counts { accepted: counts.accepted, done: counts.done, dead: counts.dead });
         }

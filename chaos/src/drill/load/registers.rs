@@ -132,7 +132,7 @@ pub(super) async fn follow(
     shared: Arc<Shared>,
     mut watch: Watch,
 ) -> Result<super::ClientHistory, ClientError> {
-    let mut told = Vec::new();
+    let mut watched = Vec::new();
     loop {
         let changes = match watch.changes().await {
             Ok(changes) => changes,
@@ -141,11 +141,11 @@ pub(super) async fn follow(
         };
         for change in changes {
             if change.key.ends_with(END.as_bytes()) {
-                return Ok(super::ClientHistory::Watch(told));
+                return Ok(super::ClientHistory::Watch(watched));
             }
             let value = change.value.as_ref().map_or(0, value_of);
             let key = String::from_utf8_lossy(&change.key).into_owned();
-            told.push(Change { revision: change.revision, key, value });
+            watched.push(Change { revision: change.revision, key, value });
         }
     }
 }

@@ -259,7 +259,7 @@ impl Step {
     }
 
     /// The step's node selectors.
-    pub(super) fn who(&self) -> Vec<&Selector> {
+    pub(super) fn selectors(&self) -> Vec<&Selector> {
         match self {
             Self::Call(names) => names.values().collect(),
             Self::Cut(two) | Self::CutWay(two) => two.iter().collect(),
@@ -273,19 +273,29 @@ impl Step {
             | Self::Storm(_)
             | Self::LateConsumers(_) => Vec::new(),
             Self::ResetLinks(()) | Self::FlipBytes(_) | Self::Heal(()) | Self::Join(_) => Vec::new(),
-            Self::Ended(who) | Self::Kill(who) | Self::Stop(who) | Self::Start(who) | Self::Freeze(who) => {
-                vec![who]
+            Self::Ended(target)
+            | Self::Kill(target)
+            | Self::Stop(target)
+            | Self::Start(target)
+            | Self::Freeze(target) => {
+                vec![target]
             }
-            Self::Thaw(who) | Self::Starve(who) | Self::Feed(who) => vec![who],
-            Self::NoDescriptors(who) | Self::NoMemory(who) | Self::FailSyncs(who) => vec![who],
-            Self::CutPower(who) | Self::BreakDisk(who) | Self::FillDisk(who) | Self::HangDisk(who) => {
-                vec![who]
+            Self::Thaw(target) | Self::Starve(target) | Self::Feed(target) => vec![target],
+            Self::NoDescriptors(target) | Self::NoMemory(target) | Self::FailSyncs(target) => vec![target],
+            Self::CutPower(target)
+            | Self::BreakDisk(target)
+            | Self::FillDisk(target)
+            | Self::HangDisk(target) => {
+                vec![target]
             }
-            Self::ReadOnlyDisk(who) => vec![who],
-            Self::MendDisk(who) | Self::LoseDisk(who) | Self::CopyDisk(who) | Self::PutBackDisk(who) => {
-                vec![who]
+            Self::ReadOnlyDisk(target) => vec![target],
+            Self::MendDisk(target)
+            | Self::LoseDisk(target)
+            | Self::CopyDisk(target)
+            | Self::PutBackDisk(target) => {
+                vec![target]
             }
-            Self::Upgrade(who) | Self::Remove(who) | Self::Replace(who) => vec![who],
+            Self::Upgrade(target) | Self::Remove(target) | Self::Replace(target) => vec![target],
         }
     }
 }

@@ -43,7 +43,9 @@ fn check(steps: &[Step], names: &mut BTreeSet<String>) -> Result<(), String> {
     for step in steps {
         let clients = matches!(step, Step::Cut(_) | Step::CutWay(_)).then_some(CLIENTS);
         let is_known = |word: &String| names.contains(word) || clients == Some(word.as_str());
-        if let Some(word) = step.who().into_iter().flat_map(Selector::words).find(|word| !is_known(word)) {
+        if let Some(word) =
+            step.selectors().into_iter().flat_map(Selector::words).find(|word| !is_known(word))
+        {
             let known: Vec<&str> = names.iter().map(String::as_str).collect();
             return Err(format!("unknown node `{word}`; expected one of {}", known.join(", ")));
         }
