@@ -47,7 +47,7 @@ async fn a_request_is_reported_sent_once_connected() {
     let tell = || _ = sent.fetch_add(1, Ordering::SeqCst);
     for nth in 1..=3 {
         let request = get(&server.named("http", "a.example", "/"));
-        fetcher.fetch_telling(request, &tell).await.unwrap();
+        fetcher.fetch_notifying(request, &tell).await.unwrap();
         assert_eq!(sent.load(Ordering::SeqCst), nth);
     }
     // Only the first needed a name, and had not gone out by then.
@@ -60,7 +60,7 @@ async fn a_request_is_not_reported_sent_without_a_connection() {
     let tell = || _ = sent.fetch_add(1, Ordering::SeqCst);
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let request = get(&format!("http://{free}/"));
-    assert_eq!(kind(fetcher().fetch_telling(request, &tell).await), "connect");
+    assert_eq!(kind(fetcher().fetch_notifying(request, &tell).await), "connect");
     assert_eq!(sent.load(Ordering::SeqCst), 0);
 }
 
@@ -96,7 +96,7 @@ async fn a_request_is_reported_sent_once_a_stream_is_available() {
     let sent = Arc::new(AtomicUsize::new(0));
     let (tell, next_url) = (sent.clone(), get(&server.url("/next")));
     let next = tokio::spawn(async move {
-        fetcher.fetch_telling(next_url, &|| _ = tell.fetch_add(1, Ordering::SeqCst)).await
+        fetcher.fetch_notifying(next_url, &|| _ = tell.fetch_add(1, Ordering::SeqCst)).await
     });
     // Let any pending notification run.
     for _ in 0..100 {

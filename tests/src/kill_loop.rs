@@ -202,7 +202,7 @@ struct Kill {
 /// leases; the next run then reports them.
 fn found_leased(stderr: &str) -> u64 {
     let line = stderr.lines().find(|line| line.starts_with("resuming: "));
-    let number = line.and_then(|line| line.rsplit(", ").next()?.strip_suffix(" were in work"));
+    let number = line.and_then(|line| line.rsplit(", ").next()?.strip_suffix(" interrupted"));
     number.and_then(|number| number.replace(',', "").parse().ok()).unwrap_or(0)
 }
 
@@ -367,7 +367,7 @@ mod tests {
 
     #[test]
     fn the_leased_count_is_parsed_from_the_resume_message() {
-        let said = "resuming: 1,024 pages are done, 77 URLs wait, 1,160 were in work\n5 pages, 1/s\n";
+        let said = "resuming: 1,024 pages done, 77 URLs queued, 1,160 interrupted\n5 pages, 1/s\n";
         assert_eq!(found_leased(said), 1160);
         assert_eq!(found_leased("5 pages, 1/s\n"), 0);
     }

@@ -81,7 +81,7 @@ async fn an_idle_connection_is_closed_and_its_session_resumed() {
         let sent = || {
             sends.fetch_add(1, Ordering::SeqCst);
         };
-        let fetched = fetcher.fetch_telling(request(server.port), &sent).await.unwrap();
+        let fetched = fetcher.fetch_notifying(request(server.port), &sent).await.unwrap();
         assert_eq!((fetched.status.as_u16(), sends.into_inner(), server.requests() - 1), expected);
         assert_eq!(fetched.tls.unwrap().certificate.is_some(), forgets);
     }))

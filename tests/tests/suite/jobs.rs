@@ -132,7 +132,7 @@ fn nodes_crawl_a_job_together_and_every_page_comes_out_once() {
     // Resubmitting is idempotent, but a different job cannot reuse the name.
     lab.submit("docs", &web, &["--warc"]);
     let other = lab.job(&["submit", "--name", "docs", "--seed", "http://other.test/"]);
-    other.expect_code(1).says(&["another job"]);
+    other.expect_code(1).says(&["a different job"]);
     prints(&lab.job(&["list"]).expect_code(0), "docs finished");
     prints(&lab.job(&["logs", "docs"]).expect_code(0), "the job is finished");
     prints(&lab.job(&["wait", "docs"]).expect_code(0), "docs finished");

@@ -162,7 +162,7 @@ fn joining_requires_a_valid_join_token() {
     let (number, _) = up(&first);
     for (what, token, code, says) in [
         ("none", None, 2, "--token"),
-        ("a part of one", Some(&good[..60]), 2, "copied in part"),
+        ("a part of one", Some(&good[..60]), 2, "damaged or incomplete"),
         ("one for access", cluster.token().as_deref(), 2, "access token"),
         ("an unknown one", Some(unknown.as_str()), 1, "not known"),
         ("a revoked one", Some(&revoked), 1, "revoked"),

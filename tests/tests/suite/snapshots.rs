@@ -215,7 +215,7 @@ fn damaged_or_unfinished_snapshots_are_rejected() {
     fs::write(place.join("20990101T000000Z/0-g0-0"), "half").unwrap();
     fs::create_dir(place.join("somebody-else's")).unwrap();
     assert_eq!(list(&place).len(), 1);
-    restore("20990101T000000Z", &from, &dir).expect_code(1).says(&["no whole snapshot"]);
+    restore("20990101T000000Z", &from, &dir).expect_code(1).says(&["no complete snapshot"]);
     restore("newest", &from, &dir).expect_code(2).says(&["latest"]);
     restore("latest", "nowhere://x", &dir).expect_code(2);
 
@@ -229,7 +229,7 @@ fn damaged_or_unfinished_snapshots_are_rejected() {
     // The failed restore cannot start as a node, and can be retried.
     let mut start = node_command(&dir);
     start.args(["--listen", "127.0.0.1:0"]);
-    Process::start(start).wait(TIMEOUT).expect_code(1).says(&["did not come to its end"]);
+    Process::start(start).wait(TIMEOUT).expect_code(1).says(&["was interrupted"]);
     fs::write(&piece, good).unwrap();
     restore("latest", &from, &dir).expect_code(0);
     restore("latest", &from, &dir).expect_code(1).says(&["belongs to node"]);

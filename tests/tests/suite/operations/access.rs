@@ -12,7 +12,7 @@ use crate::cluster::runtime;
 const ADMIN_ONLY: &str =
     "RemoveNode DrainNode TransferLeader CreateToken CreateRoleToken ListTokens RevokeToken Take TakeLocal";
 const READ_ONLY: &str = "Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
-    ListQueues Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad";
+    ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad";
 
 /// Calls `path` with an empty request.
 async fn call(address: &str, token: &Token, path: &str) -> Code {
