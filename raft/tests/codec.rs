@@ -1,4 +1,4 @@
-//! The bytes of log entries: what goes in comes out, and nothing that comes in does harm.
+//! Log entries round-trip, and arbitrary bytes decode safely.
 
 use bytes::Bytes;
 use dolomedes_raft::{

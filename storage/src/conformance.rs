@@ -1,6 +1,5 @@
-//! What every [`Engine`] has to do, as one suite: call [`check`] from a test. It panics where a promise is broken.
-//!
-//! Not here: damage and injected faults, which each engine meets in its own way.
+//! The conformance suite for [`Engine`]s. Call [`check`] from a test; it panics on a violation. Corruption and fault
+//! injection are tested per engine.
 
 use std::{ops::ControlFlow, path::PathBuf};
 
@@ -14,7 +13,7 @@ pub trait Subject {
     /// Opens it.
     fn open(&mut self) -> Result<Box<dyn Engine>>;
 
-    /// Crashes the process that has it open as `engine`, and opens it again. Whatever the engine may lose, it should.
+    /// Simulates a crash of `engine` that loses as much as is allowed, and reopens the store.
     fn crash(&mut self, engine: Box<dyn Engine>) -> Result<Box<dyn Engine>>;
 
     /// A path at which no checkpoint is yet.

@@ -1,7 +1,7 @@
-//! The data directory: who may use it, whose it is, and where things lie in it. Not what the files mean.
+//! The data directory: its lock, identity and layout.
 //!
-//! Layout: `LOCK` (held by the running process, holds its pid) · `IDENTITY` · `FLOOR` ([`crate::watermark`]) · `db` ·
-//! `snapshots` · `spool` · `sinks`; while a snapshot is being restored also `UNFINISHED`.
+//! It contains `LOCK` (with the running process's pid), `IDENTITY`, `FLOOR` ([`crate::watermark`]), `db`, `snapshots`,
+//! `spool` and `sinks`, and `UNFINISHED` during a restore.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -22,7 +22,7 @@ const FORMAT: u32 = 2;
 /// A larger identity file is garbage, not worth reading.
 const MAX_IDENTITY_BYTES: u64 = 4096;
 
-/// Whose data a directory holds. Written once, before the node first takes part in anything.
+/// The owner of a data directory. Written once, before the node first participates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster.
@@ -81,16 +81,16 @@ impl Identity {
 pub struct DataDir {
     path: PathBuf,
     identity: Option<Identity>,
-    /// Holding it open holds the lock; the system lets go of it however the process ends.
+    /// The open file holds the lock, which the kernel releases when the process exits.
     _lock: File,
 }
 
 impl DataDir {
-    /// Takes the directory, creating it where there is none.
+    /// Locks the directory, creating it if necessary.
     ///
     /// # Errors
-    /// [`Error::InUse`] with the other process's number if one has it, [`Error::UnknownFormat`] if a newer release
-    /// wrote it, [`Error::Corrupt`] if its identity is damaged, or missing where there are data.
+    /// [`Error::InUse`] if another process holds it, [`Error::UnknownFormat`] if a newer release wrote it,
+    /// [`Error::Corrupt`] if its identity is corrupt, or missing although it has data.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self> {
         let path = path.into();
         crate::private::create_dir(&path).map_err(|error| Error::io("create", &path, error))?;
@@ -112,12 +112,11 @@ impl DataDir {
         file::sync_dir(&self.path)
     }
 
-    /// Takes a directory that is no node's for a node that is about to be made there, and which
-    /// [`complete`](Self::complete) makes whole. Until then others refuse the directory, also after a crash; making it again
-    /// begins anew.
+    /// Locks an unowned directory to create a node in it. Until [`complete`](Self::complete) it cannot be opened, even after
+    /// a crash; calling this again starts over.
     ///
     /// # Errors
-    /// As [`open`](Self::open); if it belongs to a node; [`Error::Occupied`] if somebody else's files are where a node's go.
+    /// As for [`open`](Self::open); if it belongs to a node; [`Error::Occupied`] if foreign files are in the way.
     pub fn begin(path: impl Into<PathBuf>) -> Result<Self> {
         let path = path.into();
         crate::private::create_dir(&path).map_err(|error| Error::io("create", &path, error))?;
@@ -141,8 +140,7 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Makes a directory whole that was taken with [`begin`](Self::begin), and the given node's. Durable on return; what is
-    /// in it has to be before.
+    /// Finishes [`begin`](Self::begin) by assigning the identity. Durable on return. The contents must already be durable.
     pub fn complete(mut self, identity: Identity) -> Result<()> {
         self.set_identity(identity)?;
         let path = unfinished_file(&self.path);
@@ -150,12 +148,12 @@ impl DataDir {
         file::sync_dir(&self.path)
     }
 
-    /// Removes everything that a node keeps below `path`, whatever state it is in, for a fresh start. `before` gets the
-    /// folder of the sinks' marks while it is still there. The identity goes last, so that a directory that was cleared
-    /// in part is refused rather than taken for whole; clearing it again finishes the work. Other files stay.
+    /// Deletes a node's files under `path`, in any state, and leaves other files. `before` is first called with the
+    /// directory of committed offsets. The identity is deleted last, so that a partly cleared directory is rejected;
+    /// clearing again finishes the work.
     ///
     /// # Errors
-    /// [`Error::InUse`] as [`open`](Self::open); otherwise what cannot be removed, or what `before` says.
+    /// [`Error::InUse`] as for [`open`](Self::open), a failed deletion, or the error of `before`.
     pub fn clear(path: impl Into<PathBuf>, before: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
         let path = path.into();
         if !path.exists() {
@@ -185,7 +183,7 @@ impl DataDir {
         file::sync_dir(&self.path)
     }
 
-    /// Whose directory `path` is, without taking it: for who wants to speak to the process that has it.
+    /// Reads a directory's identity without locking it, for clients of the running node.
     ///
     /// # Errors
     /// As [`open`](Self::open), but never [`Error::InUse`].
@@ -193,15 +191,15 @@ impl DataDir {
         read_identity(path)
     }
 
-    /// Whose directory it is; `None` in a new one.
+    /// The directory's identity, or `None` if it is new.
     pub fn identity(&self) -> Option<Identity> {
         self.identity
     }
 
     /// Makes a new directory the given node's. Durable on return. To be called after [`Watermark::create`] and before the
-    /// engine is first opened: from then on a missing identity is damage.
+    /// engine is first opened: from then on a missing identity means corruption.
     ///
-    /// [`Watermark::create`]: crate::watermark::Floor::create
+    /// [`Watermark::create`]: crate::watermark::Watermark::create
     pub fn set_identity(&mut self, identity: Identity) -> Result<()> {
         if let Some(own) = self.identity.filter(|own| *own != identity) {
             return Err(taken(&self.path, own));
@@ -231,7 +229,7 @@ impl DataDir {
         self.path.join("spool")
     }
 
-    /// Where sinks keep their marks.
+    /// The directory of the sinks' committed offsets.
     pub fn sinks(&self) -> PathBuf {
         self.path.join("sinks")
     }
@@ -258,7 +256,7 @@ fn taken(dir: &Path, own: Identity) -> Error {
     ))
 }
 
-/// Is there while a node is being made in the directory.
+/// The marker that exists while a node is being created.
 fn unfinished_file(dir: &Path) -> PathBuf {
     dir.join("UNFINISHED")
 }
@@ -278,7 +276,7 @@ fn read_identity(dir: &Path) -> Result<Option<Identity>> {
     if is_unfinished(dir) {
         return Err(Error::corrupt(
             format!("`{}`", dir.display()),
-            "a snapshot was being restored into it, and that did not come to its end",
+            "the restore of a snapshot into it was interrupted",
         ));
     }
     let path = identity_file(dir);
@@ -319,7 +317,7 @@ fn lock(dir: &Path) -> Result<File> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             let mut text = String::new();
-            // The number only serves the message, and the other process may be about to write it.
+            // The pid is only for the error message, and may not be written yet.
             let _ = file.take(16).read_to_string(&mut text);
             return Err(Error::InUse { path: dir.to_owned(), pid: text.trim().parse().ok() });
         }

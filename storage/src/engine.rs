@@ -74,7 +74,7 @@ impl Batch {
         self.changes.push(Change::DeleteRange(family, from.into(), to.into()));
     }
 
-    /// Adds all changes of `other` behind the own ones.
+    /// Appends all changes of `other`.
     pub fn extend(&mut self, other: Batch) {
         self.changes.extend(other.changes);
     }
@@ -138,11 +138,11 @@ pub trait Engine: Reader + 'static {
     /// Returns when everything written before the call is on stable storage.
     fn sync(&self) -> Result<()>;
 
-    /// A read view of the present state, unmoved by later writes.
+    /// A read view of the current state, unmoved by later writes.
     fn snapshot(&self) -> Box<dyn Reader + '_>;
 
-    /// Writes a consistent, synced copy of the present state into the new directory `dir`, sharing files with the
-    /// live store where it can: cheap in time and space, whatever the size.
+    /// Writes a consistent, synced copy of the current state into the new directory `dir`, sharing files with the live store
+    /// where it can: cheap in time and space, whatever the size.
     fn checkpoint(&self, dir: &Path) -> Result<()>;
 
     /// Opens a copy made by [`checkpoint`](Engine::checkpoint) for reading.

@@ -1,4 +1,4 @@
-//! What can go wrong with stored bytes, in the terms in which an operator can act on it.
+//! Storage errors, worded for operators.
 
 use std::{io, path::PathBuf, sync::Arc};
 
@@ -25,7 +25,7 @@ pub enum Error {
         /// The file or directory.
         path: PathBuf,
     },
-    /// Stored bytes fail their checksum or make no sense. A node that finds this in its own state must stop.
+    /// Stored bytes fail their checksum or cannot be decoded. A node that finds this in its own state must stop.
     #[error(
         "damaged data in {place}: {detail}; restore it from a snapshot, or start over with an empty data directory"
     )]
@@ -37,7 +37,7 @@ pub enum Error {
     },
     /// Written by another release.
     #[error(
-        "{place} has format {found} of {} release, this program knows {known}; use the release that wrote it",
+        "{place} has format {found} of {} release, but this binary supports {known}; use the release that wrote it",
         if found > known { "a newer" } else { "an older" }
     )]
     UnknownFormat {
@@ -53,7 +53,7 @@ pub enum Error {
     InUse {
         /// The data directory.
         path: PathBuf,
-        /// The other process, where it left its number.
+        /// The other process's id, if known.
         pid: Option<u32>,
     },
     /// There are files where a new node's are to go.
@@ -68,7 +68,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// An I/O error with its place; a full device becomes [`Error::Full`].
+    /// An I/O error with its path. A full device becomes [`Error::Full`].
     pub fn io(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
         let path = path.into();
         match source.kind() {

@@ -1,4 +1,4 @@
-//! Small files that are replaced whole, and directories that remember it.
+//! Atomic, durable replacement of small files.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
@@ -22,17 +22,17 @@ pub(crate) fn sync_parent(path: &Path) -> Result<()> {
     }
 }
 
-/// Puts `bytes` in the place of the file `path`: after a crash it holds all of the old or all of the new content.
+/// Atomically replaces `path` with `bytes`. After a crash it has either the old or the new content.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
     write(path, bytes, None)
 }
 
-/// The same for what only the owner may read and write, from its first byte on.
+/// As [`replace`], for a file that only its owner can ever read and write.
 pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<()> {
     write(path, bytes, Some(0o600))
 }
 
-/// Makes a directory that only its owner may look into, unless it is there. Durable on return.
+/// Creates a private directory unless it exists. Durable on return.
 pub fn create_private_dir(path: &Path) -> Result<()> {
     match DirBuilder::new().mode(0o700).create(path) {
         Ok(()) => {}
@@ -52,7 +52,7 @@ fn write(path: &Path, bytes: &[u8], mode: Option<u32>) -> Result<()> {
         }
         let mut file = options.open(&temporary)?;
         if let Some(mode) = mode {
-            // One that a crash has left behind may have another.
+            // A file left by a crash may have another mode.
             file.set_permissions(Permissions::from_mode(mode))?;
         }
         file.write_all(bytes)?;

@@ -96,24 +96,25 @@ fn bounds<'a>(from: &'a [u8], to: &'a [u8]) -> Option<KeyRange<'a>> {
 /// Checkpoints by the directory they would be in.
 type Checkpoints = Arc<Mutex<HashMap<PathBuf, Rows>>>;
 
-/// What is to go wrong.
+/// A fault to inject.
 #[derive(Clone, Debug)]
 pub enum Fault {
-    /// The write after so many more, and every later one, fails.
+    /// All writes fail after a number of successful ones.
     Write {
         /// Writes that still succeed.
         after: u64,
         /// What it fails with.
         error: Error,
     },
-    /// The sync after so many more fails, and with it everything later. A [`Durability::Synced`] write syncs.
+    /// A sync fails after a number of successful ones, as does everything later. A [`Durability::Synced`] write counts as a
+    /// sync.
     Sync {
         /// Syncs that still succeed.
         after: u64,
         /// What it fails with.
         error: Error,
     },
-    /// The device takes so many more bytes; the write that exceeds them fails with [`Error::Full`].
+    /// The device has limited free space. The write that exceeds it fails with [`Error::Full`].
     Capacity {
         /// Keys and values together.
         bytes: u64,
@@ -217,9 +218,8 @@ impl MemoryEngine {
         Self { store: Arc::new(Mutex::new(store)) }
     }
 
-    /// Crashes the process that uses the store and returns the store that the next one finds. `keep` is told how many
-    /// writes are unsynced, and says how many of them, from the oldest, reached the disk all the same. All handles of
-    /// the crashed store refuse to be used.
+    /// Simulates a crash and returns the recovered store. `keep` receives the number of unsynced writes, and returns how
+    /// many of the oldest survive. Handles to the old store fail from then on.
     pub fn crash(&self, keep: impl FnOnce(usize) -> usize) -> Self {
         let mut store = self.lock();
         let next = store.image(keep(store.unsynced.len()));
@@ -239,7 +239,7 @@ impl MemoryEngine {
         self.lock().unsynced.len()
     }
 
-    /// Makes something go wrong later. Several faults count down side by side; a crash ends them.
+    /// Schedules a fault. Faults count down independently, and a crash clears them.
     pub fn inject(&self, fault: Fault) {
         self.lock().faults.push(fault);
     }
@@ -301,7 +301,7 @@ impl Engine for MemoryEngine {
 
     fn checkpoint(&self, dir: &Path) -> Result<()> {
         let store = self.usable()?;
-        // The directory stands for the rows, which go with it.
+        // The directory represents the checkpoint, whose rows are dropped with it.
         std::fs::create_dir(dir).map_err(|error| Error::io("create directory", dir, error))?;
         let mut checkpoints = store.checkpoints();
         checkpoints.retain(|dir, _| dir.is_dir());

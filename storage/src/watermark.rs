@@ -1,12 +1,13 @@
-//! The floor: a small file beside the engine that says how far durable state had come. A store that is found below its
-//! floor has lost state that others were told is safe (a deleted or restored write-ahead log opens without any error),
-//! and its node must not vote, lead or answer. Not here: when to raise it; the caller weighs a sync against the window.
+//! The durable watermark: a small file outside the engine that records how far durable state has advanced. RocksDB opens
+//! without error after its write-ahead log is deleted or restored. A store below its watermark has lost acknowledged state,
+//! so its node must not vote, lead or serve. The caller decides when to raise it, trading a sync against the undetected
+//! window.
 //!
-//! Two slots are written in turn, so that a torn write leaves the other one: the floor never stands higher than what
-//! was given, and at worst one record lower.
+//! Two slots are written alternately, so a torn write leaves the other. The watermark is never too high, and at most one
+//! record too low.
 //!
-//! The file's format number is also the directory's cluster version. Every release checks it before opening the engine, so an
-//! outdated node stops there, while an outdated client can still read `IDENTITY` and `NODE` for `--data-dir`.
+//! The file's format number is also the directory's cluster version. Every release checks it before opening the engine, so
+//! an outdated node stops there, while an outdated client can still read `IDENTITY` and `NODE` for `--data-dir`.
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +31,7 @@ pub const MAX_FORMAT: u32 = 2;
 const SLOT_BYTES: usize = 8192;
 /// Checksum and length before a slot's body.
 const HEAD: usize = 8;
-/// How many groups a floor can hold: 25 bytes each at most, in one slot.
+/// How many groups a watermark can hold: 25 bytes each at most, in one slot.
 pub const MAX_GROUPS: usize = 256;
 
 /// How far one group's durable state has come.
@@ -42,7 +43,7 @@ pub struct Position {
     pub log_end: u64,
 }
 
-/// The floor file of a node.
+/// The watermark file of a node.
 #[derive(Debug)]
 pub struct Watermark {
     file: File,
@@ -53,7 +54,7 @@ pub struct Watermark {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Body {
     format: u32,
-    /// Counts the records; the greater one of two sound slots is the newer.
+    /// Counts the records; the greater one of two valid slots is the newer.
     sequence: u64,
     node_id: u64,
     epoch: u64,
@@ -61,7 +62,7 @@ struct Body {
 }
 
 impl Watermark {
-    /// Creates the file for a new node, before its identity is written: from then on a missing floor is damage.
+    /// Creates the file for a new node, before its identity is written: from then on a missing watermark means corruption.
     pub fn create(path: impl Into<PathBuf>, node_id: u64) -> Result<()> {
         let body = Body { format: FIRST_FORMAT, sequence: 0, node_id, epoch: 0, groups: BTreeMap::new() };
         let mut bytes = body.encode();
@@ -69,10 +70,10 @@ impl Watermark {
         file::replace(&path.into(), &bytes)
     }
 
-    /// Opens the floor of `node_id` and begins its next boot epoch, durably.
+    /// Opens the watermark of `node_id` and begins its next boot epoch, durably.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if the file is missing, no slot is sound, or it is another node's.
+    /// [`Error::Corrupt`] if the file is missing, no slot is valid, or it is another node's.
     pub fn open(path: impl Into<PathBuf>, node_id: u64) -> Result<Self> {
         let path = path.into();
         let file = OpenOptions::new().read(true).write(true).open(&path).map_err(|error| {
@@ -95,9 +96,9 @@ impl Watermark {
                 newest = Some(body);
             }
         }
-        let body = newest.ok_or_else(|| damaged(&path, "neither of its slots is sound"))?;
+        let body = newest.ok_or_else(|| damaged(&path, "both of its slots are corrupt"))?;
         if body.node_id != node_id {
-            return Err(damaged(&path, &format!("it is of node {}, not of node {node_id}", body.node_id)));
+            return Err(damaged(&path, &format!("it belongs to node {}, not node {node_id}", body.node_id)));
         }
         let mut floor = Self { file, path, body };
         floor.body.epoch += 1;
@@ -150,13 +151,13 @@ impl Watermark {
         ))
     }
 
-    /// Records positions that the engine has synced. Durable on return. Before a log is truncated below its floor the
+    /// Records positions that the engine has synced. Durable on return. Before a log is truncated below its watermark the
     /// lower position has to be recorded. After an I/O error the process has to end, as with an engine.
     pub fn record(&mut self, positions: impl IntoIterator<Item = (u32, Position)>) -> Result<()> {
         let mut groups = self.body.groups.clone();
         groups.extend(positions);
         if groups.len() > MAX_GROUPS {
-            return Err(Error::Engine(format!("the floor holds at most {MAX_GROUPS} groups")));
+            return Err(Error::Engine(format!("the watermark holds at most {MAX_GROUPS} groups")));
         }
         self.body.groups = groups;
         self.write()
@@ -194,7 +195,7 @@ impl Body {
         bytes
     }
 
-    /// `None` for a slot that was never written, or not to its end.
+    /// `None` for an unwritten or torn slot.
     fn decode(path: &Path, slot: &[u8]) -> Result<Option<Self>> {
         let Some(&[a, b, c, d, e, f, g, h]) = slot.first_chunk::<HEAD>() else {
             return Ok(None);

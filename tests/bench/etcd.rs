@@ -1,4 +1,4 @@
-//! Three nodes of etcd, and the loads over its gRPC API. All clients speak to the leader, which spares etcd the way there.
+//! Runs the loads on three etcd nodes over gRPC. Clients connect to the leader, so etcd need not forward.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ mod lock_api {
 const CONNECTIONS: usize = 8;
 /// How long a write may take before another node is asked.
 const TRY: Duration = Duration::from_millis(100);
-/// Term of the leases in seconds: longer than any load lasts, so that nobody has to keep them alive.
+/// Lease TTL in seconds. It exceeds any load's duration, so no keepalives are needed.
 const TERM: i64 = 600;
 
 /// Three nodes.
@@ -49,12 +49,12 @@ pub(crate) struct Etcd {
     version: String,
     leader: String,
     runtime: Runtime,
-    // In this order: first the processes end, then their files go.
+    // Field order matters: processes must stop before their files are deleted.
     nodes: Vec<Node>,
     _dir: TempDir,
 }
 
-/// One of them.
+/// An etcd node.
 struct Node {
     args: Vec<String>,
     /// Where clients reach it.
@@ -112,7 +112,7 @@ impl Etcd {
             for (_, node) in survivors {
                 let channel = Endpoint::from_shared(node.url.clone())?.timeout(TRY);
                 let mut client = KvClient::new(self.runtime.block_on(channel.connect())?);
-                // Before its leader dies, everybody is served.
+                // All nodes must be serving before the leader is killed.
                 self.runtime
                     .block_on(client.put(PutRequest { key: "failover".into(), value: "x".into() }))?;
                 clients.push(client);
@@ -140,7 +140,7 @@ impl Etcd {
     }
 }
 
-/// Who leads.
+/// The current leader.
 fn leader(runtime: &Runtime, nodes: &[Node]) -> (usize, StatusResponse) {
     eventually("etcd has a leader", START, || {
         let leader = nodes.iter().enumerate().find_map(|(n, node)| {
@@ -170,7 +170,7 @@ impl System for Etcd {
         self.runtime.block_on(async move {
             let channels = connect(&leader).await?;
             Ok(Some(match load {
-                // Its API has no way to pack single messages together; so each that may be unanswered is a call.
+                // The API cannot batch single messages, so each message in flight is a call.
                 Load::Publish => put(&channels, PRODUCERS * WINDOW, during).await?,
                 Load::Writes => put(&channels, WRITERS, during).await?,
                 Load::Cycles | Load::Failover => return Ok(None),
@@ -246,18 +246,18 @@ async fn lock(
     sum(running, begun).await
 }
 
-/// Values that say when they were written, followed by as many watches as there are writers.
+/// Writes timestamped values, with as many watchers as writers.
 async fn watch(channels: &[Channel], during: Duration) -> anyhow::Result<Measured> {
     let begun = Instant::now();
     let mut watching = Clients::new();
     for channel in channels.iter().cycle().take(WATCHERS) {
         let range = WatchCreateRequest { key: "watched/".into(), range_end: "watched0".into() };
         let create = WatchRequest { create_request: Some(range) };
-        // The requests' end would be the watch's.
+        // Ending the request stream would end the watch.
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
         let mut stream = WatchClient::new(channel.clone()).watch(requests).await?.into_inner();
         let created = stream.message().await?.is_some_and(|answer| answer.created);
-        anyhow::ensure!(created, "etcd made no watch");
+        anyhow::ensure!(created, "etcd did not create the watch");
         watching.spawn(async move {
             let (mut seen, mut open) = (Seen::new()?, WATCHERS);
             while open > 0 {
@@ -266,7 +266,7 @@ async fn watch(channels: &[Channel], during: Duration) -> anyhow::Result<Measure
                 for event in answer.events {
                     let value = event.kv.context("a change without a key")?.value;
                     let (at, last) =
-                        value.split_first_chunk::<8>().context("a value that nobody has written")?;
+                        value.split_first_chunk::<8>().context("received a value that was never written")?;
                     seen.note(begun + Duration::from_micros(u64::from_be_bytes(*at)));
                     open -= usize::from(last.first() == Some(&b'!'));
                 }

@@ -7,29 +7,29 @@ use clap::ValueEnum;
 use hdrhistogram::Histogram;
 use tokio::task::JoinSet;
 
-/// Those who publish.
+/// Number of producers.
 pub(crate) const PRODUCERS: usize = 64;
-/// Messages of one of them that may be unanswered.
+/// Maximum messages in flight per producer.
 pub(crate) const WINDOW: usize = 24;
-/// Those who work messages off.
+/// Number of consumers.
 pub(crate) const CONSUMERS: usize = 16;
 /// Queues, or streams, that the messages go to.
 pub(crate) const QUEUES: usize = 4;
 /// Bytes of a message or value.
 pub(crate) const SIZE: usize = 200;
-/// Those who write one message after the other.
+/// Number of clients with one write in flight each.
 pub(crate) const WRITERS: usize = 1_000;
-/// Those who take locks.
+/// Number of lock clients.
 pub(crate) const LOCKERS: usize = 64;
 /// How often the leader is killed.
 pub(crate) const KILLS: u32 = 10;
-/// Those who change keys while as many watch them.
+/// Number of watchers, and of writers.
 pub(crate) const WATCHERS: usize = 8;
 
 /// A load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Load {
-    /// Messages are published as fast as it goes
+    /// Publish as fast as possible
     Publish,
     /// Single messages, each answered before the next
     Writes,
@@ -41,9 +41,9 @@ pub(crate) enum Load {
     Locks,
     /// All clients want the same lock
     Contention,
-    /// Keys are changed, and watches tell of it
+    /// Write keys and deliver the changes to watchers
     Watches,
-    /// The leader is killed, and somebody waits for the next write
+    /// Kill the leader and wait for the next successful write
     Failover,
 }
 
@@ -52,7 +52,7 @@ impl Load {
     pub(crate) fn title(self) -> String {
         match self {
             Self::Publish => {
-                format!("publish: {PRODUCERS} producers, {SIZE}-byte messages, {WINDOW} unanswered each")
+                format!("publish: {PRODUCERS} producers, {SIZE}-byte messages, {WINDOW} in flight each")
             }
             Self::Writes => format!("write: {WRITERS} clients, one {SIZE}-byte message at a time each"),
             Self::Cycles => format!("put, claim, complete: {PRODUCERS} producers, {CONSUMERS} consumers"),
@@ -70,17 +70,16 @@ impl Load {
     }
 }
 
-/// What a load came to.
+/// The result of a load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Measured {
-    /// Operations a second; `None` where that says nothing.
+    /// Operations per second, if meaningful.
     pub(crate) rate: Option<f64>,
-    /// Latencies in milliseconds: of half, and of 99 % of the operations at most. `None` where no single operation is
-    /// followed from its beginning to its end.
+    /// p50 and p99 latency in milliseconds, if single operations are timed.
     pub(crate) latency: Option<(f64, f64)>,
 }
 
-/// What one client saw.
+/// One client's samples.
 pub(crate) struct Seen(Histogram<u32>);
 
 impl Seen {
@@ -88,12 +87,12 @@ impl Seen {
         Ok(Self(Histogram::new_with_bounds(1, 60_000_000, 3)?))
     }
 
-    /// Notes an operation that began at `since` and has ended now.
+    /// Records an operation that started at `since` and has just finished.
     pub(crate) fn note(&mut self, since: Instant) {
         self.took(since.elapsed());
     }
 
-    /// Notes an operation that took so long.
+    /// Records an operation's latency.
     pub(crate) fn took(&mut self, time: Duration) {
         let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         self.0.saturating_record(us.max(1));
@@ -112,7 +111,7 @@ impl Seen {
 /// Clients that run at once.
 pub(crate) type Clients = JoinSet<anyhow::Result<Seen>>;
 
-/// Waits for all clients; `begun` is when they were let loose.
+/// Waits for all clients, which started at `begun`.
 pub(crate) async fn sum(mut clients: Clients, begun: Instant) -> anyhow::Result<Measured> {
     let mut all = Seen::new()?;
     while let Some(seen) = clients.join_next().await {

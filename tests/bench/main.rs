@@ -48,7 +48,7 @@ trait System {
     /// Its name and version, and how it runs.
     fn name(&self) -> String;
 
-    /// Puts a load on it; `None` if it has nothing of the kind.
+    /// Runs a load. `None` if the system does not support it.
     fn measure(&mut self, load: Load, during: Duration) -> anyhow::Result<Option<Measured>>;
 }
 

@@ -1,5 +1,5 @@
-//! One Redis that syncs each write, and the loads: messages are entries of streams, worked off by a consumer group; a lock
-//! is a key that is set if it is not there, and removed by who has set it.
+//! Runs the loads on one Redis that syncs each write. Messages are stream entries read by a consumer group. A lock is a key
+//! that is set if absent and deleted by its owner.
 
 use std::collections::VecDeque;
 use std::process::Command;
@@ -37,7 +37,7 @@ pub(crate) struct Redis {
     version: String,
     port: u16,
     runtime: Runtime,
-    // In this order: first the process ends, then its files go.
+    // Field order matters: processes must stop before their files are deleted.
     _server: Process,
     _dir: TempDir,
 }
@@ -61,7 +61,7 @@ impl Redis {
             }
         });
         let version = told.lines().find_map(|line| line.strip_prefix("redis_version:"));
-        let version = version.context("Redis does not tell its version")?.to_owned();
+        let version = version.context("Redis did not report its version")?.to_owned();
         Ok(Self { version, port, runtime, _server: server, _dir: dir })
     }
 }
@@ -80,7 +80,7 @@ impl System for Redis {
                 Load::Cycles => cycle(port, during).await?,
                 Load::Lock => lock(port, 1, during).await?,
                 Load::Locks => lock(port, LOCKERS, during).await?,
-                // Nobody stands in line for such a lock, what is told of keys is not kept, and one node has no other.
+                // Redis locks have no wait queue, key notifications are not durable, and one node cannot fail over.
                 Load::Contention | Load::Watches | Load::Failover => return Ok(None),
             }))
         })
@@ -127,7 +127,7 @@ async fn produce(
         connection.flush().await?;
         connection.answer().await?;
         loop {
-            seen.note(unanswered.pop_front().context("Redis answered what was not asked")?);
+            seen.note(unanswered.pop_front().context("unexpected reply from Redis")?);
             if connection.received()?.is_none() {
                 break;
             }
@@ -140,7 +140,7 @@ async fn cycle(port: u16, during: Duration) -> anyhow::Result<Measured> {
     let mut first = Connection::open(port).await?;
     for queue in 0..QUEUES {
         let stream = stream(queue);
-        // From the end on: what other loads have left is not worked off.
+        // Start at the end, to skip the messages of earlier loads.
         let group: [&[u8]; 6] = [b"XGROUP", b"CREATE", stream.as_bytes(), GROUP, b"$", b"MKSTREAM"];
         first.call(&command(&group)).await?;
     }
@@ -159,7 +159,7 @@ async fn cycle(port: u16, during: Duration) -> anyhow::Result<Measured> {
     Ok(Measured { rate: Some(count as f64 / until.as_secs_f64()), latency: None })
 }
 
-/// Works messages off until none is left; returns how many, and when the last one was acknowledged.
+/// Consumes all messages. Returns their number and the time of the last acknowledgement.
 async fn consume(
     mut connection: Connection,
     number: usize,
@@ -207,7 +207,7 @@ fn ids(answer: &Answer) -> anyhow::Result<Vec<Bytes>> {
             messages.iter().map(|message| message.list()?.first()?.text()).collect()
         })(),
     };
-    found.context("Redis gave no messages where they belong")
+    found.context("expected messages in the reply from Redis")
 }
 
 /// `clients` acquire and release a lock each.

@@ -1,4 +1,4 @@
-//! As much of Redis' protocol as the loads need: commands out, answers in, many on their way at once.
+//! A minimal pipelining client for the Redis protocol.
 
 use anyhow::{Context as _, bail};
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -101,9 +101,9 @@ impl Connection {
 fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Answer, usize)>> {
     let Some(end) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
     let (Some(kind), rest) = (bytes.first(), end + 2) else { return Ok(None) };
-    let line = std::str::from_utf8(&bytes[1..end]).context("Redis gave an answer that is no text")?;
+    let line = std::str::from_utf8(&bytes[1..end]).context("the reply from Redis is not UTF-8")?;
     let number =
-        || line.parse::<i64>().with_context(|| format!("Redis gave `{line}` where a number belongs"));
+        || line.parse::<i64>().with_context(|| format!("expected a number from Redis, found `{line}`"));
     Ok(match kind {
         b'+' => Some((Answer::Text(Bytes::copy_from_slice(line.as_bytes())), rest)),
         b':' => Some((Answer::Number(number()?), rest)),
@@ -123,7 +123,7 @@ fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Answer, usize)>> {
             }
             Some((Answer::List(list), at))
         }
-        _ => bail!("Redis gave an answer of an unknown kind: {line}"),
+        _ => bail!("unknown reply type from Redis: {line}"),
     })
 }
 

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use crate::load::{Load, Measured};
 
-/// A system's name, and what it came to under each load.
+/// A system's name and its result for each load.
 pub(crate) type Column = (String, Vec<Option<Measured>>);
 
-/// For people.
+/// Formats the results as a table.
 pub(crate) fn text(loads: &[Load], columns: &[Column]) -> String {
     let titles: Vec<String> = loads.iter().map(|load| load.title()).collect();
     let first = titles.iter().map(String::len).max().unwrap_or(0);
@@ -42,7 +42,7 @@ fn cell(measured: &Option<Measured>) -> String {
     }
 }
 
-/// For scripts.
+/// Formats the results as JSON.
 pub(crate) fn json(loads: &[Load], columns: &[Column]) -> Value {
     let of = |at: usize, (name, cells): &Column| {
         let measured = cells[at]?;

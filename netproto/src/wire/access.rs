@@ -1,4 +1,4 @@
-//! As whom a client calls, and how it recognises the cluster.
+//! Client credentials, and verification of the cluster's identity.
 
 use std::sync::Arc;
 
@@ -11,26 +11,25 @@ use super::{Token, TokenKind};
 use crate::peer::identity::{NodeIdentity, fingerprint_of};
 use crate::peer::{Member, SecurityError, pinned};
 
-/// With a call of a node to the API: its number, which its certificate has to confirm.
+/// Metadata key for the id of a node that calls the API. Its certificate must match.
 pub const CALLING_NODE: &str = "dolomedes-node";
 
-/// As whom a client calls.
+/// How a client authenticates.
 #[derive(Clone, Debug, Default)]
 pub enum Access {
-    /// As anybody, without TLS: for clusters that are insecure, which are on loopback.
+    /// No credentials and no TLS, for insecure clusters on loopback.
     #[default]
     Insecure,
-    /// As who has this token, over TLS with the cluster that the token is of. A join token is shown in the call that
-    /// enrols and nowhere else.
+    /// A token, sent over TLS only to the cluster that issued it. A join token is sent only in the enrolment call.
     Token(Token),
-    /// As a node, with its certificate: for who may read its data directory.
+    /// A node's certificate, for users who can read its data directory.
     Node(Box<NodeAccess>),
 }
 
-/// What a node knows of itself.
+/// A node's credentials.
 #[derive(Clone, Debug)]
 pub struct NodeAccess {
-    /// Who it is.
+    /// The cluster and node ids.
     pub member: Member,
     /// The certificate of its cluster's CA, PEM.
     pub ca: String,
@@ -39,7 +38,7 @@ pub struct NodeAccess {
 }
 
 impl Access {
-    /// The client's side of TLS; `None`: there is none.
+    /// The client's TLS configuration, or `None` without TLS.
     pub(super) fn tls(&self) -> Result<Option<Arc<ClientConfig>>, SecurityError> {
         match self {
             Self::Insecure => Ok(None),
@@ -51,7 +50,7 @@ impl Access {
         }
     }
 
-    /// What goes with every call.
+    /// The credentials to send with every call.
     pub(super) fn credentials(&self) -> Credentials {
         let header = match self {
             Self::Insecure => None,
@@ -70,7 +69,7 @@ impl Access {
     }
 }
 
-/// Says with every call as whom it is made.
+/// An interceptor that adds credentials to every call.
 #[derive(Clone, Debug)]
 pub struct Credentials {
     header: Option<(&'static str, MetadataValue<Ascii>)>,

@@ -1,5 +1,5 @@
-//! A client of the public API. It knows several members, goes on with the next when one does not answer, and gives every
-//! write an operation id, so that a write that is repeated happens once.
+//! A client of the public API. It fails over between members, and gives every write an operation id so that retries are
+//! idempotent.
 
 use std::{
     collections::HashMap,
@@ -23,31 +23,31 @@ use super::{
 };
 use crate::{backoff::Backoff, peer::SecurityError};
 
-/// First pause after all members have failed; doubled up to the longest.
+/// The first retry delay after all members have failed.
 const PAUSE: Duration = Duration::from_millis(20);
-/// An election is over by then, as a rule; until then pauses are short, so that a client is not late for the new leader.
+/// An election normally ends within this time. Until then retries are quick, to reach the new leader promptly.
 const ELECTION: Duration = Duration::from_secs(2);
-/// Longest pause until then.
+/// The retry delay during an election.
 const ELECTION_PAUSE: Duration = Duration::from_millis(40);
-/// For so long a member may say nothing, and still be the first to be asked the next time.
+/// A member that is silent for longer is not tried first by the next call.
 const SILENCE: Duration = Duration::from_millis(250);
 /// Longest pause between two rounds.
 const MAX_PAUSE: Duration = Duration::from_millis(500);
-/// With an answer that was passed on: the address of the member that gave it.
+/// Metadata key in the response to a forwarded call: the address of the leader that served it.
 pub const LEADER: &str = "dolomedes-leader";
-/// Bytes of a message, either way.
+/// Maximum size of a gRPC message.
 const MESSAGE_BYTES: usize = 8 << 20;
-/// Queues of which a client remembers who leads them.
+/// Maximum number of queues in the leader cache.
 const QUEUES_NOTED: usize = 10_000;
 
-/// How a client behaves.
+/// Client configuration.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// How long one operation may take with all its repetitions.
+    /// Timeout of one operation, including retries.
     pub deadline: Duration,
     /// How long connecting to one member may take.
     pub connect: Duration,
-    /// As whom it calls, and how it recognises the cluster.
+    /// The credentials, which also identify the cluster.
     pub access: Access,
 }
 
@@ -63,38 +63,38 @@ impl Default for ClientOptions {
 /// Why an operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// An address makes no sense.
+    /// An address is malformed.
     #[error("`{0}` is not an address; expected HOST:PORT")]
     Address(String),
     /// The system's random numbers cannot be read.
-    #[error("cannot draw a random number: {0}")]
+    #[error("cannot generate a random number: {0}")]
     Random(std::io::Error),
     /// The certificates or keys cannot be used.
     #[error(transparent)]
     Security(#[from] SecurityError),
-    /// What was reached is not what the token or the certificate is of.
+    /// The server does not belong to the cluster of the token or certificate.
     #[error("{0}")]
     Distrusted(String),
-    /// The cluster refuses.
+    /// The cluster rejected the request.
     #[error("{}", .0.message())]
     Refused(Status),
-    /// Whether a claim was granted is not known, and it must not simply be repeated: what it may have brought would wait for
-    /// the end of its lease. [`Client::attach`] gives that back, with all else that the consumer holds.
-    #[error("it is not known whether the claim was granted: {0}")]
+    /// The outcome of a claim is unknown. A plain retry would leave any granted messages leased until they expire. Call
+    /// [`Client::attach`], which releases all of the consumer's leases.
+    #[error("the outcome of the claim is unknown: {0}")]
     Unknown(String),
     /// No member gave an answer in time. A write may have been applied or not.
     #[error("no answer from {members} within {} s; last: {last}", .deadline.as_secs())]
     NoAnswer {
-        /// Who was asked.
+        /// The members that were tried.
         members: String,
-        /// How long.
+        /// The timeout.
         deadline: Duration,
-        /// What the last one said.
+        /// The last error.
         last: String,
     },
 }
 
-/// See the module. Cheap to clone.
+/// A cluster client with failover and idempotent retries. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -107,7 +107,7 @@ struct Shared {
     favourite: AtomicUsize,
     /// The member that leads group 0, as far as is known.
     meta: AtomicUsize,
-    /// The same of the groups that keep queues, by queue.
+    /// The last known leader of each queue's group.
     leaders: Mutex<HashMap<String, Arc<AtomicUsize>>>,
     operations: Arc<Operations>,
     options: ClientOptions,
@@ -141,11 +141,11 @@ impl Client {
         self.shared.operations.next(queue)
     }
 
-    /// Runs `call` against one member after the other until one answers or the deadline is over. `call` has to be
-    /// repeatable: a read, or a write with an operation id of its own.
+    /// Tries `call` on each member in turn until one responds or the deadline passes. `call` must be idempotent: a read, or
+    /// a write with an operation id.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] for what repeating does not change, [`ClientError::Distrusted`] if all members are, else
+    /// [`ClientError::Refused`] for a permanent error, [`ClientError::Distrusted`] if no member is trusted, otherwise
     /// [`ClientError::NoAnswer`].
     pub async fn with_members<T, F>(&self, call: impl Fn(Connection) -> F) -> Result<T, ClientError>
     where
@@ -154,7 +154,7 @@ impl Client {
         self.with_members_from(&self.shared.favourite, call).await
     }
 
-    /// The same for what group 0 keeps.
+    /// As [`Self::with_leader`], for group 0.
     pub(super) async fn with_meta<T, F>(&self, call: impl Fn(Connection) -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -162,8 +162,7 @@ impl Client {
         self.with_leader(&self.shared.meta, call).await
     }
 
-    /// The same for what one group keeps: begins with its leader, who is known from the first answer that another member
-    /// had to get from it.
+    /// As [`Self::with_members`], but starts with a group's leader, which is learnt from responses to forwarded calls.
     async fn with_leader<T, F>(
         &self,
         leader: &AtomicUsize,
@@ -180,7 +179,7 @@ impl Client {
         Ok(answer.into_inner())
     }
 
-    /// Who leads the group that keeps `queue`, as far as is known.
+    /// The last known leader of the group of `queue`.
     fn leader_of(&self, queue: &str) -> Arc<AtomicUsize> {
         let mut leaders = self.shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(leader) = leaders.get(queue) {
@@ -193,7 +192,7 @@ impl Client {
         leader
     }
 
-    /// Begins with the member `favourite`, and notes there who answers.
+    /// Starts with the member `favourite`, and updates it to the one that responds.
     async fn with_members_from<T, F>(
         &self,
         favourite: &AtomicUsize,
@@ -216,7 +215,7 @@ impl Client {
         let mut failed = false;
         loop {
             let electing = begun.elapsed() < ELECTION;
-            // Why members are not what they should be.
+            // The reasons why members failed verification.
             let mut distrusted = Vec::new();
             for at in members.order(first, all.len()) {
                 let Member { address, connection, far } = &all[at];
@@ -228,7 +227,7 @@ impl Client {
                     since: Instant::now(),
                     answered: false,
                 };
-                // It would take a second again, in which the others have elected a leader.
+                // Another connect timeout would take longer than the election.
                 if electing && failed && all.len() > 1 && far.load(Ordering::Relaxed) {
                     continue;
                 }
@@ -275,8 +274,7 @@ impl Client {
         }
     }
 
-    /// Waits for what comes over a stream, which may last for weeks and be silent for as long: finds out now and then who belongs
-    /// to the cluster.
+    /// Awaits the next item of a stream, which can be idle for weeks, and refreshes the member list meanwhile.
     pub(super) async fn in_touch<T>(&self, coming: impl Future<Output = T>) -> T {
         let mut coming = std::pin::pin!(coming);
         loop {
@@ -291,7 +289,7 @@ impl Client {
         if self.shared.members.is_due(false) {
             let client = self.clone();
             tokio::spawn(async move {
-                // If nobody answers, the stream will tell.
+                // If no member responds, the stream reports the failure.
                 if let Ok(status) = client.status().await {
                     client.shared.members.learn(status);
                 }
@@ -312,7 +310,7 @@ impl Client {
         self.shared.options.deadline
     }
 
-    /// Nobody answered in time; `last` is what was heard last.
+    /// The timeout error, with the `last` failure.
     pub(super) fn no_answer(&self, last: String) -> ClientError {
         let members = self.shared.members.all();
         let members: Vec<&str> = members.iter().map(|member| member.address.as_str()).collect();
@@ -332,23 +330,23 @@ impl Client {
     }
 }
 
-/// Who is asked at present.
+/// An attempt on one member.
 struct CurrentMember<'a> {
     favourite: &'a AtomicUsize,
-    /// What stood there at the beginning.
+    /// The value of `favourite` when the call started.
     held: usize,
     at: usize,
-    /// How many there are.
+    /// The number of members.
     all: usize,
     since: Instant,
     answered: bool,
 }
 
-/// Also when the caller has waited for long enough: the next call does not have to begin with a member that says nothing.
+/// Also runs when the call is cancelled, so that the next one does not start with an unresponsive member.
 impl Drop for CurrentMember<'_> {
     fn drop(&mut self) {
         if !self.answered && self.since.elapsed() >= SILENCE {
-            // Somebody else may have found a better one.
+            // A concurrent call may have found a better member.
             let next = |now| (now == self.held || now % self.all == self.at).then_some(self.at + 1);
             let _ = self.favourite.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
         }
@@ -356,18 +354,18 @@ impl Drop for CurrentMember<'_> {
 }
 
 pub(super) fn queues_client(connection: Connection) -> QueuesClient<Connection> {
-    // What is too much to ask, the cluster says: a bound of the client's own looks like a connection that broke.
+    // The server enforces the request size, because a client-side limit would look like a broken connection.
     QueuesClient::new(connection).max_decoding_message_size(MESSAGE_BYTES)
 }
 
-/// Whether a call or a stream ended so that it may be begun anew: with its connection, its leader, or for want of room.
+/// Whether a call or stream can be retried: it failed through a broken connection, a leader change or overload.
 pub(super) fn is_broken(status: &Status) -> bool {
-    // Only what was not said by the other end has a cause here. Its code may be any: a process that ends may reset a call with
-    // NO_ERROR, which gRPC calls INTERNAL.
+    // Only transport errors have a source. They can have any code: an exiting process may reset a call with NO_ERROR, which
+    // gRPC maps to INTERNAL.
     std::error::Error::source(status).is_some() || !is_final(status.code())
 }
 
-/// A request about one queue, whose group's leader answers it best.
+/// A request that should go to the leader of one queue's group.
 pub(super) trait QueueScoped: Clone {
     /// The queue's name; empty if it is about all.
     fn queue(&self) -> &str;
@@ -413,7 +411,7 @@ impl QueueScoped for v1::ListQueuesRequest {
     }
 }
 
-/// Whether asking again, or somebody else, is in vain.
+/// Whether a status code is permanent, so that no retry on any member can help.
 fn is_final(code: Code) -> bool {
     !matches!(
         code,

@@ -1,4 +1,4 @@
-//! The client's calls about the cluster itself: its members, who leads, and tokens.
+//! Client calls for membership, leadership and tokens.
 
 use tonic::{Response, Status};
 
@@ -20,34 +20,34 @@ impl Client {
         answered.map(Response::into_inner)
     }
 
-    /// Who belongs to the cluster, who votes and who leads.
+    /// Returns the members, voters and leaders.
     ///
     /// # Errors
-    /// See [`with_members`](Self::with_members); likewise below.
+    /// See [`with_members`](Self::with_members).
     pub async fn status(&self) -> Result<v1::StatusReply, ClientError> {
         let request = v1::StatusRequest { local: false };
         self.cluster(request, |mut client, request| async move { client.status(request).await }).await
     }
 
-    /// What one member sees of the cluster by itself, also while nobody leads. It may be old.
+    /// Returns one member's local view, which works without a leader but may be stale.
     pub async fn status_seen_by_member(&self) -> Result<v1::StatusReply, ClientError> {
         let request = v1::StatusRequest { local: true };
         self.cluster(request, |mut client, request| async move { client.status(request).await }).await
     }
 
-    /// Gives a new node its number; the same one for the same uuid.
+    /// Assigns an id to a new node. Idempotent for the same uuid.
     pub async fn enrol(&self, request: v1::EnrolRequest) -> Result<v1::EnrolReply, ClientError> {
         self.cluster(request, |mut client, request| async move { client.enrol(request).await }).await
     }
 
-    /// Makes a token, of which the cluster is told no more than the hash.
+    /// Creates a token. Only its hash is sent to the cluster.
     pub async fn create_token(&self, request: v1::CreateTokenRequest) -> Result<(), ClientError> {
         self.cluster(request, |mut client, request| async move { client.create_token(request).await })
             .await
             .map(drop)
     }
 
-    /// All tokens that are good.
+    /// Lists the valid tokens.
     pub async fn list_tokens(&self) -> Result<Vec<v1::TokenInfo>, ClientError> {
         let request = v1::ListTokensRequest {};
         let reply = self
@@ -56,7 +56,7 @@ impl Client {
         Ok(reply.tokens)
     }
 
-    /// Makes a token good for nothing, within two seconds.
+    /// Revokes a token, with effect within two seconds.
     pub async fn revoke_token(&self, hash: [u8; 32]) -> Result<(), ClientError> {
         let request = v1::RevokeTokenRequest { hash: hash.to_vec().into() };
         self.cluster(request, |mut client, request| async move { client.revoke_token(request).await })
@@ -64,8 +64,8 @@ impl Client {
             .map(drop)
     }
 
-    /// Takes a node out for good; returns how many pages are fetched again because only it had their records. None are if those are
-    /// `exported`.
+    /// Removes a node permanently. Returns how many pages are requeued because only that node had their records; none if
+    /// they are `exported`.
     pub async fn remove_node(&self, node: u64, exported: bool) -> Result<u64, ClientError> {
         let request = v1::RemoveNodeRequest { node, exported };
         let reply = self
@@ -74,14 +74,14 @@ impl Client {
         Ok(reply.recalled)
     }
 
-    /// Gives a node's leaderships, hosts and votes to others, or lets it have them again.
+    /// Moves a node's leaderships, hosts and votes to other nodes, or ends such a drain.
     pub async fn drain_node(&self, request: v1::DrainNodeRequest) -> Result<(), ClientError> {
         self.cluster(request, |mut client, request| async move { client.drain_node(request).await })
             .await
             .map(drop)
     }
 
-    /// Lets another voter lead a group.
+    /// Transfers a group's leadership to another voter.
     pub async fn transfer_leader(&self, group: u32, to: u64) -> Result<(), ClientError> {
         let request = v1::TransferLeaderRequest { group, to };
         self.cluster(request, |mut client, request| async move { client.transfer_leader(request).await })

@@ -1,4 +1,4 @@
-//! Consuming a queue over one stream that is begun anew, at any member, when it breaks.
+//! A streaming queue consumer that reconnects to any member when its stream breaks.
 
 use std::{collections::VecDeque, task::Poll, time::Duration};
 
@@ -17,16 +17,15 @@ use super::{
 
 /// Requests that wait to be sent.
 const AHEAD: usize = 4;
-/// How long to wait before a stream that broke is begun anew.
+/// Delay before a broken stream is reopened.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// How a queue is consumed.
 #[derive(Clone, Copy, Debug)]
 pub struct DeliveryOptions {
-    /// The consumer's number, unique among those that run at the same time. One that is started again takes the same, and
-    /// so ends the leases that it had.
+    /// The consumer id, unique among concurrent consumers. Reusing it after a restart ends the earlier leases.
     pub consumer: u64,
-    /// Messages that it has in hand at most, from 1 to 65,536: granted, and no result handed in yet.
+    /// Maximum number of messages in flight (granted but not completed), from 1 to 65,536.
     pub in_hand: u32,
     /// Messages of one key in one grant, at most 64.
     pub per_key: u32,
@@ -40,11 +39,11 @@ impl Default for DeliveryOptions {
     }
 }
 
-/// The messages of a queue as they come. Each grant is answered with [`complete`](Self::complete).
+/// A stream of grants, each of which needs a call to [`complete`](Self::complete).
 ///
-/// When a leader dies, [`complete`](Self::complete) and [`renew`](Self::renew) go on elsewhere, for leases outlive it. The next
-/// call of [`next`](Self::next) that has to wait then begins anew and ends all leases: what is in hand at that time is granted
-/// again. So hand results in before asking for more, if nothing is to be done twice.
+/// Leases survive a leader change, and [`complete`](Self::complete) and [`renew`](Self::renew) fail over. The next call to
+/// [`next`](Self::next) that has to wait then attaches again, which ends all leases and redelivers their messages. To avoid
+/// duplicate work, complete messages before asking for more.
 #[derive(Debug)]
 pub struct Deliveries {
     client: Client,
@@ -52,7 +51,7 @@ pub struct Deliveries {
     options: DeliveryOptions,
     consumer: Consumer,
     stream: Option<Open>,
-    /// Granted and not handed out yet, and from when their leases count at the earliest.
+    /// Buffered grants, each with the earliest time at which its lease can have started.
     granted: VecDeque<(Grant, Instant)>,
 }
 
@@ -60,10 +59,10 @@ pub struct Deliveries {
 struct Open {
     requests: mpsc::Sender<ConsumeRequest>,
     replies: Streaming<ConsumeReply>,
-    /// Requests that are answered, and how many of them were.
+    /// Counts of the requests that expect a reply, and of the replies received.
     asked: u64,
     answered: u64,
-    /// When there was nothing more to be read: what is read at once may have been waiting since then.
+    /// When the stream was last empty. An item that is ready immediately may have been buffered since then.
     empty_at: Instant,
 }
 
@@ -87,18 +86,18 @@ impl Client {
 }
 
 impl Deliveries {
-    /// The next messages; waits for as long as there are none. May be dropped at any time without loss.
+    /// Waits for the next messages. Cancel safe.
     ///
     /// # Errors
-    /// If the cluster refuses (the queue is gone; another consumer has taken this one's number), or cannot be reached.
+    /// If the queue was dropped, another consumer attached with the same id, or the cluster is unreachable.
     pub async fn next(&mut self) -> Result<Grant, ClientError> {
         loop {
             while let Some((grant, since)) = self.granted.front() {
                 let lease = grant.lease.clone().unwrap_or_default();
-                // One that has waited here may have gone to somebody else.
+                // A buffered grant may have expired and gone to another consumer.
                 let stands = since.elapsed() < self.options.lease / 3
                     || self.renew(vec![lease]).await?.first().copied().unwrap_or(false);
-                // Room first: this call may be dropped where it waits.
+                // Reserve capacity first, because the future may be dropped at this await.
                 let room = match &self.stream {
                     Some(stream) if !stands => stream.requests.clone().reserve_owned().await.ok(),
                     _ => None,
@@ -114,12 +113,12 @@ impl Deliveries {
             if self.stream.is_none() {
                 self.open().await?;
             }
-            // Grants are put down where the loop finds them.
+            // Grants are buffered for the next iteration.
             self.reply().await?;
         }
     }
 
-    /// Hands results in; there is one verdict for each completion.
+    /// Reports results, and returns one verdict per completion.
     ///
     /// # Errors
     /// As for [`next`](Self::next).
@@ -132,16 +131,16 @@ impl Deliveries {
             completions,
             operation: Some(operation.id()),
         };
-        // The credit goes with the results, whatever becomes of this call.
+        // Send the credit with the results, in case this call is cancelled.
         let asked = self.ask(Ask::Complete(request.clone()), Some(credit(results))).await?;
         if let Some(Reply::Completed(reply)) = asked {
             return Ok(reply);
         }
-        // The same operation: if it was carried out, it is only answered again.
+        // The operation id makes this retry idempotent.
         self.client.hand_in(request).await
     }
 
-    /// Prolongs leases by the term of the options; returns for each whether it stands.
+    /// Renews leases for the configured TTL. Returns whether each is still held.
     ///
     /// # Errors
     /// As for [`next`](Self::next).
@@ -158,8 +157,7 @@ impl Deliveries {
         u64::try_from(self.options.lease.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Asks something on the stream, and sends what needs no answer behind it. `None`: the stream broke, and whether the
-    /// request was carried out is not known.
+    /// Sends a request, followed by one that needs no reply. `None` means that the stream broke and the outcome is unknown.
     async fn ask(
         &mut self,
         request: Ask,
@@ -179,7 +177,7 @@ impl Deliveries {
         let mine = stream.asked;
         while self.stream.is_some() {
             let reply = self.reply().await?;
-            // Answers to calls that were dropped come before.
+            // Replies to cancelled calls arrive first.
             if reply.is_some() && self.stream.as_ref().is_some_and(|stream| stream.answered == mine) {
                 return Ok(reply);
             }
@@ -187,7 +185,7 @@ impl Deliveries {
         Ok(None)
     }
 
-    /// The next answer on the stream; `None` if it broke, or if it was a grant, which is put down.
+    /// The next reply. `None` if the stream broke, or if the item was a grant, which is buffered.
     async fn reply(&mut self) -> Result<Option<Reply>, ClientError> {
         let Some(stream) = &mut self.stream else { return Ok(None) };
         let said = {
@@ -249,7 +247,7 @@ impl Deliveries {
     }
 }
 
-/// Lets so many more messages be granted.
+/// Adds credit for more messages.
 fn credit(messages: usize) -> ConsumeRequest {
     ConsumeRequest { request: Some(Ask::Credit(u32::try_from(messages).unwrap_or(u32::MAX))) }
 }

@@ -1,5 +1,4 @@
-//! Connections to the API: TCP, and TLS if there is to be any. Who is at the other end is decided by its certificate, not by
-//! its address.
+//! Connections to the API over TCP or TLS. The server is identified by its certificate, not its address.
 
 use std::error::Error;
 use std::future::Future;
@@ -23,48 +22,46 @@ use crate::peer::identity::API_NAME;
 use crate::peer::link::{is_about_identity, tls_cause};
 use crate::peer::{Member, Security, security};
 
-/// A connection on which nothing was heard is asked for a sign of life this often, and given up after as long again.
+/// Keepalive interval and timeout of an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
 
-/// Calls that wait for a connection are each told of a failure by a dial of their own. For so long after one that was late, they hear
-/// of that one, so that a silent machine costs all of them together what it costs one.
+/// Each queued call dials separately. For this long after a connect timeout they fail immediately, so that an unresponsive
+/// machine costs one timeout in total.
 const SAME: Duration = Duration::from_millis(100);
 
 /// Why there is no connection.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum DialError {
-    /// It may come about later.
+    /// The connection failed, but a retry may succeed.
     #[error("{0}")]
     Down(String),
-    /// Nothing was heard in time, not even a refusal.
+    /// The connection attempt timed out.
     #[error("{0}")]
     Late(String),
-    /// The other end is not what it was meant to be.
+    /// Identity verification failed.
     #[error("{0}")]
     Distrusted(String),
 }
 
-/// Why there was no connection for a call, if that is what it has failed for.
+/// The connection error behind `status`, if any.
 pub(super) fn not_connected(status: &Status) -> Option<&DialError> {
     std::iter::successors(status.source(), |&error| error.source()).find_map(|error| error.downcast_ref())
 }
 
-/// Whether the other end may have carried a call out that has failed so: there was a connection, and what came of the call is
-/// not known.
+/// Whether a failed call may have been executed: it had a connection, and its outcome is unknown.
 pub fn may_have_happened(status: &Status) -> bool {
     let unknown = status.source().is_some()
         || matches!(status.code(), Code::Unknown | Code::DeadlineExceeded | Code::Cancelled);
     unknown && not_connected(status).is_none()
 }
 
-/// A connection, made when it is first needed and anew when it has broken, to `address` (`HOST:PORT`); `None` if that makes
-/// no sense.
+/// A lazy, reconnecting channel to `address` (`HOST:PORT`), or `None` if that is malformed.
 pub(super) fn channel(address: &str, tls: Option<Arc<ClientConfig>>, patience: Duration) -> Option<Channel> {
     let name = ServerName::try_from(API_NAME).ok()?;
     dial(address, tls.map(|tls| (tls, name)), patience)
 }
 
-/// A connection of a node to another one's API, as the node that it is; `None` if the address makes no sense.
+/// A channel to another node's API, authenticated as this node. `None` if the address is malformed.
 pub fn node_channel(address: &str, to: Member, security: &Security, patience: Duration) -> Option<Channel> {
     let tls = match security {
         Security::Insecure => None,
@@ -94,7 +91,7 @@ struct Dialler {
     address: String,
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
     patience: Duration,
-    /// When a dial was late last.
+    /// The time of the last connect timeout.
     late: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -135,7 +132,7 @@ async fn connect(
     let tcp = TcpStream::connect(address)
         .await
         .map_err(|error| DialError::Down(format!("connecting to {address}: {error}")))?;
-    // A connection that cannot do without delays still works.
+    // The connection also works without TCP_NODELAY.
     let _ = tcp.set_nodelay(true);
     let Some((tls, name)) = tls else { return Ok(Box::new(tcp)) };
     let stream = TlsConnector::from(tls).connect(name, tcp).await;
@@ -151,7 +148,7 @@ fn tls_error(address: &str, error: &io::Error) -> DialError {
             "{address} is not trusted: its certificate is not valid here: {cause}"
         )),
         Some(rustls::Error::InvalidMessage(_)) => DialError::Distrusted(format!(
-            "{address} does not speak TLS, as every node of a secure cluster does; if its cluster is meant to be insecure, say --insecure"
+            "{address} does not speak TLS, which a secure cluster requires; for an insecure cluster, pass --insecure"
         )),
         Some(rustls::Error::AlertReceived(alert)) if is_about_identity(*alert) => {
             DialError::Distrusted(format!("{address} does not accept this node's certificate ({alert:?})"))

@@ -1,4 +1,4 @@
-//! The client's calls about crawl jobs.
+//! The client calls for crawl jobs.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use super::{
     },
 };
 
-/// Bytes of a message: a listing of some thousand jobs, or a piece of a file.
+/// Maximum message size: enough for a few thousand jobs, or a chunk of a file.
 const MESSAGE_BYTES: usize = 8 << 20;
-/// How long one node may take to say what it does for a job.
+/// Timeout for one node's job status.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Client {
@@ -38,7 +38,7 @@ impl Client {
     /// Creates a job unless it is there; returns whether it was created.
     ///
     /// # Errors
-    /// See [`with_members`](Self::with_members); likewise below.
+    /// See [`with_members`](Self::with_members).
     pub async fn submit_job(&self, request: SubmitJobRequest) -> Result<bool, ClientError> {
         let reply =
             self.jobs(request, |mut client, request| async move { client.submit_job(request).await }).await?;
@@ -66,7 +66,7 @@ impl Client {
         Ok(jobs)
     }
 
-    /// State and numbers of a job.
+    /// State and counters of a job.
     pub async fn show_job(&self, name: &str) -> Result<Job, ClientError> {
         let request = ShowJobRequest { name: name.to_owned() };
         self.jobs(request, |mut client, request| async move { client.show_job(request).await }).await
@@ -95,7 +95,7 @@ impl Client {
         Ok(reply.deleted)
     }
 
-    /// What one node does for a job, with the newest `lines` of its log.
+    /// Returns one node's status for a job, with the last `lines` of its log.
     pub async fn job_on_node(
         &self,
         name: &str,
@@ -108,7 +108,7 @@ impl Client {
             request.set_timeout(NODE_TIMEOUT);
             client.job_on_node(request).await
         };
-        // Somebody who is down does not answer a second time either.
+        // Retrying a node that is down would not help.
         match tokio::time::timeout(NODE_TIMEOUT, self.jobs(request, call)).await {
             Ok(reply) => reply,
             Err(_) => Err(ClientError::Refused(Status::unavailable(format!("node {node} does not answer")))),

@@ -1,5 +1,5 @@
-//! The members of a cluster that a client asks: those that it was given, and those that it has heard of since, for when the first
-//! are gone. A long-lived program so outlives all machines that the cluster began with.
+//! A client's member list: the configured members, plus discovered ones as a fallback. A long-running client therefore
+//! survives the replacement of all original machines.
 
 use std::{
     sync::{Arc, Mutex, PoisonError, RwLock, atomic::AtomicBool},
@@ -16,25 +16,25 @@ use super::{
     v1::{StatusReply, StatusRequest, cluster_client::ClusterClient},
 };
 
-/// How often a client asks who belongs to the cluster …
+/// Interval between refreshes of the member list.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// … and at least so long after the last time if somebody did not answer.
+/// Minimum interval between refreshes after a member has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the answer may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Members that are known at most.
+/// Maximum size of the member list.
 const MAX_MEMBERS: usize = 64;
 
-/// One of them.
+/// A cluster member.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) address: String,
     pub(super) connection: Connection,
-    /// Connecting to it took too long the last time.
+    /// Whether the last connection attempt timed out.
     pub(super) far: Arc<AtomicBool>,
 }
 
-/// See the module. Cheap to clone.
+/// The configured and discovered members. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Members {
     shared: Arc<Shared>,
@@ -45,10 +45,10 @@ struct Shared {
     access: Access,
     credentials: Credentials,
     connect: Duration,
-    /// How many of them the client was given; these come first.
+    /// The number of configured members, which come first.
     given: usize,
     all: RwLock<Arc<Vec<Member>>>,
-    /// When it was asked last who they are.
+    /// The time of the last refresh.
     asked: Mutex<Instant>,
 }
 
@@ -74,17 +74,17 @@ impl Members {
         self.shared.all.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The place of a member that the client was given. Of the others it is not known whether they can be reached from here.
+    /// The index of a configured member. Discovered members may be unreachable from here.
     pub(super) fn given(&self, address: &str) -> Option<usize> {
         self.all().iter().take(self.shared.given).position(|member| member.address == address)
     }
 
-    /// In which order the first `all` of them are asked: `first`, then those that were given, then the others.
+    /// The order in which to try the first `all` members: `first`, the configured ones, then the rest.
     pub(super) fn order(&self, first: usize, all: usize) -> Vec<usize> {
         order(first, self.shared.given, all)
     }
 
-    /// Whether it is time to ask who belongs to the cluster: that was not asked for long, or somebody did not answer.
+    /// Whether a refresh is due, by age or after a failure.
     pub(super) fn is_due(&self, failed: bool) -> bool {
         let mut asked = self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner);
         let due = asked.elapsed() >= if failed { RETRY_INTERVAL } else { POLL_INTERVAL };
@@ -94,14 +94,14 @@ impl Members {
         due
     }
 
-    /// Has the member that has just answered say who else there is, if it is time for that.
+    /// Refreshes the list from the member that has just responded, if that is due.
     pub(super) fn ask_around(&self, answered: &Connection, failed: bool) {
         if !self.is_due(failed) {
             return;
         }
         let (members, mut cluster) = (self.clone(), ClusterClient::new(answered.clone()));
         tokio::spawn(async move {
-            // Whoever does not answer is asked again soon enough.
+            // A failed refresh is retried later.
             if let Ok(Ok(status)) =
                 tokio::time::timeout(TIMEOUT, cluster.status(StatusRequest::default())).await
             {
@@ -110,7 +110,7 @@ impl Members {
         });
     }
 
-    /// Takes in who belongs to the cluster now.
+    /// Updates the list from a cluster status.
     pub(super) fn learn(&self, status: StatusReply) {
         self.replace(status.nodes.into_iter().map(|node| node.address));
     }
@@ -123,7 +123,7 @@ impl Members {
                 continue;
             }
             let known = before.iter().find(|member| member.address == address).cloned();
-            // An address that makes no sense is nobody's.
+            // Ignore malformed addresses.
             all.extend(known.or_else(|| self.shared.member(&address).ok()));
         }
         *self.shared.all.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(all);

@@ -1,5 +1,5 @@
-//! The public API of a cluster, as gRPC: generated types and services in [`v1`] (documented in `netproto/proto`), and a
-//! [`Client`] that finds its way around dead members and repeats what may be repeated.
+//! The public gRPC API: generated types and services in [`v1`] (documented in `netproto/proto`), and a [`Client`] with
+//! failover and retries.
 
 mod access;
 mod client;

@@ -1,4 +1,4 @@
-//! The ids of operations: under its id a write is repeated, and happens once.
+//! Operation ids, which make retried writes idempotent.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -10,16 +10,16 @@ use tokio::time::Instant;
 
 use super::v1::OperationId;
 
-/// The cluster remembers the answers to the newest 1,024 numbers of a client id, and refuses what is older: it could have been
-/// carried out before. So an id gives out no number so far beyond the oldest that is under way.
+/// Maximum distance from the oldest sequence number in flight. The cluster caches the last 1,024 replies per client id, and
+/// rejects older operations because it cannot deduplicate them.
 const SPAN: usize = 1_000;
-/// Ids that a client uses at most, further ones only while those before wait for an old operation. If all do, the one whose wait
-/// has the least behind it goes on.
+/// Maximum number of client ids. Another is used only while all earlier ones are blocked by an old operation. If all are
+/// blocked, the one with the shortest backlog continues.
 const IDS: usize = 16;
-/// Queues of which is noted that an id is known there.
+/// Maximum number of queues for which an id's registration is tracked.
 const QUEUES: usize = 10_000;
-/// For so long after an answer an id counts on being known. The cluster forgets it after an hour; no operation is repeated for
-/// nearly as long, so that it may be made known again with the next one.
+/// How long after a reply an id is assumed to be registered. The cluster expires it after an hour. Retries end much sooner,
+/// so it is safe to register again after this time.
 const KNOWN_FOR: Duration = Duration::from_secs(30 * 60);
 
 /// All ids of a client.
@@ -29,19 +29,19 @@ pub(super) struct Operations {
     ids: Mutex<Vec<Numbers>>,
 }
 
-/// The numbers of one id.
+/// The sequence numbers of one client id.
 #[derive(Debug)]
 struct Numbers {
-    /// The oldest number that is under way, or the next.
+    /// The oldest number that is in flight, or the next.
     first: u64,
-    /// Of each number from there on, whether its operation has ended.
+    /// For each sequence number from `first`, whether its operation has ended.
     ended: VecDeque<bool>,
-    /// Queues on which an operation under this id was answered, so that it is known there, and when that was last.
+    /// The queues on which this id is registered, with the time of the last reply.
     known: HashMap<String, Instant>,
 }
 
 impl Operations {
-    /// `drawn`: at random, by one client alone.
+    /// `drawn` must be random and unique to this client.
     pub(super) fn new(drawn: [u8; 16]) -> Self {
         Self { drawn, ids: Mutex::default() }
     }
@@ -71,7 +71,7 @@ impl Operations {
     }
 }
 
-/// An operation that is under way until this is dropped: only so long it may be repeated.
+/// An operation in flight. It may be retried only until this is dropped.
 #[derive(Debug)]
 pub struct Operation {
     id: OperationId,
@@ -86,11 +86,11 @@ impl Operation {
         self.id.clone()
     }
 
-    /// To be called when it was answered: the cluster knows the client then where it keeps the queue.
+    /// Call this after a reply, which shows that the client is registered in the queue's group.
     pub fn answered(&self) {
         let mut ids = self.operations.ids();
         let known = &mut ids[self.place].known;
-        // Of more queues it only tells again what is known.
+        // Untracked queues only cause redundant registration.
         if let Some(answered) = known.get_mut(&self.queue) {
             *answered = Instant::now();
         } else if known.len() < QUEUES {

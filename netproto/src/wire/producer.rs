@@ -1,5 +1,4 @@
-//! Puts from many tasks, packed into few requests: what arrives while earlier requests are on their way goes together in
-//! the next.
+//! Batches puts from many tasks. Messages that arrive while earlier requests are in flight share the next request.
 
 use std::time::Duration;
 
@@ -11,18 +10,18 @@ use super::{
     v1::{NewMessage, PutStatus},
 };
 
-/// How a producer packs.
+/// Batching limits of a producer.
 #[derive(Clone, Copy, Debug)]
 pub struct ProducerOptions {
-    /// Messages of one request at most.
+    /// Maximum messages per request.
     pub messages: usize,
-    /// Bytes of one request at most.
+    /// Maximum bytes per request.
     pub bytes: usize,
-    /// How long a request waits for company.
+    /// How long a batch waits for more messages.
     pub linger: Duration,
-    /// Requests on their way at once.
+    /// Maximum requests in flight.
     pub in_flight: usize,
-    /// Messages that wait at most before [`Producer::put`] itself waits.
+    /// Maximum buffered messages, after which [`Producer::put`] waits.
     pub waiting: usize,
 }
 
@@ -40,27 +39,28 @@ impl Default for ProducerOptions {
 
 type Answer = Result<PutStatus, String>;
 
-/// Puts messages into one queue. Cheap to clone; ends with its last clone, after everything that was taken is answered.
+/// A batching producer for one queue. Cheap to clone. After the last clone is dropped, it sends its remaining messages and
+/// stops.
 #[derive(Clone, Debug)]
 pub struct Producer {
     sender: mpsc::Sender<(NewMessage, oneshot::Sender<Answer>)>,
 }
 
 impl Producer {
-    /// Starts a producer on the present tokio runtime.
+    /// Starts a producer on the current tokio runtime.
     pub fn start(client: Client, queue: impl Into<String>, options: ProducerOptions) -> Self {
         let (sender, receiver) = mpsc::channel(options.waiting.max(1));
         tokio::spawn(pack(client, queue.into(), options, receiver));
         Self { sender }
     }
 
-    /// Puts one message and returns what became of it.
+    /// Enqueues one message and returns its status.
     ///
     /// # Errors
-    /// What the cluster says of the request that it went with.
+    /// The error of the request that carried the message.
     pub async fn put(&self, message: NewMessage) -> Result<PutStatus, String> {
         let (answer, answered) = oneshot::channel();
-        let ended = || "the producer has ended".to_owned();
+        let ended = || "the producer has stopped".to_owned();
         self.sender.send((message, answer)).await.map_err(|_| ended())?;
         answered.await.unwrap_or_else(|_| Err(ended()))
     }
@@ -119,7 +119,7 @@ fn distribute(statuses: Result<Vec<PutStatus>, ClientError>, answers: Vec<onesho
         Ok(statuses) => {
             let mut statuses = statuses.into_iter();
             for answer in answers {
-                let _ = answer.send(statuses.next().ok_or_else(|| "the answer is too short".to_owned()));
+                let _ = answer.send(statuses.next().ok_or_else(|| "the reply has fewer statuses than messages".to_owned()));
             }
         }
         Err(error) => {

@@ -1,4 +1,4 @@
-//! Putting batch after batch into a queue without waiting for each answer, in order, over the deaths of leaders.
+//! Ordered, pipelined puts that survive leader changes.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -16,20 +16,20 @@ use super::{
     v1::{NewMessage, PutReply, PutRequest, PutStatus},
 };
 
-/// Batches that are under way at once.
+/// Maximum batches in flight.
 const IN_FLIGHT: usize = 8;
-/// How long to wait before a stream that broke is begun anew.
+/// Delay before a broken stream is reopened.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Batches for one queue, put and answered in the order in which they are given. When the stream breaks, those that are
-/// unanswered are sent again, with the same operation ids: they are put once.
+/// An ordered stream of batches for one queue. If it breaks, unacknowledged batches are resent under the same operation ids,
+/// so each is applied once.
 #[derive(Debug)]
 pub struct PutStream {
     client: Client,
     queue: String,
     unanswered: VecDeque<(Operation, PutRequest)>,
     stream: Option<Open>,
-    /// Since when there has been no answer, if the stream broke meanwhile.
+    /// When the stream first broke since the last reply.
     silent: Option<Instant>,
 }
 
@@ -40,7 +40,7 @@ struct Open {
 }
 
 impl Client {
-    /// A stream of puts into a queue; begun with the first.
+    /// Returns a put stream, which connects on first use.
     pub fn put_stream(&self, queue: &str) -> PutStream {
         PutStream {
             client: self.clone(),
@@ -53,24 +53,24 @@ impl Client {
 }
 
 impl PutStream {
-    /// Puts a batch. With eight of them under way it waits first for the oldest, and returns what became of its messages;
-    /// the others are asked for with [`answer`](Self::answer).
+    /// Sends a batch. With eight in flight, it first waits for the oldest and returns its statuses. Collect the others with
+    /// [`answer`](Self::answer).
     ///
     /// # Errors
-    /// What the cluster says of one of the batches, or that it cannot be reached. This batch is under way all the same, and is
-    /// not to be put again: [`answer`](Self::answer) goes on with it.
+    /// If the cluster rejects a batch or is unreachable. Do not send this batch again: it stays in flight, and
+    /// [`answer`](Self::answer) retries it.
     pub async fn put(&mut self, messages: Vec<NewMessage>) -> Result<Option<Vec<PutStatus>>, ClientError> {
         let answer = if self.unanswered.len() >= IN_FLIGHT { self.answer().await? } else { None };
         let operation = self.client.operation(&self.queue);
         if operation.id().opening && self.unanswered.is_empty() {
-            // The cluster may have to learn of this client again, which only the first batch of a stream does undisturbed.
+            // The client may need to register again, which preserves order only in the first batch of a stream.
             self.stream = None;
         }
         let request = PutRequest { queue: self.queue.clone(), messages, operation: Some(operation.id()) };
         if let Some(stream) = &self.stream
             && stream.requests.try_send(request.clone()).is_err()
         {
-            // There is room for all that may be under way, so it is gone.
+            // The channel has capacity for all batches in flight, so it must be closed.
             self.stream = None;
         }
         self.unanswered.push_back((operation, request));
@@ -80,11 +80,11 @@ impl PutStream {
         {
             return Err(error);
         }
-        // With an answer in hand, the next call tries again, and says what is wrong.
+        // Return the reply first. The next call reconnects and reports any error.
         Ok(answer)
     }
 
-    /// What became of the messages of the oldest batch that is unanswered; `None`: all are answered.
+    /// Returns the statuses of the oldest unacknowledged batch, or `None` if there is none.
     ///
     /// # Errors
     /// As for [`put`](Self::put).
@@ -119,13 +119,13 @@ impl PutStream {
         Ok(None)
     }
 
-    /// Begins a stream with all that is unanswered.
+    /// Opens a stream and resends all unacknowledged batches.
     async fn open(&mut self) -> Result<(), ClientError> {
         let unanswered = &self.unanswered;
         let opened = self.client.with_members(|connection| {
             let (requests, mut waiting) = mpsc::channel(IN_FLIGHT + 1);
             for (_, request) in unanswered {
-                // There is room for all that may be under way.
+                // The channel has capacity for all batches in flight.
                 let _ = requests.try_send(request.clone());
             }
             async move {

@@ -1,4 +1,4 @@
-//! The client's calls about queues: putting, claiming and completing, and looking after them.
+//! Client calls for producing, consuming and managing queues.
 
 use std::{
     sync::{
@@ -27,7 +27,7 @@ impl Client {
     /// Creates a queue unless there is one of that name; returns whether it was created.
     ///
     /// # Errors
-    /// See [`with_members`](Self::with_members); likewise below.
+    /// See [`with_members`](Self::with_members).
     pub async fn create_queue(&self, name: &str, rules: QueueRules) -> Result<bool, ClientError> {
         let operation = self.operation(name);
         let request = v1::CreateQueueRequest {
@@ -54,7 +54,7 @@ impl Client {
             answer
         });
         match answer.await {
-            // By an earlier try, whose answer was lost.
+            // An earlier attempt dropped the queue, but its reply was lost.
             Err(ClientError::Refused(status))
                 if status.code() == Code::NotFound && dropped.load(Ordering::Relaxed) =>
             {
@@ -64,7 +64,7 @@ impl Client {
         }
     }
 
-    /// Rules, state and numbers of a queue.
+    /// Rules, state and counters of a queue.
     pub async fn describe_queue(&self, queue: &str) -> Result<QueueDescription, ClientError> {
         let request = v1::DescribeQueueRequest { queue: queue.to_owned() };
         self.queues(request, |mut client, request| async move { client.describe_queue(request).await }).await
@@ -108,7 +108,7 @@ impl Client {
                 Err(status) if may_have_happened(&status) => {
                     let text = status.message().to_owned();
                     *note.lock().unwrap_or_else(PoisonError::into_inner) = Some(text.clone());
-                    // Which is not repeated.
+                    // This code prevents a retry.
                     Err(Status::failed_precondition(text))
                 }
                 answer => answer,
@@ -121,7 +121,7 @@ impl Client {
         }
     }
 
-    /// Hands results in.
+    /// Reports results.
     pub async fn complete(
         &self,
         queue: &str,
@@ -140,12 +140,12 @@ impl Client {
         Ok(reply)
     }
 
-    /// Hands results in under the request's own operation id.
+    /// Reports results under the request's operation id.
     pub(super) async fn hand_in(&self, request: v1::CompleteRequest) -> Result<CompleteReply, ClientError> {
         self.queues(request, |mut client, request| async move { client.complete(request).await }).await
     }
 
-    /// All queues with their rules and numbers.
+    /// All queues with their rules and counters.
     pub async fn list_queues(&self) -> Result<Vec<QueueDescription>, ClientError> {
         let (mut queues, mut cursor) = (Vec::new(), 0);
         loop {
@@ -203,7 +203,7 @@ impl Client {
         Ok(())
     }
 
-    /// Prolongs leases; returns for each whether it stands.
+    /// Renews leases, and returns whether each is still held.
     pub async fn renew(
         &self,
         queue: &str,
@@ -217,7 +217,7 @@ impl Client {
         Ok(reply.stands)
     }
 
-    /// A page of what is leased behind `after`, of one consumer or of all. The last page is empty.
+    /// Lists a page of leased messages following `after`, optionally of one consumer. The last page is empty.
     pub async fn pending(
         &self,
         queue: &str,
@@ -230,7 +230,7 @@ impl Client {
         Ok(reply.messages)
     }
 
-    /// A page of the dead letters behind `after`. The last page is empty.
+    /// A page of the dead letters following `after`. The last page is empty.
     pub async fn dead_letters(
         &self,
         queue: &str,
@@ -242,8 +242,8 @@ impl Client {
         Ok(reply.letters)
     }
 
-    /// Makes dead letters ready again, as many as the request names at most; returns how many. The request's operation id is
-    /// given here, likewise below.
+    /// Requeues dead letters up to the request's limit, and returns their number. Like `replay` and `purge`, it sets the
+    /// operation id itself.
     pub async fn redrive(&self, request: RedriveRequest) -> Result<u64, ClientError> {
         let operation = self.operation(&request.queue);
         let request = RedriveRequest { operation: Some(operation.id()), ..request };
@@ -253,7 +253,7 @@ impl Client {
         Ok(reply.redriven)
     }
 
-    /// One step of making messages ready again that were done; go on with `next` of the reply as `after`.
+    /// Requeues a batch of completed messages. To continue, pass the reply's `next` as `after`.
     pub async fn replay(&self, request: ReplayRequest) -> Result<ReplayReply, ClientError> {
         let operation = self.operation(&request.queue);
         let request = ReplayRequest { operation: Some(operation.id()), ..request };
@@ -263,7 +263,7 @@ impl Client {
         Ok(reply)
     }
 
-    /// One step of throwing messages away; go on with `next` of the reply as `after`.
+    /// Deletes a batch of messages. To continue, pass the reply's `next` as `after`.
     pub async fn purge(&self, request: PurgeRequest) -> Result<PurgeReply, ClientError> {
         let operation = self.operation(&request.queue);
         let request = PurgeRequest { operation: Some(operation.id()), ..request };

@@ -1,4 +1,4 @@
-//! The client's calls about the registry and checkpoints.
+//! The client calls for the registry and checkpoints.
 
 use bytes::Bytes;
 use tonic::{Response, Status, Streaming};
@@ -15,22 +15,22 @@ use super::{
     },
 };
 
-/// Bytes of a message: a page of keys with values of 64 KiB does not fit, and has to be asked for in smaller ones.
+/// Maximum message size. A full page of 64 KiB values exceeds it, so those need smaller pages.
 const MESSAGE_BYTES: usize = 8 << 20;
 
-/// What a watch is told at a time.
+/// One response of a watch stream.
 pub trait WatchBatch: Sized {
     /// One change.
     type Change;
 
-    /// Begins to listen.
+    /// Opens the stream.
     fn listen(
         client: &Client,
         prefix: Bytes,
         from: u64,
     ) -> impl Future<Output = Result<Streaming<Self>, ClientError>> + Send;
 
-    /// The changes, and from where to go on.
+    /// Returns the changes and the revision to resume from.
     fn take(self) -> (Vec<Self::Change>, u64);
 }
 
@@ -63,7 +63,7 @@ impl WatchBatch for WatchCheckpointsReply {
     }
 }
 
-/// The changes of keys (or of checkpoints) under a prefix, in order and without gaps, over the deaths of members.
+/// A watch on the keys or checkpoints under a prefix. Changes arrive in order and without gaps, even if members fail.
 #[derive(Debug)]
 pub struct Watch<T = WatchReply> {
     client: Client,
@@ -73,10 +73,10 @@ pub struct Watch<T = WatchReply> {
 }
 
 impl<T: WatchBatch> Watch<T> {
-    /// The next changes. They are told once, however often the watch has to begin anew.
+    /// Waits for the next changes. Each is delivered once, even across reconnections.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with `OUT_OF_RANGE` if they are not kept any more; or as with any call.
+    /// [`ClientError::Refused`] with `OUT_OF_RANGE` if the revision is compacted, or the usual errors of a call.
     pub async fn changes(&mut self) -> Result<Vec<T::Change>, ClientError> {
         loop {
             let stream = match &mut self.stream {
@@ -97,13 +97,13 @@ impl<T: WatchBatch> Watch<T> {
                 Err(status) if status.code() == tonic::Code::OutOfRange => {
                     return Err(ClientError::Refused(status));
                 }
-                // The member is gone, or leads no more: another one goes on.
+                // The member is down or no longer the leader. Resume on another.
                 Ok(None) | Err(_) => self.stream = None,
             }
         }
     }
 
-    /// The revision from which it goes on.
+    /// The next revision to deliver.
     pub fn next(&self) -> u64 {
         self.next
     }
@@ -141,7 +141,7 @@ impl Client {
     /// Changes keys of the registry, all or none, if all conditions hold.
     ///
     /// # Errors
-    /// See [`with_members`](Self::with_members); likewise below.
+    /// See [`with_members`](Self::with_members).
     pub async fn txn(
         &self,
         conditions: Vec<Condition>,
@@ -213,7 +213,7 @@ impl Client {
             .await
     }
 
-    /// Earlier versions of a checkpoint behind version `after`, the oldest first.
+    /// Earlier versions of a checkpoint after version `after`, the oldest first.
     pub async fn checkpoint_history(
         &self,
         name: &str,

@@ -1,5 +1,4 @@
-//! Sessions and locks: a session is kept alive in the background for as long as its handle lives, and a lock tells when it
-//! is lost.
+//! Sessions and locks. A background task keeps a session alive while its handle exists, and a lock reports when it is lost.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,16 +16,16 @@ use super::{
     },
 };
 
-/// Under which name a client notes that group 0 knows it.
+/// The pseudo queue name that tracks the client's registration in group 0.
 pub(super) const META: &str = "\0meta";
 /// Longest wait of one call; a longer one is made of several.
 const ONE_WAIT: Duration = Duration::from_secs(5);
-/// A session is kept alive so often in its term.
+/// Keepalives per TTL.
 const TIMES_PER_TERM: u32 = 4;
-/// The least time after which keeping it alive is tried anew, with the next member.
+/// Minimum timeout of a keepalive, after which the next member is tried.
 const ONE_TRY: Duration = Duration::from_secs(2);
 
-/// A session; it ends when its last clone and lock are gone, or when the cluster has not heard of it for its term.
+/// A session. It ends when its last clone and lock are dropped, or after a TTL without keepalives.
 #[derive(Clone, Debug)]
 pub struct Session {
     inner: Arc<Inner>,
@@ -45,14 +44,14 @@ impl Drop for Inner {
     fn drop(&mut self) {
         self.keeper.abort();
         let (client, session) = (self.client.clone(), self.number);
-        // Without a runtime nobody is told, and it ends with its term.
+        // Without a runtime the session cannot be closed, and expires instead.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move { client.close_session(session).await });
         }
     }
 }
 
-/// A lock that is held. It is released when this is dropped; [`release`](Self::release) also tells whether it was.
+/// A held lock, released on drop. Use [`release`](Self::release) to learn the outcome.
 #[derive(Debug)]
 pub struct Lock {
     session: Session,
@@ -62,7 +61,7 @@ pub struct Lock {
 }
 
 impl Session {
-    /// Its number, for keys of the registry that are to go with it.
+    /// The session id, for ephemeral registry keys.
     pub fn number(&self) -> u64 {
         self.inner.number
     }
@@ -73,7 +72,7 @@ impl Session {
         let _ = alive.wait_for(|alive| !alive).await;
     }
 
-    /// Acquires a lock; waits in line for it, at most until `deadline`. `None`: it was not to be had by then.
+    /// Waits for a lock. Returns `None` if it was not granted by `deadline`.
     ///
     /// # Errors
     /// If the session has ended, or the cluster cannot be reached.
@@ -97,7 +96,7 @@ impl Session {
                 return Ok(Some(Lock { session, name: name.to_owned(), fence, released: false }));
             }
             if Instant::now() >= end {
-                // Out of the line; and if it was granted in this very moment, it is let go.
+                // Leave the wait queue, or release the lock if it has just been granted.
                 self.inner.client.release_lock(name, self.inner.number, 0).await?;
                 return Ok(None);
             }
@@ -106,7 +105,7 @@ impl Session {
 }
 
 impl Lock {
-    /// Greater than that of any earlier grant: have smaller ones refused wherever you write.
+    /// The fencing token, which exceeds all earlier ones. Systems that you write to should reject lower tokens.
     pub fn fence(&self) -> u64 {
         self.fence
     }
@@ -116,10 +115,10 @@ impl Lock {
         self.session.ended().await;
     }
 
-    /// Lets go of it; whether it was still held.
+    /// Releases the lock, and returns whether it was still held.
     ///
     /// # Errors
-    /// If the cluster cannot be reached; the lock is free at the end of the session's term then.
+    /// If the cluster is unreachable. The lock is then released when the session expires.
     pub async fn release(mut self) -> Result<bool, ClientError> {
         self.released = true;
         let Inner { client, number, .. } = &*self.session.inner;
@@ -154,10 +153,10 @@ impl Client {
         self.with_meta(|channel| call(LocksClient::new(channel), request.clone())).await
     }
 
-    /// Opens a session and keeps it alive on the present tokio runtime.
+    /// Opens a session and keeps it alive on the current tokio runtime.
     ///
     /// # Errors
-    /// See [`with_members`](Self::with_members); likewise below.
+    /// See [`with_members`](Self::with_members).
     pub async fn open_session(&self, ttl: Duration) -> Result<Session, ClientError> {
         let operation = self.operation(META);
         let request = OpenSessionRequest {
@@ -184,7 +183,7 @@ impl Client {
             .map(drop)
     }
 
-    /// Lets go of a lock under `fence`, or of whatever a session has of it with 0; whether there was something.
+    /// Releases the grant `fence`, or with 0 any grant or wait of the session. Returns whether there was one.
     pub async fn release_lock(&self, lock: &str, session: u64, fence: u64) -> Result<bool, ClientError> {
         let operation = self.operation(META);
         let request =
@@ -195,15 +194,14 @@ impl Client {
         Ok(reply.released)
     }
 
-    /// Who has a lock, and how many wait for it.
+    /// Returns a lock's holder and number of waiters.
     pub async fn describe_lock(&self, lock: &str) -> Result<LockDescription, ClientError> {
         let request = DescribeLockRequest { lock: lock.to_owned() };
         self.locks(request, |mut client, request| async move { client.describe_lock(request).await }).await
     }
 }
 
-/// Keeps a session alive. Its term is counted from when it was asked for, so this end never believes in it for longer than
-/// the cluster does.
+/// Sends keepalives. The TTL is counted from when each is sent, so the session expires here before it does in the cluster.
 async fn keep_alive(
     client: Client,
     session: u64,
@@ -223,7 +221,7 @@ async fn keep_alive(
             Ok(Ok(_)) => break,
             _ if Instant::now() >= until => break,
             Ok(Err(_)) => {}
-            // All of them may be slow.
+            // All members may be slow.
             Err(_) => {
                 patience *= 2;
                 continue;

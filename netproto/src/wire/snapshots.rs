@@ -7,11 +7,11 @@ use super::{
     v1::{SnapshotPart, TakeRequest, snapshots_client::SnapshotsClient},
 };
 
-/// Bytes of a message: a piece of the rows.
+/// Maximum message size: one chunk of rows.
 const MESSAGE_BYTES: usize = 8 << 20;
 
 impl Client {
-    /// Everything that the cluster keeps, as of one moment. What comes without an `End` is not whole.
+    /// Streams a consistent snapshot of the cluster. It is incomplete unless it finishes with `End`.
     ///
     /// # Errors
     /// See [`with_members`](Self::with_members).

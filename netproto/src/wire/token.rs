@@ -1,9 +1,9 @@
-//! The tokens that people copy: one string that carries a secret and by what its cluster is recognised, so that the secret
-//! is shown to no other.
+//! Join and access tokens. A token holds a secret and the cluster's CA fingerprint, so that the secret is never sent to
+//! another cluster.
 //!
-//! `dlmj1_…` lets nodes join, `dlma1_…` lets programs use the API. Behind it, in base32 without padding (small letters):
-//! 20 random bytes, the SHA-256 of the cluster CA's certificate, and a CRC-32 of all before it, prefix included, which
-//! tells a string that was copied in part from one that is not known. The cluster keeps no more than the token's hash.
+//! The prefix is `dlmj1_` for joining or `dlma1_` for API access. The rest is unpadded lowercase base32 of 20 random bytes,
+//! the SHA-256 of the CA certificate, and a CRC-32 of all that including the prefix. The CRC distinguishes a truncated token
+//! from an unknown one. The cluster stores only a hash.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -18,10 +18,10 @@ const SECRET: usize = 20;
 const FINGERPRINT: usize = 32;
 const CHECKSUM: usize = 4;
 
-/// The longest string that is looked at, in bytes: some more than a token has.
+/// Maximum input length in bytes, slightly more than a token's.
 const MAX_TOKEN_BYTES: usize = 256;
 
-/// What a token is good for.
+/// The token's purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TokenKind {
     /// To enrol nodes.
@@ -41,18 +41,18 @@ impl TokenKind {
     }
 }
 
-/// Why a string is no token. The string itself is not part of it: it may be most of a secret.
+/// Why a string is not a token. It omits the string, which may be most of a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It begins otherwise.
-    #[error("a token begins with {} or {}, and this does not", TokenKind::Join.prefix(), TokenKind::Access.prefix())]
+    /// The prefix is wrong.
+    #[error("not a token: a token begins with {} or {}", TokenKind::Join.prefix(), TokenKind::Access.prefix())]
     Kind,
-    /// It is not whole.
-    #[error("the token is damaged, or was copied in part; copy it again")]
+    /// The token is truncated or corrupt.
+    #[error("the token is damaged or incomplete; copy it again")]
     Damaged,
 }
 
-/// A token. Whoever has it may do what it is good for, so `Debug` hides the secret; [`Token::reveal`] does not.
+/// A bearer token. `Debug` hides the secret, and [`Token::reveal`] shows it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     kind: TokenKind,
@@ -67,8 +67,7 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// Draws a new one for the cluster whose CA has this fingerprint. It is good for nothing until the cluster was told
-    /// its [hash](Self::hash).
+    /// Generates a token for the cluster with this CA fingerprint. It is valid once its [hash](Self::hash) is registered.
     ///
     /// # Errors
     /// If the system's random numbers cannot be read.
@@ -78,7 +77,7 @@ impl Token {
         Ok(Self { kind, secret, ca })
     }
 
-    /// What it is good for.
+    /// The token's purpose.
     pub fn kind(&self) -> TokenKind {
         self.kind
     }
@@ -88,7 +87,7 @@ impl Token {
         &self.ca
     }
 
-    /// What the cluster keeps of it: the SHA-256 of its prefix and secret.
+    /// The SHA-256 of the prefix and secret, which the cluster stores.
     pub fn hash(&self) -> [u8; 32] {
         let mut hash = [0; 32];
         let hashed = digest(&SHA256, &[self.kind.prefix().as_bytes(), &self.secret].concat());

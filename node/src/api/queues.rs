@@ -1,4 +1,4 @@
-//! The service for named queues. A queue lives in the group that its name falls to.
+//! The queue service. The hash of a queue's name selects its group.
 
 mod consumers;
 mod leases;
@@ -26,7 +26,7 @@ use super::{Api, MESSAGE_BYTES, page::PAGE_BYTES, submit, unexpected};
 
 pub(super) struct QueueService(pub(super) Api);
 
-/// A client for passing calls on.
+/// A client for forwarding calls.
 fn client(channel: tonic::transport::Channel) -> QueuesClient<tonic::transport::Channel> {
     QueuesClient::new(channel)
         .max_decoding_message_size(MESSAGE_BYTES)

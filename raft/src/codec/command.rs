@@ -1,4 +1,4 @@
-//! The bytes of a command.
+//! Command encoding.
 
 use dolomedes_storage::codec::Encoder;
 
@@ -169,8 +169,8 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
         }
         Command::Once { client, sequence, command } => {
             to.u8(tag::ONCE).u128(*client).uint(*sequence);
-            // One within another is refused by the machine whatever it holds, and so is a tick: what is decoded has a
-            // bounded depth.
+            // The state machine rejects both a nested `Once` and a tick here. Substituting a tick bounds the depth of
+            // decoding.
             match &**command {
                 Command::Once { .. } => encode_command(to, &Command::Tick),
                 command => encode_command(to, command),
@@ -213,7 +213,7 @@ pub(super) fn decode_command(from: &mut Source<'_>) -> Result<Command, DecodeErr
     decode(from, false)
 }
 
-/// `within`: another one, which is to be carried out once.
+/// `within` is true inside a `Once`.
 fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
     Ok(match from.decoder.u8()? {
         tag::CREATE_QUEUE => Command::CreateQueue {
@@ -363,6 +363,6 @@ fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
         tag::SET_VOTERS => {
             Command::SetVoters { group: from.decoder.uint32()?, nodes: from.list(Source::uint)? }
         }
-        _ => return Err(from.decoder.error("this command is not known")),
+        _ => return Err(from.decoder.error("unknown command")),
     })
 }

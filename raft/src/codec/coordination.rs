@@ -1,4 +1,4 @@
-//! The bytes of what commands about locks, the registry and nodes carry, and of the replies to them.
+//! Encoding of the fields of lock, registry and node commands, and of their replies.
 
 use dolomedes_storage::codec::{Decoder, Encoder};
 
@@ -33,7 +33,7 @@ pub(super) fn decode_compare(from: &mut Source<'_>) -> Result<Compare, DecodeErr
         1 => Compare::Revision { key: from.bytes()?, revision: from.uint()? },
         2 => Compare::Value { key: from.bytes()?, value: from.bytes()? },
         3 => Compare::Held(decode_guard(from)?),
-        _ => return Err(from.decoder.error("this comparison is not known")),
+        _ => return Err(from.decoder.error("unknown comparison")),
     })
 }
 
@@ -58,7 +58,7 @@ pub(super) fn decode_op(from: &mut Source<'_>) -> Result<RegistryOp, DecodeError
             session: from.option(Source::uint)?,
         },
         2 => RegistryOp::Delete { key: from.bytes()?, expect: from.option(Source::uint)? },
-        _ => return Err(from.decoder.error("this change of the registry is not known")),
+        _ => return Err(from.decoder.error("unknown registry operation")),
     })
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn decode_desired_state(from: &mut Decoder<'_>) -> Result<DesiredStat
         1 => DesiredState::Any,
         2 => DesiredState::Drain,
         3 => DesiredState::Leave,
-        _ => return Err(from.error("it is not known what the node is wanted for")),
+        _ => return Err(from.error("unknown desired state")),
     })
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn decode_kind(from: &mut Decoder<'_>) -> Result<TokenKind, DecodeErr
     Ok(match from.u8()? {
         1 => TokenKind::Join,
         2 => TokenKind::Access,
-        _ => return Err(from.error("it is not known what the token is good for")),
+        _ => return Err(from.error("unknown token kind")),
     })
 }
 
@@ -111,7 +111,7 @@ pub(super) fn decode_acquired(from: &mut Source<'_>) -> Result<Acquired, DecodeE
         1 => Acquired::Granted { fence: from.uint()? },
         2 => Acquired::Queued { ticket: from.uint()? },
         3 => Acquired::Taken { session: from.uint()?, fence: from.uint()? },
-        _ => return Err(from.decoder.error("this state of a lock is not known")),
+        _ => return Err(from.decoder.error("unknown lock state")),
     })
 }
 
@@ -126,6 +126,6 @@ pub(super) fn decode_txn_reply(from: &mut Source<'_>) -> Result<TxnReply, Decode
     Ok(match from.decoder.u8()? {
         1 => TxnReply::Written(from.list(Source::uint)?),
         2 => TxnReply::Failed { at: from.decoder.uint32()?, found: from.uint()? },
-        _ => return Err(from.decoder.error("this outcome of a transaction is not known")),
+        _ => return Err(from.decoder.error("unknown transaction outcome")),
     })
 }

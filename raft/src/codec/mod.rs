@@ -1,6 +1,5 @@
-//! The bytes of an [`Entry`], as the log keeps them and followers receive them, and of replies. The format is frozen once released: a
-//! change takes a new version byte, and old versions stay readable. Rows of the machine have their codecs in
-//! [`crate::machine`].
+//! Encoding of log entries ([`Entry`]) and replies. A released format is frozen: a change needs a new version byte, and old
+//! versions stay readable. Row codecs are in [`crate::machine`].
 
 use bytes::Bytes;
 pub use dolomedes_storage::codec::DecodeError;
@@ -22,7 +21,7 @@ use crate::command::{Command, Compare, Entry, RegistryOp, TokenHash};
 /// The newest version of an entry's bytes, and so far the only one.
 const ENTRY_VERSION: u8 = 1;
 
-/// What a command takes in its encoding beside its own bytes, at most, roughly; only sizes a first allocation.
+/// Estimated encoding overhead per command, used only for preallocation.
 const COMMAND_OVERHEAD: usize = 64;
 
 /// The bytes of `entry`.
@@ -39,7 +38,7 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
 pub fn decode_entry(bytes: Bytes) -> Result<Entry, DecodeError> {
     let mut from = Source { bytes: &bytes, decoder: Decoder::new("log entry", &bytes) };
     if from.decoder.u8()? != ENTRY_VERSION {
-        return Err(from.decoder.error("this version of the format is not known"));
+        return Err(from.decoder.error("unknown format version"));
     }
     let stamp = from.decoder.uint()?;
     let commands = from.list(decode_command)?;
@@ -102,7 +101,7 @@ impl<'a> Source<'a> {
 
     fn hash(&mut self) -> Result<TokenHash, DecodeError> {
         let bytes = self.decoder.raw(size_of::<TokenHash>())?;
-        bytes.try_into().map_err(|_| self.decoder.error("a hash has another length"))
+        bytes.try_into().map_err(|_| self.decoder.error("wrong hash length"))
     }
 
     fn option<T>(

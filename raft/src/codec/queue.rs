@@ -1,4 +1,4 @@
-//! The bytes of what a queue's commands carry.
+//! Encoding of the fields of queue commands.
 
 use dolomedes_storage::codec::{Decoder, Encoder};
 
@@ -18,8 +18,7 @@ pub(super) fn decode_message(from: &mut Source<'_>) -> Result<NewMessage, Decode
     })
 }
 
-/// Added to an outcome's byte where the delivery follows that it is the result of. Results from before there was such a
-/// thing read as those of any.
+/// Flag in an outcome's byte: an attempt number follows. Older results lack it and match any attempt.
 const OF_ATTEMPT: u8 = 0x10;
 
 pub(super) fn encode_completion(to: &mut Encoder, completion: &Completion) {
@@ -80,7 +79,7 @@ fn decode_result(from: &mut Source<'_>) -> Result<MessageResult, DecodeError> {
             units: from.decoder.uint32()?,
             bytes: from.decoder.uint()?,
         },
-        _ => return Err(from.decoder.error("this outcome is not known")),
+        _ => return Err(from.decoder.error("unknown outcome")),
     };
     Ok(MessageResult { id, attempt, outcome, sequence })
 }
@@ -101,8 +100,7 @@ pub(super) fn decode_consumer(from: &mut Decoder<'_>) -> Result<Consumer, Decode
     Ok(Consumer { node: from.uint()?, epoch: from.uint()? })
 }
 
-/// Bits of the last byte of a queue's rules. A part that is not there takes no bytes, so that rules from before there was
-/// such a part read as they always did.
+/// Flags in the last byte of a queue's rules. Absent fields take no bytes, so older rules decode unchanged.
 const FINISHES: u8 = 1;
 const KEY_CONCURRENCY: u8 = 2;
 
@@ -137,7 +135,7 @@ pub(crate) fn decode_config(from: &mut Decoder<'_>) -> Result<QueueConfig, Decod
     };
     let parts = from.u8()?;
     if parts & !(FINISHES | KEY_CONCURRENCY) != 0 {
-        return Err(from.error("these rules of a queue are of a newer release"));
+        return Err(from.error("the queue rules need a newer release"));
     }
     config.finishes = parts & FINISHES != 0;
     if parts & KEY_CONCURRENCY != 0 {
@@ -165,7 +163,7 @@ pub(crate) fn decode_state(from: &mut Decoder<'_>) -> Result<QueueState, DecodeE
         3 => QueueState::Cancelled,
         4 => QueueState::Finished,
         5 => QueueState::BudgetReached,
-        _ => return Err(from.error("this state of a queue is not known")),
+        _ => return Err(from.error("unknown queue state")),
     })
 }
 
@@ -184,7 +182,7 @@ pub(super) fn decode_purge(from: &mut Decoder<'_>) -> Result<PurgeFrom, DecodeEr
         2 => PurgeFrom::Delayed,
         3 => PurgeFrom::Dead,
         4 => PurgeFrom::Done,
-        _ => return Err(from.error("it is not known what to throw away")),
+        _ => return Err(from.error("unknown purge target")),
     })
 }
 
@@ -199,7 +197,7 @@ pub(super) fn decode_requeue(from: &mut Decoder<'_>) -> Result<RequeueFrom, Deco
     let done_at = match from.u8()? {
         0 => Some(from.uint()?),
         1 => None,
-        _ => return Err(from.error("there is no such place to recall from")),
+        _ => return Err(from.error("unknown requeue cursor")),
     };
     let id = MessageId { index: from.uint()?, ordinal: from.uint32()? };
     Ok(match done_at {

@@ -1,4 +1,4 @@
-//! The bytes of a reply: as the machine remembers it for a client, and as one node may hand it to another.
+//! Reply encoding, for the idempotency cache and for forwarded requests.
 
 use bytes::Bytes;
 use dolomedes_storage::codec::{Decoder, Encoder};
@@ -119,7 +119,7 @@ pub fn decode_reply(bytes: Bytes) -> Result<Reply, DecodeError> {
     let mut source = Source { bytes: &bytes, decoder: Decoder::new("reply", &bytes) };
     let from = &mut source;
     if from.decoder.u8()? != REPLY_VERSION {
-        return Err(from.decoder.error("this version of the format is not known"));
+        return Err(from.decoder.error("unknown format version"));
     }
     let reply = match from.decoder.u8()? {
         tag::DONE => Reply::Done,
@@ -166,7 +166,7 @@ pub fn decode_reply(bytes: Bytes) -> Result<Reply, DecodeError> {
             created: from.decoder.bool()?,
         }),
         tag::ENROLLED => Reply::Enrolled(Enrolled { node: from.uint()?, created: from.decoder.bool()? }),
-        _ => return Err(from.decoder.error("this reply is not known")),
+        _ => return Err(from.decoder.error("unknown reply")),
     };
     source.decoder.finish()?;
     Ok(reply)
@@ -187,7 +187,7 @@ fn decode_status(from: &mut Source<'_>) -> Result<PutStatus, DecodeError> {
         2 => PutStatus::Duplicate,
         3 => PutStatus::Full,
         4 => PutStatus::Invalid,
-        _ => return Err(from.decoder.error("this status of a message is not known")),
+        _ => return Err(from.decoder.error("unknown put status")),
     })
 }
 
@@ -264,6 +264,6 @@ fn decode_refusal(from: &mut Source<'_>) -> Result<Refusal, DecodeError> {
         13 => Refusal::NoNode(from.uint()?),
         14 => Refusal::BadToken,
         15 => Refusal::OlderDisk(from.uint()?),
-        _ => return Err(from.decoder.error("this refusal is not known")),
+        _ => return Err(from.decoder.error("unknown refusal")),
     })
 }

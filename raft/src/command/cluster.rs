@@ -1,12 +1,12 @@
-//! What the commands about nodes, groups and tokens carry. They are for group 0.
+//! Types for the node, group and token commands of group 0.
 
 /// A node's number: the log index of the entry that enrolled it, or the next free number above. Never reused.
 pub type NodeId = u64;
 
-/// The hash of a token; which hash is the callers' matter.
+/// The hash of a token. Callers choose the hash function.
 pub type TokenHash = [u8; 32];
 
-/// What a token is good for.
+/// The token's purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TokenKind {
     /// To enrol nodes.
@@ -18,45 +18,45 @@ pub enum TokenKind {
 /// Slots of the map from keys to groups.
 pub const SLOTS: usize = 256;
 
-/// Voters of a group at most.
+/// Maximum voters per group.
 pub const MAX_VOTERS: usize = 5;
 
-/// The node that begins a cluster; it has its number before there is a log.
+/// The node that bootstraps a cluster. Its id is fixed before there is a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstNode {
     /// Its number.
     pub node: NodeId,
-    /// Its own id, made with its data directory.
+    /// The UUID that was generated with its data directory.
     pub uuid: u128,
-    /// Where others reach it: 1 to 255 bytes.
+    /// Its advertised address: 1 to 255 bytes.
     pub address: String,
     /// Its release: 1 to 255 bytes.
     pub version: String,
 }
 
-/// What a node is wanted for.
+/// The node's desired state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DesiredState {
-    /// Whatever the controller finds best.
+    /// The controller chooses its role.
     Any,
-    /// To lead nothing, hold no hosts, and vote only where nobody else can, because it is going to stop for a while.
+    /// The node will stop temporarily. It leads nothing, leases no hosts, and votes only if no other node can.
     Drain,
-    /// To give up its votes too, because it is going to be removed.
+    /// The node will be removed, so it also gives up its votes.
     Leave,
 }
 
-/// Which start of a node this is. Each is counted on its disk and told to the cluster, so that a disk that was put back to an
-/// earlier state is noticed: its next start was there before.
+/// Identifies one start of a node. The count is stored on disk and reported to the cluster, so a repeated count reveals a
+/// disk that was rolled back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Incarnation {
     /// How many starts there were, this one included.
     pub starts: u64,
-    /// Drawn at random for each: two with the same count are not the same.
+    /// A random nonce that distinguishes two starts with the same count.
     pub mark: u64,
 }
 
 impl Incarnation {
-    /// Whether this life may come after `last`, or is the same.
+    /// Whether this incarnation is `last` or a valid successor.
     pub fn follows(self, last: Self) -> bool {
         self == last || self.starts > last.starts
     }
@@ -65,7 +65,7 @@ impl Incarnation {
 /// The cluster, as [`Command::Bootstrap`](super::Command::Bootstrap) found or made it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bootstrapped {
-    /// How many groups there are beside group 0.
+    /// How many groups there are besides group 0.
     pub groups: u32,
     /// Whether the command made it.
     pub created: bool,

@@ -1,4 +1,4 @@
-//! What sessions, locks, the registry, checkpoints and the feed of their changes carry.
+//! Types for sessions, locks, the registry, checkpoints and the change feed.
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ pub type SessionId = u64;
 /// The number of a change in the feed: each is one above the one before. A key's revision is that of its last change.
 pub type Revision = u64;
 
-/// Who sends commands that are to be carried out once: a random number.
+/// A random id of a client that sends idempotent requests.
 pub type ClientId = u128;
 
 /// A lock that must be held for a write to be allowed.
@@ -18,28 +18,28 @@ pub type ClientId = u128;
 pub struct Guard {
     /// The lock.
     pub lock: String,
-    /// The grant under which it must be held, now.
+    /// The fencing token under which it must be held.
     pub fence: Fence,
 }
 
-/// How it stands with a lock.
+/// The outcome of an attempt to acquire a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acquired {
     /// The session has it.
     Granted {
-        /// Greater than that of any earlier grant of any lock of the group.
+        /// The fencing token, which exceeds those of all earlier lock grants in the group.
         fence: Fence,
     },
-    /// The session stands in line.
+    /// The session is in the wait queue.
     Queued {
-        /// Its place: lower ones come first.
+        /// Its position; lower tickets come first.
         ticket: u64,
     },
     /// Another session has it.
     Taken {
-        /// Who.
+        /// The lock holder.
         session: SessionId,
-        /// Its grant.
+        /// The fencing token.
         fence: Fence,
     },
 }
@@ -61,7 +61,7 @@ pub enum Compare {
         /// Its value.
         value: Bytes,
     },
-    /// The lock is held so.
+    /// The lock is held under this fencing token.
     Held(Guard),
 }
 
@@ -76,7 +76,7 @@ pub enum RegistryOp {
         value: Bytes,
         /// The revision that it must have; 0: it must not exist; `None`: any.
         expect: Option<Revision>,
-        /// The key goes with this session; `None`: it stays. Replaces what was said before.
+        /// The session that owns this ephemeral key, or `None` for a permanent key. Replaces the previous owner.
         session: Option<SessionId>,
     },
     /// Removes a key.
@@ -97,16 +97,17 @@ impl RegistryOp {
     }
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnReply {
-    /// All was written: for each change its revision; 0: there was nothing to delete.
+    /// Committed. Holds the revision of each change, or 0 if there was nothing to delete.
     Written(Vec<Revision>),
     /// A condition does not hold, and nothing was written.
     Failed {
-        /// Which: counted through the comparisons, then through the changes.
+        /// The index of the failed item, counting comparisons first and then changes.
         at: u32,
-        /// The revision that its key has; 0: it does not exist. For a lock: the fence of its present grant; 0: it is free.
+        /// The revision that its key has; 0: it does not exist. For a lock: the fencing token of its current grant; 0: it is
+        /// free.
         found: u64,
     },
 }
@@ -114,9 +115,9 @@ pub enum TxnReply {
 /// How many events are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// At most so many.
+    /// Maximum number of events.
     pub events: u64,
-    /// And so many bytes of them.
+    /// Maximum total size in bytes.
     pub bytes: u64,
 }
 
@@ -129,11 +130,11 @@ pub struct Event {
     pub index: u64,
     /// Log time.
     pub at: LogTime,
-    /// What happened.
+    /// The change that an event records.
     pub change: Change,
 }
 
-/// What happened.
+/// The change that an event records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A key of the registry was set.
@@ -142,7 +143,7 @@ pub enum Change {
         key: Bytes,
         /// Its value.
         value: Bytes,
-        /// The session that it goes with.
+        /// The owning session, if the key is ephemeral.
         session: Option<SessionId>,
     },
     /// A key of the registry was removed.
@@ -156,18 +157,18 @@ pub enum Change {
     Granted {
         /// The lock.
         lock: String,
-        /// Who has it.
+        /// The lock holder.
         session: SessionId,
-        /// The grant.
+        /// The fencing token.
         fence: Fence,
     },
-    /// A session has a lock no more.
+    /// A lock was released.
     Released {
         /// The lock.
         lock: String,
-        /// Who had it.
+        /// The former holder.
         session: SessionId,
-        /// The grant that is over.
+        /// The fencing token of the ended grant.
         fence: Fence,
     },
     /// A checkpoint was written or removed.

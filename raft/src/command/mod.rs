@@ -1,9 +1,7 @@
-//! The vocabulary of the replicated state machine: what can be asked of it and what it answers. Plain data; the bytes
-//! are made in [`crate::codec`], the meaning is carried out in [`crate::machine`].
+//! Commands and replies of the replicated state machine. [`crate::codec`] encodes them and [`crate::machine`] applies them.
 //!
-//! Commands are set-shaped (put many, claim many, complete many) and never fail as a whole for the sake of one item:
-//! user errors are part of the reply. Times are durations in milliseconds, counted from the log time of the entry that
-//! carries the command; there are no dates.
+//! Commands work on batches. One bad item does not fail a batch: user errors are part of the reply. Times are durations in
+//! milliseconds from the log time of the command's entry, never dates.
 
 mod cluster;
 mod coordination;
@@ -34,16 +32,16 @@ pub type QueueId = u64;
 /// Log time: milliseconds stamped by the leader into each entry, never going back.
 pub type LogTime = u64;
 
-/// The log index of the grant of a lease (or the next free number above it, where one entry grants a key twice): it rises
-/// with each grant of a key. Every later write under the lease carries it; any other is refused.
+/// A fencing token: the log index of a lease's grant, or the next free number if one entry grants a key twice. It increases
+/// with each grant of a key, and writes with any other token are rejected.
 pub type Fence = u64;
 
-/// A message's identity and age: log index of the entry that accepted it, then its place in that entry.
+/// A message id, ordered by age: the log index of the entry that accepted it, then its position in that entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId {
     /// Log index of the entry.
     pub index: u64,
-    /// Place among all messages of the entry, from 0.
+    /// Position among the entry's messages, from 0.
     pub ordinal: u32,
 }
 
@@ -66,7 +64,7 @@ pub struct Entry {
     pub commands: Vec<Command>,
 }
 
-/// What is asked of the state machine.
+/// A command of the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Creates the queue `name`. If it exists, nothing changes and its id is returned with `created: false`.
@@ -76,7 +74,7 @@ pub enum Command {
         name: String,
         /// Its rules.
         config: QueueConfig,
-        /// What its user wants to keep with it (a job's description); not looked at. At most 1 MiB.
+        /// Opaque user data, such as a job's options. At most 1 MiB.
         spec: Bytes,
     },
     /// Replaces rules and spec of a queue. Raising a budget reopens what was finished or held back for that budget; keys
@@ -112,13 +110,12 @@ pub enum Command {
         /// In this order.
         messages: Vec<NewMessage>,
     },
-    /// Leases keys that are due, and takes ready messages of each, oldest of the highest priority first. A lease that has
-    /// run out ends with the next Claim or Tick that finds it so, and stands until then; `more` comes first, so an owner
-    /// that is late for its own lease before anyone noticed keeps it. → [`Reply::Claimed`]
+    /// Leases due keys with their ready messages, by priority and then age. An expired lease stays valid until a Claim or
+    /// Tick removes it. `more` is handled first, so it can still renew such a lease. → [`Reply::Claimed`]
     Claim {
         /// The queue.
         queue: QueueId,
-        /// Who works on them. A consumer whose epoch is not the newest of its node is refused.
+        /// The consumer. It is rejected unless it has its node's latest epoch.
         consumer: Consumer,
         /// How many further keys to lease, those due longest first.
         keys: u32,
@@ -129,7 +126,7 @@ pub enum Command {
         /// How long the leases last, from log time. Also renews the leases named in `more`.
         ttl_ms: u64,
     },
-    /// Prolongs leases. → [`Reply::Renewed`]
+    /// Renews leases. → [`Reply::Renewed`]
     Renew {
         /// The queue.
         queue: QueueId,
@@ -137,14 +134,13 @@ pub enum Command {
         consumer: Consumer,
         /// The leases.
         leases: Vec<LeaseRef>,
-        /// The new term, from log time. A lease is never shortened by a renewal.
+        /// The new TTL, from log time. A renewal never shortens a lease.
         ttl_ms: u64,
     },
-    /// Hands results in. Each lease is judged for itself: with a wrong fence nothing of it is applied. A result whose
-    /// sequence number was judged before is not applied again; its verdict is repeated. Of a queue that does not exist
-    /// (any more) every result is refused. Refused as a whole if sequence numbers leave a gap, or if more refused
-    /// results would have to be remembered than [`REFUSED_KEPT`](crate::machine::limits::REFUSED_KEPT).
-    /// → [`Reply::Completed`]
+    /// Reports results. Each lease is checked separately, and nothing is applied under a stale fencing token. A sequence
+    /// number that was already decided gets the same verdict without being applied again. If the queue does not exist, every
+    /// result is rejected. The whole command is rejected if its sequence numbers leave a gap, or if the stored rejections
+    /// could exceed [`REFUSED_KEPT`](crate::machine::limits::REFUSED_KEPT). → [`Reply::Completed`]
     Complete {
         /// The queue.
         queue: QueueId,
@@ -162,20 +158,20 @@ pub enum Command {
         /// The worker.
         node: u64,
     },
-    /// Makes dead letters ready again, the oldest messages first, with their attempts counted from zero, as far as the
-    /// queue's capacity goes. Not those of keys at their budget: raise that first. → [`Reply::Redriven`]
+    /// Requeues dead letters, oldest first and up to the queue's capacity, and resets their attempts. Skips keys whose
+    /// budget is exhausted. → [`Reply::Redriven`]
     Redrive {
         /// The queue.
         queue: QueueId,
-        /// Only this key's.
+        /// Filter by key.
         key: Option<Bytes>,
         /// Only those with this reason.
         reason: Option<String>,
-        /// At most so many (bounds the entry's work).
+        /// Maximum number of messages, which bounds the entry's work.
         limit: u32,
     },
-    /// Sets a checkpoint if its version is the expected one. Each write is one version on; after a removal, versions go on
-    /// above the highest that was removed, so that none comes twice. → [`Reply::Checkpoint`]
+    /// Sets a checkpoint if it has the expected version. Each write increments the version. After a deletion, versions
+    /// continue above the highest deleted one, so none is reused. → [`Reply::Checkpoint`]
     SetCheckpoint {
         /// 1 to 255 bytes.
         name: String,
@@ -186,55 +182,51 @@ pub enum Command {
         /// How many versions are kept from now on, this one among them, at most
         /// [`CHECKPOINT_VERSIONS`](crate::machine::limits::CHECKPOINT_VERSIONS); 0 is the same as 1.
         keep: u32,
-        /// Refused unless this lock is held under this very fence.
+        /// Reject the write unless this lock is held under this fencing token.
         guard: Option<Guard>,
     },
-    /// Lets log time pass: promotes what is due and ends what has run out, a bounded number at once.
-    /// → [`Reply::Ticked`]
+    /// Advances log time, and handles a bounded number of due messages and expirations. → [`Reply::Ticked`]
     Tick,
-    /// Makes messages that were worked off and are kept ready again, those done first first, with their attempts counted
-    /// from zero, as far as the queue's capacity goes. What they were charged stays charged. Not those of keys at their
-    /// budget, and not those done since the first command of a row that go on from each other, so that such a row comes to
-    /// its end while others work. → [`Reply::Replayed`]
+    /// Requeues retained completed messages, in order of completion and up to the queue's capacity. Resets their attempts
+    /// but does not refund budgets. Skips keys whose budget is exhausted, and messages completed after the sweep's first
+    /// command, so that the sweep ends even with active consumers. → [`Reply::Replayed`]
     Replay {
         /// The queue.
         queue: QueueId,
-        /// Only this key's.
+        /// Filter by key.
         key: Option<Bytes>,
         /// Only this message and younger ones.
         from: MessageId,
-        /// Only those done within so many milliseconds before log time, as it was for the first command of a row.
+        /// Only messages completed within this many milliseconds before the sweep's first command.
         within_ms: Option<u64>,
-        /// Go on from here.
+        /// The cursor from the previous reply.
         after: Option<SweepCursor>,
-        /// At most so many (bounds the entry's work).
+        /// Maximum number of messages, which bounds the entry's work.
         limit: u32,
     },
-    /// Throws messages away. Their fingerprints stay known. → [`Reply::Purged`]
+    /// Deletes messages. Their fingerprints stay in the seen set. → [`Reply::Purged`]
     Purge {
         /// The queue.
         queue: QueueId,
-        /// Which.
+        /// The state of the messages to delete.
         from: PurgeFrom,
-        /// Only this key's.
+        /// Filter by key.
         key: Option<Bytes>,
-        /// Go on from here.
+        /// The cursor from the previous reply.
         after: Option<SweepCursor>,
-        /// At most so many (bounds the entry's work).
+        /// Maximum number of messages, which bounds the entry's work.
         limit: u32,
     },
-    /// Makes the messages ready again that a worker settled and that are kept, whatever the capacity, as if they had not
-    /// been settled: attempts count from zero, and what was charged for them is charged no more. For a worker whose
-    /// records are lost. Of messages done that is only what the queue's retention kept. Fence the worker out first, with
-    /// [`Command::Attach`]. → [`Reply::Recalled`]
+    /// Requeues the dead letters and retained completed messages of a worker whose records are lost. Ignores the capacity,
+    /// resets attempts and refunds budgets. Fence the worker out first with [`Command::Attach`]. → [`Reply::Recalled`]
     Recall {
         /// The queue.
         queue: QueueId,
         /// The worker.
         worker: u64,
-        /// Where to begin: at the default, or where the last reply says.
+        /// The cursor from the previous reply, or the default to start.
         from: RequeueFrom,
-        /// At most so many messages (bounds the entry's work).
+        /// Maximum number of messages, which bounds the entry's work.
         limit: u32,
     },
     /// Records that a worker's results up to a sequence number are safe outside its node, so that [`Command::Recall`] skips
@@ -242,17 +234,17 @@ pub enum Command {
     Delivered {
         /// The worker.
         consumer: Consumer,
-        /// The sequence number. It never goes back, or beyond what was judged.
+        /// The sequence number. It never goes back, or beyond what was decided.
         upto: u64,
     },
-    /// Begins a session. It ends with [`Command::CloseSession`], or with a command that finds its term over; with it go
-    /// its locks, its places in line and its ephemeral keys. → [`Reply::Session`]
+    /// Opens a session. It ends with [`Command::CloseSession`] or when a command finds it expired, which removes its locks,
+    /// lock waits and ephemeral keys. → [`Reply::Session`]
     OpenSession {
-        /// How long it lasts, from log time, without being kept alive: 1 ms to a day.
+        /// The TTL, from log time: 1 ms to a day.
         ttl_ms: u64,
     },
-    /// Gives each session its full term again, from log time. One that is late, before any command found it over, lives
-    /// on. → [`Reply::Kept`]
+    /// Resets each session's TTL, from log time. This also saves an expired session that no command has removed yet. →
+    /// [`Reply::Kept`]
     KeepAlive {
         /// The sessions.
         sessions: Vec<SessionId>,
@@ -262,31 +254,30 @@ pub enum Command {
         /// The session.
         session: SessionId,
     },
-    /// Takes a lock, or a place in line for it. Who has it or waits for it already is told so again.
-    /// → [`Reply::Acquired`]
+    /// Acquires a lock or joins its wait queue. Idempotent for a session that already holds or awaits it. →
+    /// [`Reply::Acquired`]
     Acquire {
-        /// 1 to 255 bytes. Locks need not be made before.
+        /// 1 to 255 bytes. Locks are created implicitly.
         lock: String,
-        /// Who wants it.
+        /// The session.
         session: SessionId,
-        /// Whether to wait in line. The grant is announced by an event ([`Change::Granted`]).
+        /// Whether to wait. The grant is announced by an event ([`Change::Granted`]).
         wait: bool,
     },
-    /// Lets go of a lock, or of a place in line. The next in line has the lock within the same entry.
-    /// → [`Reply::Released`]
+    /// Releases a lock or leaves its wait queue. The next waiter gets the lock in the same entry. → [`Reply::Released`]
     Release {
         /// The lock.
         lock: String,
-        /// Who lets go.
+        /// The session.
         session: SessionId,
-        /// Only this grant, so that a late repetition does not let go of a later one; `None`: whatever the session has.
+        /// Release only this grant, so that a late retry cannot release a newer one. `None` releases any grant or wait.
         fence: Option<Fence>,
     },
     /// Changes keys of the registry, all or none. → [`Reply::Txn`]
     Txn {
-        /// What must hold.
+        /// The conditions.
         compare: Vec<Compare>,
-        /// Carried out in order; no key may occur twice.
+        /// Executed in order; no key may occur twice.
         ops: Vec<RegistryOp>,
     },
     /// Sets how many events are kept. → [`Reply::Done`]
@@ -294,76 +285,73 @@ pub enum Command {
         /// The bounds.
         retention: Retention,
     },
-    /// Makes a client known, so that it can use [`Command::Once`]. Known already: nothing changes. A client that sent
-    /// nothing for an hour is forgotten; it must then take a new id, since nobody knows any more what it did.
-    /// → [`Reply::Done`]
+    /// Registers a client for [`Command::Once`]. Idempotent. A client expires after an idle hour and must then use a new id,
+    /// because its old requests can no longer be deduplicated. → [`Reply::Done`]
     OpenClient {
         /// Chosen at random by the client.
         client: ClientId,
     },
-    /// Carries `command` out unless it was before: then its reply is repeated. Replies are kept by
-    /// [`IDEMPOTENCY_WINDOW`](crate::machine::limits::IDEMPOTENCY_WINDOW). Not for commands that bring anything big or are harmless to
-    /// repeat: Claim, Attach, KeepAlive, Tick, OpenClient, Once. → the reply of `command`
+    /// An idempotent request: executes `command`, or repeats its cached reply (see
+    /// [`IDEMPOTENCY_WINDOW`](crate::machine::limits::IDEMPOTENCY_WINDOW)). Not allowed for commands with large replies or
+    /// that are safe to repeat: Claim, ClaimBounded, Attach, KeepAlive, Tick, OpenClient, Once. → the reply of `command`
     Once {
-        /// Who sends it; see [`Command::OpenClient`].
+        /// The sender; see [`Command::OpenClient`].
         client: ClientId,
         /// The client's own number for it, from 1. Need not arrive in order.
         sequence: u64,
-        /// What to do.
+        /// The command to execute.
         command: Box<Command>,
     },
-    /// Makes the cluster known to itself: its id, how many groups it has, and its first node. Repeated for the same
-    /// cluster, nothing changes. → [`Reply::Bootstrapped`]
+    /// Records the cluster's id, number of groups and first node. Idempotent for the same cluster. → [`Reply::Bootstrapped`]
     Bootstrap {
         /// The cluster's id.
         cluster: u128,
-        /// Groups beside group 0: 1 to 256.
+        /// Groups besides group 0: 1 to 256.
         groups: u32,
-        /// The node that begins.
+        /// The first node.
         first: FirstNode,
-        /// The first access token, which has no end; `None` where the API asks for none.
+        /// The first access token, which never expires. `None` in an insecure cluster.
         access: Option<TokenHash>,
     },
     /// Gives a node its number: that of the entry, or the next free one. A uuid that is known gets its number again, and
-    /// nothing changes; that of a removed node is refused for ever. → [`Reply::Enrolled`]
+    /// nothing changes; that of a removed node is refused permanently. → [`Reply::Enrolled`]
     EnrolNode {
-        /// The node's own id, made with its data directory.
+        /// The UUID that was generated with its data directory.
         uuid: u128,
-        /// Where others reach it.
+        /// Its advertised address.
         address: String,
         /// Its release.
         version: String,
-        /// The join token that it showed; one use of it is taken. `None`: the caller answers for it.
+        /// Its join token, of which one use is consumed. `None` if the caller has authorised the node.
         token: Option<TokenHash>,
     },
-    /// Changes what is known of a node; `None` leaves it. → [`Reply::Done`]
+    /// Updates a node's record. Fields that are `None` stay unchanged. → [`Reply::Done`]
     SetNode {
         /// The node.
         node: NodeId,
-        /// Where others reach it.
+        /// Its advertised address.
         address: Option<String>,
         /// Its release.
         version: Option<String>,
-        /// What it is wanted for.
+        /// The node's desired state.
         wish: Option<DesiredState>,
-        /// Its newest start; an older one is refused.
+        /// Its latest incarnation. An older one is rejected.
         life: Option<Incarnation>,
     },
-    /// Removes a node for ever. Removed already: nothing changes. Takes it off no list of voters: that is the
-    /// controller's. → [`Reply::Done`]
+    /// Removes a node permanently. Idempotent. The controller updates the voter lists separately. → [`Reply::Done`]
     RemoveNode {
         /// The node.
         node: NodeId,
     },
-    /// Makes a token, or sets all about it anew. → [`Reply::Done`]
+    /// Creates or replaces a token. → [`Reply::Done`]
     MakeToken {
         /// Its hash; the token itself is never in the log.
         hash: TokenHash,
-        /// What it is good for.
+        /// The token's purpose.
         kind: TokenKind,
-        /// For people: 0 to 255 bytes.
+        /// A description of 0 to 255 bytes.
         label: String,
-        /// How long it is good for, from log time: 1 ms to a year. `None`: until it is revoked, which is for access only.
+        /// The TTL, from log time: 1 ms to a year. An access token may have `None`, and is then valid until revoked.
         ttl_ms: Option<u64>,
         /// How many nodes may enrol with it; `None`: any number, as always for access.
         uses: Option<u32>,
@@ -373,8 +361,8 @@ pub enum Command {
         /// Its hash.
         hash: TokenHash,
     },
-    /// Deletes the rows of those keys that have no waiting message, lease, hold or note. Does nothing in a crawl's queue or
-    /// one with a budget. Needs cluster version 2. → [`Reply::Done`]
+    /// Deletes the rows of those keys that have no waiting message, lease, hold or host state. Does nothing in a crawl's
+    /// queue or one with a budget. Needs cluster version 2. → [`Reply::Done`]
     ForgetKeys {
         /// The queue.
         queue: QueueId,
@@ -396,7 +384,7 @@ pub enum Command {
         /// The claim ends with the message at which the granted keys and stored messages reach this size.
         bytes: u32,
     },
-    /// Which nodes shall vote in a group: the controller's plan. → [`Reply::Done`]
+    /// Sets the controller's desired voters for a group. → [`Reply::Done`]
     SetVoters {
         /// 0 to the number of groups.
         group: u32,
@@ -405,10 +393,10 @@ pub enum Command {
     },
 }
 
-/// What the state machine answers.
+/// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Carried out.
+    /// Success.
     Done,
     /// The queue's id, and whether it is new.
     Queue {
@@ -421,7 +409,7 @@ pub enum Reply {
     Put(Vec<PutStatus>),
     /// What was granted.
     Claimed(Claimed),
-    /// For each lease of the command, whether it still stands (and is prolonged).
+    /// For each lease, whether it was still held and so renewed.
     Renewed(Vec<bool>),
     /// One verdict per completion, and per result within it.
     Completed(Vec<CompletionVerdict>),
@@ -429,26 +417,25 @@ pub enum Reply {
     Attached(Attached),
     /// How many dead letters are ready again.
     Redriven(u64),
-    /// How many messages that were worked off are ready again, and where to go on; `None`: that was all. The place of the
-    /// command itself: the queue is at its capacity.
+    /// The progress of a replay. An unchanged cursor means that the queue is full.
     Replayed {
-        /// Messages.
+        /// The number of messages affected.
         moved: u64,
-        /// Where to go on.
+        /// The cursor for the next command, or `None` when finished.
         next: Option<SweepCursor>,
     },
-    /// How many messages were thrown away, and where to go on; `None`: that was all.
+    /// The progress of a purge.
     Purged {
-        /// Messages.
+        /// The number of messages affected.
         moved: u64,
-        /// Where to go on.
+        /// The cursor for the next command, or `None` when finished.
         next: Option<SweepCursor>,
     },
-    /// How many messages are ready again, and where to go on; `None`: that was all.
+    /// The progress of requeueing a worker's messages.
     Recalled {
-        /// Messages.
+        /// The number of messages affected.
         moved: u64,
-        /// Where to go on.
+        /// The cursor for the next command, or `None` when finished.
         next: Option<RequeueFrom>,
     },
     /// Outcome of a conditional write.
@@ -460,25 +447,24 @@ pub enum Reply {
     },
     /// Time has passed.
     Ticked {
-        /// Until a delayed message becomes ready, or a lease, session or token runs out next: when the next tick is
-        /// of use; `None`: nothing will.
+        /// Time until the next delayed message is due or a lease, session or token expires, if any.
         next_due_ms: Option<u64>,
     },
     /// A session has begun.
     Session(SessionId),
     /// For each session of the command, whether it lives.
     Kept(Vec<bool>),
-    /// How it stands with a lock now.
+    /// The outcome of an attempt to acquire a lock.
     Acquired(Acquired),
-    /// Whether there was something to let go of.
+    /// Whether the session held or awaited the lock.
     Released(bool),
-    /// What became of a transaction.
+    /// The outcome of a transaction.
     Txn(TxnReply),
-    /// The cluster as it is.
+    /// The cluster exists.
     Bootstrapped(Bootstrapped),
     /// The node's number.
     Enrolled(Enrolled),
-    /// The command cannot be carried out; nothing has changed.
+    /// The command cannot be executed; nothing has changed.
     Refused(Refusal),
 }
 
@@ -490,7 +476,7 @@ pub enum Refusal {
     NoQueue(QueueId),
     /// The consumer has been superseded by a newer incarnation of its node, or never attached.
     #[error(
-        "another consumer has attached with the same number since, or the consumer never has (epoch {epoch})"
+        "consumer epoch {epoch} is not current: another consumer has attached with the same number, or Attach was not called"
     )]
     StaleConsumer {
         /// The worker.
@@ -498,33 +484,34 @@ pub enum Refusal {
         /// The epoch that it claims.
         epoch: u64,
     },
-    /// A result's sequence number does not follow the one before. Results that are judged out of order would leave
-    /// receipts that lie; hand in again everything from `judged_upto + 1` on.
-    #[error("result {sequence} does not follow result {judged_upto}, the last one that was judged")]
+    /// A result's sequence number leaves a gap, which would make the receipts wrong. Resubmit all results from `judged_upto
+    /// + 1`.
+    #[error("result {sequence} does not follow result {judged_upto}, the last one decided")]
     SequenceGap {
-        /// The last result that was judged, or stands before this one in the command.
+        /// The last result that was decided, or stands before this one in the command.
         judged_upto: u64,
         /// The one that does not follow.
         sequence: u64,
     },
-    /// A value is out of its bounds ([`crate::machine::limits`]).
+    /// A value exceeds its limit ([`crate::machine::limits`]). [`Command::Once`] stores the text in a row, so it must be the
+    /// same in every release.
     #[error("{0}")]
     Invalid(String),
-    /// The session has ended, or never was.
+    /// The session has ended or never existed.
     #[error("there is no session {0}; open a new one")]
     NoSession(SessionId),
-    /// There are as many as may be.
+    /// A count is at its limit. The text is frozen, as for [`Self::Invalid`].
     #[error("{0}")]
     Full(String),
-    /// The lock is not held under this fence (any more).
-    #[error("the lock {:?} is not held under fence {} (any more)", .0.lock, .0.fence)]
+    /// The lock is not held under this fencing token.
+    #[error("the lock {:?} is not held under fencing token {}", .0.lock, .0.fence)]
     StaleFence(Guard),
-    /// The client is not known (any more): what it sent before may have been carried out or not.
-    #[error("client {0:#034x} is not known (any more); take a new id")]
+    /// The client is not registered or has expired. The outcome of its earlier requests is unknown.
+    #[error("client {0:#034x} is unknown or has expired; use a new client id")]
     NoClient(ClientId),
-    /// The reply to this command is not kept any more: it may have been carried out or not.
+    /// The reply is no longer cached, so the outcome is unknown.
     #[error(
-        "what client {client:#034x} sent up to {upto} is not remembered any more, and {sequence} is among it"
+        "operation {sequence} of client {client:#034x} is too old to deduplicate: replies up to {upto} are no longer cached"
     )]
     Forgotten {
         /// The client.
@@ -535,25 +522,25 @@ pub enum Refusal {
         upto: u64,
     },
     /// The cluster has another id.
-    #[error("this is cluster {0:#034x}, not the one that was named")]
+    #[error("this is cluster {0:#034x}, not the requested one")]
     OtherCluster(u128),
     /// There is no cluster yet.
     #[error("there is no cluster yet; bootstrap it first")]
     NoCluster,
-    /// The node was removed; its identity is refused for ever.
-    #[error("node {0} was removed from the cluster; to join again, begin with an empty data directory")]
+    /// The node was removed; its identity is refused permanently.
+    #[error("node {0} was removed from the cluster; to join again, start with an empty data directory")]
     NodeRemoved(NodeId),
-    /// The node was started with a disk of an earlier time.
+    /// The node's disk was rolled back.
     #[error(
-        "node {0} has an older disk than it had: what it acknowledged since is missing, so it must not take part. Remove it \
-         (`dolomedes cluster remove {0}`), and begin with an empty data directory"
+        "node {0} has an older disk than at its last start: acknowledged writes are missing, so it cannot rejoin. Remove it \
+         (`dolomedes cluster remove {0}`), and start with an empty data directory"
     )]
     OlderDisk(NodeId),
     /// No such node.
     #[error("there is no node {0}")]
     NoNode(NodeId),
-    /// No such join token, or none that is still good.
-    #[error("the join token is not known: it was revoked, has expired or is used up; make a new one")]
+    /// The join token is unknown or no longer valid.
+    #[error("the join token is not known: it was revoked, has expired or is used up; create one with `dolomedes cluster token create --join`")]
     BadToken,
 }
 

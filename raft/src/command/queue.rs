@@ -1,4 +1,4 @@
-//! What a queue's commands carry and get: rules, messages, leases, results, grants, numbers.
+//! Types for queue commands: rules, messages, leases, results, grants and counters.
 
 use bytes::Bytes;
 
@@ -7,12 +7,12 @@ use super::{Consumer, Fence, LogTime, MessageId};
 /// A queue's rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueConfig {
-    /// After this many failed attempts (retries asked for and leases run out) a message is a dead letter. At least 1.
+    /// After this many failed attempts (retries asked for and leases expired) a message is a dead letter. At least 1.
     pub max_attempts: u32,
-    /// After losing so many leases to crashed or silent consumers a message is a dead letter too: it may be what
-    /// crashes them. Lost leases do not count as failed attempts. At least 1.
+    /// Number of lost leases after which a message becomes a dead letter, since it may be crashing its consumers. Lost
+    /// leases do not count as failed attempts. At least 1.
     pub max_lost: u32,
-    /// Messages ready, delayed or leased at most; further ones are answered with [`PutStatus::Full`].
+    /// Maximum number of ready, delayed and leased messages. Further puts get [`PutStatus::Full`].
     pub capacity: u64,
     /// Hold of a key after a lease of it was lost, and the start value of each key's delay.
     pub key_delay_ms: u64,
@@ -34,7 +34,7 @@ pub struct QueueConfig {
     pub finishes: bool,
 }
 
-/// What a queue is doing.
+/// The queue's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QueueState {
     /// Grants claims.
@@ -56,29 +56,29 @@ pub struct NewMessage {
     pub key: Bytes,
     /// 0 to 9; 9 is served first.
     pub priority: u8,
-    /// Not before this long after log time.
+    /// Delay in milliseconds from log time.
     pub delay_ms: u64,
     /// Identity for deduplication, kept for the life of the queue.
     pub fingerprint: Option<u128>,
-    /// At most 64 KiB; not looked at.
+    /// Opaque data, at most 64 KiB.
     pub payload: Bytes,
 }
 
-/// Which of its messages a queue throws away.
+/// The state of the messages to delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PurgeFrom {
     /// Those that are ready.
     Ready,
-    /// Those that wait for their time.
+    /// Delayed messages.
     Delayed,
     /// Dead letters.
     Dead,
-    /// Those worked off that are kept: only what is kept of them goes, they still count as done.
+    /// Retained completed messages. They still count as done.
     Done,
 }
 
-/// Where a [`Command::Replay`](super::Command::Replay) or [`Command::Purge`](super::Command::Purge) goes on that is too much
-/// for one entry: what the reply to the last one said, to be handed in with the next. Of no meaning to anybody else.
+/// An opaque cursor that continues a [`Command::Replay`](super::Command::Replay) or
+/// [`Command::Purge`](super::Command::Purge) in the next entry.
 pub type SweepCursor = Bytes;
 
 /// Where a [`Command::Recall`](super::Command::Recall) begins: it goes through messages done in the order of their time,
@@ -105,14 +105,14 @@ impl Default for RequeueFrom {
     }
 }
 
-/// What became of a message to add.
+/// The outcome of putting a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PutStatus {
     /// Ready or delayed now.
     Accepted,
     /// Its fingerprint was accepted before.
     Duplicate,
-    /// The queue is at its capacity; the message is not known to it.
+    /// The queue is full. The fingerprint was not recorded.
     Full,
     /// Key, priority or payload are out of bounds.
     Invalid,
@@ -123,7 +123,7 @@ pub enum PutStatus {
 pub struct LeaseRefill {
     /// The lease.
     pub lease: LeaseRef,
-    /// At most so many messages.
+    /// Maximum number of messages.
     pub messages: u32,
 }
 
@@ -132,7 +132,7 @@ pub struct LeaseRefill {
 pub struct LeaseRef {
     /// The leased key.
     pub key: Bytes,
-    /// The grant.
+    /// The fencing token.
     pub fence: Fence,
 }
 
@@ -143,32 +143,31 @@ pub struct Completion {
     pub lease: LeaseRef,
     /// One result per message.
     pub results: Vec<MessageResult>,
-    /// What was learnt about the key.
+    /// An update of the key's politeness delay and host state.
     pub pace: Option<Pace>,
-    /// Give the key back when its last leased message has its result, in this completion or a later one, unless more
-    /// messages are taken before.
+    /// Release the key once all its leased messages have results, now or in a later completion. A refill cancels this.
     pub release: bool,
 }
 
 /// The result of one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageResult {
-    /// The message, leased under this completion's fence.
+    /// The message, leased under this completion's fencing token.
     pub id: MessageId,
-    /// Which delivery of it this is the result of, as it was granted; 0: whichever there is. So a result that comes twice does
-    /// not end a later delivery under the same lease.
+    /// The attempt number from the grant, or 0 for any. It keeps a duplicate result from completing a later delivery under
+    /// the same lease.
     pub attempt: u32,
-    /// What became of it.
+    /// The outcome of processing a message.
     pub outcome: Outcome,
-    /// The consumer's own number for the record of this result, rising without gaps from completion to completion; 0:
-    /// there is no record. The machine keeps, per consumer, up to where it has judged and which it refused: the receipt.
+    /// The sequence number of this result's record, which increases without gaps; 0 if there is no record. The consumer's
+    /// receipt holds the last decided number and the rejected ones.
     pub sequence: u64,
 }
 
-/// What became of a message.
+/// The outcome of processing a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Worked off, charging budgets.
+    /// Completed, charging budgets.
     Done {
         /// Units (pages).
         units: u32,
@@ -177,32 +176,32 @@ pub enum Outcome {
     },
     /// Try again. Counts as a failed attempt unless `free`; after the last one the message is dead with `reason`.
     Retry {
-        /// Not before this long after log time.
+        /// Delay in milliseconds from log time.
         after_ms: u64,
-        /// Why, a short stable word.
+        /// A short, stable reason code.
         reason: String,
-        /// Given back without having been tried (shutdown, a hold on the host): the attempt does not count.
+        /// The message was not attempted (shutdown, or a hold on the host), so this is not a failure.
         free: bool,
     },
-    /// Given up.
+    /// Make it a dead letter.
     Dead {
-        /// Why, a short stable word.
+        /// A short, stable reason code.
         reason: String,
-        /// Units to charge all the same.
+        /// Units to charge.
         units: u32,
-        /// Bytes to charge all the same.
+        /// Bytes to charge.
         bytes: u64,
     },
 }
 
-/// What a key's owner says about its pacing.
+/// An update of the key's politeness delay and host state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pace {
-    /// No lease of the key to another owner before this long after log time. Does not shorten an earlier hold.
+    /// Time until the key can be leased again, from log time. Never shortens an earlier hold.
     pub hold_ms: u64,
     /// The least time between two uses of the key: the hold when a lease of it is lost.
     pub delay_ms: u64,
-    /// What the next owner should know (robots verdict, breaker); `None` keeps the old. At most 64 KiB.
+    /// Host state for the next owner (robots rules, circuit breaker), at most 64 KiB. `None` keeps the old state.
     pub note: Option<Bytes>,
 }
 
@@ -211,10 +210,10 @@ pub struct Pace {
 pub struct Claimed {
     /// New leases, then those that got more messages. Leases without any message are left out.
     pub grants: Vec<Grant>,
-    /// The queue's state, to tell an empty moment from the end.
+    /// The queue's state, which distinguishes a temporarily empty queue from a finished one.
     pub state: QueueState,
-    /// Until a key comes due, a delayed message becomes ready or a lease of somebody runs out; 0 if more is due now. Keys and
-    /// messages that a budget keeps back do not count; `None`: nothing will, or the queue grants no claims.
+    /// Time until a key or delayed message is due or a lease expires; 0 if more is due now. Ignores work blocked by a
+    /// budget. `None` if nothing is pending or the queue grants no claims.
     pub next_due_ms: Option<u64>,
 }
 
@@ -229,11 +228,11 @@ pub struct Grant {
     pub hold_ms: u64,
     /// The key's delay.
     pub delay_ms: u64,
-    /// What the last owner left; only with a new lease.
+    /// The previous owner's host state. Only set for a new lease.
     pub note: Option<Bytes>,
     /// The messages, in the order to work on them.
     pub messages: Vec<Message>,
-    /// Messages of the key that stay ready behind these.
+    /// The number of ready messages that the key still has.
     pub ready_left: u64,
 }
 
@@ -250,20 +249,20 @@ pub struct Message {
     pub lost: u32,
     /// 0 to 9.
     pub priority: u8,
-    /// As it was put.
+    /// The payload.
     pub payload: Bytes,
 }
 
-/// Judgement of a completion.
+/// The verdict on a completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompletionVerdict {
-    /// Per result: whether it was accepted. All false if the lease no longer stands, but for verdicts that are repeated.
+    /// For each result, whether it was accepted. If the lease is lost, only repeated verdicts can be true.
     pub accepted: Vec<bool>,
     /// Per result: whether the message is a dead letter now (given up, or its last attempt failed).
     pub dead: Vec<bool>,
-    /// Whether the key was given back.
+    /// Whether the key was released.
     pub released: bool,
-    /// Whether the lease stands from now on, whatever was accepted.
+    /// Whether the lease is still held.
     pub stands: bool,
     /// Messages of the key that are ready.
     pub ready_left: u64,
@@ -274,15 +273,15 @@ pub struct CompletionVerdict {
 pub struct Attached {
     /// The new incarnation.
     pub consumer: Consumer,
-    /// Every result with a sequence number up to this one was judged.
+    /// Every result with a sequence number up to this one was decided.
     pub judged_upto: u64,
-    /// Those of them (above the released mark) that were refused, ascending.
+    /// The rejected sequence numbers above `released_upto`, ascending.
     pub refused: Vec<u64>,
     /// Leases that were ended.
     pub leases_ended: u64,
 }
 
-/// A queue's numbers. At every log index `accepted = ready + delayed + leased + done + dead + purged`.
+/// A queue's counters. At every log index `accepted = ready + delayed + leased + done + dead + purged`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Messages ever accepted.
@@ -291,13 +290,13 @@ pub struct Counters {
     pub duplicates: u64,
     /// Ready now.
     pub ready: u64,
-    /// Waiting for their time.
+    /// Delayed messages.
     pub delayed: u64,
-    /// In somebody's hands.
+    /// Leased messages.
     pub leased: u64,
-    /// Worked off.
+    /// Completed.
     pub done: u64,
-    /// Given up.
+    /// Dead letters.
     pub dead: u64,
     /// Retries granted after a failed attempt.
     pub retries: u64,
@@ -309,6 +308,6 @@ pub struct Counters {
     pub bytes: u64,
     /// Keys known.
     pub keys: u64,
-    /// Thrown away by [`Command::Purge`](super::Command::Purge).
+    /// Deleted by [`Command::Purge`](super::Command::Purge).
     pub purged: u64,
 }

@@ -1,5 +1,5 @@
-//! Bytes of what Raft keeps on disk: votes, log entries, and the applied position with its membership. Own formats with
-//! a version byte, so that a new release of openraft is never a migration of data.
+//! On-disk encoding of votes, log entries, and the applied position with its membership. The formats are our own and
+//! versioned, so upgrading openraft never needs a data migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ fn version(decoder: &mut Decoder<'_>, known: u8) -> Result<(), DecodeError> {
     if decoder.u8()? == known {
         Ok(())
     } else {
-        Err(decoder.error("its format is not known to this program"))
+        Err(decoder.error("unknown format version"))
     }
 }
 
@@ -59,7 +59,7 @@ fn take_membership(decoder: &mut Decoder<'_>) -> Result<Membership, DecodeError>
         .map_err(|_| decoder.error("a voter of the membership is not among its nodes"))
 }
 
-/// A membership behind the log id that brought it.
+/// Writes a log id and the membership that it introduced.
 pub(super) fn put_stored(encoder: &mut Encoder, membership: &StoredMembership) {
     encoder.option(membership.log_id().as_ref(), put_log_id);
     put_membership(encoder, membership.membership());
@@ -87,7 +87,7 @@ pub fn decode_vote(bytes: &[u8]) -> Result<Vote, DecodeError> {
     Ok(vote)
 }
 
-/// A log id of its own: the mark of what was purged.
+/// A standalone log id, used for the last purged entry.
 pub fn encode_log_id(id: &LogId) -> Vec<u8> {
     let mut encoder = Encoder::versioned(MARK);
     put_log_id(&mut encoder, id);
@@ -140,7 +140,7 @@ pub fn decode_entry(index: u64, value: Bytes) -> Result<LogEntry, DecodeError> {
     Ok(LogEntry { log_id, payload })
 }
 
-/// Where a group's machine stands. Written in the same batch as the rows that it describes.
+/// The state machine's applied position. Written in the same batch as the rows that it describes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// Which generation of the group's rows is the valid one.

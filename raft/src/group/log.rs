@@ -1,5 +1,5 @@
-//! openraft's view of a group's log. The bytes, their order on disk and the one sync thread are
-//! [`dolomedes_storage::log`]'s; here they get terms and votes.
+//! Implements openraft's log storage. It adds terms and votes to [`dolomedes_storage::log`], which stores and syncs the
+//! bytes.
 
 use std::{
     fmt::Debug,
@@ -19,8 +19,7 @@ use super::{
     types::{LogEntry, LogId, Types, Vote},
 };
 
-/// Entries read at once for replication or for applying end with the one that reaches so many bytes, so that neither
-/// takes a whole log into memory.
+/// A read for replication or apply stops at this size, so that it never loads the whole log.
 const READ_BYTES: usize = 1 << 20;
 
 /// The log of one group. Clones are handles to the same log.
@@ -50,7 +49,7 @@ pub(super) fn fatal(error: Error) -> io::Error {
     io::Error::other(error)
 }
 
-/// Bytes that make no sense.
+/// An error for corrupt data.
 pub(super) fn damaged(error: impl Into<Error>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.into())
 }

@@ -1,4 +1,4 @@
-//! Queues by their names, kept in memory: every request names one, and what is kept here changes rarely.
+//! A cache of queues by name. Every request needs one, and the cached fields rarely change.
 
 use std::{
     collections::HashMap,
@@ -17,23 +17,23 @@ use crate::{
     machine::read::State,
 };
 
-/// Bytes of names and specs that a group keeps at most. With more, all are read again.
+/// Maximum bytes of names and specs per group. The cache is cleared when it exceeds this.
 const KEPT_BYTES: usize = 4 << 20;
-/// What else a queue takes, about.
+/// Estimated overhead per cached queue.
 const QUEUE_BYTES: usize = 256;
 
-/// A queue, and what only commands for that change.
+/// A queue's id and configuration.
 #[derive(Debug)]
 pub struct NamedQueue {
     /// Its id.
     pub id: QueueId,
     /// Its rules.
     pub config: QueueConfig,
-    /// What its maker keeps with it.
+    /// The queue's opaque user data.
     pub spec: Option<Bytes>,
 }
 
-/// The queues that were asked for.
+/// The cached queues.
 #[derive(Default)]
 pub(super) struct Names {
     /// How often the rows changed.
@@ -43,14 +43,14 @@ pub(super) struct Names {
 
 #[derive(Default)]
 struct Known {
-    /// After which change it was read.
+    /// The value of `changes` when the cache was filled.
     after: u64,
     bytes: usize,
     queues: HashMap<String, Arc<NamedQueue>>,
 }
 
 impl Names {
-    /// To be called when changed rows can be read, and before anybody is told so.
+    /// Invalidates the cache. Call it after the rows are written and before any reply is sent.
     pub(super) fn changed(&self) {
         self.changes.fetch_add(1, SeqCst);
     }
@@ -60,7 +60,7 @@ impl Names {
         name: &str,
         read: impl FnOnce() -> Result<Option<NamedQueue>>,
     ) -> Result<Option<Arc<NamedQueue>>> {
-        // Before the rows are read: they may be newer than this says, and are then read again.
+        // Load this before the rows. If they are newer, that only causes another read.
         let after = self.changes.load(SeqCst);
         {
             let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
@@ -84,12 +84,11 @@ impl Names {
 }
 
 impl Group {
-    /// The queue of this name, as far as this node has applied: one that leads has to be
-    /// [settled](super::GroupStatus::settled) first, or it may find one that its predecessor had removed. Blocks on the disk
-    /// where the name is not known.
+    /// Looks up a queue in the locally applied state. A leader must be [settled](super::GroupStatus::settled) first, or it
+    /// may find a queue that its predecessor dropped. A cache miss blocks on the disk.
     ///
     /// # Errors
-    /// Those of the storage.
+    /// Storage errors.
     pub fn queue(&self, name: &str) -> Result<Option<Arc<NamedQueue>>> {
         self.inner.shared.names.find(name, || {
             self.view(|reader, generation| {
@@ -132,7 +131,7 @@ mod tests {
         assert_eq!(id(names.find("a", || unreachable!())), Some(1));
         names.changed();
         assert_eq!(id(names.find("a", || Ok(None))), None);
-        // It changes while it is read: what was read may be old, and does not stay.
+        // A value that is invalidated during the read is not cached.
         let read = || {
             names.changed();
             queue(2, 0)

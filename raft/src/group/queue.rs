@@ -1,9 +1,9 @@
-//! From single commands to log entries: a bounded queue in front, and one task that packs what is waiting into entries,
-//! keeps a few of them in flight, and hands each command its reply. What commands mean is not known here.
+//! Group commit: a bounded queue of commands, and a task that batches them into log entries, pipelines those and distributes
+//! the replies.
 //!
-//! An idle group proposes a command at once. While entries are in flight, commands gather until they fill an entry, the
-//! pipeline runs dry, or a millisecond has passed: the busier the group and the slower the disk, the larger the entries. Only the
-//! release of a lock never waits: it keeps all who want the lock.
+//! An idle group proposes immediately. While entries are in flight, a batch grows until it is full, the pipeline is empty or
+//! its linger has passed, so load and slow disks make entries larger. A lock release never lingers, because it blocks all
+//! waiters.
 
 use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
@@ -24,23 +24,23 @@ use crate::{
     command::{Command, Compare, Entry, NewMessage, Outcome, RegistryOp, Reply},
 };
 
-/// Commands that wait or are in flight at most.
+/// Maximum number of queued commands.
 const QUEUED_COMMANDS: usize = 8192;
-/// Bytes of them at most.
+/// Maximum bytes of commands that are queued or in flight.
 const QUEUED_BYTES: usize = 16 << 20;
 /// A command of more bytes is refused: one entry delays everything behind it, and cannot be split.
 pub const MAX_COMMAND_BYTES: usize = 2 << 20;
-/// An entry ends with the command that reaches so many bytes.
+/// An entry is full at this size.
 const ENTRY_BYTES: usize = 256 << 10;
-/// … or with so many commands.
+/// Maximum commands per entry.
 const ENTRY_COMMANDS: usize = 1024;
-/// While others are in flight, an entry is worth proposing from so many bytes on.
+/// A batch of this size does not linger.
 const WORTHWHILE_BYTES: usize = 64 << 10;
-/// … or once its first command has waited so long.
+/// How long a batch waits for more commands while other entries are in flight.
 const LINGER: Duration = Duration::from_millis(1);
 /// The linger of a batch that holds only puts. An entry costs every replica far more than a small put does.
 const PUT_LINGER: Duration = Duration::from_millis(8);
-/// How long what was on its way when a leadership ended may still take to be answered.
+/// How long entries in flight may still complete after leadership is lost.
 const STEP_DOWN_GRACE: Duration = Duration::from_millis(500);
 
 /// Why a command has no reply.
@@ -52,17 +52,17 @@ pub enum SubmitError {
     /// This node does not lead the group, or cannot reach enough others; the command was not applied and never will be.
     #[error("this node does not lead the group; the leader is {leader:?}")]
     NotLeader {
-        /// Who leads, where that is known.
+        /// The leader, if known.
         leader: Option<u64>,
     },
-    /// The group was closed, failed or lost its leader while the command was on its way: it may be applied or not.
-    #[error("the outcome is unknown: the group stopped while the command was on its way")]
+    /// The group was closed, failed or lost its leader while the command was in flight: it may be applied or not.
+    #[error("the outcome is unknown: the group stopped while the command was in flight")]
     Unknown,
-    /// The queue is full; the command was not taken.
+    /// The queue is full; the command was not accepted.
     #[error("the group's queue is full; try again later")]
     Overloaded,
-    /// The command has too many bytes; it was not taken.
-    #[error("a command of about {bytes} bytes exceeds the bound of {MAX_COMMAND_BYTES}; split it")]
+    /// The command has too many bytes; it was not accepted.
+    #[error("a command of about {bytes} bytes exceeds the limit of {MAX_COMMAND_BYTES}; split it")]
     TooLarge {
         /// Its size.
         bytes: usize,
@@ -75,13 +75,13 @@ struct Queued {
     command: Command,
     bytes: usize,
     reply: oneshot::Sender<Answer>,
-    /// Room in the queue, given back with the reply.
+    /// Queue capacity, released with the reply.
     _room: OwnedSemaphorePermit,
 }
 
-/// Where callers put their commands.
+/// The submitting side of the queue.
 pub(super) struct Queue {
-    /// Passed one by one in the order of asking, so that the order of the log is the order of submission.
+    /// A fair lock, so that log order is submission order.
     gate: Mutex<()>,
     room: Arc<Semaphore>,
     sender: mpsc::Sender<Queued>,
@@ -158,7 +158,7 @@ pub(super) struct Proposer {
     leadership: LeadershipSwitch,
 }
 
-/// A queue, and the proposer that empties it into `raft` with at most `in_flight` entries on their way.
+/// A queue, and the proposer that empties it into `raft` with at most `in_flight` entries in flight.
 pub(super) fn queue(
     raft: Consensus,
     clock: Clock,
@@ -215,8 +215,7 @@ impl EntryBatch {
 }
 
 impl Proposer {
-    /// Runs until `stop` is done or all handles are gone; then takes nothing more, and ends when everything that was
-    /// taken has its answer.
+    /// Runs until `stop` completes or all handles are dropped, then drains the queue.
     pub(super) async fn run(mut self, stop: impl Future<Output = ()>) {
         let mut stop = pin!(stop);
         let mut stopping = false;
@@ -285,8 +284,8 @@ impl Proposer {
             if let Err(why) = taken {
                 return refuse(replies, why);
             }
-            // A leader that the others do not answer, or that hears of another one but cannot speak to it, would keep its callers
-            // waiting until it can.
+            // Without this, a leader that is cut off from its quorum or successor would block its callers until the
+            // partition heals.
             let cut_off = async {
                 let led = status.wait_for(|status| status.leads).await.is_ok();
                 if !led || status.wait_for(|status| !status.leads || !status.heard).await.is_err() {
@@ -333,7 +332,7 @@ fn refuse(replies: Vec<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>, why: Su
     }
 }
 
-/// About the bytes that the command takes in an entry.
+/// The approximate encoded size of a command.
 fn weight(command: &Command) -> Result<usize, SubmitError> {
     let bytes = command_weight(command);
     if bytes > MAX_COMMAND_BYTES { Err(SubmitError::TooLarge { bytes }) } else { Ok(bytes) }
@@ -381,7 +380,7 @@ fn command_weight(command: &Command) -> usize {
             });
             compared.chain(written).sum()
         }
-        // One within another is not carried out, so its depth is not followed.
+        // A nested `Once` is never executed, so do not recurse into it.
         Command::Once { command, .. } => match &**command {
             Command::Once { .. } => 0,
             command => command_weight(command),

@@ -1,5 +1,4 @@
-//! When to make a snapshot and how much log to keep: decided by bytes, not by counts of entries. Only the deciding; the
-//! snapshot itself is [`super::snapshot`]'s, and the purge the log's.
+//! The log compaction policy, based on bytes rather than entries. [`super::snapshot`] builds the snapshots.
 
 use std::time::Duration;
 
@@ -9,19 +8,19 @@ use tokio::time::Instant;
 
 use super::{Consensus, GroupMetrics, GroupOptions, status};
 
-/// How often the log is weighed.
+/// Interval between checks of the log size.
 const EVERY: Duration = Duration::from_millis(250);
-/// How long a snapshot is waited for before it is asked for again: it may have been refused, while too many older ones are
-/// still being sent. Asking while one is made changes nothing.
+/// Time before a snapshot is requested again. A request is refused while too many older snapshots are being sent, and
+/// ignored during a build.
 const TRY: Duration = Duration::from_secs(1);
-/// After so long without one, the log tells that it keeps growing.
+/// Warn after this long without a snapshot.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A follower that has not answered for so long is not waited for.
+/// A follower that is silent for this long does not delay a purge.
 const GONE: Duration = Duration::from_secs(1);
 
-/// How far the last of the followers is that answer. Who catches up by a snapshot needs the log behind that snapshot
-/// next; purged meanwhile, it would need another snapshot, and another.
+/// The lowest match index among responsive followers. One that installs a snapshot needs the entries after it, or it would
+/// need snapshots indefinitely.
 pub(super) fn least_matched(metrics: &GroupMetrics) -> Option<u64> {
     let there = metrics.followers.values().filter(|f| f.answered.is_some_and(|answered| answered < GONE));
     there.map(|follower| follower.matched.unwrap_or(0)).min()
@@ -30,7 +29,7 @@ pub(super) fn least_matched(metrics: &GroupMetrics) -> Option<u64> {
 /// Keeps the log within its bounds until the group stops.
 pub(super) async fn keep_bounded(raft: Consensus, log: LogStore, options: GroupOptions) {
     let limit = options.snapshot_log_bytes.saturating_add(options.keep_log_bytes);
-    // The newest snapshot when a newer one was first asked for, and since when that is so.
+    // The latest snapshot and the time when a newer one was first requested.
     let mut wanted = None;
     loop {
         tokio::time::sleep(EVERY).await;
@@ -60,7 +59,7 @@ pub(super) async fn keep_bounded(raft: Consensus, log: LogStore, options: GroupO
                 if since.elapsed() > TIMEOUT {
                     tracing::warn!(
                         bytes = log.held_bytes(),
-                        "no snapshot could be made; the log keeps growing"
+                        "cannot build a snapshot; the log keeps growing"
                     );
                     wanted = None;
                 }

@@ -1,5 +1,5 @@
-//! What openraft and the rest of a group run on: tokio. On a runtime of one thread nothing here leaves that thread, and its
-//! random numbers are those of [`fastrand`] on it: with a paused clock and a seed, a whole cluster does the same again.
+//! The tokio runtime for openraft. On a current-thread runtime all work stays on that thread and uses its [`fastrand`]
+//! generator, so a paused clock and a seed make a cluster deterministic.
 
 #![allow(
     deprecated,
@@ -15,13 +15,12 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// Runs `work`, which may block on the disk, where it keeps nobody else waiting: on a thread of its own, if there may be more than
-/// one.
+/// Runs `work` on the blocking pool, or as a task on a current-thread runtime.
 pub(crate) fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     blocking_on(&Handle::current(), work)
 }
 
-/// The same, where the caller may be on another runtime.
+/// As [`blocking`], on the given runtime.
 pub(crate) fn blocking_on<T: Send + 'static>(
     runtime: &Handle,
     work: impl FnOnce() -> T + Send + 'static,
@@ -36,7 +35,7 @@ pub(crate) fn blocking_on<T: Send + 'static>(
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
-/// How long followers wait before they stand for election: the random numbers of the thread.
+/// The thread-local random generator, used for election timeouts.
 #[derive(Debug)]
 pub struct ElectionRng;
 

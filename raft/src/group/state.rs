@@ -1,5 +1,5 @@
-//! openraft's view of a group's machine: applies committed entries chunk by chunk, each chunk one atomic batch of rows
-//! and applied position, and answers after that batch is written. What entries mean is [`crate::machine`]'s.
+//! Implements openraft's state machine over [`crate::machine`]. Each chunk of committed entries is written as one atomic
+//! batch with the applied position, and replies are sent afterwards.
 
 use std::{
     io, mem,
@@ -32,12 +32,12 @@ use crate::{
     machine::{Machine, Overlay, Records},
 };
 
-/// A chunk ends with so many entries …
+/// Maximum entries per chunk.
 const CHUNK_ENTRIES: usize = 64;
-/// … or with the one that reaches so many bytes of commands …
+/// A chunk ends at this many bytes of commands.
 const CHUNK_BYTES: usize = 1 << 20;
-/// … or of rows, which a small command can write many of: the bound of what one batch has to hold in memory, but for what
-/// one entry writes.
+/// A batch ends at this many bytes of rows, since a small command can write many. This bounds memory, apart from the last
+/// entry.
 const BATCH_BYTES: usize = 16 << 20;
 
 /// Fingerprints that are put into the filter in one step.
@@ -59,7 +59,7 @@ pub(super) struct Shared {
     /// Index of the last entry whose rows are written.
     pub(super) applied: watch::Sender<u64>,
     pub(super) names: Names,
-    /// What the background found to be damaged; the next entry is refused then.
+    /// An error from the background filter rebuild. It fails the next apply.
     damage: OnceLock<Error>,
 }
 
@@ -67,14 +67,14 @@ pub(super) struct Shared {
 pub struct GroupState {
     shared: Arc<Shared>,
     machine: Machine,
-    /// What the chunk before has left known of the rows.
+    /// The record cache from the previous chunk.
     records: Records,
     position: Position,
 }
 
 impl GroupState {
-    /// Opens the machine of `group` where its rows stand, and removes what an interrupted installation left. To be
-    /// called on a tokio runtime: the filter of known fingerprints is filled beside what follows.
+    /// Opens the state machine at its applied position, and cleans up after an interrupted snapshot installation. Needs a
+    /// tokio runtime, on which the seen filter is rebuilt in the background.
     ///
     /// # Errors
     /// If rows cannot be read, or are damaged.
@@ -99,8 +99,8 @@ impl GroupState {
         }
     }
 
-    /// Commands are applied directly behind what was applied before. Of Raft's own entries only the order is checked,
-    /// since openraft's suite for stores leaves some out.
+    /// Commands must directly follow the applied index. Raft's own entries need only ascend, because openraft's storage test
+    /// suite leaves gaps.
     fn check_order(&self, entry: &LogEntry) -> io::Result<()> {
         let Some(applied) = self.position.applied else { return Ok(()) };
         let follows = match entry.payload {
@@ -111,7 +111,7 @@ impl GroupState {
             return Ok(());
         }
         let place = format!("the log of group {}", self.shared.group);
-        Err(damaged(Error::corrupt(place, format!("{} was to be applied behind {applied}", entry.log_id))))
+        Err(damaged(Error::corrupt(place, format!("entry {} does not follow the applied entry {applied}", entry.log_id))))
     }
 
     /// Applies the entries of `chunk`, in one batch unless they write too much.
@@ -219,7 +219,7 @@ impl RaftStateMachine<Types> for GroupState {
                 None => Source::Checkpoint(shared.engine.open_checkpoint(&snapshot.rows())?),
             };
             let position = generation::install(&*shared.engine, shared.group, &present, &whole, &source)?;
-            // The received files may belong to somebody else; the group's own snapshot is made of its own rows.
+            // The received files may have another owner, so build a local snapshot from the installed rows.
             shared.snapshots.build(&*shared.engine)?;
             Result::Ok(position)
         });
@@ -227,7 +227,7 @@ impl RaftStateMachine<Types> for GroupState {
         tracing::info!(
             group = self.shared.group,
             upto = meta.last_log_id.map(|id| id.index),
-            "goes on behind a snapshot that it was sent"
+            "installed a snapshot from the leader"
         );
         self.machine = Machine::new(self.shared.group, self.position.generation);
         self.records = Records::default();
@@ -264,7 +264,7 @@ fn fill_filter(shared: &Arc<Shared>, machine: &Machine) -> Result<()> {
     Ok(())
 }
 
-/// Builds one snapshot, beside further applying: the checkpoint itself says what it holds.
+/// Builds a snapshot concurrently with apply. The checkpoint contains its own applied position.
 pub struct SnapshotBuilder {
     shared: Arc<Shared>,
 }

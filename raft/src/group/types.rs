@@ -22,7 +22,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// What a log id says of the leader: its term.
+/// The leader id in a log id: the term.
 pub type LeaderTerm = <leader_id_std::LeaderId<u64, u64> as openraft::vote::RaftLeaderId>::Committed;
 /// Term and index of an entry.
 pub type LogId = openraft::LogId<LeaderTerm>;

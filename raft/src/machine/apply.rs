@@ -1,5 +1,4 @@
-//! The application of one entry: its time, the records it touches, and what all commands share: catching up with log
-//! time, a queue's state, what is due next.
+//! Applies one entry: command dispatch, record access, and the shared handling of due times and queue states.
 
 use bytes::Bytes;
 use dolomedes_storage::{Error, Result, engine::Family};
@@ -26,7 +25,7 @@ pub(super) struct ApplyContext<'w, 'a> {
     pub(super) index: u64,
     /// Log time.
     pub(super) now: LogTime,
-    /// The next message's place in the entry.
+    /// The next message's position in the entry.
     pub(super) ordinal: u32,
 }
 
@@ -122,7 +121,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
 
     /// A queue that is known to exist.
     pub(super) fn existing(&mut self, id: QueueId) -> Result<&mut Queue> {
-        self.queue(id)?.ok_or_else(|| Error::corrupt("queue record", "rows name a queue that is not there"))
+        self.queue(id)?.ok_or_else(|| Error::corrupt("queue record", "a row refers to a missing queue"))
     }
 
     /// The key `name` of a queue; `None` where either does not exist.
@@ -141,9 +140,9 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
         Ok(queue.zip(key).map(|(queue, key)| KeyContext { rows, tables, now, id, queue, name, key, leased }))
     }
 
-    /// A key that rows name.
+    /// A key that other rows refer to, and so must exist.
     pub(super) fn existing_key<'p>(&'p mut self, id: QueueId, name: &'p Bytes) -> Result<KeyContext<'p, 'a>> {
-        self.place(id, name)?.ok_or_else(|| Error::corrupt("key record", "rows name a key that is not there"))
+        self.place(id, name)?.ok_or_else(|| Error::corrupt("key record", "a row refers to a missing key"))
     }
 
     /// Refuses a consumer that is not the newest incarnation of its node.
@@ -166,8 +165,8 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
         rows.iter().map(|(row, _)| Ok(parts(row).u64()?)).collect()
     }
 
-    /// Promotes delayed messages whose time has come, and looks at exhausted keys again after a change of their budget.
-    /// Each takes a step; without steps left, the rest waits for a later command.
+    /// Promotes due messages, and rechecks exhausted keys after a budget change. Each costs a step; the rest is left to
+    /// later commands.
     pub(super) fn promote(&mut self, id: QueueId, steps: &mut usize) -> Result<()> {
         self.review(id, steps)?;
         loop {
@@ -219,7 +218,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
         Ok(())
     }
 
-    /// Ends leases that have run out. Each takes a step, and each of its messages another.
+    /// Ends leases that have expired. Each takes a step, and each of its messages another.
     pub(super) fn expire(&mut self, id: QueueId, steps: &mut usize) -> Result<()> {
         loop {
             let (tables, now) = (self.tables, self.now);
@@ -248,7 +247,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
         }
     }
 
-    /// Brings a queue's state in line with its numbers. To be called after every change of them.
+    /// Derives a queue's state from its counters. Call it after every change to them.
     pub(super) fn settle(&mut self, id: QueueId) -> Result<()> {
         let queue = self.existing(id)?;
         if matches!(queue.state, QueueState::Paused | QueueState::Cancelled) {
@@ -279,7 +278,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
         let (from, to) = tables.times(table, id, timeline.from, LogTime::MAX);
         let found = self.store.rows.first(Family::State, (&from, &to), 1)?;
         let (row, _) =
-            found.first().ok_or_else(|| Error::corrupt("rows by time", "there are fewer than counted"))?;
+            found.first().ok_or_else(|| Error::corrupt("rows by time", "the counter exceeds the number of rows"))?;
         let mut parts = parts(row);
         parts.u64()?;
         let at = parts.u64()?;

@@ -1,4 +1,4 @@
-//! Named values with a version and a history, written on condition.
+//! Checkpoints: named, versioned values with a history and conditional writes.
 
 use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
@@ -61,8 +61,8 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Checkpoint { written: true, version })
     }
 
-    /// Puts the version that was the newest into the history, of which `keep` with the one to come are kept. Returns the
-    /// oldest that is kept.
+    /// Moves the current version into the history and trims that to `keep` versions, counting the new one. Returns the
+    /// oldest retained version.
     fn keep_version(&mut self, name: &str, last: Checkpoint, next: u64, keep: u32) -> u64 {
         let oldest = last.oldest.max(next.saturating_add(1).saturating_sub(keep.into()));
         if last.version >= oldest {

@@ -19,20 +19,20 @@ const PAGE: usize = 256;
 /// Exhausted keys that one claim may step over when a budget was lowered; the rest waits for the next claim.
 const STALE_KEYS: usize = 1_024;
 
-/// One claim being carried out.
+/// One claim being executed.
 struct Claim {
     queue: QueueId,
     consumer: Consumer,
     /// When its leases end.
     expires_at: LogTime,
-    /// Messages that it may still be granted, and bytes of them.
+    /// The remaining allowance of messages and bytes.
     left: u64,
     bytes: usize,
     /// Whether keys count towards `bytes`.
     counts_keys: bool,
 }
 
-/// What is wrong with a lease's term.
+/// Rejects an invalid lease TTL.
 pub(super) fn bad_ttl(ttl_ms: u64) -> Option<Reply> {
     (ttl_ms == 0 || ttl_ms > limits::TTL_MS).then(|| {
         Reply::Refused(Refusal::Invalid(format!(
@@ -42,7 +42,7 @@ pub(super) fn bad_ttl(ttl_ms: u64) -> Option<Reply> {
     })
 }
 
-/// What is wrong with the number of leases that a command names.
+/// Rejects a command with too many leases.
 pub(super) fn too_many_leases(count: usize) -> Option<Reply> {
     (count > limits::LEASES_PER_COMMAND).then(|| {
         let most = limits::LEASES_PER_COMMAND;
@@ -51,9 +51,8 @@ pub(super) fn too_many_leases(count: usize) -> Option<Reply> {
 }
 
 impl ApplyContext<'_, '_> {
-    /// In this order: delayed messages whose time has come become ready; leases named in `more` are renewed and get
-    /// more; leases that have run out end; new leases are granted. So an owner that comes late for its own lease, but
-    /// before anyone noticed, keeps it.
+    /// Promotes due messages, renews and refills the leases in `more`, removes expired leases, then grants new ones. In this
+    /// order, an owner can still renew a lease that has expired but was not yet removed.
     pub(super) fn claim(
         &mut self,
         id: QueueId,
@@ -207,9 +206,8 @@ impl ApplyContext<'_, '_> {
         }))
     }
 
-    /// Until a claim may get something: until the next key of the schedule, delayed message or end of a lease. Keys and
-    /// delayed messages do not count while a budget or bound keeps them back; nothing counts in a queue that grants no
-    /// claims.
+    /// Time until the next scheduled key, delayed message or lease expiry. Ignores work blocked by a budget or limit. `None`
+    /// if the queue grants no claims.
     fn next_due(&mut self, id: QueueId) -> Result<Option<u64>> {
         let queue = self.existing(id)?;
         if queue.state != QueueState::Running {

@@ -1,4 +1,4 @@
-//! The cluster's own rows, in group 0: its map, its nodes for ever and ever, tokens, and who shall vote.
+//! Cluster state in group 0: the slot map, current and removed nodes, tokens and desired voters.
 
 use dolomedes_storage::{Result, engine::Family};
 
@@ -21,7 +21,7 @@ fn refuse(why: Refusal) -> Result<Reply> {
     Ok(Reply::Refused(why))
 }
 
-/// What is wrong with what a node says of itself.
+/// Validates a node's address and version.
 fn fault(address: Option<&str>, version: Option<&str>) -> Option<Refusal> {
     let allowed = 1..=limits::NAME_BYTES;
     let texts = [("address", address), ("version", version)];
@@ -34,7 +34,7 @@ fn fault(address: Option<&str>, version: Option<&str>) -> Option<Refusal> {
     )))
 }
 
-/// What is wrong with a token that is wanted.
+/// Validates the parameters of a new token.
 fn token_fault(kind: TokenKind, label: &str, ttl_ms: Option<u64>, uses: Option<u32>) -> Option<Refusal> {
     let most = limits::TOKEN_TTL_MS;
     let fault = if ttl_ms.is_some_and(|ttl| !(1..=most).contains(&ttl)) {
@@ -302,7 +302,7 @@ impl ApplyContext<'_, '_> {
         }))
     }
 
-    /// Takes one use of a join token, if it is still good.
+    /// Consumes one use of a valid join token.
     fn use_token(&mut self, hash: &TokenHash) -> Result<bool> {
         self.end_tokens()?;
         let row = self.tables.keyed(Table::Token, hash);
@@ -323,7 +323,7 @@ impl ApplyContext<'_, '_> {
         Ok(true)
     }
 
-    /// Removes tokens whose term is over. All are looked at: there are few, and it is seldom.
+    /// Removes expired tokens. It scans all of them, because they are few and this is rare.
     pub(super) fn end_tokens(&mut self) -> Result<()> {
         let (tokens, now) = (self.known_facts()?.tokens, self.now);
         if tokens.count == 0 || tokens.from > now {

@@ -1,4 +1,4 @@
-//! Judging results, and the receipts of what was judged.
+//! Accepts or rejects results, and maintains the receipts.
 
 use dolomedes_storage::{Error, Result, engine::Family};
 
@@ -12,9 +12,9 @@ use super::{
 };
 use crate::command::{Completion, CompletionVerdict, Consumer, MessageId, Outcome, QueueId, Refusal, Reply};
 
-/// What becomes of the receipts while a Complete is judged.
+/// The receipts during one Complete.
 struct ReceiptTracker {
-    /// Results up to here were judged before this command: their verdict is repeated.
+    /// Results up to here were decided before this command: their verdict is repeated.
     before: u64,
     /// Those of them that were refused.
     refused: Vec<u64>,
@@ -25,7 +25,7 @@ struct ReceiptTracker {
 }
 
 impl ReceiptTracker {
-    /// The verdict on a result that was judged before.
+    /// The verdict on a result that was decided before.
     fn earlier(&self, sequence: u64) -> Option<bool> {
         (sequence > 0 && sequence <= self.before).then(|| self.refused.binary_search(&sequence).is_err())
     }
@@ -149,7 +149,7 @@ impl ApplyContext<'_, '_> {
     }
 }
 
-/// The messages of those results that are judged now, in their order, where more of them is needed than that they end.
+/// Loads the messages of undecided results, in order, if their outcome needs the payload.
 fn needed(
     place: &mut KeyContext<'_, '_>,
     completion: &Completion,
@@ -171,7 +171,7 @@ fn needed(
     deliveries.into_iter().map(|delivery| delivery.map(&mut read).transpose()).collect()
 }
 
-/// Carries out an outcome; tells whether the message is a dead letter now.
+/// Applies an outcome, and returns whether the message is a dead letter now.
 fn apply(
     place: &mut KeyContext<'_, '_>,
     id: MessageId,
@@ -183,7 +183,7 @@ fn apply(
     let row = place.row(delivery.priority, id);
     place.rows.delete(Family::State, row);
     let read = |message: Option<Stored>| {
-        message.ok_or_else(|| Error::corrupt("leased messages", "one that is needed was not read"))
+        message.ok_or_else(|| Error::corrupt("leased messages", "a required message was not loaded"))
     };
     match outcome {
         Outcome::Done { units, bytes } => {
@@ -216,7 +216,7 @@ fn apply(
     }
 }
 
-/// Takes over what was learnt about the key, and gives it back if wanted and possible. Tells whether it was given back.
+/// Stores the key's delay and host state, and releases the key if requested and possible. Returns whether it was released.
 fn conclude(place: &mut KeyContext<'_, '_>, completion: &Completion) -> Result<bool> {
     if let Some(pace) = &completion.pace {
         place.key.hold_until = place.key.hold_until.max(place.now.saturating_add(pace.hold_ms));
@@ -229,7 +229,7 @@ fn conclude(place: &mut KeyContext<'_, '_>, completion: &Completion) -> Result<b
     }
     place.check_budget()?;
     let lease =
-        place.key.lease.as_mut().ok_or_else(|| Error::corrupt("key record", "a lease is gone that stood"))?;
+        place.key.lease.as_mut().ok_or_else(|| Error::corrupt("key record", "an active lease is missing"))?;
     lease.release |= completion.release;
     let released = lease.release && place.key.leased == 0;
     if released {
@@ -238,7 +238,7 @@ fn conclude(place: &mut KeyContext<'_, '_>, completion: &Completion) -> Result<b
     Ok(released)
 }
 
-/// What is wrong with completions as a whole.
+/// Rejects completions that exceed a limit.
 fn fault(completions: &[Completion]) -> Option<Reply> {
     let results = || completions.iter().flat_map(|completion| &completion.results);
     let reason = |outcome: &Outcome| match outcome {

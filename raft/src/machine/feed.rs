@@ -1,5 +1,4 @@
-//! The feed of changes, by revision, and how much of it is kept; and the record of counts that the tables beside the
-//! queues share.
+//! The change feed and its retention, and the counters shared by the non-queue tables.
 
 use dolomedes_storage::{Error, Result, engine::Family};
 
@@ -68,7 +67,7 @@ impl ApplyContext<'_, '_> {
             let row = self.tables.numbered(Table::Event, oldest);
             let event = self.store.rows.get(Family::State, &row)?;
             let event =
-                event.ok_or_else(|| Error::corrupt("feed of changes", "an event is gone that is kept"))?;
+                event.ok_or_else(|| Error::corrupt("feed of changes", "a retained event is missing"))?;
             self.store.rows.delete(Family::State, row);
             let facts = self.facts()?;
             facts.oldest = oldest.saturating_add(1);

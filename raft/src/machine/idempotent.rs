@@ -1,6 +1,5 @@
-//! Commands that are carried out once however often they are sent: the replies to a client's newest commands are kept
-//! and repeated. A client must be known before it may use this, so that one that was forgotten is told so, and never has
-//! an old command carried out a second time.
+//! Idempotent requests, through a cache of each client's latest replies. Clients register first, so that an expired client
+//! is rejected instead of having an old command executed again.
 
 use dolomedes_storage::{Error, Result, engine::Family};
 
@@ -15,10 +14,10 @@ use crate::{
     command::{ClientId, Command, Refusal, Reply},
 };
 
-/// Sequence numbers beyond the window that may be remembered longer, so that many are forgotten at once.
+/// Extra replies kept beyond the window, so that they are evicted in batches.
 const SLACK: u64 = limits::IDEMPOTENCY_WINDOW / 4;
 
-/// Idle clients that are looked at by one command.
+/// Idle clients that are examined by one command.
 const FORGET_STEPS: usize = 64;
 
 impl ApplyContext<'_, '_> {
@@ -68,7 +67,7 @@ impl ApplyContext<'_, '_> {
         }
         client.used_at = self.now;
         let row = self.tables.remembered(id, sequence);
-        // Of a number beyond the highest, nothing can be remembered.
+        // A sequence number above the highest cannot have a cached reply.
         let remembered =
             if sequence > client.high { None } else { self.store.rows.get(Family::State, &row)? };
         if let Some(reply) = remembered {
@@ -85,7 +84,7 @@ impl ApplyContext<'_, '_> {
         Ok(reply)
     }
 
-    /// Forgets the replies that are out of the client's window, or more than its bytes.
+    /// Evicts replies outside the client's window or above its byte limit.
     fn forget_replies(&mut self, id: ClientId, client: &mut Client) -> Result<()> {
         let behind = client.high.saturating_sub(client.floor);
         let upto = if behind > limits::IDEMPOTENCY_WINDOW + SLACK {
@@ -99,10 +98,10 @@ impl ApplyContext<'_, '_> {
         }
         let bytes = if room { limits::IDEMPOTENCY_BYTES } else { limits::IDEMPOTENCY_BYTES / 4 * 3 };
         let from = self.tables.remembered(id, client.floor.saturating_add(1));
-        // With room, only what is out of the window goes.
+        // Below the byte limit, evict only those outside the window.
         let (_, all) = self.tables.all_remembered(id);
         let to = if room { self.tables.remembered(id, upto + 1) } else { all };
-        // No more can be there: what was remembered before, and the new one.
+        // The most that can exist: a full cache plus the new reply.
         let most = usize::try_from(limits::IDEMPOTENCY_WINDOW + SLACK + 1).unwrap_or(usize::MAX);
         for (row, reply) in self.store.rows.first(Family::State, (&from, &to), most)? {
             let mut parts = parts(&row);
@@ -120,7 +119,7 @@ impl ApplyContext<'_, '_> {
         Ok(())
     }
 
-    /// Forgets clients that sent nothing for long.
+    /// Expires idle clients.
     pub(super) fn forget_clients(&mut self) -> Result<()> {
         let (clients, now) = (self.known_facts()?.clients, self.now);
         if clients.count == 0 || clients.from > now {
@@ -139,10 +138,10 @@ impl ApplyContext<'_, '_> {
             let id = parts.u128()?;
             let client = self.client(id)?;
             let client =
-                client.ok_or_else(|| Error::corrupt("client record", "rows name a missing client"))?;
+                client.ok_or_else(|| Error::corrupt("client record", "a row refers to a missing client"))?;
             self.store.rows.delete(Family::State, row);
             self.facts()?.clients.removed()?;
-            // It is looked at again only then, not moved with each use.
+            // The expiry row is moved only here, not on every request.
             let at = client.used_at.saturating_add(limits::CLIENT_IDLE_MS);
             if at > now {
                 self.facts()?.clients.added(at);

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::command::{Consumer, LogTime, Message, MessageId, QueueId};
 
-/// Why a message is dead that was lost with its lease too often.
+/// The dead-letter reason of a message that lost too many leases.
 pub(super) const LOST: &str = "lost";
 
 /// A key's record, its queue's, and the rows below them.
@@ -46,8 +46,8 @@ impl KeyContext<'_, '_> {
         self.leased.get_or(self.rows, name, row, Leased::default)
     }
 
-    /// Makes a message ready that is in no count. It is in no table, or was leased until now. `since` is when it could have
-    /// been leased first: keys are served in that order.
+    /// Makes an uncounted message ready, which has no row or was leased until now. Keys are served in order of `since`, the
+    /// time when it became available.
     pub(super) fn add_ready(&mut self, id: MessageId, message: &Stored, since: LogTime) {
         let row = self.row(message.priority, id);
         self.rows.put(Family::State, row, message.encode());
@@ -64,7 +64,7 @@ impl KeyContext<'_, '_> {
         }
     }
 
-    /// Delays a message that is in no table and in no count.
+    /// Delays a message that has no row and is not counted.
     pub(super) fn add_delayed(&mut self, id: MessageId, message: &Stored, due: LogTime) {
         self.rows.put(Family::State, self.tables.delayed(self.id, due, self.name, id), message.encode());
         self.key.delayed += 1;
@@ -72,7 +72,7 @@ impl KeyContext<'_, '_> {
         self.queue.delayed.added(due);
     }
 
-    /// Makes a dead letter of a message that is in no table and in no count.
+    /// Stores a message that has no row and is not counted as a dead letter.
     pub(super) fn bury(
         &mut self,
         id: MessageId,
@@ -92,12 +92,12 @@ impl KeyContext<'_, '_> {
         self.queue.counters.dead += 1;
     }
 
-    /// Whether messages are kept that were worked off.
+    /// Whether completed messages are retained.
     pub(super) fn keeps_done(&self) -> bool {
         self.queue.config.retention_ms > 0
     }
 
-    /// Ends a message that is in no table and in no count as worked off; it is needed where such are kept.
+    /// Completes a message that has no row and is not counted. `message` is needed only for retention.
     pub(super) fn finish(
         &mut self,
         id: MessageId,
@@ -115,7 +115,7 @@ impl KeyContext<'_, '_> {
         }
     }
 
-    /// What is kept of how a message ended: its worker is who holds the key.
+    /// The completion details, with the lease holder as the worker.
     fn settled(&self, units: u32, bytes: u64, sequence: Option<u64>) -> Settled {
         Settled { worker: self.key.lease.map_or(0, |lease| lease.consumer.node), units, bytes, sequence }
     }
@@ -128,7 +128,7 @@ impl KeyContext<'_, '_> {
         self.queue.delayed.removed()
     }
 
-    /// Throws a message away if it is ready, and tells whether it was: it may be leased.
+    /// Deletes a message unless it is leased. Returns whether it was deleted.
     pub(super) fn purge_ready(&mut self, row: Vec<u8>) -> Result<bool> {
         let id = tail_id(&row)?;
         if self.key.leased > 0 && self.leased()?.0.contains_key(&id) {
@@ -149,8 +149,7 @@ impl KeyContext<'_, '_> {
         Ok(true)
     }
 
-    /// Takes a message out of its owner's hands and its counts, if it is there with this delivery. What becomes of its row is
-    /// the caller's to see to.
+    /// Removes a message from the lease and the counters, if `attempt` matches. The caller handles its row.
     pub(super) fn take_leased(&mut self, id: MessageId, attempt: u32) -> Result<Option<Delivery>> {
         let leased = &mut self.leased()?.0;
         let Some(delivery) = leased.get(&id).copied().filter(|delivery| delivery.is_named(attempt)) else {
@@ -162,8 +161,8 @@ impl KeyContext<'_, '_> {
         Ok(Some(delivery))
     }
 
-    /// Leases up to `limit` ready messages, the oldest of the highest priority first, up to the one that uses `bytes` up.
-    /// The caller saw to the key's lease.
+    /// Leases up to `limit` ready messages, by priority and then age, until `bytes` is used up. The key must already be
+    /// leased.
     pub(super) fn grant(&mut self, limit: u64, bytes: &mut usize) -> Result<Vec<Message>> {
         let limit = limit.min(self.key.ready);
         if limit == 0 || *bytes == 0 {
@@ -181,7 +180,7 @@ impl KeyContext<'_, '_> {
         *bytes = bytes.saturating_sub(found.iter().map(|(_, value)| value.len()).sum());
         let limit = if *bytes == 0 { found.len() as u64 } else { limit };
         if found.len() as u64 != limit {
-            return Err(Error::corrupt("ready messages", "a key has fewer than it counts"));
+            return Err(Error::corrupt("ready messages", "a key's counter exceeds the number of rows"));
         }
         let mut messages = Vec::with_capacity(found.len());
         for (row, value) in found {
@@ -230,7 +229,7 @@ impl KeyContext<'_, '_> {
         }
     }
 
-    /// Takes back what a message was charged.
+    /// Refunds a message's charges.
     pub(super) fn take_back(&mut self, units: u32, bytes: u64) -> Result<()> {
         let units = u64::from(units);
         take(&mut self.key.units, units, "units charged to a key")?;
@@ -286,7 +285,7 @@ impl KeyContext<'_, '_> {
         self.queue.schedule.removed()
     }
 
-    /// Leases the key, which is in the schedule, under a new fence.
+    /// Leases the key, which is in the schedule, under a new fencing token.
     pub(super) fn begin_lease(&mut self, consumer: Consumer, index: u64, expires_at: LogTime) -> Result<()> {
         self.unschedule()?;
         let fence = index.max(self.key.last_fence.saturating_add(1));
@@ -302,7 +301,7 @@ impl KeyContext<'_, '_> {
         Ok(())
     }
 
-    /// Moves the end of the key's lease out to `expires_at`; never in.
+    /// Extends the lease to `expires_at`. Never shortens it.
     pub(super) fn prolong(&mut self, expires_at: LogTime) -> Result<()> {
         if let Some(lease) = self.key.lease.as_mut() {
             lease.used_at = self.now;
@@ -324,7 +323,7 @@ impl KeyContext<'_, '_> {
         self.key.lease.is_some_and(|lease| lease.consumer == consumer && lease.fence == fence)
     }
 
-    /// Gives the key back: nothing of it is leased any more.
+    /// Releases the key, which must have no leased messages.
     pub(super) fn end_lease(&mut self) -> Result<()> {
         let Some(lease) = self.key.lease.take() else { return Ok(()) };
         self.queue.expiry.removed()?;
@@ -337,8 +336,8 @@ impl KeyContext<'_, '_> {
         Ok(())
     }
 
-    /// Ends the key's lease against its owner: its messages are ready again at their old place, or dead after too many
-    /// losses, and the key is held for its delay. Returns how many messages were moved.
+    /// Revokes the lease and holds the key for its delay. Its messages become ready at their old positions, or dead letters
+    /// after too many losses. Returns their number.
     pub(super) fn lose_lease(&mut self) -> Result<usize> {
         let leased =
             if self.key.leased > 0 { std::mem::take(&mut self.leased()?.0) } else { BTreeMap::new() };
@@ -371,7 +370,7 @@ impl KeyContext<'_, '_> {
 
 /// The leased message whose row has `value`.
 pub(super) fn delivered(delivery: Delivery, value: Option<Vec<u8>>) -> Result<Stored> {
-    let value = value.ok_or_else(|| Error::corrupt("leased messages", "the row of one is gone"))?;
+    let value = value.ok_or_else(|| Error::corrupt("leased messages", "a message row is missing"))?;
     Ok(Stored { attempts: delivery.attempts, ..Stored::decode(value)? })
 }
 

@@ -1,4 +1,4 @@
-//! Prolonging leases, and ending those of a worker's earlier incarnations.
+//! Renews leases, and ends those of a worker's earlier incarnations.
 
 use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
@@ -45,7 +45,7 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Renewed(stand))
     }
 
-    /// All leases of the worker's earlier epochs end here and now; how many there can be is bounded where they are granted.
+    /// Ends all leases of the worker's earlier epochs. The limits on grants bound this work.
     pub(super) fn attach(&mut self, node: u64) -> Result<Reply> {
         let mut leases_ended = 0;
         for id in self.queue_ids()? {

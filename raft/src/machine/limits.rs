@@ -1,6 +1,5 @@
-//! Bounds of what a command may carry and of the work that one may cause. Beyond the first, a command is refused or a
-//! message invalid; beyond the second, work is left for the next command. All are part of the replicated behaviour: nodes
-//! with different bounds would diverge, so a change needs a new version of the log entry.
+//! Limits on the size of a command and on its work. An oversized command or message is rejected, and excess work is left to
+//! the next command. Replicas with different limits would diverge, so a change needs a new log entry version.
 
 /// Bytes of a queue's or checkpoint's name.
 pub const NAME_BYTES: usize = 255;
@@ -8,7 +7,7 @@ pub const NAME_BYTES: usize = 255;
 pub const KEY_BYTES: usize = 512;
 /// Bytes of a message's payload.
 pub const PAYLOAD_BYTES: usize = 64 << 10;
-/// Bytes of a key's note.
+/// Bytes of a key's host state.
 pub const KEY_STATE_BYTES: usize = 64 << 10;
 /// Bytes of a queue's spec.
 pub const SPEC_BYTES: usize = 1 << 20;
@@ -27,22 +26,22 @@ pub const PUT_MESSAGES: usize = 16_384;
 pub const LEASES_PER_COMMAND: usize = 16_384;
 /// Messages granted by one Claim; it grants no more beyond.
 pub const CLAIM_MESSAGES: u64 = 16_384;
-/// Bytes of payloads granted by one Claim, or made ready by one Redrive or Replay: it ends with the message that reaches them.
+/// Bytes of payloads granted by one Claim, or requeued by one Redrive or Replay: it ends with the message that reaches them.
 pub const PAYLOAD_BYTES_AT_ONCE: usize = 4 << 20;
 /// Results of one Complete.
 pub const COMPLETE_RESULTS: usize = 16_384;
-/// Dead letters made ready by one Redrive.
+/// Dead letters requeued by one Redrive.
 pub const REDRIVE_MESSAGES: u32 = 16_384;
-/// Dead letters looked at by one Redrive; those behind are reached once the ones before are gone.
+/// Dead letters scanned by one Redrive. Later ones are reached once earlier ones are gone.
 pub const REDRIVE_VISITS: usize = 1 << 20;
-/// The longest term of a lease in milliseconds: a day.
+/// The maximum TTL of a lease in milliseconds: a day.
 pub const TTL_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Messages of one key that are leased at once.
 pub const LEASED_PER_KEY: u64 = 4_096;
 /// Messages of one queue that are leased at once; bounds the work of [`Attach`](crate::command::Command::Attach).
 pub const LEASED_PER_QUEUE: u64 = 262_144;
-/// Leases of one queue that stand at once, likewise.
+/// Concurrent leases of one queue, for the same reason.
 pub const LEASES_PER_QUEUE: u64 = 65_536;
 
 /// Refused results that are kept for one consumer. A Complete that could exceed it is refused until
@@ -50,29 +49,29 @@ pub const LEASES_PER_QUEUE: u64 = 65_536;
 pub const REFUSED_KEPT: usize = 65_536;
 
 /// Steps of catching up with log time in one Claim or Tick: a promoted message, an ended lease, each message of such a
-/// lease, a key whose budget is looked at again.
+/// lease, a key whose budget is rechecked.
 pub const CATCH_UP_STEPS: usize = 1_024;
 
-/// Messages that were worked off and are looked at by one Replay; likewise by one Purge that names a key.
+/// Messages scanned by one Replay, or by one Purge with a key filter.
 pub const REPLAY_VISITS: usize = 65_536;
-/// Messages made ready by one Replay, or thrown away by one Purge.
+/// Messages requeued by one Replay, or deleted by one Purge.
 pub const REPLAY_MESSAGES: u32 = 16_384;
 
-/// Bytes of the place from which a Replay or Purge goes on: more than those of any row.
+/// Bytes of a Replay or Purge cursor, which is more than any row key.
 pub const SWEEP_CURSOR_BYTES: usize = 4 << 10;
 
-/// Messages that were settled and are looked at by one Recall.
+/// Completed and dead messages scanned by one Recall.
 pub const REQUEUE_VISITS: usize = 16_384;
-/// Messages made ready by one Recall.
+/// Messages requeued by one Recall.
 pub const REQUEUE_MESSAGES: u32 = 4_096;
 
 /// Sessions of one group.
 pub const SESSIONS: u64 = 262_144;
 /// Sessions named in one KeepAlive.
 pub const SESSIONS_PER_COMMAND: usize = 16_384;
-/// Locks held, places in line and ephemeral keys of one session: the work of its end.
+/// Locks, lock waits and ephemeral keys of one session. Bounds the work of ending it.
 pub const SESSION_ITEMS: u64 = 1_024;
-/// Sessions in line for one lock.
+/// Sessions waiting for one lock.
 pub const LOCK_WAITERS: u64 = 65_536;
 
 /// Bytes of a key of the registry.
@@ -90,9 +89,9 @@ pub const TXN_OPS: usize = 64;
 pub const FEED_EVENTS: u64 = 1 << 20;
 /// Bytes of them that can be kept.
 pub const FEED_BYTES: u64 = 1 << 30;
-/// Events that are kept if nothing else was said.
+/// Events retained by default.
 pub const FEED_EVENTS_KEPT: u64 = 1 << 17;
-/// Bytes of them that are kept if nothing else was said.
+/// Bytes of events retained by default.
 pub const FEED_BYTES_KEPT: u64 = 64 << 20;
 /// Old events removed at once, beside each new one and by each Tick.
 pub const FEED_TRIM_STEPS: usize = 1_024;
@@ -102,22 +101,22 @@ pub const CHECKPOINT_VERSIONS: u32 = 256;
 
 /// Clients whose replies are remembered.
 pub const CLIENTS: u64 = 16_384;
-/// Forgotten after so many milliseconds in which they sent nothing: an hour.
+/// Idle time after which a client expires, in milliseconds: an hour.
 pub const CLIENT_IDLE_MS: u64 = 60 * 60 * 1_000;
-/// The newest sequence numbers of a client whose replies are remembered, at least, if their bytes allow it.
+/// Minimum number of cached replies per client, within [`IDEMPOTENCY_BYTES`].
 pub const IDEMPOTENCY_WINDOW: u64 = 1_024;
 /// Bytes of the replies that are remembered of one client.
 pub const IDEMPOTENCY_BYTES: u64 = 512 << 10;
 
-/// Groups beside group 0.
+/// Groups besides group 0.
 pub const GROUPS: u32 = 256;
 /// Nodes that are not removed.
 pub const NODES: u64 = 1_024;
-/// Nodes ever enrolled: each leaves a row for ever.
+/// Nodes ever enrolled: each leaves a row permanently.
 pub const NODES_EVER: u64 = 1 << 20;
 /// Tokens.
 pub const TOKENS: u64 = 1_024;
-/// The longest term of a token in milliseconds: a year.
+/// The maximum TTL of a token in milliseconds: a year.
 pub const TOKEN_TTL_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
 
 /// The former name of [`KEY_STATE_BYTES`].

@@ -1,4 +1,4 @@
-//! Locks: one holder, a line of waiters, and a fence that rises with every grant. A free lock has no rows.
+//! Locks, each with one holder, a FIFO wait queue and an increasing fencing token. A free lock has no rows.
 
 use dolomedes_storage::{Error, Result, engine::Family};
 
@@ -77,7 +77,7 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Released(true))
     }
 
-    /// Whether the lock is held so; if not, the fence of its present grant, or 0.
+    /// Checks a guard. On failure, returns the lock's current fencing token, or 0.
     pub(super) fn check_guard(&self, guard: &Guard) -> Result<std::result::Result<(), Fence>> {
         if guard.lock.len() > limits::NAME_BYTES {
             return Ok(Err(0));
@@ -86,12 +86,12 @@ impl ApplyContext<'_, '_> {
         Ok(if fence == guard.fence && fence > 0 { Ok(()) } else { Err(fence) })
     }
 
-    /// Takes the lock from its holder, who is untied by the caller, and gives it to the next in line: the first row at or
-    /// behind the head of the line, so that neither its length nor what left it costs anything.
+    /// Passes the lock to the next waiter. The scan starts at the queue's head, so its cost is independent of current and
+    /// former waiters. The caller detaches the old holder's session.
     pub(super) fn let_go(&mut self, name: &str, id: SessionId) -> Result<()> {
         let mut lock = self.standing(name)?;
         if lock.holder.session != id {
-            return Err(Error::corrupt("lock record", "another session has it than is tied to it"));
+            return Err(Error::corrupt("lock record", "the holder does not match the session's record"));
         }
         let fence = lock.holder.fence;
         self.emit(Change::Released { lock: name.to_owned(), session: id, fence })?;
@@ -103,7 +103,7 @@ impl ApplyContext<'_, '_> {
         let (_, to) = self.tables.all_named(Table::Waiter, name);
         let next = self.store.rows.first(Family::State, (&from, &to), 1)?.into_iter().next();
         let (row, value) =
-            next.ok_or_else(|| Error::corrupt("waiters for a lock", "there are fewer than are counted"))?;
+            next.ok_or_else(|| Error::corrupt("waiters for a lock", "the counter exceeds the number of rows"))?;
         let mut parts = parts(&row);
         parts.bytes()?;
         let (ticket, NumberRow(next)) = (parts.u64()?, NumberRow::decode(&value)?);
@@ -116,11 +116,11 @@ impl ApplyContext<'_, '_> {
         Ok(())
     }
 
-    /// Takes the session, which is untied by the caller, out of the line.
+    /// Removes a waiter. The caller detaches its session.
     pub(super) fn leave(&mut self, name: &str, id: SessionId) -> Result<()> {
         let ticket = self.ticket(id, name)?;
         let ticket =
-            ticket.ok_or_else(|| Error::corrupt("items of a session", "a place in line has no ticket"))?;
+            ticket.ok_or_else(|| Error::corrupt("items of a session", "a waiter has no ticket"))?;
         let mut lock = self.standing(name)?;
         take(&mut lock.waiters, 1, "waiters for a lock")?;
         if lock.head == ticket {
@@ -131,7 +131,7 @@ impl ApplyContext<'_, '_> {
         Ok(())
     }
 
-    /// A new grant: its fence is the log index, or the next free number above.
+    /// A new grant: its fencing token is the log index, or the next free number above.
     fn grant_lock(&mut self, name: &str, session: SessionId) -> Result<Holder> {
         let (index, since) = (self.index, self.now);
         let facts = self.facts()?;
@@ -149,7 +149,7 @@ impl ApplyContext<'_, '_> {
     /// A lock that is known to be held.
     fn standing(&self, name: &str) -> Result<Lock> {
         self.lock(name)?
-            .ok_or_else(|| Error::corrupt("lock record", "a session is tied to a lock that is not there"))
+            .ok_or_else(|| Error::corrupt("lock record", "a session refers to a missing lock"))
     }
 
     fn store_lock(&mut self, name: &str, lock: Lock) {

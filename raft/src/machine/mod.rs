@@ -1,6 +1,6 @@
-//! The replicated state machine: what each command does to the rows of one group. Pure: it reads and writes through an
-//! [`Overlay`], takes time from entries, and the same log gives the same bytes on every node, however it is cut into
-//! chunks. Not here: the log, consensus, snapshots ([`crate`]'s glue).
+//! The replicated state machine of one group. It is deterministic: it accesses rows through an [`Overlay`] and takes time
+//! from entries, so a log produces the same bytes on every node however it is chunked. The log, consensus and snapshots are
+//! in [`crate::group`].
 
 mod apply;
 mod cache;
@@ -60,16 +60,16 @@ impl Machine {
         self.seen.clone()
     }
 
-    /// Applies the entry at log position `index`: reads through `store`, writes into it, and returns one reply per
-    /// command. Errors are those of the storage, among them damaged rows; after one, the group must stop and `store` be
-    /// thrown away. One `store` may serve many entries in a row.
+    /// Applies the entry at log position `index`: reads through `store`, writes into it, and returns one reply per command.
+    /// Errors are those of the storage, among them damaged rows; after one, the group must stop and `store` be deleted. One
+    /// `store` may serve many entries in a row.
     pub fn apply(&mut self, store: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Vec<Reply>> {
         let mut context = ApplyContext::begin(store, self.tables, &self.seen, index, entry.stamp)?;
         entry.commands.iter().map(|command| context.run(command)).collect()
     }
 
-    /// Makes the rows of group 0 another cluster's, whose first node is `first`: nodes, tokens and the plan of voters end.
-    /// Locks are granted under fences above `fence` from now on. For restored rows that no log speaks of yet.
+    /// Rebootstraps restored rows of group 0, which have no log yet, as a new cluster with the node `first`. Removes nodes,
+    /// tokens and desired voters. Lock fencing tokens continue above `fence`.
     pub(crate) fn refound(
         &mut self,
         store: &mut Overlay<'_>,

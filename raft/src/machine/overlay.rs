@@ -1,5 +1,5 @@
-//! What `apply` reads and writes over a chunk of entries: rows as bytes ([`Rows`]), and beside them the records that
-//! nearly every command touches, in decoded form; these become rows once, at the end, and stay known to the next chunk.
+//! The working state of `apply` for a chunk of entries: raw [`Rows`], and decoded copies of frequently used records. Those
+//! are encoded once at the end, and stay cached for the next chunk.
 
 use bytes::Bytes;
 use dolomedes_storage::engine::{Batch, Reader};
@@ -11,8 +11,7 @@ use super::{
 };
 use crate::command::{ClientId, QueueId};
 
-/// The records that earlier chunks have touched, as their rows say them. Only the machine's own writes keep them true: to be
-/// thrown away when rows change in any other way.
+/// The records cached by earlier chunks. Discard them if anything but the state machine changes the rows.
 #[derive(Default)]
 pub struct Records {
     clock: Cache<(), Clock>,
@@ -24,8 +23,8 @@ pub struct Records {
     clients: Cache<ClientId, Client>,
 }
 
-/// Reads through its own writes to a [`Reader`]; at the end all writes are one [`Batch`]. Nobody else may write the
-/// machine's rows while it lives. Its memory grows with what the applied entries touch: cut the log into chunks.
+/// A write buffer over a [`Reader`] that ends as one [`Batch`]. It must be the only writer of the machine's rows. Its memory
+/// grows with the entries applied, so apply the log in chunks.
 pub struct Overlay<'a> {
     pub(super) rows: Rows<'a>,
     pub(super) clock: Cache<(), Clock>,
@@ -35,7 +34,7 @@ pub struct Overlay<'a> {
     pub(super) receipts: Cache<u64, Receipts>,
     pub(super) facts: Cache<(), Facts>,
     pub(super) clients: Cache<ClientId, Client>,
-    /// A queue was made, removed, or given other rules.
+    /// Whether a queue was created, dropped or reconfigured.
     pub(super) queues_changed: bool,
 }
 
@@ -45,29 +44,29 @@ impl<'a> Overlay<'a> {
         Self::resume(reader, Records::default())
     }
 
-    /// A view of `reader` without any writes, which knows `records` of it.
+    /// As [`Self::new`], with the cached `records` of the previous chunk.
     pub fn resume(reader: &'a dyn Reader, records: Records) -> Self {
         let Records { clock, queues, keys, leased, receipts, facts, clients } = records;
         let rows = Rows::new(reader);
         Self { rows, clock, queues, keys, leased, receipts, facts, clients, queues_changed: false }
     }
 
-    /// Whether a queue was made, removed, or given other rules.
+    /// Whether a queue was created, dropped or reconfigured.
     pub fn queues_changed(&self) -> bool {
         self.queues_changed
     }
 
-    /// About the bytes that the writes take so far.
+    /// The approximate size of the buffered writes.
     pub fn written(&self) -> usize {
         self.rows.written()
     }
 
-    /// All writes, to be made in one step.
+    /// Returns all writes as an atomic batch.
     pub fn into_batch(self) -> Batch {
         self.finish().0
     }
 
-    /// All writes, to be made in one step, and the records for whoever goes on behind them.
+    /// Returns all writes as an atomic batch, and the record cache for the next chunk.
     pub fn finish(self) -> (Batch, Records) {
         let Self {
             mut rows,

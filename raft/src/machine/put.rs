@@ -14,7 +14,7 @@ use crate::{
     machine::overlay::Overlay,
 };
 
-/// A fingerprint of a message, and whether the rows below know it.
+/// A fingerprint's row key, and whether the seen set contains it.
 #[derive(Clone)]
 struct SeenLookup {
     row: Vec<u8>,
@@ -45,7 +45,7 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Put(statuses))
     }
 
-    /// Reads at once which fingerprints are known; the filter saves reading those that are surely new.
+    /// Looks up all fingerprints in one read, skipping those that the Bloom filter rules out.
     fn look_up(&self, id: QueueId, messages: &[NewMessage]) -> Result<Vec<Option<SeenLookup>>> {
         let mut prints = vec![None; messages.len()];
         let mut rows = Vec::new();
@@ -86,7 +86,7 @@ impl ApplyContext<'_, '_> {
         let Some(queue) = queues.get(rows, id, |&id| tables.of_queue(Table::Queue, id))? else {
             return Ok(PutStatus::Invalid);
         };
-        // Known below, or put a moment ago by this very chunk of entries.
+        // Already stored, or added earlier in this chunk.
         if print.as_ref().is_some_and(|print| print.known || rows.wrote(Family::Seen, &print.row)) {
             queue.counters.duplicates = queue.counters.duplicates.saturating_add(1);
             return Ok(PutStatus::Duplicate);

@@ -1,4 +1,4 @@
-//! Making, changing and removing queues.
+//! Creating, configuring and dropping queues.
 
 use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
@@ -15,7 +15,7 @@ fn refuse(why: String) -> Result<Reply> {
     Ok(Reply::Refused(Refusal::Invalid(why)))
 }
 
-/// What is wrong with rules or spec of a queue.
+/// Validates a queue's rules and spec.
 fn fault(config: &QueueConfig, spec: Option<&Bytes>) -> Option<String> {
     if config.max_attempts == 0 || config.max_lost == 0 {
         return Some("max_attempts and max_lost of a queue are at least 1".to_owned());
@@ -57,7 +57,7 @@ impl ApplyContext<'_, '_> {
         rows.put(Family::State, named, NamedQueue(id).encode());
         rows.put(Family::State, tables.of_queue(Table::Spec, id), spec.to_vec());
         let queue = Queue::new(name.to_owned(), config.clone());
-        // Also as a row at once: the list of queues is a scan.
+        // Write the row now, because queues are listed by a scan.
         rows.put(Family::State, row.clone(), queue.encode());
         self.store.queues.get_or(&self.store.rows, id, |_| row, || queue)?;
         self.settle(id)?;

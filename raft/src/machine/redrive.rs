@@ -1,4 +1,4 @@
-//! Making dead letters ready again.
+//! Requeues dead letters.
 
 use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
@@ -54,7 +54,7 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Redriven(moved))
     }
 
-    /// Makes one dead letter ready; not if its key is at its budget, as it would be dead again at once.
+    /// Requeues one message, unless its key's budget is exhausted and it would immediately count as dead.
     fn revive(&mut self, id: QueueId, row: Vec<u8>, letter: Dead) -> Result<bool> {
         let now = self.now;
         let mut place = self.recreated_key(id, &letter.key)?;

@@ -24,7 +24,7 @@ impl ApplyContext<'_, '_> {
                 return Ok(Reply::Txn(TxnReply::Failed { at, found }));
             }
         }
-        // Everything is looked at before anything is written.
+        // Check everything before writing anything.
         let mut before = Vec::with_capacity(ops.len());
         let (mut keys, mut bytes) = (0u64, 0u64);
         let mut ties = BTreeMap::<SessionId, u64>::new();
@@ -78,7 +78,7 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Txn(TxnReply::Written(revisions)))
     }
 
-    /// What is found where the comparison does not hold.
+    /// The actual revision or fencing token, if the comparison fails.
     fn differs(&self, compare: &Compare) -> Result<Option<u64>> {
         let revision = |found: &Option<RegistryKey>| found.as_ref().map_or(0, |found| found.revision);
         Ok(match compare {
@@ -126,11 +126,11 @@ impl ApplyContext<'_, '_> {
         self.emit(Change::Set { key: key.clone(), value: value.clone(), session })
     }
 
-    /// Removes a key that exists. Its session, if it goes with one, is untied, unless it ends: then that is the caller's.
+    /// Removes an existing key and detaches it from its session. If the session is ending, the caller detaches it.
     pub(super) fn remove_key(&mut self, key: &[u8], ends: bool) -> Result<Revision> {
         let found = self.registry_key(key)?;
         let found =
-            found.ok_or_else(|| Error::corrupt("registry record", "a session is tied to a missing key"))?;
+            found.ok_or_else(|| Error::corrupt("registry record", "a session refers to a missing key"))?;
         if let Some(session) = found.session.filter(|_| !ends) {
             self.untie(session, Item::Key, key)?;
         }
@@ -148,7 +148,7 @@ impl ApplyContext<'_, '_> {
     }
 }
 
-/// What is wrong with a transaction whatever the registry holds.
+/// Validates a transaction independently of the registry's contents.
 fn fault(compare: &[Compare], ops: &[RegistryOp]) -> Option<String> {
     let most = limits::TXN_OPS;
     if compare.len() > most || ops.len() > most {

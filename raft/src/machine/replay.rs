@@ -1,4 +1,4 @@
-//! Making messages that were worked off ready again, and throwing messages away.
+//! Replays completed messages, and purges messages.
 
 use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
@@ -67,7 +67,7 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Replayed { moved, next })
     }
 
-    /// Makes a message ready that was worked off; not if its key is at its budget, as it would be dead at once.
+    /// Requeues one message, unless its key's budget is exhausted and it would immediately count as dead.
     fn put_back(&mut self, id: QueueId, row: Vec<u8>, done: Done) -> Result<bool> {
         let now = self.now;
         let mut place = self.recreated_key(id, &done.key)?;

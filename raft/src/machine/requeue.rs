@@ -1,4 +1,4 @@
-//! Making messages ready again that a worker settled, because what it made of them is lost.
+//! Requeues the completed and dead messages of a worker whose records are lost.
 
 use dolomedes_storage::{Result, engine::Family};
 
@@ -115,7 +115,7 @@ impl ApplyContext<'_, '_> {
     }
 }
 
-/// Where a row of the table that `table` names stands.
+/// The cursor of a row in `table`.
 fn place_of(table: RequeueFrom, row: &[u8]) -> Result<RequeueFrom> {
     let id = tail_id(row)?;
     Ok(match table {
@@ -128,7 +128,7 @@ fn place_of(table: RequeueFrom, row: &[u8]) -> Result<RequeueFrom> {
     })
 }
 
-/// The place behind another one.
+/// The next cursor position.
 fn after(place: RequeueFrom) -> RequeueFrom {
     let next = |id: MessageId| match id.ordinal.checked_add(1) {
         Some(ordinal) => MessageId { ordinal, ..id },

@@ -1,4 +1,4 @@
-//! Rows as bytes: a view of the engine through writes that are not in it yet. Knows no tables; not a transaction.
+//! A write buffer of raw rows over the engine. It is unaware of tables and provides no isolation.
 
 use std::{
     collections::BTreeMap,
@@ -13,14 +13,14 @@ use dolomedes_storage::{
 /// One row: its key and its value.
 pub(super) type Row = (Vec<u8>, Vec<u8>);
 
-/// Own writes over a [`Reader`].
+/// Buffered writes over a [`Reader`].
 pub(super) struct Rows<'a> {
     reader: &'a dyn Reader,
-    /// Own writes by family; `None`: deleted.
+    /// Buffered writes by family; `None`: deleted.
     own: [BTreeMap<Vec<u8>, Option<Vec<u8>>>; Family::ALL.len()],
-    /// Ranges in which the rows below are gone.
+    /// Deleted ranges, which hide the engine's rows.
     dropped: Vec<(Family, Vec<u8>, Vec<u8>)>,
-    /// Bytes of all that was put, also where it was put over.
+    /// Total bytes put, including overwritten rows.
     written: usize,
 }
 
@@ -54,12 +54,12 @@ impl<'a> Rows<'a> {
         self.own[place(family)].insert(key, None);
     }
 
-    /// About the bytes that the own writes take.
+    /// The approximate size of the buffered writes.
     pub(super) fn written(&self) -> usize {
         self.written
     }
 
-    /// Removes all rows of `[from, to)`, in constant time below.
+    /// Deletes `[from, to)`, which takes constant time in the engine.
     pub(super) fn delete_range(&mut self, family: Family, (from, to): (Vec<u8>, Vec<u8>)) {
         let own = &mut self.own[place(family)];
         let gone: Vec<_> = own.range(from.clone()..to.clone()).map(|(key, _)| key.clone()).collect();
@@ -77,12 +77,12 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Whether `key` is among the own writes.
+    /// Whether `key` is among the buffered writes.
     pub(super) fn wrote(&self, family: Family, key: &[u8]) -> bool {
         matches!(self.own[place(family)].get(key), Some(Some(_)))
     }
 
-    /// The values of `keys` in their order, with one call below for those not written here.
+    /// The values of `keys` in order, with one engine call for those that are not buffered.
     pub(super) fn get_many(&self, family: Family, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>> {
         let own = &self.own[place(family)];
         let mut values = vec![None; keys.len()];
@@ -111,7 +111,7 @@ impl<'a> Rows<'a> {
         self.first_of(family, range, (limit, usize::MAX), |_| true)
     }
 
-    /// The same of those rows whose keys are `wanted`, up to the one with which their values reach so many bytes.
+    /// As [`Self::first`], for `wanted` keys only, and stopping once the values reach `bytes`.
     pub(super) fn first_of(
         &self,
         family: Family,
@@ -158,7 +158,7 @@ impl<'a> Rows<'a> {
     }
 }
 
-/// Rows that are being gathered, up to a bound of their number and of the bytes of their values.
+/// Scan results, limited by count and by value bytes.
 struct First {
     rows: Vec<Row>,
     rows_left: usize,

@@ -33,8 +33,7 @@ const FALSE_POSITIVES: f64 = 0.01;
 /// Fixed, so that a measurement can be repeated; what is stored never depends on it.
 const SEED: u128 = 0x646f_6c6f_6d65_6465_7320_7365_656e_0001;
 
-/// Answers whether a fingerprint may be known. Shared between the machine, which adds what it accepts, and whoever runs
-/// [`rebuild`](Self::rebuild).
+/// A Bloom filter of fingerprints, shared by the state machine and the task that runs [`rebuild`](Self::rebuild).
 pub struct SeenFilter {
     tables: Tables,
     parts: [OnceLock<Part>; PARTS],
@@ -57,10 +56,9 @@ impl SeenFilter {
         self.complete.load(Ordering::Acquire)
     }
 
-    /// Adds up to `rows` rows of the exact set, behind `cursor` (an empty one: from the start). Returns the next cursor;
-    /// `None` when the filter is complete. `reader` may be the live engine: what the machine writes meanwhile it adds
-    /// itself. Meant for a background thread that starts after the machine was made; without it everything is correct,
-    /// only slower.
+    /// Adds up to `rows` stored fingerprints from `cursor`, which is empty at first. Returns the next cursor, or `None` when
+    /// complete. `reader` may be the live engine, since the state machine adds its own writes. Run it in the background
+    /// after creating the machine; it affects only speed.
     pub fn rebuild(&self, reader: &dyn Reader, cursor: &[u8], rows: usize) -> Result<Option<Vec<u8>>> {
         let (first, to) = self.tables.all_seen();
         let from = if cursor.is_empty() { &first[..] } else { cursor };

@@ -1,4 +1,4 @@
-//! Sessions: their terms, and what ends with them. A lease on being alive: it stands until a command finds it over.
+//! Sessions, their TTLs and the items that they own. A session is valid until a command finds it expired.
 
 use dolomedes_storage::{Error, Result, engine::Family};
 
@@ -39,7 +39,7 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Session(id))
     }
 
-    /// Looks at no other session: one that is late for its own end, but before anyone noticed, lives on.
+    /// Expires no sessions, so a late keepalive saves a session that is not yet removed.
     pub(super) fn keep_alive(&mut self, sessions: &[SessionId]) -> Result<Reply> {
         if sessions.len() > limits::SESSIONS_PER_COMMAND {
             return Ok(Reply::Refused(Refusal::Invalid(format!(
@@ -74,7 +74,7 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Done)
     }
 
-    /// Ends sessions whose term is over. Each takes a step, and each of its items another.
+    /// Ends expired sessions. Each costs a step, and each of its items another.
     pub(super) fn end_sessions(&mut self, steps: &mut usize) -> Result<()> {
         loop {
             let (sessions, now) = (self.known_facts()?.sessions, self.now);
@@ -122,7 +122,7 @@ impl ApplyContext<'_, '_> {
         found.map(|bytes| Session::decode(&bytes)).transpose()
     }
 
-    /// What is wrong with giving the session one more item, which must not be its already.
+    /// Rejects a new item if the session is at its limit.
     pub(super) fn no_room_in(id: SessionId, session: &Session) -> Option<Reply> {
         (session.items >= limits::SESSION_ITEMS).then(|| {
             Reply::Refused(Refusal::Full(format!(
@@ -132,7 +132,7 @@ impl ApplyContext<'_, '_> {
         })
     }
 
-    /// Ties something to a session that has room for it; what it is tied with is kept.
+    /// Attaches an item and its value to a session that has room.
     pub(super) fn tie(&mut self, id: SessionId, item: Item, name: &[u8], with: u64) -> Result<()> {
         let mut session = self.session(id)?.ok_or_else(gone)?;
         session.items = session.items.saturating_add(1);
@@ -142,7 +142,7 @@ impl ApplyContext<'_, '_> {
         Ok(())
     }
 
-    /// Unties something from its session.
+    /// Detaches an item from its session.
     pub(super) fn untie(&mut self, id: SessionId, item: Item, name: &[u8]) -> Result<()> {
         let mut session = self.session(id)?.ok_or_else(gone)?;
         take(&mut session.items, 1, "items of a session")?;
@@ -151,7 +151,7 @@ impl ApplyContext<'_, '_> {
         Ok(())
     }
 
-    /// The session has the lock now for which it stood in line.
+    /// Turns a session's wait for a lock into a held lock.
     pub(super) fn promote_item(&mut self, id: SessionId, lock: &str) {
         let (waits, holds) = (Item::Waits as u8, Item::Holds as u8);
         self.store.rows.delete(Family::State, self.tables.item(id, waits, lock.as_bytes()));
@@ -159,7 +159,7 @@ impl ApplyContext<'_, '_> {
         self.store.rows.put(Family::State, row, NumberRow(0).encode());
     }
 
-    /// The ticket of the session's place in line.
+    /// The session's ticket in a lock's wait queue.
     pub(super) fn ticket(&self, id: SessionId, lock: &str) -> Result<Option<u64>> {
         let row = self.tables.item(id, Item::Waits as u8, lock.as_bytes());
         let found = self.store.rows.get(Family::State, &row)?;
@@ -176,13 +176,13 @@ impl ApplyContext<'_, '_> {
         self.facts()?.sessions.removed()
     }
 
-    /// Ends a session with all that is tied to it; how much that is, is bounded where it is tied.
+    /// Ends a session and its items. The limit on items bounds this work.
     fn end_session(&mut self, id: SessionId, session: Session) -> Result<()> {
         let (from, to) = self.tables.items(id);
         let limit = usize::try_from(session.items.saturating_add(1)).unwrap_or(usize::MAX);
         let items = self.store.rows.first(Family::State, (&from, &to), limit)?;
         if items.len() as u64 != session.items {
-            return Err(Error::corrupt("items of a session", "there are not as many as are counted"));
+            return Err(Error::corrupt("items of a session", "the counter does not match the rows"));
         }
         for (row, _) in items {
             let mut parts = parts(&row);
@@ -192,7 +192,7 @@ impl ApplyContext<'_, '_> {
                 self.remove_key(&name, true)?;
             } else {
                 let name = String::from_utf8(name)
-                    .map_err(|_| Error::corrupt("items of a session", "the name of a lock is no text"))?;
+                    .map_err(|_| Error::corrupt("items of a session", "a lock name is not UTF-8"))?;
                 if kind == Item::Waits as u8 { self.leave(&name, id)? } else { self.let_go(&name, id)? }
             }
             self.store.rows.delete(Family::State, row);
@@ -204,5 +204,5 @@ impl ApplyContext<'_, '_> {
 }
 
 fn gone() -> Error {
-    Error::corrupt("session record", "rows name a session that is not there")
+    Error::corrupt("session record", "a row refers to a missing session")
 }

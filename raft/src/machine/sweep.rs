@@ -1,25 +1,24 @@
-//! Where a command goes on that goes through the messages of a queue and is too much for one entry. The place is told to
-//! whoever sends the commands, and comes back with the next one.
+//! Cursors for scans of a queue that span several entries. Each reply returns a cursor for the next command.
 
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 
 use super::limits;
 use crate::command::{LogTime, Refusal, Reply, SweepCursor};
 
-/// The version of a place's bytes.
+/// The version of the cursor encoding.
 const VERSION: u8 = 1;
 
-/// One row of commands that go on from each other, as far as it has come.
+/// The progress of a scan across commands.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Sweep {
     /// Log time of its first command.
     pub(super) began: LogTime,
-    /// What ends the row of the message that was looked at last; `None`: none was.
+    /// The key suffix of the last scanned row, if any.
     pub(super) last: Option<Vec<u8>>,
 }
 
 impl Sweep {
-    /// Goes on from `place`, or begins; refused if `place` is none.
+    /// Resumes from a cursor, or starts a sweep. Rejects a malformed cursor.
     pub(super) fn resume(place: Option<&SweepCursor>, now: LogTime) -> Result<Self, Reply> {
         let Some(place) = place else { return Ok(Self { began: now, last: None }) };
         Self::decode(place).map_err(|_| {
@@ -29,16 +28,16 @@ impl Sweep {
     }
 
     fn decode(place: &[u8]) -> Result<Self, DecodeError> {
-        let mut from = Decoder::new("place in a queue", place);
+        let mut from = Decoder::new("sweep cursor", place);
         if from.u8()? != VERSION || place.len() > limits::SWEEP_CURSOR_BYTES {
-            return Err(from.error("this is not such a place"));
+            return Err(from.error("unknown cursor version"));
         }
         let sweep = Self { began: from.uint()?, last: from.option(|from| Ok(from.bytes()?.to_vec()))? };
         from.finish()?;
         Ok(sweep)
     }
 
-    /// Where to go on.
+    /// Encodes the cursor.
     pub(super) fn place(&self) -> SweepCursor {
         let mut to = Encoder::versioned(VERSION);
         to.uint(self.began).option(self.last.as_ref(), |to, last| _ = to.bytes(last));

@@ -28,9 +28,9 @@ pub(super) enum Table {
     Name = 4,
     /// queue, key → the key's record.
     Key = 5,
-    /// queue, key → what its last owner left.
+    /// queue, key → host state.
     Note = 6,
-    /// queue, due, key: keys that can be leased, by the time from which on.
+    /// queue, due, key: leasable keys by due time.
     Schedule = 7,
     /// queue, key, 9 − priority, message → message that is ready or leased.
     Message = 8,
@@ -40,7 +40,7 @@ pub(super) enum Table {
     Leased = 10,
     /// queue, message → dead letter.
     Dead = 11,
-    /// queue, time, message → message worked off, kept for a while.
+    /// queue, time, message → retained completed message.
     Done = 12,
     /// queue, end of the lease, key.
     Expiry = 13,
@@ -52,29 +52,29 @@ pub(super) enum Table {
     Held = 16,
     /// name → version and value.
     Checkpoint = 17,
-    /// session → its term.
+    /// session → TTL and expiry.
     Session = 18,
     /// end, session.
     SessionEnd = 19,
-    /// session, kind, name → what ends with it.
+    /// session, kind, name → an item that the session owns.
     SessionItem = 20,
-    /// name → who has it, and the line.
+    /// name → holder and wait queue.
     Lock = 21,
     /// lock, ticket → session.
     Waiter = 22,
     /// key of the registry → revision and value.
     Registry = 23,
-    /// revision → what happened.
+    /// revision → event.
     Event = 24,
-    /// name, version → what an earlier version of a checkpoint was.
+    /// name, version → earlier version of a checkpoint.
     History = 25,
-    /// client → what is remembered of it.
+    /// client → idempotency window.
     Client = 26,
-    /// when to look at it again, client.
+    /// next expiry check, client.
     ClientEnd = 27,
     /// client, sequence → reply.
     Remembered = 28,
-    /// () → counts of what stands in the tables from 18 on.
+    /// () → counters for tables 18 and above.
     Facts = 29,
     /// () → the cluster's id and map.
     Cluster = 30,
@@ -82,11 +82,11 @@ pub(super) enum Table {
     Node = 31,
     /// uuid → node.
     NodeUuid = 32,
-    /// node → what was removed.
+    /// node → tombstone.
     RemovedNode = 33,
     /// hash → a token.
     Token = 34,
-    /// group → the nodes that shall vote.
+    /// group → the nodes that should vote.
     Voters = 35,
 }
 
@@ -123,7 +123,7 @@ pub(super) struct Tables {
 /// Bytes before a table's own parts of a key.
 const PREFIX: usize = 4 + 8 + 1;
 
-/// Reads the parts behind the prefix of a key of [`Family::State`](dolomedes_storage::engine::Family::State).
+/// Reads the parts after the prefix of a key of [`Family::State`](dolomedes_storage::engine::Family::State).
 pub(super) fn parts(key: &[u8]) -> KeyReader<'_> {
     KeyReader::new(key.get(PREFIX..).unwrap_or_default())
 }
@@ -168,7 +168,7 @@ impl Tables {
         under(self.of_queue(table, queue))
     }
 
-    /// The first key behind the row of a queue's table that ends with `tail`.
+    /// The first key after the row of a queue's table that ends with `tail`.
     pub(super) fn behind(&self, table: Table, queue: QueueId, tail: &[u8]) -> Vec<u8> {
         let mut row = self.of_queue(table, queue);
         row.extend_from_slice(tail);
@@ -316,7 +316,7 @@ impl Tables {
     }
 }
 
-/// What tells the row of a queue's table from the others of that table.
+/// The part of a row key after the table and queue.
 pub(super) fn tail(row: &[u8]) -> &[u8] {
     row.get(PREFIX + 8..).unwrap_or_default()
 }

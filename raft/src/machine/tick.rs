@@ -1,4 +1,4 @@
-//! Letting log time pass.
+//! The Tick command, which handles everything that is due at the current log time.
 
 use dolomedes_storage::{Result, engine::Family};
 
@@ -9,13 +9,13 @@ use super::{
 };
 use crate::command::{LogTime, QueueId, Reply};
 
-/// Messages worked off are removed at the latest this share of their retention after it, so that many go at once.
+/// Completed messages may exceed their retention by this fraction of it, so that they are deleted in batches.
 const PURGE_SLACK: u64 = 8;
 
-/// But at least this many milliseconds after it.
+/// The minimum of that slack, in milliseconds.
 const PURGE_SLACK_MS: u64 = 1_000;
 
-/// When messages worked off are removed of which the first was at `from`.
+/// When to delete completed messages, if the oldest was completed at `from`.
 pub(super) fn removal(from: LogTime, retention_ms: u64) -> LogTime {
     let slack = (retention_ms / PURGE_SLACK).max(PURGE_SLACK_MS);
     from.saturating_add(retention_ms).saturating_add(slack)
@@ -44,7 +44,7 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Ticked { next_due_ms: next.map(|at| at.saturating_sub(now)) })
     }
 
-    /// Removes messages worked off that were kept for long enough.
+    /// Deletes completed messages whose retention has passed.
     fn end_retention(&mut self, id: QueueId) -> Result<()> {
         let (tables, now) = (self.tables, self.now);
         let queue = self.existing(id)?;

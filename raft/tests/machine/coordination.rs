@@ -1,5 +1,5 @@
-//! Sessions, locks, the registry and the feed against a second machine, as plain as it can be, and against what they promise:
-//! one holder, rising fences, turns in order, no end before its time, events without gaps that add up to the list.
+//! Checks sessions, locks, the registry and the feed against a reference model and their guarantees: one holder, increasing
+//! fencing tokens, FIFO grants, no early expiry, and gapless events that match the listing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,14 +32,14 @@ struct Entry {
     session: Option<SessionId>,
 }
 
-/// The plain machine.
+/// The reference model.
 #[derive(Default)]
 struct Model {
     now: u64,
     index: u64,
-    /// Term and end.
+    /// TTL and expiry.
     sessions: BTreeMap<SessionId, (u64, u64)>,
-    /// All that ever were.
+    /// All sessions ever opened.
     opened: Vec<SessionId>,
     locks: BTreeMap<String, Lock>,
     keys: BTreeMap<Bytes, Entry>,
@@ -294,7 +294,7 @@ fn command((kind, a, b, c): Step, model: &Model) -> Option<Command> {
     })
 }
 
-/// Somebody who follows the registry by events alone, and lists anew only when told to.
+/// A client that follows the registry by events, and lists again only after compaction.
 #[derive(Default)]
 struct Watcher {
     next: u64,
@@ -355,7 +355,7 @@ fn walk(steps: &[Step]) -> Vec<(u64, Command)> {
             sequence += 1;
             command = Command::Once { client: CLIENT, sequence, command: Box::new(command) };
         }
-        // Now and then, what was sent last comes a second time.
+        // Occasionally resend the last command.
         let again = last.take().filter(|_| step.2 % 9 == 8);
         last = Some(command.clone()).filter(|command| matches!(command, Command::Once { .. }));
         for command in [Some(command), again].into_iter().flatten() {
@@ -389,7 +389,7 @@ fn walk(steps: &[Step]) -> Vec<(u64, Command)> {
         let listed: BTreeMap<_, _> = listed.map(|(key, e)| (key, (e.value, e.revision))).collect();
         assert_eq!(watcher.keys, listed, "what the events add up to");
         assert_eq!(node.state().revision().unwrap(), model.events.len() as u64);
-        // What is kept is what happened; and of locks, that each has one holder at a time.
+        // The retained events match the history, and each lock has one holder at a time.
         let kept = match node.state().events(1, &Feed::All, usize::MAX).unwrap() {
             Events::Compacted { oldest } => node.state().events(oldest, &Feed::All, usize::MAX).unwrap(),
             all => all,

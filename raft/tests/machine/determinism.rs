@@ -1,4 +1,4 @@
-//! The same log gives the same bytes: however it is cut into chunks, whether the process starts anew in between, whatever the
+//! The same log gives the same bytes: however it is cut into chunks, whether the process restarts in between, whatever the
 //! filter knows, and over either engine.
 
 use dolomedes_raft::{

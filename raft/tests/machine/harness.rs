@@ -146,7 +146,7 @@ pub(super) fn check(reader: &dyn Reader) {
     }
 }
 
-/// Whether what is leased is told whole, in pages and by owner.
+/// Checks that paged and per-owner listings contain every leased message.
 fn check_pending(state: &State<'_>, queue: &QueueInfo) {
     let all = state.pending(queue.id, None, usize::MAX).unwrap();
     assert_eq!(all.len() as u64, queue.counters.leased, "leased messages that are told");

@@ -1,4 +1,4 @@
-//! A grant costs the same however many stand in line.
+//! The cost of a grant is independent of the number of waiters.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -87,7 +87,7 @@ fn a_grant_reads_a_handful_of_rows_with_ten_thousand_in_line() {
     }
     assert!(tickets.is_sorted() && tickets.len() as u64 == WAITERS);
 
-    // A part of the line goes away: from its middle and from its front.
+    // Some waiters leave, from the middle and the front.
     let gone = |at: usize| (1..1_000).contains(&at) || (4_000..6_000).contains(&at);
     for (at, session) in sessions.iter().enumerate() {
         if gone(at) {

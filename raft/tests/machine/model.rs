@@ -1,5 +1,5 @@
-//! A second state machine, as plain as it can be: everything in maps, every question answered by looking at all of it. The
-//! machine must give its replies and its numbers, whatever is asked. One queue; budgets are raised only.
+//! A simple reference model of one queue, built on maps and full scans. The state machine must produce the same replies and
+//! counters. Budgets are only raised.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +64,7 @@ struct Worker {
     refused: BTreeSet<u64>,
 }
 
-/// The plain machine.
+/// The reference model.
 pub(super) struct Model {
     pub(super) queue: QueueId,
     pub(super) config: QueueConfig,

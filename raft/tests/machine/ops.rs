@@ -1,4 +1,4 @@
-//! Random use of one queue: steps that mean something whatever came before, made into commands by what is leased now.
+//! Random operations on one queue. Each step is valid in any state, and is resolved against the current leases.
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
@@ -21,7 +21,7 @@ pub(super) struct Adding {
     fingerprint: Option<u8>,
 }
 
-/// What a worker says wrongly.
+/// A deliberate error in a worker's request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Flaw {
     None,
@@ -231,7 +231,7 @@ impl Step {
                         sequence += u64::from(sequenced);
                         MessageResult {
                             id,
-                            // Some do not say it.
+                            // Some results omit the attempt.
                             attempt: if release { 0 } else { model.attempt(id) },
                             outcome,
                             sequence: if sequenced { sequence } else { 0 },

@@ -1,4 +1,4 @@
-//! What is told of messages in somebody's hands.
+//! Listings of leased messages.
 
 use bytes::Bytes;
 use dolomedes_raft::command::{Command, Consumer, LeaseRef, NewMessage, Reply};
@@ -50,7 +50,7 @@ fn who_works_on_a_message_and_since_when_nothing_was_heard() {
         told(&node),
         [("a".into(), 0, 1, 0, 2_000), ("a".into(), 2, 1, 0, 2_000), ("b".into(), 1, 2, 500, 500)]
     );
-    // Over, but nobody has noticed.
+    // Expired, but not yet removed.
     node.run(5_000, Command::Attach { node: 3 });
     assert_eq!(told(&node)[2], ("b".into(), 1, 2, 4_800, 0));
     assert_eq!(node.state().pending_of(queue, 3, None, 9).unwrap(), []);

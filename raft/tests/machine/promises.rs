@@ -9,7 +9,7 @@ use dolomedes_raft::command::{Claimed, Command, Consumer, LeaseRef, MessageId, O
 struct Held {
     consumer: Consumer,
     fence: u64,
-    /// The latest end that its owner was told.
+    /// The latest expiry reported to its owner.
     until: u64,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Promises {
     holds: BTreeMap<Bytes, u64>,
     newest_fence: BTreeMap<Bytes, u64>,
     messages: BTreeMap<MessageId, Known>,
-    /// The highest sequence number of each worker that was judged.
+    /// The highest sequence number of each worker that was decided.
     judged: BTreeMap<u64, u64>,
 }
 
@@ -64,7 +64,7 @@ impl Promises {
                     let judged = verdict.accepted.iter().zip(&verdict.dead);
                     for (result, (accepted, dead)) in completion.results.iter().zip(judged) {
                         let known = self.messages.get_mut(&result.id);
-                        // The verdict on one that was judged before is only repeated.
+                        // The verdict on one that was decided before is only repeated.
                         let again = result.sequence > 0 && result.sequence <= before;
                         let judged = self.judged.entry(consumer.node).or_default();
                         *judged = (*judged).max(result.sequence);
@@ -93,7 +93,7 @@ impl Promises {
                 self.held.retain(|_, held| held.consumer.node != *node);
             }
             (Command::Redrive { .. }, Reply::Redriven(count)) if *count > 0 => {
-                // Which ones is not said: any of them may count from one again.
+                // The reply does not name the messages, so any attempt count may have been reset.
                 for known in self.messages.values_mut().filter(|known| !known.done) {
                     known.attempts |= REDRIVEN;
                 }

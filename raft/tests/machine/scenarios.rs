@@ -39,7 +39,7 @@ pub(super) fn purge(queue: QueueId, words: &mut Words<'_>) -> Command {
     Command::Purge { queue, from, limit: words.number(), key: words.option("key").map(owned), after }
 }
 
-/// Where a replay or purge goes on, as it was told.
+/// The cursor of a replay or purge, as printed.
 pub(super) fn place(word: &str) -> SweepCursor {
     let digits = word.as_bytes().chunks(2).map(|two| std::str::from_utf8(two).unwrap());
     digits.map(|two| u8::from_str_radix(two, 16).unwrap()).collect::<Vec<_>>().into()
@@ -205,7 +205,7 @@ fn change(event: &Event) -> String {
     }
 }
 
-/// Adds all that there is beside the queues, each piece under the place that it has in the story.
+/// Adds the non-queue state, keyed by its position in the trace.
 pub(super) fn tell_state(state: &State<'_>, now: &mut BTreeMap<String, String>) {
     let all = usize::MAX;
     for session in state.sessions(None, all).unwrap() {

@@ -1,8 +1,8 @@
-//! Scenarios as text, in `tests/transcripts`: what is asked, and the complete story of what happens. `UPDATE_TRANSCRIPTS=1`
-//! writes the files anew; read the difference before committing it.
+//! Text scenarios in `tests/transcripts`, with their full traces. `UPDATE_TRANSCRIPTS=1` rewrites the files; review the diff
+//! before committing.
 //!
-//! A line without indent is one log entry (its commands separated by `;`), or a comment. Indented lines are the story: the
-//! replies, then each queue, key and dead letter that has changed. The language is explained by `tests/transcripts/README.md`.
+//! An unindented line is a comment or a log entry, with commands separated by `;`. Indented lines are the trace: the
+//! replies, then each changed queue, key and dead letter. `tests/transcripts/README.md` describes the syntax.
 
 use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 
@@ -120,14 +120,14 @@ fn result(mut text: &str) -> MessageResult {
     MessageResult { id: id(message), attempt, outcome, sequence }
 }
 
-/// A story being told.
+/// A running scenario.
 pub(super) struct Scenario {
     pub(super) node: Node,
     now: u64,
     /// Queues by name, also those dropped.
     queues: BTreeMap<String, QueueId>,
     epochs: BTreeMap<u64, u64>,
-    /// What was last told of each queue, key and dead letter.
+    /// The last printed state of each queue, key and dead letter.
     told: BTreeMap<String, String>,
 }
 
@@ -332,7 +332,7 @@ impl Scenario {
         Some((Entry { stamp: self.now, commands }, replies))
     }
 
-    /// Tells what `line` causes.
+    /// Traces the effects of `line`.
     fn tell(&mut self, line: &str) -> String {
         let Some((_, replies)) = self.apply(line) else { return String::new() };
         let mut scenario = String::new();
@@ -361,7 +361,7 @@ impl Scenario {
                         write!(text, ", {what} {count}").unwrap();
                     }
                 }
-                // The hold is told as a time, so that it does not change with each entry.
+                // Print the hold as an absolute time, so that it does not change with each entry.
                 if key.hold_ms > 0 {
                     write!(text, ", held until {}", state.log_time().unwrap() + key.hold_ms).unwrap();
                 }
@@ -535,7 +535,7 @@ fn tell_verdict(scenario: &mut String, verdict: &CompletionVerdict) {
     writeln!(scenario, "  -> {results}{released}, left {}", verdict.ready_left).unwrap();
 }
 
-/// The transcript with its story told anew.
+/// The transcript with a regenerated trace.
 fn retell(text: &str) -> String {
     let mut scenario = Scenario::new();
     let mut told = String::new();

@@ -69,7 +69,7 @@ impl Encoder {
         self
     }
 
-    /// Bytes behind their length.
+    /// Bytes prefixed with their length.
     #[inline]
     pub fn bytes(&mut self, value: &[u8]) -> &mut Self {
         self.uint(value.len() as u64);
@@ -77,7 +77,7 @@ impl Encoder {
         self
     }
 
-    /// Text behind its length in bytes.
+    /// Text prefixed with its length in bytes.
     pub fn str(&mut self, value: &str) -> &mut Self {
         self.bytes(value.as_bytes())
     }
@@ -137,7 +137,7 @@ impl<'a> Decoder<'a> {
         Self { what, bytes, at: 0 }
     }
 
-    /// An error at the present place, for checks of the caller's own.
+    /// An error at the current offset, for the caller's own checks.
     pub fn error(&self, why: &'static str) -> DecodeError {
         DecodeError { what: self.what, at: self.at, why }
     }
@@ -206,7 +206,7 @@ impl<'a> Decoder<'a> {
         Ok(u128::from_be_bytes(bytes))
     }
 
-    /// Bytes behind their length.
+    /// Bytes prefixed with their length.
     #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let count = self.uint()?;
@@ -214,13 +214,13 @@ impl<'a> Decoder<'a> {
         self.raw(count)
     }
 
-    /// Text behind its length.
+    /// Text prefixed with its length.
     pub fn str(&mut self) -> Result<&'a str, DecodeError> {
         let bytes = self.bytes()?;
         std::str::from_utf8(bytes).map_err(|_| self.error("text is not UTF-8"))
     }
 
-    /// A value behind its flag byte.
+    /// A value prefixed with its flag byte.
     pub fn option<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
@@ -228,7 +228,7 @@ impl<'a> Decoder<'a> {
         Ok(if self.bool()? { Some(read(self)?) } else { None })
     }
 
-    /// Items behind their count. Each item takes at least one byte, which bounds what a false count can allocate.
+    /// Items prefixed with their count. Each item takes at least one byte, which bounds what a false count can allocate.
     pub fn list<T>(
         &mut self,
         mut read: impl FnMut(&mut Self) -> Result<T, DecodeError>,

@@ -1,7 +1,7 @@
 //! Keys and frames of the log's rows. Not their meaning: payloads are opaque here.
 //!
 //! Frame: crc32 over key, format byte and payload (4 bytes, little endian) · format (1 byte) · payload. The key is part
-//! of the checksum, so that a sound row in a wrong place is noticed as well.
+//! of the checksum, so that a valid row in a wrong place is noticed as well.
 
 use bytes::Bytes;
 
@@ -10,13 +10,13 @@ use crate::{
     error::{Error, Result},
 };
 
-/// The first byte of all rows that the log keeps in [`Family::Meta`]; nobody else's rows there begin with it.
+/// The reserved first byte of the log's keys in [`Family::Meta`].
 pub const META_TAG: u8 = b'L';
 
 const FORMAT: u8 = 1;
 const HEAD: usize = 5;
 
-/// The small facts that are kept once per group.
+/// Per-group log metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MetaField {
     Vote = 1,
@@ -47,7 +47,7 @@ pub(super) fn entry_index(key: &[u8]) -> Result<u64> {
     }
 }
 
-/// The bytes that a frame adds to its payload and key, for accounts of space.
+/// The framing overhead, for size accounting.
 pub(super) const OVERHEAD: usize = HEAD + 12;
 
 /// Frames `payload` for the row `key`.

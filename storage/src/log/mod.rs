@@ -1,8 +1,8 @@
-//! The Raft log's bytes, for many groups in one engine: entries, vote, purge mark, committed mark. Knows indexes and
-//! opaque payloads, nothing of terms, membership or openraft.
+//! Raft log storage for many groups in one engine: entries, the vote, and the purged and committed positions. Payloads are
+//! opaque.
 //!
-//! Appends are written unsynced, readable at once, and completed by the node's [`LogSync`]. All that a group writes
-//! goes through the engine's one ordered write-ahead log, so that a vote can never survive an append that came before it.
+//! Appends are readable immediately and made durable by the node's [`LogSync`]. All writes share one ordered write-ahead
+//! log, so a vote is never durable without the appends before it.
 
 mod frame;
 mod sync;
@@ -35,7 +35,7 @@ pub use self::{
 /// How a [`LogStore`] behaves.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOptions {
-    /// The newest entries up to so many bytes are kept in memory.
+    /// The newest entries up to this many bytes are kept in memory.
     pub tail_bytes: usize,
 }
 
@@ -58,14 +58,14 @@ struct Inner {
     sync: Arc<LogSync>,
     /// Held while the disk is written to, which may take long.
     state: Mutex<State>,
-    /// What the account comes to, for those who must not wait.
+    /// The log's size, readable without the lock.
     bytes: AtomicU64,
 }
 
 struct State {
     /// First and last index held.
     held: Option<(u64, u64)>,
-    /// The purge mark: greatest index purged, and the caller's bytes for it.
+    /// The purged position: greatest index purged, and the caller's bytes for it.
     purged: Option<(u64, Bytes)>,
     tail: Tail,
     account: SizeIndex,
@@ -82,7 +82,7 @@ impl LogStore {
     /// Opens the log of `group` in the engine of `sync`, empty if there is none.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] where the purge mark and the entries do not meet.
+    /// [`Error::Corrupt`] where the purged position and the entries do not meet.
     pub fn open(sync: &Arc<LogSync>, group: u32, options: LogOptions) -> Result<Self> {
         let engine = sync.engine();
         let (from, to) = (entry_key(group, 0), entry_key(group, u64::MAX));
@@ -107,7 +107,7 @@ impl LogStore {
         Ok(Self { inner: Arc::new(Inner { group, sync: sync.clone(), state, bytes }) })
     }
 
-    /// Writes entries with consecutive indexes behind the last one. On return they can be read; `done` is called when
+    /// Writes entries with consecutive indexes after the last one. On return they can be read; `done` is called when
     /// they are durable, after those of all earlier submissions. Blocks while too many completions are pending.
     ///
     /// # Errors
@@ -132,7 +132,7 @@ impl LogStore {
         let mut added = Vec::new();
         for (index, payload) in entries {
             if next.is_some_and(|next| next != index) || index == u64::MAX {
-                return Err(misuse(group, format!("entry {index} does not follow on; next is {next:?}")));
+                return Err(misuse(group, format!("entry {index} is out of order; expected {next:?}")));
             }
             let key = entry_key(group, index);
             batch.put(Family::Log, key, frame::seal(&key, &payload));
@@ -233,8 +233,8 @@ impl LogStore {
         Ok(())
     }
 
-    /// Removes all entries up to and including `upto`, which may lie behind the last one, and keeps `mark` (the
-    /// caller's encoding of the log id) in the same step. A purge up to less than before changes nothing. Unsynced.
+    /// Removes all entries up to and including `upto`, which may lie after the last one, and keeps `mark` (the caller's
+    /// encoding of the log id) in the same step. A purge up to less than before changes nothing. Unsynced.
     pub fn purge(&self, upto: u64, mark: &[u8]) -> Result<()> {
         let group = self.inner.group;
         let mut state = self.state();
@@ -261,7 +261,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// The purge mark: greatest index purged, and the bytes given with it.
+    /// The purged position: greatest index purged, and the bytes given with it.
     pub fn purged(&self) -> Option<(u64, Bytes)> {
         self.state().purged.clone()
     }
@@ -287,7 +287,7 @@ impl LogStore {
         read_fact(self.engine().as_ref(), self.inner.group, MetaField::Committed)
     }
 
-    /// About how many bytes the entries take, before compression. Waits for nobody.
+    /// The approximate uncompressed size of the entries. Never blocks.
     pub fn held_bytes(&self) -> u64 {
         self.inner.bytes.load(Ordering::Relaxed)
     }
@@ -403,7 +403,7 @@ fn read_fact(reader: &dyn Engine, group: u32, fact: MetaField) -> Result<Option<
 fn split_mark(value: Bytes) -> Result<(u64, Bytes)> {
     match value.first_chunk::<8>() {
         Some(&upto) => Ok((u64::from_be_bytes(upto), value.slice(8..))),
-        None => Err(Error::corrupt("a purge mark of the log", "it is shorter than an index")),
+        None => Err(Error::corrupt("the log's purged position", "it is shorter than an index")),
     }
 }
 

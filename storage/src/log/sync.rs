@@ -1,7 +1,7 @@
-//! One thread that makes everybody's log writes durable: takes all that wait, syncs the engine once, completes them in
-//! the order in which they were submitted. One sync serves all groups of a node, and its width adapts to the disk.
+//! Group fsync. One thread syncs the engine once for the pending writes of all groups, then completes them in submission
+//! order. A slower disk gives larger batches.
 //!
-//! What is written does not pass through here: callers write first (unsynced), then submit.
+//! Callers write without syncing, then submit a completion.
 
 use std::{
     mem,
@@ -15,7 +15,7 @@ use crate::{
     error::{Error, Result},
 };
 
-/// Called once, when what was written before its submission is durable or will never be known to be.
+/// Called once, when all earlier writes are durable or the sync has failed.
 pub type Completion = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
 /// How many completions may wait before [`LogSync::submit`] blocks its caller.
@@ -71,7 +71,7 @@ impl Shared {
         let (batch, failed) = (mem::take(&mut queue.pending), queue.failed.clone());
         drop(queue);
         self.emptied.notify_all();
-        // After a failure no further sync is tried: the kernel may have dropped the dirty pages and would say yes.
+        // Never retry a failed sync: the kernel may have dropped the dirty pages and would report success.
         let mut outcome = match failed {
             Some(error) => Err(error),
             None => catch_unwind(AssertUnwindSafe(|| self.engine.sync()))
@@ -104,7 +104,7 @@ impl Shared {
 /// The sync thread of a node. Ends, after completing what is pending, when the last handle is dropped.
 pub struct LogSync {
     shared: Arc<Shared>,
-    /// None where somebody else takes the [steps](Self::step).
+    /// `None` if the owner calls [`step`](Self::step).
     thread: Option<JoinHandle<()>>,
 }
 

@@ -1,4 +1,4 @@
-//! What the log keeps in memory: its newest entries, and an account of where its bytes lie. Pure.
+//! The log's in-memory parts: a cache of the latest entries and an index of sizes. Pure.
 
 use std::collections::VecDeque;
 
@@ -69,7 +69,7 @@ fn cost(payload: &Bytes) -> usize {
     payload.len() + size_of::<Bytes>()
 }
 
-/// After so many bytes a new step of the account begins.
+/// Bytes per step of the size index.
 const STEP_BYTES: u64 = 1 << 20;
 
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Step {
     }
 }
 
-/// How many bytes the entries take, in steps of a MiB, even within a step. One step per MiB of log bounds its size.
+/// The sizes of entries, in steps of one MiB with linear interpolation within a step.
 #[derive(Debug, Default)]
 pub(super) struct SizeIndex {
     steps: VecDeque<Step>,
@@ -101,7 +101,7 @@ impl SizeIndex {
         self.total
     }
 
-    /// Adds `bytes` for the consecutive entries `first..=last` behind the newest.
+    /// Adds `bytes` for the consecutive entries `first..=last` after the newest.
     pub(super) fn add(&mut self, first: u64, last: u64, bytes: u64) {
         self.total += bytes;
         match self.steps.back_mut() {

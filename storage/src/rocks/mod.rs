@@ -36,7 +36,7 @@ type DB = DBWithThreadMode<SingleThreaded>;
 
 /// Files to be ingested are written in this folder of the database's directory; what a crash leaves there is removed.
 const INGEST_DIR: &str = "ingest";
-/// A file to be ingested ends after so many bytes.
+/// A file to be ingested ends after this many bytes.
 const INGEST_FILE_BYTES: u64 = 128 << 20;
 
 /// An open database.
@@ -67,7 +67,7 @@ impl RocksEngine {
         let cache = Cache::new_lru_cache(bounds.cache_bytes);
         let memtables = WriteBufferManager::new_write_buffer_manager(bounds.memtable_bytes, false);
         let open = || {
-            // RocksDB's threads take over the priority of the one that opens it.
+            // RocksDB's threads inherit the priority of the opening thread.
             if bounds.niceness != 0 {
                 let _ = rustix::process::setpriority_process(None, bounds.niceness);
             }
@@ -95,7 +95,7 @@ impl RocksEngine {
         })
     }
 
-    /// What is done with the disk at present.
+    /// The counters of writes and syncs.
     pub fn work(&self) -> Arc<WriteStats> {
         self.work.clone()
     }
@@ -219,7 +219,7 @@ impl Engine for RocksEngine {
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Box<dyn Reader>> {
-        // RocksDB would make a directory for its messages, in which no checkpoint could be made any more.
+        // RocksDB would create the directory for its info log, which would block a later checkpoint there.
         fs::metadata(dir).map_err(|error| Error::io("open", dir, error))?;
         let db = DB::open_cf_descriptors_read_only(
             &options::database(&self.bounds, None),

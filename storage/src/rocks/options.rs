@@ -1,4 +1,4 @@
-//! How RocksDB is opened: what may use how much memory, how each family is laid out, and that damage is found.
+//! RocksDB options: memory limits, column family tuning and corruption checks.
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
@@ -21,7 +21,7 @@ pub struct RocksOptions {
     pub open_files: i32,
     /// Threads for flushes and compactions.
     pub background_jobs: i32,
-    /// How far these threads stand back behind the others when processors are scarce, as `nice` counts.
+    /// The `nice` value of those threads.
     pub niceness: i32,
 }
 
@@ -69,8 +69,8 @@ pub(super) fn database(bounds: &RocksOptions, memtables: Option<&WriteBufferMana
     options.create_if_missing(true);
     options.create_missing_column_families(true);
 
-    // The default, point-in-time recovery, silently drops everything behind one flipped byte. This mode takes only an
-    // incomplete last record for what it is, the trace of a write that nobody was told is durable.
+    // The default, point-in-time recovery, silently drops everything after one flipped byte. This mode tolerates only an
+    // incomplete last record, which was never acknowledged.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_paranoid_checks(true);
@@ -95,7 +95,7 @@ pub(super) fn database(bounds: &RocksOptions, memtables: Option<&WriteBufferMana
     options
 }
 
-/// The families with their options, and the one that RocksDB insists on.
+/// The column families, including RocksDB's mandatory default one.
 pub(super) fn families(bounds: &RocksOptions, cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
     let mut families =
         vec![ColumnFamilyDescriptor::new(rocksdb::DEFAULT_COLUMN_FAMILY_NAME, Options::default())];
@@ -120,7 +120,7 @@ pub(super) fn family(family: Family, bounds: &RocksOptions, cache: Option<&Cache
         }
         None => blocks.disable_cache(),
     }
-    // A memtable is given back whole, so each has to be small beside the budget of all.
+    // A memtable is freed as a whole, so each must be small relative to the total budget.
     let memtable = (bounds.memtable_bytes / 4).max(64 << 10);
     options.set_write_buffer_size(memtable);
     options.set_max_write_buffer_number(3);
@@ -130,7 +130,7 @@ pub(super) fn family(family: Family, bounds: &RocksOptions, cache: Option<&Cache
             // Each entry is read once or twice and purged by range; the entries are compressed by their maker or small.
             options.set_compression_type(DBCompressionType::None);
             options.set_target_file_size_base(32 << 20);
-            // Most of what is flushed is purged soon: merging files before would be for nothing.
+            // Most flushed entries are purged soon, so compacting them would be wasted.
             options.set_level_zero_file_num_compaction_trigger(24);
             options.set_level_zero_slowdown_writes_trigger(48);
             options.set_level_zero_stop_writes_trigger(64);

@@ -1,4 +1,4 @@
-//! What is done with the disk at present, counted: one that hangs ends nothing of what has begun.
+//! Counts started and finished disk operations, to detect a stalled disk.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,7 +17,7 @@ impl WriteStats {
         done
     }
 
-    /// How many have ended, and whether there is one that has not.
+    /// Returns the number of finished operations, and whether one is in progress.
     pub fn look(&self) -> (u64, bool) {
         let ended = self.ended.load(Ordering::Relaxed);
         (ended, self.begun.load(Ordering::Relaxed) != ended)

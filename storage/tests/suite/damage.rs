@@ -1,4 +1,4 @@
-//! What RocksDB is made to say about damaged files, and the one case that only the floor finds.
+//! RocksDB's detection of corrupt files, and the one case that only the watermark detects.
 
 use std::{
     fs,
@@ -149,7 +149,7 @@ fn a_missing_open_write_ahead_log_is_found_by_the_floor() {
     floor.record([(1, Position { term: 3, log_end: store.last_index().unwrap() + 1 })]).unwrap();
     drop((store, floor));
 
-    // RocksDB keeps no account of the log file in use: it opens the rest without a word.
+    // RocksDB does not track the active log file, so it opens without an error.
     for wal in files(&db, "log") {
         fs::remove_file(wal).unwrap();
     }

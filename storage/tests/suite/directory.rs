@@ -1,4 +1,4 @@
-//! The data directory: one process, one identity, nothing that a wrong file could slip past.
+//! The data directory: exclusive locking, identity, and rejection of invalid files.
 
 use std::fs;
 
@@ -80,7 +80,7 @@ fn a_directory_in_the_making_is_refused_until_it_is_whole_and_can_be_begun_anew(
     fs::write(begun.db().join("rows"), "half").unwrap();
     drop(begun);
     for error in [DataDir::open(&path).unwrap_err(), DataDir::look(&path).unwrap_err()] {
-        assert!(error.to_string().contains("did not come to its end"), "{error}");
+        assert!(error.to_string().contains("was interrupted"), "{error}");
     }
     let begun = DataDir::begin(&path).unwrap();
     assert!(!begun.db().join("rows").exists());
@@ -88,7 +88,7 @@ fn a_directory_in_the_making_is_refused_until_it_is_whole_and_can_be_begun_anew(
     begun.complete(identity).unwrap();
     assert_eq!(DataDir::open(&path).unwrap().identity(), Some(identity));
     assert!(DataDir::begin(&path).unwrap_err().to_string().contains("node 3"));
-    // What is cleared is nobody's, however far it had come.
+    // A cleared directory has no owner, whatever its earlier state.
     fs::write(path.join("UNFINISHED"), "").unwrap();
     DataDir::clear(&path, |_| Ok(())).unwrap();
     assert_eq!(DataDir::open(&path).unwrap().identity(), None);

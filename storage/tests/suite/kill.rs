@@ -1,4 +1,4 @@
-//! A process that is killed while it writes loses nothing that it was told is synced.
+//! A process that is killed while writing loses no synced write.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -14,7 +14,7 @@ const DIRECTORY: &str = "DOLOMEDES_KILL_TEST_DIR";
 const ROUNDS: usize = 4;
 const LINES_PER_ROUND: usize = 40;
 
-/// The child: writes numbered rows for ever, and says which are synced.
+/// The child: writes numbered rows permanently, and says which are synced.
 fn child(dir: &std::path::Path) -> ! {
     let engine = open(dir).unwrap();
     let mut number = next(&engine);

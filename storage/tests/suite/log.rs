@@ -331,7 +331,7 @@ fn observe(log: &LogStore) -> Model {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// After a crash the log is as it was after some step, at or behind the last one known to be durable.
+    /// After a crash the log is as it was after some step, at or after the last one known to be durable.
     #[test]
     fn crashes_leave_a_state_that_was(steps in vec(step(), 1..60), tail_bytes in 0..400usize) {
         let mut engine = MemoryEngine::new();

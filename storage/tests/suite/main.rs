@@ -1,4 +1,4 @@
-//! Tests of the storage crate through its public doors. One binary, to be linked once.
+//! Tests of the storage crate's public API, in one binary to link once.
 
 #![allow(clippy::unwrap_used, reason = "clippy.toml allows it in tests, but not in the helpers beside them")]
 

@@ -1,4 +1,4 @@
-//! The floor survives torn writes and tells when a store has fallen below it.
+//! The watermark survives torn writes and detects a store that has fallen below it.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! `dolomedes bench`: it measures something, and leaves nothing behind, also when it is stopped.
+//! `dolomedes bench` reports results and removes its data, even when interrupted.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use dolomedes_tests::wait::eventually;
 
 use crate::cluster::{client, runtime};
 
-/// Whether the cluster has something of the bench that runs or ran as `process`.
+/// Whether the cluster holds data of the benchmark with this process id.
 async fn is_there(client: &Client, bench: &str, process: u32) -> bool {
     match bench {
         "queue" => client.describe_queue(&format!("bench-{process}-0")).await.is_ok(),

@@ -1,5 +1,4 @@
-//! Consumers by the numbers that they choose. These count for one queue; the workers that the state machine knows count for all queues
-//! of a group.
+//! Maps consumer ids, which are scoped to a queue, to the state machine's worker ids, which are scoped to a group.
 
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
@@ -13,8 +12,8 @@ use super::{
     names::queue_id,
 };
 
-/// The worker that is this consumer of the queue; and the other way round. The highest bit stays: by it nodes are told apart that
-/// work on jobs.
+/// Converts between a consumer id and a worker id, in either direction. It preserves the top bit, which distinguishes nodes
+/// that run jobs.
 pub(super) fn worker(queue: QueueId, number: u64) -> u64 {
     number ^ (xxhash_rust::xxh3::xxh3_64(&queue.to_be_bytes()) >> 1)
 }
@@ -29,7 +28,7 @@ pub(super) async fn attach(group: &Group, request: v1::AttachRequest) -> Result<
     })
 }
 
-/// A consumer as its user knows it.
+/// Converts a consumer to its API form.
 pub(super) fn outside(queue: QueueId, consumer: Consumer) -> v1::Consumer {
     v1::Consumer { number: worker(queue, consumer.node), epoch: consumer.epoch }
 }

@@ -1,4 +1,4 @@
-//! Handing messages out under leases, and taking in what became of them.
+//! The Claim, Renew and Complete calls.
 
 use std::time::Duration;
 
@@ -27,12 +27,12 @@ const DEFAULT_LEASE_MS: u64 = 60_000;
 /// Longest wait of one Claim.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(30);
 
-/// Keys and messages of one Claim at most.
+/// Maximum keys per claim.
 const MAX_KEYS: u32 = 4_096;
 
 const MAX_PER_KEY: u32 = 4_096;
 
-/// How often a waiting claim looks again without being woken.
+/// Polling interval of a waiting claim that is not notified.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Longest wait between two attempts of a message.
@@ -60,7 +60,7 @@ pub(super) async fn claim(
         Command::Claim { queue, consumer, keys, per_key, more: Vec::new(), ttl_ms }
     };
     let end = Instant::now() + Duration::from_millis(request.wait_ms).min(MAX_WAIT);
-    // Without one, it looks now and then.
+    // Without a notifier the claim only polls.
     let wake = api.wakes.of(group.number(), queue).unwrap_or_default();
     loop {
         let mut woken = std::pin::pin!(wake.notified());
@@ -116,7 +116,7 @@ pub(super) async fn complete(
         completions.push(Completion {
             lease: self::lease(lease),
             results,
-            // Said each time, so that a key follows when the queue's rules change.
+            // Sent every time, so that keys adopt changed queue rules.
             pace: Some(Pace { hold_ms, delay_ms, note: None }),
             release: completion.release,
         });
@@ -152,7 +152,7 @@ fn message_result(result: v1::Result, retry_ms: u64) -> Result<MessageResult, St
         None => return Err(Status::invalid_argument("a result has no outcome")),
     };
     let id = MessageId { index: id.index, ordinal: id.ordinal };
-    // Messages are never granted again here under the same lease, so whichever delivery there is is the one that is meant.
+    // The API never redelivers a message under the same lease, so the attempt need not be checked.
     Ok(MessageResult { id, attempt: 0, outcome, sequence: 0 })
 }
 
@@ -161,7 +161,7 @@ fn tripled(first_ms: u64, attempt: u32) -> u64 {
     Backoff::from_millis(first_ms, MAX_RETRY_MS).with_factor(3).delay_ms(attempt.saturating_sub(1))
 }
 
-/// Varies a wait by up to a fifth, so that what failed together does not come back together.
+/// Adds up to 20% of jitter, so that messages that failed together are not retried together.
 fn spread(wait_ms: u64, salt: u64) -> u64 {
     let fifth = wait_ms / 5;
     let mixed = salt.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);

@@ -11,18 +11,17 @@ use tonic::Status;
 use super::super::failed;
 use crate::jobs::PREFIX as JOB_PREFIX;
 
-/// A job's queue can be looked at here, and its dead pages can be made ready again. But it keeps more than messages: what else
-/// there is to do with it is the jobs' own service's.
+/// Rejects job queues. This service may only read and redrive them, because a job has more state than its messages.
 pub(super) fn check_own(queue: &str) -> Result<(), Status> {
     match queue.strip_prefix(JOB_PREFIX) {
         None => Ok(()),
         Some(job) => Err(Status::failed_precondition(format!(
-            "`{queue}` belongs to the job `{job}`, which is changed with `dolomedes job`"
+            "`{queue}` belongs to the job `{job}`; use `dolomedes job` to change it"
         ))),
     }
 }
 
-/// The id of a queue that is no job's.
+/// The id of a queue that does not belong to a job.
 pub(super) async fn own_queue(group: &Group, name: &str) -> Result<QueueId, Status> {
     check_own(name)?;
     queue_id(group, name).await
@@ -33,8 +32,8 @@ pub(super) async fn queue_id(group: &Group, name: &str) -> Result<QueueId, Statu
     named_queue(group, name).await.map(|queue| queue.id)
 }
 
-/// A queue. Its id never changes while it is there, so what this node has applied is good enough to find it. The whole truth is
-/// asked for only if it is not found, or if this node leads and has not applied yet what was done before it did.
+/// Looks up a queue. Its id is immutable, so a local read suffices. A linearizable read is needed only if the queue is
+/// missing, or if this leader has not yet applied the entries of earlier terms.
 pub(super) async fn named_queue(group: &Group, name: &str) -> Result<Arc<NamedQueue>, Status> {
     let find = || group.queue(name).map_err(|error| Status::internal(error.to_string()));
     if group.watch().borrow().settled

@@ -35,7 +35,7 @@ pub(super) async fn put(
         let priority = message.priority.unwrap_or(DEFAULT_PRIORITY);
         messages.push(NewMessage {
             key: if message.key.is_empty() { wakes.own_key() } else { message.key },
-            // Out of bounds as it is, it is refused for itself.
+            // Stays out of range, so that only this message is rejected.
             priority: u8::try_from(priority).unwrap_or(u8::MAX),
             delay_ms: message.delay_ms,
             fingerprint,

@@ -1,4 +1,4 @@
-//! Calls that go through many messages of a queue, a page or a bounded step at a time: what is pending or dead, replay, purge.
+//! Paged and incremental calls: Pending, Dead, Replay and Purge.
 
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
@@ -15,9 +15,9 @@ use super::{
     or,
 };
 
-/// Rows of one page of a listing at most.
+/// Maximum rows per page.
 pub(super) const MAX_ROWS: u32 = 1_000;
-/// Messages of one step of a replay or purge, if nothing was said.
+/// Default number of messages per replay or purge call.
 const STEP: u64 = 10_000;
 
 pub(super) async fn pending(group: Group, request: v1::PendingRequest) -> Result<v1::PendingReply, Status> {
@@ -35,7 +35,7 @@ pub(super) async fn pending(group: Group, request: v1::PendingRequest) -> Result
             None => state.pending(queue, after, limit)?,
             Some(number) => state.pending_of(queue, worker(queue, number), after, limit)?,
         };
-        // Nothing may have been written for a while.
+        // The applied log time lags while the group is idle.
         let passed = clock.now().saturating_sub(state.log_time()?);
         let told = found.into_iter().map(|message| v1::PendingMessage {
             id: Some(v1::MessageId { index: message.id.index, ordinal: message.id.ordinal }),
@@ -99,7 +99,7 @@ pub(super) async fn purge(group: Group, request: v1::PurgeRequest) -> Result<v1:
         v1::PurgeFrom::Dead => PurgeFrom::Dead,
         v1::PurgeFrom::Done => PurgeFrom::Done,
         v1::PurgeFrom::Unspecified => {
-            return Err(Status::invalid_argument("`from` has to say what is thrown away"));
+            return Err(Status::invalid_argument("`from` is required; set it to READY, DELAYED, DEAD or DONE"));
         }
     };
     let command = Command::Purge {

@@ -1,4 +1,4 @@
-//! What a queue is told to do, and what it says of itself.
+//! Creating, configuring and describing queues.
 
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1;
@@ -25,7 +25,7 @@ const DEFAULT_RETRY_MS: u64 = 2_000;
 /// Crashes of consumers that a message survives.
 const MAX_LOST: u32 = 100;
 
-/// What a queue of the API keeps with its rules.
+/// The settings that the API stores in a queue's spec.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Spec {
     pub(super) retry_ms: u64,

@@ -1,5 +1,4 @@
-//! The streams of the queue service: puts that do not wait for each other's answers, and consuming with credit. What is
-//! asked on them is carried out by the calls of the same names.
+//! Streaming queue calls: pipelined puts and credit-based consumption. Both delegate to the unary calls.
 
 use std::{future::ready, pin::Pin, sync::Arc, time::Duration};
 
@@ -20,20 +19,20 @@ use super::{
 };
 use crate::api::pass_stream_on;
 
-/// Requests of one stream of puts that are carried out at once.
+/// Concurrent requests per put stream.
 const PUTS: usize = 4;
-/// Messages for which a consumer may have credit.
+/// Maximum outstanding credit, in messages.
 const MAX_CREDIT: usize = 65_536;
-/// Messages of one claim on behalf of a stream, and of one key of it: 16 and 4 MiB at most.
+/// Maximum messages per claim of a stream, and per key.
 const CLAIM_MESSAGES: usize = 256;
 const CLAIM_PER_KEY: usize = 64;
-/// Replies that wait to be sent; whoever does not take them gets no more.
+/// Buffered replies. A client that does not read them gets backpressure.
 const AHEAD: usize = 4;
 
-/// What is answered on a stream.
+/// A response stream.
 pub(super) type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Requests of a stream, of which the first was looked at to know which queue they are about.
+/// A request stream and its first item, which names the queue.
 type Requests<T> = (T, Streaming<T>);
 
 async fn first<T>(request: Request<Streaming<T>>) -> Result<Request<Requests<T>>, Status> {
@@ -43,7 +42,7 @@ async fn first<T>(request: Request<Streaming<T>>) -> Result<Request<Requests<T>>
     Ok(Request::from_parts(metadata, extensions, (first, rest)))
 }
 
-/// Carries `Put` out for each request of the stream.
+/// Runs `Put` for each request.
 pub(super) async fn put(
     api: &Api,
     request: Request<Streaming<v1::PutRequest>>,
@@ -62,14 +61,14 @@ pub(super) async fn put(
                     request.queue = queue.to_string();
                 } else if *request.queue != *queue {
                     return Err(Status::invalid_argument(format!(
-                        "a stream puts into one queue: `{queue}`, not also `{}`",
+                        "a stream serves one queue, here `{queue}`; open another stream for `{}`",
                         request.queue
                     )));
                 }
                 put_batch(&group, request, &wakes).await
             }
         };
-        // The first one alone: it may have to make its client known, and must not be overtaken by the next meanwhile.
+        // The first request runs alone, because it may register its client and must not be overtaken meanwhile.
         let first = once(execute(Ok(first)));
         let replies: Replies<_> = first.chain(rest.map(execute).buffered(PUTS)).boxed();
         Ok(replies)
@@ -83,14 +82,14 @@ pub(super) async fn put(
     api.serve(group, request, here, there).await
 }
 
-/// Claims for as long as there is credit, and carries out what the consumer asks.
+/// Claims while there is credit, and serves the consumer's requests.
 pub(super) async fn consume(
     api: &Api,
     request: Request<Streaming<v1::ConsumeRequest>>,
 ) -> Result<Response<Replies<v1::ConsumeReply>>, Status> {
     let request = first(request).await?;
     let Some(Ask::Subscribe(subscription)) = request.get_ref().0.request.clone() else {
-        return Err(Status::invalid_argument("the first request of a consumer has to be `subscribe`"));
+        return Err(Status::invalid_argument("the first request of a consumer must be `subscribe`"));
     };
     let group = api.node.group_of(&subscription.queue);
     let here = |group: Group, (_, requests): Requests<v1::ConsumeRequest>| async move {
@@ -102,7 +101,7 @@ pub(super) async fn consume(
             credit: Semaphore::new(0),
             replies: sender,
         };
-        // Ends with the leadership, or with whoever consumes.
+        // Ends on a leader change or when the consumer disconnects.
         tokio::spawn(serving.run(requests));
         let replies: Replies<_> = ReceiverStream::new(receiver).boxed();
         Ok(replies)
@@ -132,22 +131,22 @@ impl ConsumerStream {
             ended = self.answer(requests) => ended,
             ended = self.grant() => ended,
             _ = status.wait_for(|status| !status.leads) => {
-                Err(Status::unavailable("this node leads the queue no more; consume on elsewhere"))
+                Err(Status::unavailable("this node is no longer the queue's leader; reconnect to any member"))
             }
             () = self.replies.closed() => return,
         };
         if let Err(status) = ended {
-            // Whoever is gone need not know.
+            // The consumer may have disconnected.
             let _ = self.replies.send(Err(status)).await;
         }
     }
 
     async fn reply(&self, reply: Reply) -> Result<(), Status> {
-        let gone = |_| Status::cancelled("the consumer is gone");
+        let gone = |_| Status::cancelled("the consumer has disconnected");
         self.replies.send(Ok(v1::ConsumeReply { reply: Some(reply) })).await.map_err(gone)
     }
 
-    /// Until the consumer closes its side.
+    /// Serves requests until the consumer closes its side.
     async fn answer(&self, mut requests: Streaming<v1::ConsumeRequest>) -> Result<(), Status> {
         let v1::Subscription { queue, consumer, .. } = &self.subscription;
         while let Some(request) = requests.message().await? {
@@ -157,7 +156,7 @@ impl ConsumerStream {
                     let open = self.credit.available_permits();
                     if more > MAX_CREDIT.saturating_sub(open) {
                         return Err(Status::invalid_argument(format!(
-                            "credit of {more} more messages; at most {MAX_CREDIT} may be open, and {open} are"
+                            "cannot add credit for {more} messages: {open} are outstanding, and the limit is {MAX_CREDIT}"
                         )));
                     }
                     self.credit.add_permits(more);
@@ -173,16 +172,16 @@ impl ConsumerStream {
                     Reply::Completed(complete(&self.group, request, &self.api.wakes).await?)
                 }
                 Some(Ask::Subscribe(_)) => {
-                    return Err(Status::invalid_argument("a stream is one subscription"));
+                    return Err(Status::invalid_argument("`subscribe` may be sent only once per stream"));
                 }
-                None => return Err(Status::invalid_argument("a request is empty, or of a newer release")),
+                None => return Err(Status::invalid_argument("the request is empty or needs a newer release")),
             };
             self.reply(reply).await?;
         }
         Ok(())
     }
 
-    /// For ever.
+    /// Sends grants until an error occurs.
     async fn grant(&self) -> Result<(), Status> {
         let v1::Subscription { queue, consumer, per_key, lease_ms } = &self.subscription;
         let per_key = usize::try_from(*per_key).unwrap_or(CLAIM_PER_KEY).clamp(1, CLAIM_PER_KEY);
@@ -210,13 +209,13 @@ impl ConsumerStream {
     async fn take_credit(&self) -> Result<usize, Status> {
         let closed = |_| Status::internal("the consumer's credit is closed");
         self.credit.acquire().await.map_err(closed)?.forget();
-        // Nobody else takes any.
+        // No other task takes credit.
         let more = self.credit.available_permits().min(CLAIM_MESSAGES - 1);
         Ok(1 + self.credit.forget_permits(more))
     }
 }
 
-/// Requests to be passed on as they come, and what was wrong with the one after which they end.
+/// Returns the requests to forward, and a receiver for the error that ends them.
 fn passed_on<T: Send + 'static>(
     request: Request<Requests<T>>,
 ) -> (Request<impl Stream<Item = T> + Send + 'static>, oneshot::Receiver<Status>) {
@@ -226,7 +225,7 @@ fn passed_on<T: Send + 'static>(
         let rest = tokio_stream::StreamExt::map_while(rest, move |next| match next {
             Ok(request) => Some(request),
             Err(status) => {
-                // Whoever waits for it may be gone.
+                // The receiver may have been dropped.
                 let _ = tell.take().map(|tell| tell.send(status));
                 None
             }
@@ -236,12 +235,12 @@ fn passed_on<T: Send + 'static>(
     (request, fault)
 }
 
-/// The answers of the node that leads, then what was wrong with the last request.
+/// The leader's replies, followed by any error of the request stream.
 fn answered<T: Send + 'static>(replies: Streaming<T>, fault: oneshot::Receiver<Status>) -> Replies<T> {
     let replies = pass_stream_on(replies, AHEAD);
     let fault = async move { tokio::time::timeout(FAULT_TIMEOUT, fault).await.ok()?.ok().map(Err) };
     replies.chain(stream::iter([fault]).filter_map(|fault| fault)).boxed()
 }
 
-/// How long the end of the requests may take after that of the answers.
+/// How long to wait for that error after the last reply.
 const FAULT_TIMEOUT: Duration = Duration::from_secs(1);

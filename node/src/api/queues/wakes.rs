@@ -12,13 +12,13 @@ use bytes::Bytes;
 use dolomedes_raft::command::QueueId;
 use tokio::sync::Notify;
 
-/// Queues whose waiting claims can be woken; beyond that they look again by themselves.
+/// Maximum number of queues with a notifier. Claims on further queues poll.
 const MAX_WAKES: usize = 10_000;
 
-/// Wakes claims that wait when there is something new; and makes keys.
+/// Notifies waiting claims, and generates keys for messages without one.
 pub(in crate::api) struct Wakes {
     queues: Mutex<HashMap<(u32, QueueId), Arc<Notify>>>,
-    /// Of this process alone; begins the keys of messages that came without.
+    /// The prefix of generated keys, unique to this process.
     process: u128,
     keys: AtomicU64,
 }

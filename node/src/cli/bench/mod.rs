@@ -1,5 +1,5 @@
-//! `dolomedes bench`: how fast a cluster is, measured from outside through its public API, as `redis-benchmark` and
-//! `etcdctl check perf` do for theirs. What each bench does is in its own file; here is what they share.
+//! `dolomedes bench`: measures a cluster through its public API, like `redis-benchmark` or `etcdctl check perf`. This file
+//! has the code that the benchmarks share.
 
 mod frontier;
 mod lock;

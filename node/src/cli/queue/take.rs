@@ -253,7 +253,7 @@ impl CliConsumer {
         if !message.traceparent.is_empty() {
             command.env("TRACEPARENT", &message.traceparent);
         }
-        // Those that the cluster made up cannot stand there, and say nothing.
+        // Generated keys are binary and meaningless, so they are left out of the environment.
         match lease.key.contains(&0) {
             true => command.env_remove("DOLOMEDES_KEY"),
             false => command.env("DOLOMEDES_KEY", OsStr::from_bytes(&lease.key)),

@@ -1,4 +1,4 @@
-//! Looking at the cluster's own rows, in group 0.
+//! Queries of the cluster state in group 0.
 
 use dolomedes_storage::{Error, Result};
 
@@ -16,7 +16,7 @@ use crate::{
 pub struct ClusterInfo {
     /// Its id.
     pub id: u128,
-    /// Groups beside group 0.
+    /// Groups besides group 0.
     pub groups: u32,
     /// For each of the [`SLOTS`](crate::command::SLOTS) slots its group.
     pub map: Vec<u32>,
@@ -29,15 +29,15 @@ pub struct NodeInfo {
     pub node: NodeId,
     /// Its own id.
     pub uuid: u128,
-    /// Where others reach it.
+    /// Its advertised address.
     pub address: String,
     /// Its release.
     pub version: String,
-    /// What it is wanted for.
+    /// The node's desired state.
     pub wish: DesiredState,
     /// Log time at which it was enrolled.
     pub since: LogTime,
-    /// Its newest start.
+    /// Its latest incarnation.
     pub life: Incarnation,
 }
 
@@ -46,7 +46,7 @@ pub struct NodeInfo {
 pub struct RemovedInfo {
     /// Its number.
     pub node: NodeId,
-    /// Its own id, which is refused for ever.
+    /// Its own id, which is refused permanently.
     pub uuid: u128,
     /// Log time of its removal.
     pub at: LogTime,
@@ -57,20 +57,20 @@ pub struct RemovedInfo {
 pub struct TokenInfo {
     /// Its hash.
     pub hash: TokenHash,
-    /// What it is good for.
+    /// The token's purpose.
     pub kind: TokenKind,
-    /// What people call it.
+    /// Its description.
     pub label: String,
     /// Log time at which it was made.
     pub made_at: LogTime,
-    /// Log time of its end; `None`: it has none.
+    /// Log time of its expiry; `None`: it has none.
     pub expires_at: Option<LogTime>,
     /// How many nodes may still enrol with it; `None`: any number.
     pub uses_left: Option<u32>,
 }
 
 impl State<'_> {
-    /// The cluster; `None`: it has not begun.
+    /// The cluster, or `None` before bootstrap.
     pub fn cluster(&self) -> Result<Option<ClusterInfo>> {
         let found = self.record::<Cluster>(&self.tables.single(Table::Cluster))?;
         Ok(found.map(|Cluster { id, groups, map }| ClusterInfo { id, groups, map }))
@@ -108,22 +108,22 @@ impl State<'_> {
         })
     }
 
-    /// All tokens, also those whose end nobody has noticed yet.
+    /// All tokens, including expired ones that are not yet removed.
     pub fn tokens(&self) -> Result<Vec<TokenInfo>> {
         self.list(self.tables.all(Table::Token), usize::MAX, |mut parts, value| {
             let hash = TokenHash::try_from(parts.bytes()?)
-                .map_err(|_| Error::corrupt("token's record", "its hash has another length"))?;
+                .map_err(|_| Error::corrupt("token's record", "wrong hash length"))?;
             Ok(token_info(hash, Token::decode(&value)?))
         })
     }
 
-    /// A token, also if nobody has noticed its end yet.
+    /// A token, which may have expired.
     pub fn token(&self, hash: &TokenHash) -> Result<Option<TokenInfo>> {
         let found = self.record::<Token>(&self.tables.keyed(Table::Token, hash))?;
         Ok(found.map(|found| token_info(*hash, found)))
     }
 
-    /// The nodes that shall vote in a group, ascending; `None`: nothing was said.
+    /// The desired voters of a group, ascending, if they were set.
     pub fn voters(&self, group: u32) -> Result<Option<Vec<NodeId>>> {
         let found = self.record::<VotersRow>(&self.tables.numbered(Table::Voters, group.into()))?;
         Ok(found.map(|VotersRow(nodes)| nodes))

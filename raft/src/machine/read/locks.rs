@@ -1,4 +1,4 @@
-//! Looking at sessions and locks.
+//! Queries of sessions and locks.
 
 use dolomedes_storage::Result;
 
@@ -16,26 +16,26 @@ use crate::{
 pub struct SessionInfo {
     /// Its number.
     pub id: SessionId,
-    /// Its full term.
+    /// Its TTL.
     pub ttl_ms: u64,
-    /// Log time of its end.
+    /// Log time of its expiry.
     pub expires_at: LogTime,
-    /// Locks, places in line and keys that go with it.
+    /// The number of its locks, lock waits and ephemeral keys.
     pub items: u64,
 }
 
-/// A lock that somebody has.
+/// A held lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockInfo {
     /// Its name.
     pub name: String,
-    /// Who has it.
+    /// The lock holder.
     pub session: SessionId,
-    /// The grant.
+    /// The fencing token.
     pub fence: Fence,
     /// Log time of the grant.
     pub since: LogTime,
-    /// How many stand in line.
+    /// The number of waiters.
     pub waiters: u64,
 }
 
@@ -46,7 +46,7 @@ impl State<'_> {
         Ok(found.map(|session| session_info(id, session)))
     }
 
-    /// The sessions behind `after`, the oldest first, at most `limit`.
+    /// The sessions following `after`, the oldest first, at most `limit`.
     pub fn sessions(&self, after: Option<SessionId>, limit: usize) -> Result<Vec<SessionInfo>> {
         let mut range = self.tables.all(Table::Session);
         if let Some(after) = after {
@@ -61,7 +61,7 @@ impl State<'_> {
         Ok(found.map(|lock| lock_info(name.to_owned(), lock)))
     }
 
-    /// The locks that are held, whose names begin with `prefix` and come behind `after`, at most `limit`.
+    /// The locks that are held, whose names begin with `prefix` and follow `after`, at most `limit`.
     pub fn locks(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<Vec<LockInfo>> {
         let mut range = self.tables.keyed_under(Table::Lock, prefix.as_bytes());
         if let Some(after) = after {
@@ -73,10 +73,10 @@ impl State<'_> {
         })
     }
 
-    /// The first `limit` sessions in line for a lock with their tickets.
+    /// The first `limit` sessions waiting for a lock with their tickets.
     pub fn waiters(&self, lock: &str, limit: usize) -> Result<Vec<(u64, SessionId)>> {
         let mut range = self.tables.all_named(Table::Waiter, lock);
-        // The rows before the head are gone; the engine may not have cleaned up behind them yet.
+        // Start at the head, to skip tombstones.
         let found = self.record::<Lock>(&self.tables.named(Table::Lock, lock))?;
         if let Some(lock_record) = found {
             range.0 = self.tables.named_at(Table::Waiter, lock, lock_record.head);

@@ -1,5 +1,4 @@
-//! Looking at the machine's state, for tools and reports: one group's rows as they are in a [`Reader`]. Read-only, and not
-//! linearizable by itself; that is up to where the reader comes from.
+//! Read-only queries of one group's state. They are linearizable only if the [`Reader`] is.
 
 mod cluster;
 mod locks;
@@ -43,11 +42,11 @@ pub struct QueueInfo {
     pub name: String,
     /// Its rules.
     pub config: QueueConfig,
-    /// What it is doing.
+    /// The queue's state.
     pub state: QueueState,
-    /// Its numbers.
+    /// Its counters.
     pub counters: Counters,
-    /// Keys that are not leased and have messages to work off, due or not.
+    /// Keys that are not leased and have messages to process, due or not.
     pub waiting_keys: u64,
     /// Keys that are leased.
     pub leased_keys: u64,
@@ -60,7 +59,7 @@ pub struct QueueInfo {
 pub struct KeyInfo {
     /// The key.
     pub key: Bytes,
-    /// Its ready messages; those of an exhausted key count as dead in the queue's numbers.
+    /// Its ready messages; those of an exhausted key count as dead in the queue's counters.
     pub ready: u64,
     /// Its delayed messages.
     pub delayed: u64,
@@ -70,7 +69,7 @@ pub struct KeyInfo {
     pub hold_ms: u64,
     /// The least time between two uses of it.
     pub delay_ms: u64,
-    /// Who works on it.
+    /// The lease on a key.
     pub lease: Option<LeaseInfo>,
     /// Units charged to it.
     pub units: u64,
@@ -87,42 +86,41 @@ pub struct LeaseInfo {
     pub key: Bytes,
     /// Its owner.
     pub consumer: Consumer,
-    /// The grant.
+    /// The fencing token.
     pub fence: Fence,
-    /// Log time of its end.
+    /// Log time of its expiry.
     pub expires_at: LogTime,
     /// Messages under it.
     pub leased: u64,
 }
 
-/// A message that was given up. Those that wait for a greater budget of their key are not among these: see
-/// [`KeyInfo::exhausted`].
+/// A dead letter. Messages of a key with an exhausted budget are not included; see [`KeyInfo::exhausted`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
     /// Its identity.
     pub id: MessageId,
     /// Its key.
     pub key: Bytes,
-    /// Why it was given up; `lost` if its leases were lost too often.
+    /// Why it became a dead letter; `lost` if its leases were lost too often.
     pub reason: String,
-    /// Log time at which it was given up.
+    /// Log time at which it became a dead letter.
     pub at: LogTime,
     /// Deliveries.
     pub attempts: u32,
     /// 0 to 9.
     pub priority: u8,
-    /// As it was put.
+    /// The payload.
     pub payload: Bytes,
 }
 
-/// A message that was worked off and is kept for a while.
+/// A retained completed message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DoneMessage {
     /// Its identity.
     pub id: MessageId,
     /// Its key.
     pub key: Bytes,
-    /// Log time at which it was worked off.
+    /// Log time at which it was completed.
     pub at: LogTime,
     /// Units charged.
     pub units: u32,
@@ -132,7 +130,7 @@ pub struct DoneMessage {
     pub attempts: u32,
     /// 0 to 9.
     pub priority: u8,
-    /// As it was put.
+    /// The payload.
     pub payload: Bytes,
 }
 
@@ -154,7 +152,7 @@ pub struct CheckpointInfo {
 pub struct ConsumerInfo {
     /// Its newest incarnation.
     pub consumer: Consumer,
-    /// Every result with a sequence number up to this one was judged.
+    /// Every result with a sequence number up to this one was decided.
     pub judged_upto: u64,
     /// Receipts up to this one are forgotten.
     pub released_upto: u64,
@@ -212,7 +210,7 @@ impl<'a> State<'a> {
         Ok(found.map(|queue| queue_info(id, queue)))
     }
 
-    /// Whether messages that were worked off have been kept for long enough at `now`, and wait for a
+    /// Whether messages that were completed have been kept for long enough at `now`, and wait for a
     /// [`Tick`](crate::command::Command::Tick) to remove them.
     pub fn has_outlived(&self, now: LogTime) -> Result<bool> {
         let queues =
@@ -223,7 +221,7 @@ impl<'a> State<'a> {
         Ok(queues.iter().any(over))
     }
 
-    /// What a queue's user keeps with it.
+    /// The queue's opaque user data.
     pub fn spec(&self, id: QueueId) -> Result<Option<Bytes>> {
         let found = self.reader.get(Family::State, &self.tables.of_queue(Table::Spec, id))?;
         Ok(found.map(Bytes::from))
@@ -236,7 +234,7 @@ impl<'a> State<'a> {
         })
     }
 
-    /// The queues whose names begin with `prefix`, by name, at most so many.
+    /// The queues whose names begin with `prefix`, by name, at most this many.
     pub fn queues_named(&self, prefix: &str, limit: usize) -> Result<Vec<QueueInfo>> {
         let range = self.tables.keyed_under(Table::Name, prefix.as_bytes());
         let found = self.list(range, limit, |_, value| NamedQueue::decode(&value))?;
@@ -254,7 +252,7 @@ impl<'a> State<'a> {
         Ok(found.map(|record| key_info(Bytes::copy_from_slice(key), record, now)))
     }
 
-    /// The keys of a queue that come behind `after`, by their bytes, at most `limit`.
+    /// The keys of a queue that follow `after`, by their bytes, at most `limit`.
     pub fn keys(&self, queue: QueueId, after: Option<&[u8]>, limit: usize) -> Result<Vec<KeyInfo>> {
         let now = self.log_time()?;
         let mut range = self.tables.all_of_queue(Table::Key, queue);
@@ -278,13 +276,13 @@ impl<'a> State<'a> {
         })
     }
 
-    /// What a key's last owner left for the next.
+    /// The host state from a key's last owner.
     pub fn note(&self, queue: QueueId, key: &[u8]) -> Result<Option<Bytes>> {
         let found = self.reader.get(Family::State, &self.tables.of_key(Table::Note, queue, key))?;
         Ok(found.map(Bytes::from))
     }
 
-    /// The leases of a queue that come behind `after` (their end, their key), those that end first first, at most `limit`.
+    /// Up to `limit` leases following `after` (expiry, key), in that order.
     pub fn leases(
         &self,
         queue: QueueId,
@@ -307,7 +305,7 @@ impl<'a> State<'a> {
         found.filter_map(Result::transpose).collect()
     }
 
-    /// The dead letters of a queue that come behind `after`, the oldest messages first, at most `limit`.
+    /// The dead letters of a queue that follow `after`, the oldest messages first, at most `limit`.
     pub fn dead_letters(
         &self,
         queue: QueueId,
@@ -327,8 +325,7 @@ impl<'a> State<'a> {
         })
     }
 
-    /// The messages worked off that are kept and come behind `after` (time, message), those done first first, at most
-    /// `limit`.
+    /// Up to `limit` retained completed messages following `after` (time, id), in that order.
     pub fn done_messages(
         &self,
         queue: QueueId,
@@ -367,7 +364,7 @@ impl<'a> State<'a> {
     }
 }
 
-/// The first key behind `row`.
+/// The first key following `row`.
 fn behind(mut row: Vec<u8>) -> Vec<u8> {
     row.push(0);
     row

@@ -1,4 +1,4 @@
-//! Looking at what is in somebody's hands.
+//! Queries of leased messages.
 
 use bytes::Bytes;
 use dolomedes_storage::Result;
@@ -15,20 +15,20 @@ use crate::{
 /// Leases that one scan brings into memory.
 const PAGE: usize = 256;
 
-/// A message in somebody's hands.
+/// A leased message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingMessage {
     /// Its identity.
     pub id: MessageId,
     /// Its key.
     pub key: Bytes,
-    /// Who works on it.
+    /// The lease holder.
     pub consumer: Consumer,
-    /// The grant of its key.
+    /// The fencing token.
     pub fence: Fence,
-    /// Since its owner was last heard of for this key: granted it, got more of it, or renewed it.
+    /// Time since the lease was granted, refilled or renewed.
     pub idle_ms: u64,
-    /// Until the lease ends; 0: it is over, and nobody has noticed yet.
+    /// Remaining TTL. 0 if the lease has expired but is not yet removed.
     pub left_ms: u64,
     /// Deliveries, this one among them.
     pub attempts: u32,
@@ -37,7 +37,7 @@ pub struct PendingMessage {
 }
 
 impl State<'_> {
-    /// The messages of a queue that are leased and come behind `after` (key, message), by these, at most `limit`.
+    /// Up to `limit` leased messages following `after` (key, id), in that order.
     pub fn pending(
         &self,
         queue: QueueId,
@@ -46,7 +46,7 @@ impl State<'_> {
     ) -> Result<Vec<PendingMessage>> {
         let (mut from, to) = self.tables.all_of_queue(Table::Leased, queue);
         if let Some((key, _)) = after {
-            // It may have more.
+            // The cursor's key may have more messages.
             from = self.tables.of_key(Table::Leased, queue, key);
         }
         let now = self.log_time()?;
@@ -71,7 +71,7 @@ impl State<'_> {
         }
     }
 
-    /// Those of them that one worker holds.
+    /// As [`Self::pending`], for one worker.
     pub fn pending_of(
         &self,
         queue: QueueId,
@@ -82,7 +82,7 @@ impl State<'_> {
         let now = self.log_time()?;
         let (mut from, to) = self.tables.held_by(queue, node);
         if let Some((key, _)) = after {
-            // Its key may have more.
+            // The cursor's key may have more messages.
             from = self.tables.held(queue, node, key);
         }
         let mut pending = Vec::new();
@@ -108,7 +108,7 @@ impl State<'_> {
         }
     }
 
-    /// Adds those leased messages of one key that come behind `after`, until there are `limit`.
+    /// Adds those leased messages of one key that follow `after`, until there are `limit`.
     fn pending_of_key(
         &self,
         queue: QueueId,

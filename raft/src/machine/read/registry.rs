@@ -1,5 +1,5 @@
-//! Looking at the registry, the feed of changes and the history of checkpoints. Where an answer is made of several rows
-//! (a page with its revision), the reader must be a snapshot for it to be one state.
+//! Queries of the registry, the change feed and checkpoint history. A result that spans rows, such as a page with its
+//! revision, is consistent only if the reader is a snapshot.
 
 use std::ops::ControlFlow;
 
@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// Events that one look at the feed goes through, wanted or not.
+/// Maximum events scanned per read, matching or not.
 const FEED_VISITS: u64 = 65_536;
 
 /// A key of the registry.
@@ -25,41 +25,41 @@ pub struct KeyEntry {
     pub key: Bytes,
     /// Its value.
     pub value: Bytes,
-    /// The revision of its first change since it exists.
+    /// The revision at which it was created.
     pub created: Revision,
     /// The revision of its last change.
     pub revision: Revision,
-    /// The session that it goes with.
+    /// The owning session, if the key is ephemeral.
     pub session: Option<SessionId>,
 }
 
 /// Keys of the registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegistryPage {
-    /// The newest change's: a watch from the next one on misses nothing. Of several pages, that is the first page's; what
-    /// changed while they were read comes again as events.
+    /// The latest revision. A watch from the next one misses nothing. With several pages use the first page's; concurrent
+    /// changes then arrive as events.
     pub revision: Revision,
     /// The keys, in order.
     pub keys: Vec<KeyEntry>,
-    /// Whether there may be more behind the last one.
+    /// Whether there may be more after the last one.
     pub more: bool,
 }
 
-/// Which events are wanted.
+/// An event filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Feed {
     /// All.
     All,
-    /// Of keys of the registry that begin so.
+    /// Registry keys with this prefix.
     Registry(Bytes),
-    /// Of locks whose names begin so.
+    /// Locks with this prefix.
     Locks(String),
-    /// Of checkpoints whose names begin so.
+    /// Checkpoints with this prefix.
     Checkpoints(String),
 }
 
 impl Feed {
-    /// Whether such a change is among them.
+    /// Whether a change matches.
     pub fn wants(&self, change: &Change) -> bool {
         match (self, change) {
             (Feed::All, _) => true,
@@ -75,19 +75,19 @@ impl Feed {
     }
 }
 
-/// What the feed has.
+/// The result of reading the feed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Events {
     /// Every wanted event from the revision that was asked for up to before `next`.
     Events {
         /// In order.
         events: Vec<Event>,
-        /// Where to go on.
+        /// The revision to continue from.
         next: Revision,
-        /// The newest change's: with `next` above it, there is nothing more yet.
+        /// The latest revision. The reader has caught up if `next` exceeds it.
         newest: Revision,
     },
-    /// Events that were asked for are not kept any more: list anew, and go on behind that list's revision.
+    /// The requested events are compacted. List again, and watch from after that list's revision.
     Compacted {
         /// The oldest that is kept, or will be.
         oldest: Revision,
@@ -122,7 +122,7 @@ impl State<'_> {
         Ok(found.map(|found| key_entry(Bytes::copy_from_slice(key), found)))
     }
 
-    /// The keys that begin with `prefix` and come behind `after`, at most `limit`.
+    /// The keys that begin with `prefix` and follow `after`, at most `limit`.
     pub fn registry(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<RegistryPage> {
         let revision = self.revision()?;
         let mut range = self.tables.keyed_under(Table::Registry, prefix);
@@ -149,7 +149,7 @@ impl State<'_> {
         if limit > 0 && from < last {
             self.reader.scan(Family::State, &start, &end, &mut |row, value| {
                 match read_event(row, value) {
-                    // Another one than the next: written after `newest` was read, or damage below.
+                    // A gap: either written after `newest` was read, or corruption, which is handled below.
                     Ok(event) if event.revision != next => return ControlFlow::Break(()),
                     Ok(event) => {
                         next = event.revision.saturating_add(1);
@@ -178,7 +178,7 @@ impl State<'_> {
         }
     }
 
-    /// The checkpoints whose names begin with `prefix` and come behind `after`, at most `limit`.
+    /// The checkpoints whose names begin with `prefix` and follow `after`, at most `limit`.
     pub fn checkpoints(
         &self,
         prefix: &str,
@@ -195,8 +195,8 @@ impl State<'_> {
         })
     }
 
-    /// The earlier versions of a checkpoint that are kept and come behind version `after`, the oldest first, at most
-    /// `limit`. The newest is [`State::checkpoint`].
+    /// The earlier versions of a checkpoint that are kept and follow version `after`, the oldest first, at most `limit`. The
+    /// newest is [`State::checkpoint`].
     pub fn checkpoint_history(&self, name: &str, after: u64, limit: usize) -> Result<Vec<PastVersion>> {
         let mut range = self.tables.all_named(Table::History, name);
         range.0 = behind(self.tables.named_at(Table::History, name, after));

@@ -38,7 +38,7 @@ pub(in crate::machine) struct Node {
     pub(in crate::machine) version: String,
     pub(in crate::machine) wish: DesiredState,
     pub(in crate::machine) since: LogTime,
-    /// Its newest start.
+    /// Its latest incarnation.
     pub(in crate::machine) life: Incarnation,
 }
 
@@ -66,7 +66,7 @@ impl Record for Node {
     }
 }
 
-/// What is remembered of a node that was removed.
+/// The tombstone of a removed node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::machine) struct RemovedNode {
     pub(in crate::machine) uuid: u128,
@@ -123,7 +123,7 @@ impl Record for Token {
     }
 }
 
-/// The nodes that shall vote in a group.
+/// The nodes that should vote in a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::machine) struct VotersRow(pub(in crate::machine) Vec<NodeId>);
 

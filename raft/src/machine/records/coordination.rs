@@ -1,4 +1,4 @@
-//! Records of sessions, locks, the registry, checkpoints, the feed, and what clients were answered.
+//! Records of sessions, locks, the registry, checkpoints, the feed and idempotent clients.
 
 use bytes::Bytes;
 use dolomedes_storage::{
@@ -12,10 +12,10 @@ use crate::{
     machine::limits,
 };
 
-/// Counts and marks that many rows share.
+/// Counters shared by the non-queue tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::machine) struct Facts {
-    /// The newest change's.
+    /// The latest revision.
     pub(in crate::machine) revision: Revision,
     /// The oldest event that is kept; one above `revision` if none is.
     pub(in crate::machine) oldest: Revision,
@@ -25,12 +25,12 @@ pub(in crate::machine) struct Facts {
     /// The newest grant of a lock.
     pub(in crate::machine) last_fence: Fence,
     pub(in crate::machine) last_session: SessionId,
-    /// Sessions by their end.
+    /// Sessions by expiry.
     pub(in crate::machine) sessions: Timeline,
     /// Keys of the registry, and the bytes of them and their values.
     pub(in crate::machine) keys: u64,
     pub(in crate::machine) key_bytes: u64,
-    /// Clients by when they are looked at again.
+    /// Clients by their next expiry check.
     pub(in crate::machine) clients: Timeline,
     /// Tokens, and a time before which none ends.
     pub(in crate::machine) tokens: Timeline,
@@ -120,11 +120,11 @@ impl Record for Session {
     }
 }
 
-/// The kinds of what ends with a session: the second part of its row's key. Frozen.
+/// The kinds of item that a session owns: the second part of the row key. Frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(in crate::machine) enum Item {
-    /// A place in line. Its row holds the ticket.
+    /// A wait for a lock. Its row holds the ticket.
     Waits = 1,
     /// A lock.
     Holds = 2,
@@ -132,7 +132,7 @@ pub(in crate::machine) enum Item {
     Key = 3,
 }
 
-/// A row that holds a number: a session in line, a ticket, a node.
+/// A row that holds a number: a waiting session, a ticket, a node.
 pub(in crate::machine) struct NumberRow(pub(in crate::machine) u64);
 
 impl Record for NumberRow {
@@ -150,7 +150,7 @@ impl Record for NumberRow {
     }
 }
 
-/// Who has a lock.
+/// The lock holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::machine) struct Holder {
     pub(in crate::machine) session: SessionId,
@@ -158,12 +158,12 @@ pub(in crate::machine) struct Holder {
     pub(in crate::machine) since: LogTime,
 }
 
-/// A lock that somebody has; a free one has no record.
+/// A held lock. A free one has no record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::machine) struct Lock {
     pub(in crate::machine) holder: Holder,
     pub(in crate::machine) waiters: u64,
-    /// No ticket in line is lower: the search for the next in line starts here.
+    /// A lower bound on the waiters' tickets, where the scan for the next waiter starts.
     pub(in crate::machine) head: u64,
     /// The next ticket.
     pub(in crate::machine) next: u64,
@@ -255,7 +255,7 @@ pub(in crate::machine) fn decode_event(revision: Revision, row: Vec<u8>) -> Resu
         3 => Change::Granted { lock: from.str()?.into(), session: from.uint()?, fence: from.uint()? },
         4 => Change::Released { lock: from.str()?.into(), session: from.uint()?, fence: from.uint()? },
         5 => Change::Checkpoint { name: from.str()?.into(), version: from.uint()?, removed: from.bool()? },
-        _ => return Err(from.error("this kind of event is not known").into()),
+        _ => return Err(from.error("unknown event kind").into()),
     };
     from.finish()?;
     Ok(Event { revision, index, at, change })

@@ -1,5 +1,4 @@
-//! The messages of one key that are leased, beside their rows: these stay where they are until the messages have ended, so
-//! that leasing them writes no payload.
+//! The list of a key's leased messages. Their own rows stay in place until completion, so leasing writes no payload.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +7,7 @@ use dolomedes_storage::{Result, codec::Encoder};
 use super::{Record, VERSION, open};
 use crate::command::MessageId;
 
-/// What changes about a message with its delivery, and where its row is.
+/// A leased message's attempt count, and the priority that locates its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::machine) struct Delivery {
     /// 0 to 9: part of the row's key.
@@ -46,7 +45,7 @@ impl Record for Leased {
         let mut from = open("leased messages", bytes)?;
         let mut before = 0u64;
         let messages = from.list(|from| {
-            before = before.checked_add(from.uint()?).ok_or_else(|| from.error("an index is too great"))?;
+            before = before.checked_add(from.uint()?).ok_or_else(|| from.error("an index is too large"))?;
             let id = MessageId { index: before, ordinal: from.uint32()? };
             Ok((id, Delivery { priority: from.u8()?, attempts: from.uint32()? }))
         })?;

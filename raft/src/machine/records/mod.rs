@@ -27,19 +27,18 @@ pub(super) use self::{
 /// The first version of every kind of record, and for most the only one.
 const VERSION: u8 = 1;
 
-/// Of records of queues and keys: with counts of what was thrown away, and when a lease was last used. Of messages that
-/// ended: with the worker that said so.
+/// Adds the purge count to queues, the lease's last use to keys, and the worker to completed and dead messages.
 const VERSION_2: u8 = 2;
 
-/// Of messages that ended: with the sequence number of the result. Written only after `Command::Delivered`.
+/// Adds the result's sequence number to completed and dead messages. Written only after `Command::Delivered`.
 const VERSION_3: u8 = 3;
 
-/// A value with bytes of its own.
+/// A value that is stored as a row.
 pub(super) trait Record: Sized {
     fn encode(&self) -> Vec<u8>;
     fn decode(bytes: &[u8]) -> Result<Self>;
 
-    /// Whether it says no more than a record that is not there, and so needs no row.
+    /// Whether the record is empty and needs no row.
     fn is_void(&self) -> bool {
         false
     }
@@ -70,7 +69,7 @@ fn open_either<'a>(what: &'static str, bytes: &'a [u8]) -> Result<(u8, Decoder<'
     }
 }
 
-/// Facts of the whole group.
+/// Log time and other group-wide values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Clock {
     /// Log time of the newest entry.
@@ -122,8 +121,7 @@ impl Record for NamedQueue {
     }
 }
 
-/// Rows of a table sorted by time: how many there are, and a time before which there are none. The bound lets scans step
-/// over what was removed, which the engine may not have cleaned up yet.
+/// The row count of a time-ordered table, and a lower bound on its times that lets scans skip tombstones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timeline {
     pub(super) count: u64,
@@ -151,7 +149,7 @@ impl Timeline {
 
 /// Takes `by` off a count. A count that would fall below zero shows damaged rows.
 pub(super) fn take(count: &mut u64, by: u64, what: &'static str) -> Result<()> {
-    *count = count.checked_sub(by).ok_or_else(|| Error::corrupt(what, "there are fewer than are removed"))?;
+    *count = count.checked_sub(by).ok_or_else(|| Error::corrupt(what, "the counter would become negative"))?;
     Ok(())
 }
 
@@ -164,13 +162,13 @@ pub(super) struct Queue {
     pub(super) counters: Counters,
     pub(super) schedule: Timeline,
     pub(super) delayed: Timeline,
-    /// Leases by their end.
+    /// Leases by expiry.
     pub(super) expiry: Timeline,
-    /// A time before which no message was worked off that is kept; `None`: none is kept.
+    /// A lower bound on the times of retained completed messages, or `None` if there are none.
     pub(super) done_from: Option<LogTime>,
     /// How many keys are at their budget.
     pub(super) exhausted: u64,
-    /// After a change of the budgets of keys: the last exhausted key that was looked at again (empty: none was).
+    /// After a change of key budgets: the last exhausted key that was rechecked, or empty at the start.
     pub(super) review: Option<Bytes>,
 }
 
@@ -190,7 +188,7 @@ impl Queue {
         }
     }
 
-    /// Messages that are still to be worked off.
+    /// Messages that are still to be completed.
     pub(super) fn live(&self) -> u64 {
         self.counters.ready.saturating_add(self.counters.delayed).saturating_add(self.counters.leased)
     }
@@ -264,15 +262,15 @@ impl Record for Queue {
     }
 }
 
-/// Who works on a key.
+/// The lease on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lease {
     pub(super) consumer: Consumer,
     pub(super) fence: Fence,
     pub(super) expires_at: LogTime,
-    /// When its owner was last heard of: granted, got more, or renewed.
+    /// When the lease was last granted, refilled or renewed.
     pub(super) used_at: LogTime,
-    /// Its owner wants to give the key back with the last result.
+    /// Whether to release the key with its last result.
     pub(super) release: bool,
 }
 
@@ -283,28 +281,28 @@ pub(super) struct Key {
     pub(super) ready: u64,
     /// Rows in [`Table::Delayed`](super::tables::Table::Delayed).
     pub(super) delayed: u64,
-    /// Messages in somebody's hands: those of [`Leased`].
+    /// The number of messages in [`Leased`].
     pub(super) leased: u64,
-    /// A bound below the ready rows (9 − priority, id), to step over those removed.
+    /// A lower bound on the ready rows (9 − priority, id), to skip tombstones.
     pub(super) ready_from: (u8, MessageId),
-    /// No lease to anybody before.
+    /// The earliest time of the next lease.
     pub(super) hold_until: LogTime,
     pub(super) delay_ms: u64,
-    /// Where it stands in the schedule: exactly if it is not leased, not exhausted and has ready messages.
+    /// Its time in the schedule. Set exactly if it is not leased, not exhausted and has ready messages.
     pub(super) due: Option<LogTime>,
     pub(super) lease: Option<Lease>,
-    /// The newest fence, so that none comes twice.
+    /// The latest fencing token, so that none is reused.
     pub(super) last_fence: Fence,
     pub(super) units: u64,
     pub(super) bytes: u64,
     /// It is at its budget: its ready messages count as dead.
     pub(super) exhausted: bool,
-    /// Whether there is a note.
+    /// Whether host state is stored.
     pub(super) noted: bool,
 }
 
 impl Key {
-    /// A key that nobody has used yet.
+    /// An unused key.
     pub(super) fn new(delay_ms: u64) -> Self {
         Self {
             ready: 0,
@@ -377,7 +375,7 @@ impl Record for Key {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Receipts {
     pub(super) epoch: u64,
-    /// Every result with a sequence number up to this one was judged.
+    /// Every result with a sequence number up to this one was decided.
     pub(super) judged_upto: u64,
     /// Receipts up to this one are forgotten.
     pub(super) released_upto: u64,
@@ -405,7 +403,7 @@ impl Record for Receipts {
         let (epoch, judged_upto, released_upto) = (from.uint()?, from.uint()?, from.uint()?);
         let mut before = 0u64;
         let refused = from.list(|from| {
-            before = before.checked_add(from.uint()?).ok_or_else(|| from.error("a sequence is too great"))?;
+            before = before.checked_add(from.uint()?).ok_or_else(|| from.error("a sequence is too large"))?;
             Ok(before)
         })?;
         from.finish()?;
@@ -421,13 +419,13 @@ pub(super) struct Stored {
     pub(super) attempts: u32,
     /// Deliveries that ended with a lost lease.
     pub(super) lost: u32,
-    /// Deliveries that were given back without having been tried.
+    /// Deliveries that were released without having been tried.
     pub(super) free: u32,
     pub(super) payload: Bytes,
 }
 
 impl Stored {
-    /// Attempts that failed, the last one being over.
+    /// The number of failed attempts, assuming that the last delivery has ended.
     pub(super) fn failures(&self) -> u32 {
         self.attempts.saturating_sub(self.lost).saturating_sub(self.free)
     }
@@ -460,7 +458,7 @@ impl Stored {
 /// How a message ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Settled {
-    /// Who said so; 0 in rows of version 1, and where the machine gave the message up.
+    /// The reporting worker. 0 in version 1 rows and for dead letters that the state machine created.
     pub(super) worker: u64,
     /// Units charged.
     pub(super) units: u32,
@@ -490,7 +488,7 @@ fn open_settled<'a>(what: &'static str, bytes: &'a [u8]) -> Result<(u8, Option<u
     }
 }
 
-/// A message that was given up.
+/// A dead letter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Dead {
     pub(super) key: Bytes,
@@ -522,7 +520,7 @@ impl Dead {
     }
 }
 
-/// A message that was worked off and is kept for a while.
+/// A retained completed message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Done {
     pub(super) key: Bytes,
@@ -543,7 +541,7 @@ impl Done {
 
     pub(super) fn decode(row: Vec<u8>) -> Result<Self> {
         let row = Bytes::from(row);
-        let (version, sequence, mut from) = open_settled("message worked off", &row)?;
+        let (version, sequence, mut from) = open_settled("completed message", &row)?;
         let key = row.slice_ref(from.bytes()?);
         let (units, bytes) = (from.uint32()?, from.uint()?);
         let worker = if version == VERSION { 0 } else { from.uint()? };
