@@ -38,7 +38,7 @@ pub const LEADER: &str = "dolomedes-leader";
 /// Maximum size of a gRPC message.
 const MESSAGE_BYTES: usize = 8 << 20;
 /// Maximum number of queues in the leader cache.
-const QUEUES_NOTED: usize = 10_000;
+const MAX_CACHED_LEADERS: usize = 10_000;
 
 /// Client configuration.
 #[derive(Clone, Debug)]
@@ -186,7 +186,7 @@ impl Client {
             return leader.clone();
         }
         let leader = Arc::new(AtomicUsize::new(self.shared.favourite.load(Ordering::Relaxed)));
-        if leaders.len() < QUEUES_NOTED {
+        if leaders.len() < MAX_CACHED_LEADERS {
             leaders.insert(queue.to_owned(), leader.clone());
         }
         leader
@@ -218,7 +218,7 @@ impl Client {
             // The reasons why members failed verification.
             let mut distrusted = Vec::new();
             for at in members.order(first, all.len()) {
-                let Member { address, connection, far } = &all[at];
+                let Member { address, connection, timed_out } = &all[at];
                 let mut asked = CurrentMember {
                     favourite,
                     held,
@@ -228,22 +228,22 @@ impl Client {
                     answered: false,
                 };
                 // Another connect timeout would take longer than the election.
-                if electing && failed && all.len() > 1 && far.load(Ordering::Relaxed) {
+                if electing && failed && all.len() > 1 && timed_out.load(Ordering::Relaxed) {
                     continue;
                 }
                 // Boxed: the future has kilobytes, which every enclosing future would copy.
                 match timeout_at(end, Box::pin(call(connection.clone()))).await {
                     Ok(Ok(answer)) => {
-                        far.store(false, Ordering::Relaxed);
+                        timed_out.store(false, Ordering::Relaxed);
                         asked.answered = true;
                         favourite.store(at, Ordering::Relaxed);
-                        members.ask_around(connection, failed);
+                        members.refresh_from(connection, failed);
                         return Ok(answer);
                     }
                     Ok(Err(status)) if !is_broken(&status) => return Err(ClientError::Refused(status)),
                     Ok(Err(status)) => {
                         let why = dial::not_connected(&status);
-                        far.store(matches!(why, Some(DialError::Late(_))), Ordering::Relaxed);
+                        timed_out.store(matches!(why, Some(DialError::TimedOut(_))), Ordering::Relaxed);
                         if let Some(DialError::Distrusted(reason)) = why {
                             distrusted.push(reason.clone());
                         }
@@ -275,17 +275,17 @@ impl Client {
     }
 
     /// Awaits the next item of a stream, which can be idle for weeks, and refreshes the member list meanwhile.
-    pub(super) async fn in_touch<T>(&self, coming: impl Future<Output = T>) -> T {
+    pub(super) async fn with_refresh<T>(&self, coming: impl Future<Output = T>) -> T {
         let mut coming = std::pin::pin!(coming);
         loop {
-            self.keep_in_touch();
+            self.refresh_members();
             if let Ok(came) = timeout_at(Instant::now() + POLL_INTERVAL, coming.as_mut()).await {
                 return came;
             }
         }
     }
 
-    fn keep_in_touch(&self) {
+    fn refresh_members(&self) {
         if self.shared.members.is_due(false) {
             let client = self.clone();
             tokio::spawn(async move {

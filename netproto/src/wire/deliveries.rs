@@ -137,7 +137,7 @@ impl Deliveries {
             return Ok(reply);
         }
         // The operation id makes this retry idempotent.
-        self.client.hand_in(request).await
+        self.client.send_complete(request).await
     }
 
     /// Renews leases for the configured TTL. Returns whether each is still held.
@@ -194,7 +194,7 @@ impl Deliveries {
                 Poll::Ready(said) => said,
                 Poll::Pending => {
                     stream.empty_at = Instant::now();
-                    self.client.in_touch(next).await
+                    self.client.with_refresh(next).await
                 }
             }
         };

@@ -27,7 +27,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(3);
 
 /// Each queued call dials separately. For this long after a connect timeout they fail immediately, so that an unresponsive
 /// machine costs one timeout in total.
-const SAME: Duration = Duration::from_millis(100);
+const FAIL_FAST_WINDOW: Duration = Duration::from_millis(100);
 
 /// Why there is no connection.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -37,7 +37,7 @@ pub(super) enum DialError {
     Down(String),
     /// The connection attempt timed out.
     #[error("{0}")]
-    Late(String),
+    TimedOut(String),
     /// Identity verification failed.
     #[error("{0}")]
     Distrusted(String),
@@ -56,24 +56,24 @@ pub fn may_have_happened(status: &Status) -> bool {
 }
 
 /// A lazy, reconnecting channel to `address` (`HOST:PORT`), or `None` if that is malformed.
-pub(super) fn channel(address: &str, tls: Option<Arc<ClientConfig>>, patience: Duration) -> Option<Channel> {
+pub(super) fn channel(address: &str, tls: Option<Arc<ClientConfig>>, timeout: Duration) -> Option<Channel> {
     let name = ServerName::try_from(API_NAME).ok()?;
-    dial(address, tls.map(|tls| (tls, name)), patience)
+    dial(address, tls.map(|tls| (tls, name)), timeout)
 }
 
 /// A channel to another node's API, authenticated as this node. `None` if the address is malformed.
-pub fn node_channel(address: &str, to: Member, security: &Security, patience: Duration) -> Option<Channel> {
+pub fn node_channel(address: &str, to: Member, security: &Security, timeout: Duration) -> Option<Channel> {
     let tls = match security {
         Security::Insecure => None,
         Security::Mutual(tls) => Some((Arc::clone(&tls.client), security::server_name(to).ok()?)),
     };
-    dial(address, tls, patience)
+    dial(address, tls, timeout)
 }
 
 fn dial(
     address: &str,
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Option<Channel> {
     let address = address.strip_prefix("http://").unwrap_or(address);
     let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
@@ -83,14 +83,14 @@ fn dial(
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true);
-    Some(endpoint.connect_with_connector_lazy(Dialler { address, tls, patience, late: Arc::default() }))
+    Some(endpoint.connect_with_connector_lazy(Dialler { address, tls, timeout, late: Arc::default() }))
 }
 
 #[derive(Clone)]
 struct Dialler {
     address: String,
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
-    patience: Duration,
+    timeout: Duration,
     /// The time of the last connect timeout.
     late: Arc<Mutex<Option<Instant>>>,
 }
@@ -110,17 +110,17 @@ impl tower::Service<Uri> for Dialler {
     }
 
     fn call(&mut self, _uri: Uri) -> Self::Future {
-        let Self { address, tls, patience, late } = self.clone();
+        let Self { address, tls, timeout, late } = self.clone();
         Box::pin(async move {
             let noted = || late.lock().unwrap_or_else(PoisonError::into_inner);
-            let just_now = noted().is_some_and(|at| at.elapsed() < SAME);
+            let just_now = noted().is_some_and(|at| at.elapsed() < FAIL_FAST_WINDOW);
             if !just_now {
-                if let Ok(connected) = tokio::time::timeout(patience, connect(&address, tls)).await {
+                if let Ok(connected) = tokio::time::timeout(timeout, connect(&address, tls)).await {
                     return connected.map(TokioIo::new);
                 }
                 *noted() = Some(Instant::now());
             }
-            Err(DialError::Late(format!("connecting to {address}: no connection within {patience:?}")))
+            Err(DialError::TimedOut(format!("connecting to {address}: no connection within {timeout:?}")))
         })
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Member {
     pub(super) address: String,
     pub(super) connection: Connection,
     /// Whether the last connection attempt timed out.
-    pub(super) far: Arc<AtomicBool>,
+    pub(super) timed_out: Arc<AtomicBool>,
 }
 
 /// The configured and discovered members. Cheap to clone.
@@ -95,7 +95,7 @@ impl Members {
     }
 
     /// Refreshes the list from the member that has just responded, if that is due.
-    pub(super) fn ask_around(&self, answered: &Connection, failed: bool) {
+    pub(super) fn refresh_from(&self, answered: &Connection, failed: bool) {
         if !self.is_due(failed) {
             return;
         }
@@ -135,7 +135,7 @@ impl Shared {
         let channel = dial::channel(address, self.access.tls()?, self.connect)
             .ok_or_else(|| ClientError::Address(address.to_owned()))?;
         let connection = InterceptedService::new(channel, self.credentials.clone());
-        Ok(Member { address: address.to_owned(), connection, far: Arc::default() })
+        Ok(Member { address: address.to_owned(), connection, timed_out: Arc::default() })
     }
 }
 

@@ -20,18 +20,18 @@ const IDS: usize = 16;
 const QUEUES: usize = 10_000;
 /// How long after a reply an id is assumed to be registered. The cluster expires it after an hour. Retries end much sooner,
 /// so it is safe to register again after this time.
-const KNOWN_FOR: Duration = Duration::from_secs(30 * 60);
+const REGISTRATION_TTL: Duration = Duration::from_secs(30 * 60);
 
 /// All ids of a client.
 #[derive(Debug)]
 pub(super) struct Operations {
     drawn: [u8; 16],
-    ids: Mutex<Vec<Numbers>>,
+    ids: Mutex<Vec<SequenceWindow>>,
 }
 
 /// The sequence numbers of one client id.
 #[derive(Debug)]
-struct Numbers {
+struct SequenceWindow {
     /// The oldest number that is in flight, or the next.
     first: u64,
     /// For each sequence number from `first`, whether its operation has ended.
@@ -50,7 +50,7 @@ impl Operations {
         let mut ids = self.ids();
         let place = ids.iter().position(|numbers| numbers.ended.len() < SPAN).unwrap_or_else(|| {
             if ids.len() < IDS {
-                ids.push(Numbers { first: 1, ended: VecDeque::new(), known: HashMap::new() });
+                ids.push(SequenceWindow { first: 1, ended: VecDeque::new(), known: HashMap::new() });
                 return ids.len() - 1;
             }
             let least = ids.iter().enumerate().min_by_key(|(_, numbers)| numbers.ended.len());
@@ -59,14 +59,14 @@ impl Operations {
         let numbers = &mut ids[place];
         let sequence = numbers.first + numbers.ended.len() as u64;
         numbers.ended.push_back(false);
-        let opening = numbers.known.get(queue).is_none_or(|answered| answered.elapsed() > KNOWN_FOR);
+        let opening = numbers.known.get(queue).is_none_or(|answered| answered.elapsed() > REGISTRATION_TTL);
         let mut client = self.drawn;
         client[15] = client[15].wrapping_add(place as u8);
         let id = OperationId { client: client.to_vec().into(), sequence, opening };
         Operation { id, place, queue: queue.to_owned(), operations: self.clone() }
     }
 
-    fn ids(&self) -> MutexGuard<'_, Vec<Numbers>> {
+    fn ids(&self) -> MutexGuard<'_, Vec<SequenceWindow>> {
         self.ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

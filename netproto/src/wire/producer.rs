@@ -119,7 +119,9 @@ fn distribute(statuses: Result<Vec<PutStatus>, ClientError>, answers: Vec<onesho
         Ok(statuses) => {
             let mut statuses = statuses.into_iter();
             for answer in answers {
-                let _ = answer.send(statuses.next().ok_or_else(|| "the reply has fewer statuses than messages".to_owned()));
+                let _ = answer.send(
+                    statuses.next().ok_or_else(|| "the reply has fewer statuses than messages".to_owned()),
+                );
             }
         }
         Err(error) => {

@@ -94,7 +94,7 @@ impl PutStream {
                 self.open().await?;
                 continue;
             };
-            let last = match self.client.in_touch(stream.replies.message()).await {
+            let last = match self.client.with_refresh(stream.replies.message()).await {
                 Ok(Some(reply)) => {
                     if let Some((operation, _)) = self.unanswered.pop_front() {
                         operation.answered();

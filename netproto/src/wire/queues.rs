@@ -135,13 +135,16 @@ impl Client {
             completions,
             operation: Some(operation.id()),
         };
-        let reply = self.hand_in(request).await?;
+        let reply = self.send_complete(request).await?;
         operation.answered();
         Ok(reply)
     }
 
     /// Reports results under the request's operation id.
-    pub(super) async fn hand_in(&self, request: v1::CompleteRequest) -> Result<CompleteReply, ClientError> {
+    pub(super) async fn send_complete(
+        &self,
+        request: v1::CompleteRequest,
+    ) -> Result<CompleteReply, ClientError> {
         self.queues(request, |mut client, request| async move { client.complete(request).await }).await
     }
 

@@ -86,7 +86,7 @@ impl<T: WatchBatch> Watch<T> {
                     self.stream.insert(stream)
                 }
             };
-            match self.client.in_touch(stream.message()).await {
+            match self.client.with_refresh(stream.message()).await {
                 Ok(Some(reply)) => {
                     let (changes, next) = reply.take();
                     self.next = next;

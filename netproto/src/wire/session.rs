@@ -19,11 +19,11 @@ use super::{
 /// The pseudo queue name that tracks the client's registration in group 0.
 pub(super) const META: &str = "\0meta";
 /// Longest wait of one call; a longer one is made of several.
-const ONE_WAIT: Duration = Duration::from_secs(5);
+const MAX_POLL: Duration = Duration::from_secs(5);
 /// Keepalives per TTL.
-const TIMES_PER_TERM: u32 = 4;
+const KEEPALIVES_PER_TTL: u32 = 4;
 /// Minimum timeout of a keepalive, after which the next member is tried.
-const ONE_TRY: Duration = Duration::from_secs(2);
+const MIN_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A session. It ends when its last clone and lock are dropped, or after a TTL without keepalives.
 #[derive(Clone, Debug)]
@@ -84,7 +84,7 @@ impl Session {
                 lock: name.to_owned(),
                 session: self.inner.number,
                 wait: !left.is_zero(),
-                wait_ms: u64::try_from(left.min(ONE_WAIT).as_millis()).unwrap_or(u64::MAX),
+                wait_ms: u64::try_from(left.min(MAX_POLL).as_millis()).unwrap_or(u64::MAX),
             };
             let reply = self
                 .inner
@@ -209,25 +209,25 @@ async fn keep_alive(
     opened: Instant,
     alive: watch::Sender<bool>,
 ) {
-    let one_try = (ttl / TIMES_PER_TERM).max(ONE_TRY);
-    let (mut until, mut patience) = (opened + ttl, one_try);
+    let one_try = (ttl / KEEPALIVES_PER_TTL).max(MIN_KEEPALIVE_TIMEOUT);
+    let (mut until, mut timeout) = (opened + ttl, one_try);
     loop {
         let asked = Instant::now();
         let request = KeepAliveRequest { sessions: vec![session] };
         let call =
             client.locks(request, |mut client, request| async move { client.keep_alive(request).await });
-        match tokio::time::timeout_at((asked + patience).min(until), call).await {
-            Ok(Ok(reply)) if reply.alive == [true] => (until, patience) = (asked + ttl, one_try),
+        match tokio::time::timeout_at((asked + timeout).min(until), call).await {
+            Ok(Ok(reply)) if reply.alive == [true] => (until, timeout) = (asked + ttl, one_try),
             Ok(Ok(_)) => break,
             _ if Instant::now() >= until => break,
             Ok(Err(_)) => {}
             // All members may be slow.
             Err(_) => {
-                patience *= 2;
+                timeout *= 2;
                 continue;
             }
         }
-        sleep(ttl / TIMES_PER_TERM).await;
+        sleep(ttl / KEEPALIVES_PER_TTL).await;
     }
     alive.send_replace(false);
 }

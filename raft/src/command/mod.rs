@@ -540,7 +540,9 @@ pub enum Refusal {
     #[error("there is no node {0}")]
     NoNode(NodeId),
     /// The join token is unknown or no longer valid.
-    #[error("the join token is not known: it was revoked, has expired or is used up; create one with `dolomedes cluster token create --join`")]
+    #[error(
+        "the join token is not known: it was revoked, has expired or is used up; create one with `dolomedes cluster token create --join`"
+    )]
     BadToken,
 }
 

@@ -19,11 +19,7 @@ const COMMANDS: u8 = 1;
 const MEMBERS: u8 = 2;
 
 fn version(decoder: &mut Decoder<'_>, known: u8) -> Result<(), DecodeError> {
-    if decoder.u8()? == known {
-        Ok(())
-    } else {
-        Err(decoder.error("unknown format version"))
-    }
+    if decoder.u8()? == known { Ok(()) } else { Err(decoder.error("unknown format version")) }
 }
 
 pub(super) fn put_log_id(encoder: &mut Encoder, id: &LogId) {

@@ -9,20 +9,21 @@ use tokio::time::Instant;
 use super::{Consensus, GroupMetrics, GroupOptions, status};
 
 /// Interval between checks of the log size.
-const EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time before a snapshot is requested again. A request is refused while too many older snapshots are being sent, and
 /// ignored during a build.
-const TRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Warn after this long without a snapshot.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A follower that is silent for this long does not delay a purge.
-const GONE: Duration = Duration::from_secs(1);
+const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The lowest match index among responsive followers. One that installs a snapshot needs the entries after it, or it would
 /// need snapshots indefinitely.
 pub(super) fn least_matched(metrics: &GroupMetrics) -> Option<u64> {
-    let there = metrics.followers.values().filter(|f| f.answered.is_some_and(|answered| answered < GONE));
+    let there =
+        metrics.followers.values().filter(|f| f.answered.is_some_and(|answered| answered < FOLLOWER_TIMEOUT));
     there.map(|follower| follower.matched.unwrap_or(0)).min()
 }
 
@@ -32,7 +33,7 @@ pub(super) async fn keep_bounded(raft: Consensus, log: LogStore, options: GroupO
     // The latest snapshot and the time when a newer one was first requested.
     let mut wanted = None;
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         if log.held_bytes() <= limit {
             continue;
         }
@@ -54,7 +55,7 @@ pub(super) async fn keep_bounded(raft: Consensus, log: LogStore, options: GroupO
             if raft.trigger().snapshot().await.is_err() {
                 return;
             }
-            let wait = raft.wait(Some(TRY));
+            let wait = raft.wait(Some(RETRY_INTERVAL));
             if wait.metrics(|metrics| metrics.snapshot > newest, "a newer snapshot").await.is_err() {
                 if since.elapsed() > TIMEOUT {
                     tracing::warn!(

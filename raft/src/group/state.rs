@@ -93,7 +93,7 @@ impl GroupState {
         self.shared.clone()
     }
 
-    fn tell_applied(&self) {
+    fn publish_applied(&self) {
         if let Some(applied) = self.position.applied {
             self.shared.applied.send_replace(applied.index);
         }
@@ -111,7 +111,10 @@ impl GroupState {
             return Ok(());
         }
         let place = format!("the log of group {}", self.shared.group);
-        Err(damaged(Error::corrupt(place, format!("entry {} does not follow the applied entry {applied}", entry.log_id))))
+        Err(damaged(Error::corrupt(
+            place,
+            format!("entry {} does not follow the applied entry {applied}", entry.log_id),
+        )))
     }
 
     /// Applies the entries of `chunk`, in one batch unless they write too much.
@@ -163,7 +166,7 @@ impl GroupState {
         if queues_changed {
             shared.names.changed();
         }
-        self.tell_applied();
+        self.publish_applied();
         for (responder, replies) in answers {
             responder.send(Replies(replies));
         }
@@ -232,7 +235,7 @@ impl RaftStateMachine<Types> for GroupState {
         self.machine = Machine::new(self.shared.group, self.position.generation);
         self.records = Records::default();
         self.shared.names.changed();
-        self.tell_applied();
+        self.publish_applied();
         fill_filter(&self.shared, &self.machine).map_err(fatal)
     }
 

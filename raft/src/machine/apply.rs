@@ -125,7 +125,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
     }
 
     /// The key `name` of a queue; `None` where either does not exist.
-    pub(super) fn place<'p>(
+    pub(super) fn key_context<'p>(
         &'p mut self,
         id: QueueId,
         name: &'p Bytes,
@@ -142,14 +142,15 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
 
     /// A key that other rows refer to, and so must exist.
     pub(super) fn existing_key<'p>(&'p mut self, id: QueueId, name: &'p Bytes) -> Result<KeyContext<'p, 'a>> {
-        self.place(id, name)?.ok_or_else(|| Error::corrupt("key record", "a row refers to a missing key"))
+        self.key_context(id, name)?
+            .ok_or_else(|| Error::corrupt("key record", "a row refers to a missing key"))
     }
 
     /// Refuses a consumer that is not the newest incarnation of its node.
     pub(super) fn check_consumer(&mut self, consumer: Consumer) -> Result<Result<(), Reply>> {
         let tables = self.tables;
         let Overlay { rows, receipts, .. } = &mut *self.store;
-        let known = receipts.look(rows, consumer.node, |&node| tables.consumer(node))?;
+        let known = receipts.peek(rows, consumer.node, |&node| tables.consumer(node))?;
         let Consumer { node, epoch } = consumer;
         Ok(match known {
             Some(known) if known.epoch == epoch => Ok(()),
@@ -184,9 +185,9 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
                 let mut parts = parts(&row);
                 parts.u64()?;
                 let (due, name, message) = (parts.u64()?, Bytes::from(parts.bytes()?), read_id(&mut parts)?);
-                let mut place = self.existing_key(id, &name)?;
-                place.take_delayed(row)?;
-                place.add_ready(message, &Stored::decode(value)?, due);
+                let mut context = self.existing_key(id, &name)?;
+                context.take_delayed(row)?;
+                context.add_ready(message, &Stored::decode(value)?, due);
                 last = due;
                 *steps -= 1;
             }
@@ -248,7 +249,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
     }
 
     /// Derives a queue's state from its counters. Call it after every change to them.
-    pub(super) fn settle(&mut self, id: QueueId) -> Result<()> {
+    pub(super) fn update_state(&mut self, id: QueueId) -> Result<()> {
         let queue = self.existing(id)?;
         if matches!(queue.state, QueueState::Paused | QueueState::Cancelled) {
             return Ok(());
@@ -277,8 +278,9 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
         }
         let (from, to) = tables.times(table, id, timeline.from, LogTime::MAX);
         let found = self.store.rows.first(Family::State, (&from, &to), 1)?;
-        let (row, _) =
-            found.first().ok_or_else(|| Error::corrupt("rows by time", "the counter exceeds the number of rows"))?;
+        let (row, _) = found
+            .first()
+            .ok_or_else(|| Error::corrupt("rows by time", "the counter exceeds the number of rows"))?;
         let mut parts = parts(row);
         parts.u64()?;
         let at = parts.u64()?;

@@ -71,7 +71,7 @@ impl<K, R> Default for Cache<K, R> {
 
 impl<K: Name, R: Record> Cache<K, R> {
     /// Returns the record for reading.
-    pub(super) fn look(
+    pub(super) fn peek(
         &mut self,
         rows: &Rows<'_>,
         name: K,
@@ -208,7 +208,7 @@ mod tests {
         }
         assert!((0..20_000).chain(52_000..60_000).all(|name| cache.index.contains_key(&name)));
         for name in 0..60_000 {
-            assert_eq!(cache.look(&Rows::new(&engine), name, row).unwrap(), Some(&key(name)));
+            assert_eq!(cache.peek(&Rows::new(&engine), name, row).unwrap(), Some(&key(name)));
         }
     }
 }

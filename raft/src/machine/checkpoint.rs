@@ -20,8 +20,8 @@ impl ApplyContext<'_, '_> {
         keep: u32,
         guard: Option<&Guard>,
     ) -> Result<Reply> {
-        if let Some(fault) = fault(name, value, keep) {
-            return Ok(Reply::Refused(Refusal::Invalid(fault)));
+        if let Some(validate) = validate(name, value, keep) {
+            return Ok(Reply::Refused(Refusal::Invalid(validate)));
         }
         if let Some(guard) = guard {
             self.end_sessions(&mut { limits::CATCH_UP_STEPS })?;
@@ -83,7 +83,7 @@ impl ApplyContext<'_, '_> {
     }
 }
 
-fn fault(name: &str, value: Option<&Bytes>, keep: u32) -> Option<String> {
+fn validate(name: &str, value: Option<&Bytes>, keep: u32) -> Option<String> {
     let checks = [
         ("name", name.len(), 1, limits::NAME_BYTES),
         ("value", value.map_or(0, Bytes::len), 0, limits::CHECKPOINT_BYTES),

@@ -81,7 +81,7 @@ impl ApplyContext<'_, '_> {
         };
         let mut steps = limits::CATCH_UP_STEPS;
         self.promote(id, &mut steps)?;
-        self.settle(id)?;
+        self.update_state(id)?;
         let running = self.existing(id)?.state == QueueState::Running;
         let mut got_more = Vec::new();
         for more in more {
@@ -89,11 +89,11 @@ impl ApplyContext<'_, '_> {
             got_more.extend(self.grant_more(&mut claim, more, limit)?);
         }
         self.expire(id, &mut steps)?;
-        self.settle(id)?;
+        self.update_state(id)?;
         let mut grants = Vec::new();
         if self.existing(id)?.state == QueueState::Running {
             self.grant_keys(&mut claim, keys as usize, per_key.into(), &mut grants)?;
-            self.settle(id)?;
+            self.update_state(id)?;
         }
         grants.append(&mut got_more);
         let state = self.existing(id)?.state;
@@ -103,28 +103,28 @@ impl ApplyContext<'_, '_> {
     fn grant_more(&mut self, claim: &mut Claim, more: &LeaseRefill, limit: u64) -> Result<Option<Grant>> {
         let now = self.now;
         let LeaseRef { key: name, fence } = &more.lease;
-        let Some(mut place) = self.place(claim.queue, name)? else { return Ok(None) };
-        if !place.is_held(claim.consumer, *fence) {
+        let Some(mut context) = self.key_context(claim.queue, name)? else { return Ok(None) };
+        if !context.is_held(claim.consumer, *fence) {
             return Ok(None);
         }
-        place.prolong(claim.expires_at)?;
-        let limit = if place.key.exhausted { 0 } else { limit.min(claim.left).min(place.room()) };
-        let messages = place.grant(limit, &mut claim.bytes)?;
+        context.extend_lease(claim.expires_at)?;
+        let limit = if context.key.exhausted { 0 } else { limit.min(claim.left).min(context.room()) };
+        let messages = context.grant(limit, &mut claim.bytes)?;
         if messages.is_empty() {
             return Ok(None);
         }
         claim.left -= messages.len() as u64;
-        if let Some(lease) = place.key.lease.as_mut() {
+        if let Some(lease) = context.key.lease.as_mut() {
             lease.release = false;
         }
         Ok(Some(Grant {
             lease: more.lease.clone(),
-            ttl_ms: place.key.lease.map_or(0, |lease| lease.expires_at.saturating_sub(now)),
-            hold_ms: place.key.hold_until.saturating_sub(now),
-            delay_ms: place.key.delay_ms,
+            ttl_ms: context.key.lease.map_or(0, |lease| lease.expires_at.saturating_sub(now)),
+            hold_ms: context.key.hold_until.saturating_sub(now),
+            delay_ms: context.key.delay_ms,
             note: None,
             messages,
-            ready_left: place.ready_left(),
+            ready_left: context.ready_left(),
         }))
     }
 
@@ -176,19 +176,19 @@ impl ApplyContext<'_, '_> {
     /// Leases one key of the schedule; `None` if it turns out to be at its budget.
     fn grant_key(&mut self, claim: &mut Claim, name: Bytes, per_key: u64) -> Result<Option<Grant>> {
         let (id, index, now) = (claim.queue, self.index, self.now);
-        let mut place = self.existing_key(id, &name)?;
-        place.check_budget()?;
-        if place.key.exhausted {
+        let mut context = self.existing_key(id, &name)?;
+        context.check_budget()?;
+        if context.key.exhausted {
             return Ok(None);
         }
-        place.begin_lease(claim.consumer, index, claim.expires_at)?;
-        let messages = place.grant(per_key.min(claim.left).min(place.room()), &mut claim.bytes)?;
+        context.begin_lease(claim.consumer, index, claim.expires_at)?;
+        let messages = context.grant(per_key.min(claim.left).min(context.room()), &mut claim.bytes)?;
         claim.left -= messages.len() as u64;
         if claim.counts_keys {
             claim.bytes = claim.bytes.saturating_sub(name.len());
         }
-        let (fence, delay_ms) = (place.key.last_fence, place.key.delay_ms);
-        let (ready_left, noted) = (place.ready_left(), place.key.noted);
+        let (fence, delay_ms) = (context.key.last_fence, context.key.delay_ms);
+        let (ready_left, noted) = (context.ready_left(), context.key.noted);
         let note = if noted {
             let row = self.tables.of_key(Table::Note, id, &name);
             self.store.rows.get(Family::State, &row)?.map(Bytes::from)

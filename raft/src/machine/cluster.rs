@@ -22,7 +22,7 @@ fn refuse(why: Refusal) -> Result<Reply> {
 }
 
 /// Validates a node's address and version.
-fn fault(address: Option<&str>, version: Option<&str>) -> Option<Refusal> {
+fn validate(address: Option<&str>, version: Option<&str>) -> Option<Refusal> {
     let allowed = 1..=limits::NAME_BYTES;
     let texts = [("address", address), ("version", version)];
     let (what, text) =
@@ -35,9 +35,9 @@ fn fault(address: Option<&str>, version: Option<&str>) -> Option<Refusal> {
 }
 
 /// Validates the parameters of a new token.
-fn token_fault(kind: TokenKind, label: &str, ttl_ms: Option<u64>, uses: Option<u32>) -> Option<Refusal> {
+fn validate_token(kind: TokenKind, label: &str, ttl_ms: Option<u64>, uses: Option<u32>) -> Option<Refusal> {
     let most = limits::TOKEN_TTL_MS;
-    let fault = if ttl_ms.is_some_and(|ttl| !(1..=most).contains(&ttl)) {
+    let validate = if ttl_ms.is_some_and(|ttl| !(1..=most).contains(&ttl)) {
         format!("a token lasts 1 to {most} ms, not {}", ttl_ms.unwrap_or(0))
     } else if kind == TokenKind::Join && ttl_ms.is_none() {
         format!("a join token has to have an end: 1 to {most} ms from now")
@@ -50,7 +50,7 @@ fn token_fault(kind: TokenKind, label: &str, ttl_ms: Option<u64>, uses: Option<u
     } else {
         return None;
     };
-    Some(Refusal::Invalid(fault))
+    Some(Refusal::Invalid(validate))
 }
 
 impl ApplyContext<'_, '_> {
@@ -71,20 +71,20 @@ impl ApplyContext<'_, '_> {
             let most = limits::GROUPS;
             return refuse(Refusal::Invalid(format!("{groups} groups; 1 to {most} are allowed")));
         }
-        if let Some(fault) = fault(Some(&first.address), Some(&first.version)) {
-            return refuse(fault);
+        if let Some(validate) = validate(Some(&first.address), Some(&first.version)) {
+            return refuse(validate);
         }
-        let facts = self.facts()?;
-        if facts.nodes_ever > 0 {
+        let group_counters = self.group_counters()?;
+        if group_counters.nodes_ever > 0 {
             return refuse(Refusal::Invalid("nodes were enrolled before the cluster was begun".to_owned()));
         }
-        facts.nodes = 1;
-        facts.nodes_ever = 1;
-        facts.last_node = first.node;
+        group_counters.nodes = 1;
+        group_counters.nodes_ever = 1;
+        group_counters.last_node = first.node;
         let FirstNode { node, uuid, address, version } = first;
         self.store_node(*node, *uuid, address, version);
         if let Some(hash) = access {
-            self.facts()?.tokens.added(LogTime::MAX);
+            self.group_counters()?.tokens.added(LogTime::MAX);
             let label = FIRST_ACCESS.to_owned();
             let token = Token {
                 kind: TokenKind::Access,
@@ -115,11 +115,11 @@ impl ApplyContext<'_, '_> {
         for table in ending {
             self.store.rows.delete_range(Family::State, self.tables.all(table));
         }
-        let facts = self.facts()?;
-        facts.last_fence = facts.last_fence.max(fence);
-        facts.nodes = 0;
-        facts.nodes_ever = 0;
-        facts.tokens = Timeline::default();
+        let group_counters = self.group_counters()?;
+        group_counters.last_fence = group_counters.last_fence.max(fence);
+        group_counters.nodes = 0;
+        group_counters.nodes_ever = 0;
+        group_counters.tokens = Timeline::default();
         self.bootstrap(id, before.groups, first, access)
     }
 
@@ -130,8 +130,8 @@ impl ApplyContext<'_, '_> {
         version: &str,
         token: Option<&TokenHash>,
     ) -> Result<Reply> {
-        if let Some(fault) = fault(Some(address), Some(version)) {
-            return refuse(fault);
+        if let Some(validate) = validate(Some(address), Some(version)) {
+            return refuse(validate);
         }
         if self.cluster()?.is_none() {
             return refuse(Refusal::NoCluster);
@@ -146,12 +146,12 @@ impl ApplyContext<'_, '_> {
                 None => refuse(Refusal::NodeRemoved(node)),
             };
         }
-        let facts = self.known_facts()?;
-        if facts.nodes >= limits::NODES || facts.nodes_ever >= limits::NODES_EVER {
+        let group_counters = self.read_group_counters()?;
+        if group_counters.nodes >= limits::NODES || group_counters.nodes_ever >= limits::NODES_EVER {
             return refuse(Refusal::Full(format!(
                 "the cluster has {} nodes and had {} ever, of at most {} and {}; remove some first",
-                facts.nodes,
-                facts.nodes_ever,
+                group_counters.nodes,
+                group_counters.nodes_ever,
                 limits::NODES,
                 limits::NODES_EVER
             )));
@@ -162,11 +162,11 @@ impl ApplyContext<'_, '_> {
             return refuse(Refusal::BadToken);
         }
         let index = self.index;
-        let facts = self.facts()?;
-        let node = index.max(facts.last_node.saturating_add(1));
-        facts.last_node = node;
-        facts.nodes += 1;
-        facts.nodes_ever += 1;
+        let group_counters = self.group_counters()?;
+        let node = index.max(group_counters.last_node.saturating_add(1));
+        group_counters.last_node = node;
+        group_counters.nodes += 1;
+        group_counters.nodes_ever += 1;
         self.store_node(node, uuid, address, version);
         Ok(Reply::Enrolled(Enrolled { node, created: true }))
     }
@@ -179,8 +179,8 @@ impl ApplyContext<'_, '_> {
         wish: Option<DesiredState>,
         life: Option<Incarnation>,
     ) -> Result<Reply> {
-        if let Some(fault) = fault(address, version) {
-            return refuse(fault);
+        if let Some(validate) = validate(address, version) {
+            return refuse(validate);
         }
         let Some(mut node) = self.node(id)? else { return refuse(self.missing(id)?) };
         if let Some(life) = life {
@@ -210,7 +210,7 @@ impl ApplyContext<'_, '_> {
                 other => refuse(other),
             };
         };
-        take(&mut self.facts()?.nodes, 1, "nodes")?;
+        take(&mut self.group_counters()?.nodes, 1, "nodes")?;
         let removed = RemovedNode { uuid: node.uuid, at: self.now };
         let rows = &mut self.store.rows;
         rows.delete(Family::State, self.tables.numbered(Table::Node, id));
@@ -226,14 +226,14 @@ impl ApplyContext<'_, '_> {
         ttl_ms: Option<u64>,
         uses: Option<u32>,
     ) -> Result<Reply> {
-        if let Some(fault) = token_fault(kind, label, ttl_ms, uses) {
-            return refuse(fault);
+        if let Some(validate) = validate_token(kind, label, ttl_ms, uses) {
+            return refuse(validate);
         }
         self.end_tokens()?;
         let row = self.tables.keyed(Table::Token, hash);
         let expires_at = ttl_ms.map(|ttl| self.now.saturating_add(ttl));
         let known = self.store.rows.get(Family::State, &row)?.is_some();
-        let tokens = &mut self.facts()?.tokens;
+        let tokens = &mut self.group_counters()?.tokens;
         let end = expires_at.unwrap_or(LogTime::MAX);
         if known {
             tokens.from = tokens.from.min(end);
@@ -253,7 +253,7 @@ impl ApplyContext<'_, '_> {
     pub(super) fn revoke_token(&mut self, hash: &TokenHash) -> Result<Reply> {
         let row = self.tables.keyed(Table::Token, hash);
         if self.store.rows.get(Family::State, &row)?.is_some() {
-            self.facts()?.tokens.removed()?;
+            self.group_counters()?.tokens.removed()?;
             self.store.rows.delete(Family::State, row);
         }
         Ok(Reply::Done)
@@ -312,7 +312,7 @@ impl ApplyContext<'_, '_> {
         match token.uses_left.as_mut() {
             None => {}
             Some(1) => {
-                self.facts()?.tokens.removed()?;
+                self.group_counters()?.tokens.removed()?;
                 self.store.rows.delete(Family::State, row);
             }
             Some(left) => {
@@ -325,7 +325,7 @@ impl ApplyContext<'_, '_> {
 
     /// Removes expired tokens. It scans all of them, because they are few and this is rare.
     pub(super) fn end_tokens(&mut self) -> Result<()> {
-        let (tokens, now) = (self.known_facts()?.tokens, self.now);
+        let (tokens, now) = (self.read_group_counters()?.tokens, self.now);
         if tokens.count == 0 || tokens.from > now {
             return Ok(());
         }
@@ -334,18 +334,18 @@ impl ApplyContext<'_, '_> {
             let end = token.expires_at.unwrap_or(LogTime::MAX);
             if end <= now {
                 self.store.rows.delete(Family::State, row);
-                self.facts()?.tokens.removed()?;
+                self.group_counters()?.tokens.removed()?;
             } else {
                 next = next.min(end);
             }
         }
-        self.facts()?.tokens.from = next;
+        self.group_counters()?.tokens.from = next;
         Ok(())
     }
 
     /// When the first token ends.
     pub(super) fn first_token_end(&mut self) -> Result<Option<LogTime>> {
-        if self.known_facts()?.tokens.count == 0 {
+        if self.read_group_counters()?.tokens.count == 0 {
             return Ok(None);
         }
         Ok(self.tokens()?.into_iter().filter_map(|(_, token)| token.expires_at).min())

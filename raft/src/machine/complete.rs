@@ -45,7 +45,7 @@ impl ApplyContext<'_, '_> {
         completions: &[Completion],
         released_upto: u64,
     ) -> Result<Reply> {
-        if let Some(refused) = too_many_leases(completions.len()).or_else(|| fault(completions)) {
+        if let Some(refused) = too_many_leases(completions.len()).or_else(|| validate(completions)) {
             return Ok(refused);
         }
         if let Err(refused) = self.check_consumer(consumer)? {
@@ -75,19 +75,19 @@ impl ApplyContext<'_, '_> {
         let mut refused = std::mem::take(&mut receipts.refused);
         refused.drain(..kept);
         let keeps_sequences = receipts.delivered_upto.is_some();
-        let mut judge = ReceiptTracker { before, refused, newly_refused: Vec::new(), keeps_sequences };
+        let mut tracker = ReceiptTracker { before, refused, newly_refused: Vec::new(), keeps_sequences };
         let mut verdicts = Vec::with_capacity(completions.len());
         for completion in completions {
-            verdicts.push(self.complete_one(id, consumer, completion, &mut judge)?);
+            verdicts.push(self.complete_one(id, consumer, completion, &mut tracker)?);
         }
-        let ReceiptTracker { mut refused, mut newly_refused, .. } = judge;
+        let ReceiptTracker { mut refused, mut newly_refused, .. } = tracker;
         refused.append(&mut newly_refused);
         let receipts = self.receipts(consumer.node)?;
         receipts.refused = refused;
         receipts.judged_upto = judged_upto;
         receipts.released_upto = released;
         if self.queue(id)?.is_some() {
-            self.settle(id)?;
+            self.update_state(id)?;
         }
         Ok(Reply::Completed(verdicts))
     }
@@ -102,44 +102,44 @@ impl ApplyContext<'_, '_> {
         id: QueueId,
         consumer: Consumer,
         completion: &Completion,
-        judge: &mut ReceiptTracker,
+        tracker: &mut ReceiptTracker,
     ) -> Result<CompletionVerdict> {
         let tables = self.tables;
         let (mut accepted, mut dead) = (Vec::new(), Vec::new());
         let (mut released, mut stands, mut ready_left) = (false, false, 0);
-        if let Some(mut place) = self.place(id, &completion.lease.key)? {
-            let held = place.is_held(consumer, completion.lease.fence);
-            let needed = if held { needed(&mut place, completion, judge)? } else { Vec::new() };
+        if let Some(mut context) = self.key_context(id, &completion.lease.key)? {
+            let held = context.is_held(consumer, completion.lease.fence);
+            let needed = if held { needed(&mut context, completion, tracker)? } else { Vec::new() };
             let mut needed = needed.into_iter();
             for result in &completion.results {
-                if let Some(verdict) = judge.earlier(result.sequence) {
+                if let Some(verdict) = tracker.earlier(result.sequence) {
                     let row = tables.dead(id, result.id);
                     accepted.push(verdict);
-                    dead.push(verdict && place.rows.get(Family::State, &row)?.is_some());
+                    dead.push(verdict && context.rows.get(Family::State, &row)?.is_some());
                     continue;
                 }
                 let message = needed.next().flatten();
-                let delivery = if held { place.take_leased(result.id, result.attempt)? } else { None };
-                judge.record(result.sequence, delivery.is_some());
+                let delivery = if held { context.take_leased(result.id, result.attempt)? } else { None };
+                tracker.record(result.sequence, delivery.is_some());
                 accepted.push(delivery.is_some());
-                let sequence = judge.keeps_sequences.then_some(result.sequence);
+                let sequence = tracker.keeps_sequences.then_some(result.sequence);
                 dead.push(match delivery {
                     Some(delivery) => {
-                        apply(&mut place, result.id, delivery, message, &result.outcome, sequence)?
+                        apply(&mut context, result.id, delivery, message, &result.outcome, sequence)?
                     }
                     None => false,
                 });
             }
             if held {
-                released = conclude(&mut place, completion)?;
+                released = update_key(&mut context, completion)?;
                 stands = !released;
             }
-            ready_left = place.ready_left();
+            ready_left = context.ready_left();
         } else {
             for result in &completion.results {
-                let earlier = judge.earlier(result.sequence);
+                let earlier = tracker.earlier(result.sequence);
                 if earlier.is_none() {
-                    judge.record(result.sequence, false);
+                    tracker.record(result.sequence, false);
                 }
                 accepted.push(earlier.unwrap_or(false));
                 dead.push(false);
@@ -151,65 +151,65 @@ impl ApplyContext<'_, '_> {
 
 /// Loads the messages of undecided results, in order, if their outcome needs the payload.
 fn needed(
-    place: &mut KeyContext<'_, '_>,
+    context: &mut KeyContext<'_, '_>,
     completion: &Completion,
-    judge: &ReceiptTracker,
+    tracker: &ReceiptTracker,
 ) -> Result<Vec<Option<Stored>>> {
-    let now = completion.results.iter().filter(|result| judge.earlier(result.sequence).is_none());
-    let keeps_done = place.keeps_done();
+    let now = completion.results.iter().filter(|result| tracker.earlier(result.sequence).is_none());
+    let keeps_done = context.keeps_done();
     let mut rows = Vec::new();
     let mut deliveries = Vec::with_capacity(completion.results.len());
     for result in now {
         let is_needed = keeps_done || !matches!(result.outcome, Outcome::Done { .. });
-        let delivery = if is_needed { place.leased()?.0.get(&result.id).copied() } else { None };
+        let delivery = if is_needed { context.leased()?.0.get(&result.id).copied() } else { None };
         let delivery = delivery.filter(|delivery| delivery.is_named(result.attempt));
-        rows.extend(delivery.map(|delivery| place.row(delivery.priority, result.id)));
+        rows.extend(delivery.map(|delivery| context.row(delivery.priority, result.id)));
         deliveries.push(delivery);
     }
-    let mut found = place.rows.get_many(Family::State, &rows)?.into_iter();
+    let mut found = context.rows.get_many(Family::State, &rows)?.into_iter();
     let mut read = |delivery| delivered(delivery, found.next().flatten());
     deliveries.into_iter().map(|delivery| delivery.map(&mut read).transpose()).collect()
 }
 
 /// Applies an outcome, and returns whether the message is a dead letter now.
 fn apply(
-    place: &mut KeyContext<'_, '_>,
+    context: &mut KeyContext<'_, '_>,
     id: MessageId,
     delivery: Delivery,
     message: Option<Stored>,
     outcome: &Outcome,
     sequence: Option<u64>,
 ) -> Result<bool> {
-    let row = place.row(delivery.priority, id);
-    place.rows.delete(Family::State, row);
+    let row = context.row(delivery.priority, id);
+    context.rows.delete(Family::State, row);
     let read = |message: Option<Stored>| {
         message.ok_or_else(|| Error::corrupt("leased messages", "a required message was not loaded"))
     };
     match outcome {
         Outcome::Done { units, bytes } => {
-            place.charge(*units, *bytes);
-            place.finish(id, message, *units, *bytes, sequence);
+            context.charge(*units, *bytes);
+            context.finish(id, message, *units, *bytes, sequence);
             Ok(false)
         }
         Outcome::Dead { reason, units, bytes } => {
-            place.charge(*units, *bytes);
-            place.bury(id, read(message)?, reason, (*units, *bytes), sequence);
+            context.charge(*units, *bytes);
+            context.add_dead(id, read(message)?, reason, (*units, *bytes), sequence);
             Ok(true)
         }
         Outcome::Retry { after_ms, reason, free } => {
             let mut message = read(message)?;
             if *free {
                 message.free = message.free.saturating_add(1);
-            } else if message.failures() >= place.queue.config.max_attempts {
-                place.bury(id, message, reason, (0, 0), sequence);
+            } else if message.failures() >= context.queue.config.max_attempts {
+                context.add_dead(id, message, reason, (0, 0), sequence);
                 return Ok(true);
             } else {
-                place.queue.counters.retries += 1;
+                context.queue.counters.retries += 1;
             }
             if *after_ms == 0 {
-                place.add_ready(id, &message, place.now);
+                context.add_ready(id, &message, context.now);
             } else {
-                place.add_delayed(id, &message, place.now.saturating_add(*after_ms));
+                context.add_delayed(id, &message, context.now.saturating_add(*after_ms));
             }
             Ok(false)
         }
@@ -217,29 +217,32 @@ fn apply(
 }
 
 /// Stores the key's delay and host state, and releases the key if requested and possible. Returns whether it was released.
-fn conclude(place: &mut KeyContext<'_, '_>, completion: &Completion) -> Result<bool> {
+fn update_key(context: &mut KeyContext<'_, '_>, completion: &Completion) -> Result<bool> {
     if let Some(pace) = &completion.pace {
-        place.key.hold_until = place.key.hold_until.max(place.now.saturating_add(pace.hold_ms));
-        place.key.delay_ms = pace.delay_ms;
+        context.key.hold_until = context.key.hold_until.max(context.now.saturating_add(pace.hold_ms));
+        context.key.delay_ms = pace.delay_ms;
         if let Some(note) = &pace.note {
-            place.key.noted = true;
-            let row = place.tables.of_key(Table::Note, place.id, place.name);
-            place.rows.put(Family::State, row, note.to_vec());
+            context.key.noted = true;
+            let row = context.tables.of_key(Table::Note, context.id, context.name);
+            context.rows.put(Family::State, row, note.to_vec());
         }
     }
-    place.check_budget()?;
-    let lease =
-        place.key.lease.as_mut().ok_or_else(|| Error::corrupt("key record", "an active lease is missing"))?;
+    context.check_budget()?;
+    let lease = context
+        .key
+        .lease
+        .as_mut()
+        .ok_or_else(|| Error::corrupt("key record", "an active lease is missing"))?;
     lease.release |= completion.release;
-    let released = lease.release && place.key.leased == 0;
+    let released = lease.release && context.key.leased == 0;
     if released {
-        place.end_lease()?;
+        context.end_lease()?;
     }
     Ok(released)
 }
 
 /// Rejects completions that exceed a limit.
-fn fault(completions: &[Completion]) -> Option<Reply> {
+fn validate(completions: &[Completion]) -> Option<Reply> {
     let results = || completions.iter().flat_map(|completion| &completion.results);
     let reason = |outcome: &Outcome| match outcome {
         Outcome::Retry { reason, .. } | Outcome::Dead { reason, .. } => reason.len(),

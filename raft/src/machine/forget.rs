@@ -47,7 +47,7 @@ impl<'a> ApplyContext<'_, 'a> {
         let (mut forgotten, mut units, mut bytes) = (0, 0_u64, 0_u64);
         for name in names.iter().filter(|name| name.len() <= limits::KEY_BYTES) {
             let key = (id, name.clone());
-            let found = keys.look(rows, key.clone(), |_| tables.of_key(Table::Key, id, name))?;
+            let found = keys.peek(rows, key.clone(), |_| tables.of_key(Table::Key, id, name))?;
             let Some(idle) = found.filter(is_idle) else { continue };
             forgotten += 1;
             units = units.saturating_add(idle.units);
@@ -68,7 +68,7 @@ impl<'a> ApplyContext<'_, 'a> {
         id: QueueId,
         name: &'p Bytes,
     ) -> Result<KeyContext<'p, 'a>> {
-        if self.place(id, name)?.is_none() {
+        if self.key_context(id, name)?.is_none() {
             let tables = self.tables;
             let queue = self.existing(id)?;
             queue.counters.keys += 1;

@@ -28,15 +28,15 @@ impl ApplyContext<'_, '_> {
         }
         let now = self.now;
         let at = now.saturating_add(limits::CLIENT_IDLE_MS);
-        let facts = self.facts()?;
-        if facts.clients.count >= limits::CLIENTS {
+        let group_counters = self.group_counters()?;
+        if group_counters.clients.count >= limits::CLIENTS {
             return Ok(Reply::Refused(Refusal::Full(format!(
                 "{} clients are remembered, which is the most; an idle one is forgotten after {} s",
                 limits::CLIENTS,
                 limits::CLIENT_IDLE_MS / 1_000
             ))));
         }
-        facts.clients.added(at);
+        group_counters.clients.added(at);
         self.store.rows.put(Family::State, self.tables.client_end(at, id), Vec::new());
         self.store_client(id, Client { used_at: now, ..Client::default() })?;
         Ok(Reply::Done)
@@ -121,7 +121,7 @@ impl ApplyContext<'_, '_> {
 
     /// Expires idle clients.
     pub(super) fn forget_clients(&mut self) -> Result<()> {
-        let (clients, now) = (self.known_facts()?.clients, self.now);
+        let (clients, now) = (self.read_group_counters()?.clients, self.now);
         if clients.count == 0 || clients.from > now {
             return Ok(());
         }
@@ -140,24 +140,24 @@ impl ApplyContext<'_, '_> {
             let client =
                 client.ok_or_else(|| Error::corrupt("client record", "a row refers to a missing client"))?;
             self.store.rows.delete(Family::State, row);
-            self.facts()?.clients.removed()?;
+            self.group_counters()?.clients.removed()?;
             // The expiry row is moved only here, not on every request.
             let at = client.used_at.saturating_add(limits::CLIENT_IDLE_MS);
             if at > now {
-                self.facts()?.clients.added(at);
+                self.group_counters()?.clients.added(at);
                 self.store.rows.put(Family::State, self.tables.client_end(at, id), Vec::new());
             } else {
                 self.store.rows.delete_range(Family::State, self.tables.all_remembered(id));
                 self.store.clients.delete(&mut self.store.rows, &id);
             }
         }
-        let clients = &mut self.facts()?.clients;
+        let clients = &mut self.group_counters()?.clients;
         clients.from = if clients.count == 0 { next } else { clients.from.max(next) };
         Ok(())
     }
 
     fn client(&mut self, id: ClientId) -> Result<Option<Client>> {
-        Ok(self.store.clients.look(&self.store.rows, id, |&id| self.tables.client(id))?.copied())
+        Ok(self.store.clients.peek(&self.store.rows, id, |&id| self.tables.client(id))?.copied())
     }
 
     fn store_client(&mut self, id: ClientId, client: Client) -> Result<()> {

@@ -12,7 +12,7 @@ use dolomedes_storage::{Error, Result, engine::Family};
 use super::{
     cache::Cache,
     limits,
-    records::{Dead, Delivery, Done, Key, Lease, Leased, Queue, Settled, Stored, take},
+    records::{CompletionInfo, Dead, Delivery, Done, Key, Lease, Leased, Queue, Stored, take},
     rows::Rows,
     tables::{Table, Tables, tail_id, under},
 };
@@ -73,7 +73,7 @@ impl KeyContext<'_, '_> {
     }
 
     /// Stores a message that has no row and is not counted as a dead letter.
-    pub(super) fn bury(
+    pub(super) fn add_dead(
         &mut self,
         id: MessageId,
         message: Stored,
@@ -116,8 +116,13 @@ impl KeyContext<'_, '_> {
     }
 
     /// The completion details, with the lease holder as the worker.
-    fn settled(&self, units: u32, bytes: u64, sequence: Option<u64>) -> Settled {
-        Settled { worker: self.key.lease.map_or(0, |lease| lease.consumer.node), units, bytes, sequence }
+    fn settled(&self, units: u32, bytes: u64, sequence: Option<u64>) -> CompletionInfo {
+        CompletionInfo {
+            worker: self.key.lease.map_or(0, |lease| lease.consumer.node),
+            units,
+            bytes,
+            sequence,
+        }
     }
 
     /// Takes a delayed message out of its table and its counts.
@@ -230,7 +235,7 @@ impl KeyContext<'_, '_> {
     }
 
     /// Refunds a message's charges.
-    pub(super) fn take_back(&mut self, units: u32, bytes: u64) -> Result<()> {
+    pub(super) fn refund(&mut self, units: u32, bytes: u64) -> Result<()> {
         let units = u64::from(units);
         take(&mut self.key.units, units, "units charged to a key")?;
         take(&mut self.queue.counters.units, units, "units charged")?;
@@ -302,7 +307,7 @@ impl KeyContext<'_, '_> {
     }
 
     /// Extends the lease to `expires_at`. Never shortens it.
-    pub(super) fn prolong(&mut self, expires_at: LogTime) -> Result<()> {
+    pub(super) fn extend_lease(&mut self, expires_at: LogTime) -> Result<()> {
         if let Some(lease) = self.key.lease.as_mut() {
             lease.used_at = self.now;
         }
@@ -353,7 +358,7 @@ impl KeyContext<'_, '_> {
             message.lost = message.lost.saturating_add(1);
             if message.lost >= self.queue.config.max_lost {
                 self.rows.delete(Family::State, row);
-                self.bury(id, message, LOST, (0, 0), None);
+                self.add_dead(id, message, LOST, (0, 0), None);
             } else {
                 self.add_ready(id, &message, self.now);
             }

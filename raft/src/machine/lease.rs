@@ -33,10 +33,10 @@ impl ApplyContext<'_, '_> {
         let expires_at = self.now.saturating_add(ttl_ms);
         let mut stand = Vec::with_capacity(leases.len());
         for lease in leases {
-            let place = self.place(id, &lease.key)?;
-            stand.push(match place.filter(|place| place.is_held(consumer, lease.fence)) {
-                Some(mut place) => {
-                    place.prolong(expires_at)?;
+            let context = self.key_context(id, &lease.key)?;
+            stand.push(match context.filter(|context| context.is_held(consumer, lease.fence)) {
+                Some(mut context) => {
+                    context.extend_lease(expires_at)?;
                     true
                 }
                 None => false,
@@ -67,7 +67,7 @@ impl ApplyContext<'_, '_> {
                     break;
                 }
             }
-            self.settle(id)?;
+            self.update_state(id)?;
         }
         let receipts = self.receipts(node)?;
         receipts.epoch = receipts.epoch.saturating_add(1);

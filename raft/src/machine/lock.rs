@@ -25,7 +25,7 @@ impl ApplyContext<'_, '_> {
             if let Some(full) = Self::no_room_in(id, &session) {
                 return Ok(full);
             }
-            self.tie(id, Item::Holds, name.as_bytes(), 0)?;
+            self.attach_item(id, Item::Holds, name.as_bytes(), 0)?;
             let holder = self.grant_lock(name, id)?;
             self.store_lock(name, Lock { holder, waiters: 0, head: 0, next: 0 });
             return Ok(Reply::Acquired(Acquired::Granted { fence: holder.fence }));
@@ -52,7 +52,7 @@ impl ApplyContext<'_, '_> {
         let ticket = lock.next;
         lock.next = ticket.saturating_add(1);
         lock.waiters += 1;
-        self.tie(id, Item::Waits, name.as_bytes(), ticket)?;
+        self.attach_item(id, Item::Waits, name.as_bytes(), ticket)?;
         let row = self.tables.named_at(Table::Waiter, name, ticket);
         self.store.rows.put(Family::State, row, NumberRow(id).encode());
         self.store_lock(name, lock);
@@ -65,15 +65,15 @@ impl ApplyContext<'_, '_> {
             if fence.is_some_and(|fence| fence != lock.holder.fence) {
                 return Ok(Reply::Released(false));
             }
-            self.untie(id, Item::Holds, name.as_bytes())?;
-            self.let_go(name, id)?;
+            self.detach_item(id, Item::Holds, name.as_bytes())?;
+            self.release_to_next(name, id)?;
             return Ok(Reply::Released(true));
         }
         if fence.is_some() || self.ticket(id, name)?.is_none() {
             return Ok(Reply::Released(false));
         }
         self.leave(name, id)?;
-        self.untie(id, Item::Waits, name.as_bytes())?;
+        self.detach_item(id, Item::Waits, name.as_bytes())?;
         Ok(Reply::Released(true))
     }
 
@@ -88,8 +88,8 @@ impl ApplyContext<'_, '_> {
 
     /// Passes the lock to the next waiter. The scan starts at the queue's head, so its cost is independent of current and
     /// former waiters. The caller detaches the old holder's session.
-    pub(super) fn let_go(&mut self, name: &str, id: SessionId) -> Result<()> {
-        let mut lock = self.standing(name)?;
+    pub(super) fn release_to_next(&mut self, name: &str, id: SessionId) -> Result<()> {
+        let mut lock = self.held_lock(name)?;
         if lock.holder.session != id {
             return Err(Error::corrupt("lock record", "the holder does not match the session's record"));
         }
@@ -102,8 +102,8 @@ impl ApplyContext<'_, '_> {
         let from = self.tables.named_at(Table::Waiter, name, lock.head);
         let (_, to) = self.tables.all_named(Table::Waiter, name);
         let next = self.store.rows.first(Family::State, (&from, &to), 1)?.into_iter().next();
-        let (row, value) =
-            next.ok_or_else(|| Error::corrupt("waiters for a lock", "the counter exceeds the number of rows"))?;
+        let (row, value) = next
+            .ok_or_else(|| Error::corrupt("waiters for a lock", "the counter exceeds the number of rows"))?;
         let mut parts = parts(&row);
         parts.bytes()?;
         let (ticket, NumberRow(next)) = (parts.u64()?, NumberRow::decode(&value)?);
@@ -119,9 +119,8 @@ impl ApplyContext<'_, '_> {
     /// Removes a waiter. The caller detaches its session.
     pub(super) fn leave(&mut self, name: &str, id: SessionId) -> Result<()> {
         let ticket = self.ticket(id, name)?;
-        let ticket =
-            ticket.ok_or_else(|| Error::corrupt("items of a session", "a waiter has no ticket"))?;
-        let mut lock = self.standing(name)?;
+        let ticket = ticket.ok_or_else(|| Error::corrupt("items of a session", "a waiter has no ticket"))?;
+        let mut lock = self.held_lock(name)?;
         take(&mut lock.waiters, 1, "waiters for a lock")?;
         if lock.head == ticket {
             lock.head = ticket.saturating_add(1);
@@ -134,9 +133,9 @@ impl ApplyContext<'_, '_> {
     /// A new grant: its fencing token is the log index, or the next free number above.
     fn grant_lock(&mut self, name: &str, session: SessionId) -> Result<Holder> {
         let (index, since) = (self.index, self.now);
-        let facts = self.facts()?;
-        let fence = index.max(facts.last_fence.saturating_add(1));
-        facts.last_fence = fence;
+        let group_counters = self.group_counters()?;
+        let fence = index.max(group_counters.last_fence.saturating_add(1));
+        group_counters.last_fence = fence;
         self.emit(Change::Granted { lock: name.to_owned(), session, fence })?;
         Ok(Holder { session, fence, since })
     }
@@ -147,9 +146,8 @@ impl ApplyContext<'_, '_> {
     }
 
     /// A lock that is known to be held.
-    fn standing(&self, name: &str) -> Result<Lock> {
-        self.lock(name)?
-            .ok_or_else(|| Error::corrupt("lock record", "a session refers to a missing lock"))
+    fn held_lock(&self, name: &str) -> Result<Lock> {
+        self.lock(name)?.ok_or_else(|| Error::corrupt("lock record", "a session refers to a missing lock"))
     }
 
     fn store_lock(&mut self, name: &str, lock: Lock) {

@@ -6,7 +6,7 @@ use dolomedes_storage::engine::{Batch, Reader};
 
 use super::{
     cache::Cache,
-    records::{Client, Clock, Facts, Key, Leased, Queue, Receipts},
+    records::{Client, Clock, GroupCounters, Key, Leased, Queue, Receipts},
     rows::Rows,
 };
 use crate::command::{ClientId, QueueId};
@@ -19,7 +19,7 @@ pub struct Records {
     keys: Cache<(QueueId, Bytes), Key>,
     leased: Cache<(QueueId, Bytes), Leased>,
     receipts: Cache<u64, Receipts>,
-    facts: Cache<(), Facts>,
+    group_counters: Cache<(), GroupCounters>,
     clients: Cache<ClientId, Client>,
 }
 
@@ -32,7 +32,7 @@ pub struct Overlay<'a> {
     pub(super) keys: Cache<(QueueId, Bytes), Key>,
     pub(super) leased: Cache<(QueueId, Bytes), Leased>,
     pub(super) receipts: Cache<u64, Receipts>,
-    pub(super) facts: Cache<(), Facts>,
+    pub(super) group_counters: Cache<(), GroupCounters>,
     pub(super) clients: Cache<ClientId, Client>,
     /// Whether a queue was created, dropped or reconfigured.
     pub(super) queues_changed: bool,
@@ -46,9 +46,9 @@ impl<'a> Overlay<'a> {
 
     /// As [`Self::new`], with the cached `records` of the previous chunk.
     pub fn resume(reader: &'a dyn Reader, records: Records) -> Self {
-        let Records { clock, queues, keys, leased, receipts, facts, clients } = records;
+        let Records { clock, queues, keys, leased, receipts, group_counters, clients } = records;
         let rows = Rows::new(reader);
-        Self { rows, clock, queues, keys, leased, receipts, facts, clients, queues_changed: false }
+        Self { rows, clock, queues, keys, leased, receipts, group_counters, clients, queues_changed: false }
     }
 
     /// Whether a queue was created, dropped or reconfigured.
@@ -75,7 +75,7 @@ impl<'a> Overlay<'a> {
             mut keys,
             mut leased,
             mut receipts,
-            mut facts,
+            mut group_counters,
             mut clients,
             ..
         } = self;
@@ -84,8 +84,8 @@ impl<'a> Overlay<'a> {
         keys.flush(&mut rows);
         leased.flush(&mut rows);
         receipts.flush(&mut rows);
-        facts.flush(&mut rows);
+        group_counters.flush(&mut rows);
         clients.flush(&mut rows);
-        (rows.into_batch(), Records { clock, queues, keys, leased, receipts, facts, clients })
+        (rows.into_batch(), Records { clock, queues, keys, leased, receipts, group_counters, clients })
     }
 }

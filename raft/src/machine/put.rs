@@ -35,19 +35,19 @@ impl ApplyContext<'_, '_> {
         if self.queue(id)?.is_none() {
             return Ok(Reply::Refused(Refusal::NoQueue(id)));
         }
-        let prints = self.look_up(id, messages)?;
+        let lookups = self.look_up(id, messages)?;
         let mut statuses = Vec::with_capacity(messages.len());
-        for ((message, print), ordinal) in messages.iter().zip(prints).zip(first..) {
+        for ((message, lookup), ordinal) in messages.iter().zip(lookups).zip(first..) {
             let id_of = MessageId { index: self.index, ordinal };
-            statuses.push(self.put_one(id, id_of, message, print)?);
+            statuses.push(self.put_one(id, id_of, message, lookup)?);
         }
-        self.settle(id)?;
+        self.update_state(id)?;
         Ok(Reply::Put(statuses))
     }
 
     /// Looks up all fingerprints in one read, skipping those that the Bloom filter rules out.
     fn look_up(&self, id: QueueId, messages: &[NewMessage]) -> Result<Vec<Option<SeenLookup>>> {
-        let mut prints = vec![None; messages.len()];
+        let mut lookups = vec![None; messages.len()];
         let mut rows = Vec::new();
         let mut asked = Vec::new();
         for (at, message) in messages.iter().enumerate() {
@@ -57,15 +57,15 @@ impl ApplyContext<'_, '_> {
                 rows.push(row.clone());
                 asked.push(at);
             }
-            prints[at] = Some(SeenLookup { row, known: false });
+            lookups[at] = Some(SeenLookup { row, known: false });
         }
         let found = self.store.rows.get_many(Family::Seen, &rows)?;
         for (at, value) in asked.into_iter().zip(found) {
-            if let Some(print) = &mut prints[at] {
-                print.known = value.is_some();
+            if let Some(lookup) = &mut lookups[at] {
+                lookup.known = value.is_some();
             }
         }
-        Ok(prints)
+        Ok(lookups)
     }
 
     fn put_one(
@@ -73,7 +73,7 @@ impl ApplyContext<'_, '_> {
         id: QueueId,
         message_id: MessageId,
         message: &NewMessage,
-        print: Option<SeenLookup>,
+        lookup: Option<SeenLookup>,
     ) -> Result<PutStatus> {
         let valid = (1..=limits::KEY_BYTES).contains(&message.key.len())
             && message.priority <= limits::TOP_PRIORITY
@@ -87,7 +87,7 @@ impl ApplyContext<'_, '_> {
             return Ok(PutStatus::Invalid);
         };
         // Already stored, or added earlier in this chunk.
-        if print.as_ref().is_some_and(|print| print.known || rows.wrote(Family::Seen, &print.row)) {
+        if lookup.as_ref().is_some_and(|lookup| lookup.known || rows.wrote(Family::Seen, &lookup.row)) {
             queue.counters.duplicates = queue.counters.duplicates.saturating_add(1);
             return Ok(PutStatus::Duplicate);
         }
@@ -104,13 +104,13 @@ impl ApplyContext<'_, '_> {
                 Key::new(delay_ms)
             },
         )?;
-        if let (Some(print), Some(fingerprint)) = (print, message.fingerprint) {
-            rows.put(Family::Seen, print.row, Vec::new());
+        if let (Some(lookup), Some(fingerprint)) = (lookup, message.fingerprint) {
+            rows.put(Family::Seen, lookup.row, Vec::new());
             self.seen.insert(id, fingerprint);
         }
-        let mut place = KeyContext { rows, tables, now, id, queue, name: &message.key, key, leased };
-        place.check_budget()?;
-        place.queue.counters.accepted += 1;
+        let mut context = KeyContext { rows, tables, now, id, queue, name: &message.key, key, leased };
+        context.check_budget()?;
+        context.queue.counters.accepted += 1;
         let stored = Stored {
             priority: message.priority,
             attempts: 0,
@@ -119,9 +119,9 @@ impl ApplyContext<'_, '_> {
             payload: message.payload.clone(),
         };
         if message.delay_ms == 0 {
-            place.add_ready(message_id, &stored, now);
+            context.add_ready(message_id, &stored, now);
         } else {
-            place.add_delayed(message_id, &stored, now.saturating_add(message.delay_ms));
+            context.add_delayed(message_id, &stored, now.saturating_add(message.delay_ms));
         }
         Ok(PutStatus::Accepted)
     }

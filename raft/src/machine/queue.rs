@@ -16,7 +16,7 @@ fn refuse(why: String) -> Result<Reply> {
 }
 
 /// Validates a queue's rules and spec.
-fn fault(config: &QueueConfig, spec: Option<&Bytes>) -> Option<String> {
+fn validate(config: &QueueConfig, spec: Option<&Bytes>) -> Option<String> {
     if config.max_attempts == 0 || config.max_lost == 0 {
         return Some("max_attempts and max_lost of a queue are at least 1".to_owned());
     }
@@ -39,8 +39,8 @@ impl ApplyContext<'_, '_> {
         if let Some(value) = self.store.rows.get(Family::State, &named)? {
             return Ok(Reply::Queue { queue: NamedQueue::decode(&value)?.0, created: false });
         }
-        if let Some(fault) = fault(config, Some(spec)) {
-            return refuse(fault);
+        if let Some(validate) = validate(config, Some(spec)) {
+            return refuse(validate);
         }
         let index = self.index;
         let clock = self.clock()?;
@@ -60,7 +60,7 @@ impl ApplyContext<'_, '_> {
         // Write the row now, because queues are listed by a scan.
         rows.put(Family::State, row.clone(), queue.encode());
         self.store.queues.get_or(&self.store.rows, id, |_| row, || queue)?;
-        self.settle(id)?;
+        self.update_state(id)?;
         Ok(Reply::Queue { queue: id, created: true })
     }
 
@@ -70,8 +70,8 @@ impl ApplyContext<'_, '_> {
         config: &QueueConfig,
         spec: Option<&Bytes>,
     ) -> Result<Reply> {
-        if let Some(fault) = fault(config, spec) {
-            return refuse(fault);
+        if let Some(validate) = validate(config, spec) {
+            return refuse(validate);
         }
         let Some(queue) = self.queue(id)? else { return Ok(Reply::Refused(Refusal::NoQueue(id))) };
         let before = std::mem::replace(&mut queue.config, config.clone());
@@ -85,7 +85,7 @@ impl ApplyContext<'_, '_> {
         }
         let mut steps = limits::CATCH_UP_STEPS;
         self.promote(id, &mut steps)?;
-        self.settle(id)?;
+        self.update_state(id)?;
         Ok(Reply::Done)
     }
 
@@ -100,7 +100,7 @@ impl ApplyContext<'_, '_> {
             }
             _ => queue.state = state,
         }
-        self.settle(id)?;
+        self.update_state(id)?;
         Ok(Reply::Done)
     }
 

@@ -39,7 +39,7 @@ impl ApplyContext<'_, '_> {
                 let size = letter.message.payload.len();
                 let wanted = key.is_none_or(|key| *key == letter.key)
                     && reason.is_none_or(|reason| reason == letter.reason);
-                if wanted && self.revive(id, row.clone(), letter)? {
+                if wanted && self.redrive_one(id, row.clone(), letter)? {
                     moved += 1;
                     bytes += size;
                 }
@@ -50,22 +50,22 @@ impl ApplyContext<'_, '_> {
                 break;
             }
         }
-        self.settle(id)?;
+        self.update_state(id)?;
         Ok(Reply::Redriven(moved))
     }
 
     /// Requeues one message, unless its key's budget is exhausted and it would immediately count as dead.
-    fn revive(&mut self, id: QueueId, row: Vec<u8>, letter: Dead) -> Result<bool> {
+    fn redrive_one(&mut self, id: QueueId, row: Vec<u8>, letter: Dead) -> Result<bool> {
         let now = self.now;
-        let mut place = self.recreated_key(id, &letter.key)?;
-        place.check_budget()?;
-        if place.key.exhausted {
+        let mut context = self.recreated_key(id, &letter.key)?;
+        context.check_budget()?;
+        if context.key.exhausted {
             return Ok(false);
         }
         let message = tail_id(&row)?;
-        place.rows.delete(Family::State, row);
-        take(&mut place.queue.counters.dead, 1, "dead letters")?;
-        place.add_ready(message, &Stored { attempts: 0, lost: 0, free: 0, ..letter.message }, now);
+        context.rows.delete(Family::State, row);
+        take(&mut context.queue.counters.dead, 1, "dead letters")?;
+        context.add_ready(message, &Stored { attempts: 0, lost: 0, free: 0, ..letter.message }, now);
         Ok(true)
     }
 }

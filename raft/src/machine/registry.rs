@@ -15,8 +15,8 @@ use crate::command::{Change, Compare, Refusal, RegistryOp, Reply, Revision, Sess
 
 impl ApplyContext<'_, '_> {
     pub(super) fn txn(&mut self, compare: &[Compare], ops: &[RegistryOp]) -> Result<Reply> {
-        if let Some(fault) = fault(compare, ops) {
-            return Ok(Reply::Refused(Refusal::Invalid(fault)));
+        if let Some(validate) = validate(compare, ops) {
+            return Ok(Reply::Refused(Refusal::Invalid(validate)));
         }
         self.end_sessions(&mut { limits::CATCH_UP_STEPS })?;
         for (at, compare) in (0..).zip(compare) {
@@ -55,14 +55,14 @@ impl ApplyContext<'_, '_> {
             }
             before.push(found);
         }
-        let facts = self.known_facts()?;
-        if facts.keys.saturating_add(keys) > limits::REGISTRY_KEYS
-            || facts.key_bytes.saturating_add(bytes) > limits::REGISTRY_BYTES
+        let group_counters = self.read_group_counters()?;
+        if group_counters.keys.saturating_add(keys) > limits::REGISTRY_KEYS
+            || group_counters.key_bytes.saturating_add(bytes) > limits::REGISTRY_BYTES
         {
             return Ok(Reply::Refused(Refusal::Full(format!(
                 "the registry has {} keys of {} bytes, of at most {} and {}; delete some first",
-                facts.keys,
-                facts.key_bytes,
+                group_counters.keys,
+                group_counters.key_bytes,
                 limits::REGISTRY_KEYS,
                 limits::REGISTRY_BYTES
             ))));
@@ -101,22 +101,24 @@ impl ApplyContext<'_, '_> {
         session: Option<SessionId>,
         found: Option<RegistryKey>,
     ) -> Result<Revision> {
-        let facts = self.facts()?;
+        let group_counters = self.group_counters()?;
         match &found {
-            Some(found) => take(&mut facts.key_bytes, found.value.len() as u64, "bytes of the registry")?,
+            Some(found) => {
+                take(&mut group_counters.key_bytes, found.value.len() as u64, "bytes of the registry")?
+            }
             None => {
-                facts.keys += 1;
-                facts.key_bytes += key.len() as u64;
+                group_counters.keys += 1;
+                group_counters.key_bytes += key.len() as u64;
             }
         }
-        facts.key_bytes += value.len() as u64;
+        group_counters.key_bytes += value.len() as u64;
         let before = found.as_ref().and_then(|found| found.session);
         if before != session {
             if let Some(before) = before {
-                self.untie(before, Item::Key, key)?;
+                self.detach_item(before, Item::Key, key)?;
             }
             if let Some(session) = session {
-                self.tie(session, Item::Key, key, 0)?;
+                self.attach_item(session, Item::Key, key, 0)?;
             }
         }
         let revision = self.next_revision()?;
@@ -132,11 +134,11 @@ impl ApplyContext<'_, '_> {
         let found =
             found.ok_or_else(|| Error::corrupt("registry record", "a session refers to a missing key"))?;
         if let Some(session) = found.session.filter(|_| !ends) {
-            self.untie(session, Item::Key, key)?;
+            self.detach_item(session, Item::Key, key)?;
         }
-        let facts = self.facts()?;
-        take(&mut facts.keys, 1, "keys of the registry")?;
-        take(&mut facts.key_bytes, (key.len() + found.value.len()) as u64, "bytes of the registry")?;
+        let group_counters = self.group_counters()?;
+        take(&mut group_counters.keys, 1, "keys of the registry")?;
+        take(&mut group_counters.key_bytes, (key.len() + found.value.len()) as u64, "bytes of the registry")?;
         self.store.rows.delete(Family::State, self.tables.keyed(Table::Registry, key));
         let session = found.session.filter(|_| ends);
         self.emit(Change::Deleted { key: Bytes::copy_from_slice(key), session })
@@ -149,7 +151,7 @@ impl ApplyContext<'_, '_> {
 }
 
 /// Validates a transaction independently of the registry's contents.
-fn fault(compare: &[Compare], ops: &[RegistryOp]) -> Option<String> {
+fn validate(compare: &[Compare], ops: &[RegistryOp]) -> Option<String> {
     let most = limits::TXN_OPS;
     if compare.len() > most || ops.len() > most {
         let (compare, ops) = (compare.len(), ops.len());

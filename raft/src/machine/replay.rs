@@ -45,7 +45,7 @@ impl ApplyContext<'_, '_> {
             for (row, value) in found {
                 if moved == limit || visits == limits::REPLAY_VISITS || bytes >= limits::PAYLOAD_BYTES_AT_ONCE
                 {
-                    break 'pages Some(sweep.place());
+                    break 'pages Some(sweep.cursor());
                 }
                 visits += 1;
                 let done = Done::decode(value)?;
@@ -54,7 +54,7 @@ impl ApplyContext<'_, '_> {
                 from = row.clone();
                 from.push(0);
                 let wanted = tail_id(&row)? >= oldest && key.is_none_or(|key| *key == done.key);
-                if wanted && self.put_back(id, row, done)? {
+                if wanted && self.replay_one(id, row, done)? {
                     moved += 1;
                     bytes += size;
                 }
@@ -63,22 +63,22 @@ impl ApplyContext<'_, '_> {
                 break None;
             }
         };
-        self.settle(id)?;
+        self.update_state(id)?;
         Ok(Reply::Replayed { moved, next })
     }
 
     /// Requeues one message, unless its key's budget is exhausted and it would immediately count as dead.
-    fn put_back(&mut self, id: QueueId, row: Vec<u8>, done: Done) -> Result<bool> {
+    fn replay_one(&mut self, id: QueueId, row: Vec<u8>, done: Done) -> Result<bool> {
         let now = self.now;
-        let mut place = self.recreated_key(id, &done.key)?;
-        place.check_budget()?;
-        if place.key.exhausted {
+        let mut context = self.recreated_key(id, &done.key)?;
+        context.check_budget()?;
+        if context.key.exhausted {
             return Ok(false);
         }
         let message = tail_id(&row)?;
-        place.rows.delete(Family::State, row);
-        take(&mut place.queue.counters.done, 1, "messages worked off")?;
-        place.add_ready(message, &Stored { attempts: 0, lost: 0, free: 0, ..done.message }, now);
+        context.rows.delete(Family::State, row);
+        take(&mut context.queue.counters.done, 1, "messages worked off")?;
+        context.add_ready(message, &Stored { attempts: 0, lost: 0, free: 0, ..done.message }, now);
         Ok(true)
     }
 
@@ -125,7 +125,7 @@ impl ApplyContext<'_, '_> {
             let through = found.len() < PAGE;
             for (row, value) in found {
                 if moved == limit || visits == limits::REPLAY_VISITS {
-                    break 'pages Some(sweep.place());
+                    break 'pages Some(sweep.cursor());
                 }
                 visits += 1;
                 sweep.last = Some(tail(&row).to_vec());
@@ -137,7 +137,7 @@ impl ApplyContext<'_, '_> {
                 break None;
             }
         };
-        self.settle(id)?;
+        self.update_state(id)?;
         Ok(Reply::Purged { moved, next })
     }
 
@@ -167,19 +167,19 @@ impl ApplyContext<'_, '_> {
         if key.is_some_and(|key| *key != name) {
             return Ok(false);
         }
-        let mut place = self.recreated_key(id, &name)?;
+        let mut context = self.recreated_key(id, &name)?;
         match what {
-            PurgeFrom::Ready => return place.purge_ready(row),
+            PurgeFrom::Ready => return context.purge_ready(row),
             PurgeFrom::Delayed => {
-                place.take_delayed(row)?;
-                place.queue.counters.purged += 1;
+                context.take_delayed(row)?;
+                context.queue.counters.purged += 1;
             }
             PurgeFrom::Dead => {
-                place.rows.delete(Family::State, row);
-                take(&mut place.queue.counters.dead, 1, "dead letters")?;
-                place.queue.counters.purged += 1;
+                context.rows.delete(Family::State, row);
+                take(&mut context.queue.counters.dead, 1, "dead letters")?;
+                context.queue.counters.purged += 1;
             }
-            PurgeFrom::Done => place.rows.delete(Family::State, row),
+            PurgeFrom::Done => context.rows.delete(Family::State, row),
         }
         Ok(true)
     }

@@ -5,7 +5,7 @@ use dolomedes_storage::{Result, engine::Family};
 use super::{
     apply::ApplyContext,
     limits,
-    records::{Dead, Done, Settled, Stored, take},
+    records::{CompletionInfo, Dead, Done, Stored, take},
     tables::{Range, Table, parts, tail_id},
 };
 use crate::command::{Consumer, MessageId, QueueId, Refusal, Reply, RequeueFrom};
@@ -35,8 +35,8 @@ impl ApplyContext<'_, '_> {
         }
         let limit = u64::from(limit.min(limits::REQUEUE_MESSAGES));
         let (mut moved, mut visits, mut bytes) = (0, 0, 0);
-        let mut place = Some(from);
-        while let Some(at) = place {
+        let mut cursor = Some(from);
+        while let Some(at) = cursor {
             let (start, end): Range = match at {
                 RequeueFrom::Done { at, id: message } => {
                     (self.tables.done(id, at, message), self.tables.all_of_queue(Table::Done, id).1)
@@ -52,8 +52,8 @@ impl ApplyContext<'_, '_> {
                     || visits == limits::REQUEUE_VISITS
                     || bytes >= limits::PAYLOAD_BYTES_AT_ONCE
                 {
-                    let next = Some(place_of(at, &row)?);
-                    self.settle(id)?;
+                    let next = Some(cursor_of(at, &row)?);
+                    self.update_state(id)?;
                     return Ok(Reply::Recalled { moved, next });
                 }
                 visits += 1;
@@ -61,10 +61,10 @@ impl ApplyContext<'_, '_> {
                 let recalled = self.requeue_one(id, worker, at, row.clone(), value)?;
                 moved += u64::from(recalled);
                 bytes += if recalled { size } else { 0 };
-                place = Some(after(place_of(at, &row)?));
+                cursor = Some(after(cursor_of(at, &row)?));
             }
             if through {
-                place = match at {
+                cursor = match at {
                     RequeueFrom::Done { .. } => {
                         Some(RequeueFrom::Dead { id: MessageId { index: 0, ordinal: 0 } })
                     }
@@ -72,7 +72,7 @@ impl ApplyContext<'_, '_> {
                 };
             }
         }
-        self.settle(id)?;
+        self.update_state(id)?;
         Ok(Reply::Recalled { moved, next: None })
     }
 
@@ -95,28 +95,28 @@ impl ApplyContext<'_, '_> {
                 (dead.key, dead.settled, dead.message)
             }
         };
-        let Settled { worker: by, units, bytes, sequence } = settled;
+        let CompletionInfo { worker: by, units, bytes, sequence } = settled;
         if by != worker || (sequence.is_some() && sequence <= self.receipts(worker)?.delivered_upto) {
             return Ok(false);
         }
-        let mut place = self.existing_key(id, &key)?;
+        let mut context = self.existing_key(id, &key)?;
         match table {
             RequeueFrom::Done { .. } => {
-                take(&mut place.queue.counters.done, 1, "messages worked off")?;
+                take(&mut context.queue.counters.done, 1, "messages worked off")?;
             }
-            RequeueFrom::Dead { .. } => take(&mut place.queue.counters.dead, 1, "dead letters")?,
+            RequeueFrom::Dead { .. } => take(&mut context.queue.counters.dead, 1, "dead letters")?,
         }
         let message_id = tail_id(&row)?;
-        place.rows.delete(Family::State, row);
-        place.take_back(units, bytes)?;
-        place.check_budget()?;
-        place.add_ready(message_id, &Stored { attempts: 0, lost: 0, free: 0, ..message }, now);
+        context.rows.delete(Family::State, row);
+        context.refund(units, bytes)?;
+        context.check_budget()?;
+        context.add_ready(message_id, &Stored { attempts: 0, lost: 0, free: 0, ..message }, now);
         Ok(true)
     }
 }
 
 /// The cursor of a row in `table`.
-fn place_of(table: RequeueFrom, row: &[u8]) -> Result<RequeueFrom> {
+fn cursor_of(table: RequeueFrom, row: &[u8]) -> Result<RequeueFrom> {
     let id = tail_id(row)?;
     Ok(match table {
         RequeueFrom::Done { .. } => {
@@ -129,12 +129,12 @@ fn place_of(table: RequeueFrom, row: &[u8]) -> Result<RequeueFrom> {
 }
 
 /// The next cursor position.
-fn after(place: RequeueFrom) -> RequeueFrom {
+fn after(cursor: RequeueFrom) -> RequeueFrom {
     let next = |id: MessageId| match id.ordinal.checked_add(1) {
         Some(ordinal) => MessageId { ordinal, ..id },
         None => MessageId { index: id.index.saturating_add(1), ordinal: 0 },
     };
-    match place {
+    match cursor {
         RequeueFrom::Done { at, id } => RequeueFrom::Done { at, id: next(id) },
         RequeueFrom::Dead { id } => RequeueFrom::Dead { id: next(id) },
     }

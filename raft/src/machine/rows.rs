@@ -17,7 +17,7 @@ pub(super) type Row = (Vec<u8>, Vec<u8>);
 pub(super) struct Rows<'a> {
     reader: &'a dyn Reader,
     /// Buffered writes by family; `None`: deleted.
-    own: [BTreeMap<Vec<u8>, Option<Vec<u8>>>; Family::ALL.len()],
+    buffered: [BTreeMap<Vec<u8>, Option<Vec<u8>>>; Family::ALL.len()],
     /// Deleted ranges, which hide the engine's rows.
     dropped: Vec<(Family, Vec<u8>, Vec<u8>)>,
     /// Total bytes put, including overwritten rows.
@@ -26,7 +26,7 @@ pub(super) struct Rows<'a> {
 
 impl<'a> Rows<'a> {
     pub(super) fn new(reader: &'a dyn Reader) -> Self {
-        Self { reader, own: Default::default(), dropped: Vec::new(), written: 0 }
+        Self { reader, buffered: Default::default(), dropped: Vec::new(), written: 0 }
     }
 
     pub(super) fn into_batch(self) -> Batch {
@@ -34,7 +34,7 @@ impl<'a> Rows<'a> {
         for (family, from, to) in self.dropped {
             batch.delete_range(family, from, to);
         }
-        for (family, rows) in Family::ALL.into_iter().zip(self.own) {
+        for (family, rows) in Family::ALL.into_iter().zip(self.buffered) {
             for (key, value) in rows {
                 match value {
                     Some(value) => batch.put(family, key, value),
@@ -47,11 +47,11 @@ impl<'a> Rows<'a> {
 
     pub(super) fn put(&mut self, family: Family, key: Vec<u8>, value: Vec<u8>) {
         self.written += key.len() + value.len();
-        self.own[place(family)].insert(key, Some(value));
+        self.buffered[family_index(family)].insert(key, Some(value));
     }
 
     pub(super) fn delete(&mut self, family: Family, key: Vec<u8>) {
-        self.own[place(family)].insert(key, None);
+        self.buffered[family_index(family)].insert(key, None);
     }
 
     /// The approximate size of the buffered writes.
@@ -61,16 +61,16 @@ impl<'a> Rows<'a> {
 
     /// Deletes `[from, to)`, which takes constant time in the engine.
     pub(super) fn delete_range(&mut self, family: Family, (from, to): (Vec<u8>, Vec<u8>)) {
-        let own = &mut self.own[place(family)];
-        let gone: Vec<_> = own.range(from.clone()..to.clone()).map(|(key, _)| key.clone()).collect();
+        let buffered = &mut self.buffered[family_index(family)];
+        let gone: Vec<_> = buffered.range(from.clone()..to.clone()).map(|(key, _)| key.clone()).collect();
         for key in gone {
-            own.remove(&key);
+            buffered.remove(&key);
         }
         self.dropped.push((family, from, to));
     }
 
     pub(super) fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        match self.own[place(family)].get(key) {
+        match self.buffered[family_index(family)].get(key) {
             Some(value) => Ok(value.clone()),
             None if self.is_dropped(family, key) => Ok(None),
             None => self.reader.get(family, key),
@@ -79,27 +79,27 @@ impl<'a> Rows<'a> {
 
     /// Whether `key` is among the buffered writes.
     pub(super) fn wrote(&self, family: Family, key: &[u8]) -> bool {
-        matches!(self.own[place(family)].get(key), Some(Some(_)))
+        matches!(self.buffered[family_index(family)].get(key), Some(Some(_)))
     }
 
     /// The values of `keys` in order, with one engine call for those that are not buffered.
     pub(super) fn get_many(&self, family: Family, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>> {
-        let own = &self.own[place(family)];
+        let buffered = &self.buffered[family_index(family)];
         let mut values = vec![None; keys.len()];
-        let mut below = Vec::with_capacity(keys.len());
-        let mut places = Vec::with_capacity(keys.len());
+        let mut unbuffered = Vec::with_capacity(keys.len());
+        let mut positions = Vec::with_capacity(keys.len());
         for (at, key) in keys.iter().enumerate() {
-            match own.get(key) {
+            match buffered.get(key) {
                 Some(value) => values[at] = value.clone(),
                 None if self.is_dropped(family, key) => {}
                 None => {
-                    below.push(key.as_slice());
-                    places.push(at);
+                    unbuffered.push(key.as_slice());
+                    positions.push(at);
                 }
             }
         }
-        if !below.is_empty() {
-            for (at, value) in places.into_iter().zip(self.reader.get_many(family, &below)?) {
+        if !unbuffered.is_empty() {
+            for (at, value) in positions.into_iter().zip(self.reader.get_many(family, &unbuffered)?) {
                 values[at] = value;
             }
         }
@@ -120,24 +120,24 @@ impl<'a> Rows<'a> {
         wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<Row>> {
         let (from, to) = range;
-        let mut found = First { rows: Vec::new(), rows_left: limit, bytes_left: bytes };
+        let mut found = ScanResult { rows: Vec::new(), rows_left: limit, bytes_left: bytes };
         if found.is_full() || from >= to {
             return Ok(found.rows);
         }
         let bounds = (Bound::Included(from), Bound::Excluded(to));
-        let own = self.own[place(family)].range::<[u8], _>(bounds);
-        let mut own = own.filter(|(key, _)| wanted(key)).peekable();
+        let buffered = self.buffered[family_index(family)].range::<[u8], _>(bounds);
+        let mut buffered = buffered.filter(|(key, _)| wanted(key)).peekable();
         self.reader.scan(family, from, to, &mut |key, value| {
             if !wanted(key) {
                 return ControlFlow::Continue(());
             }
             while !found.is_full()
-                && let Some((k, v)) = own.next_if(|(k, _)| k.as_slice() < key)
+                && let Some((k, v)) = buffered.next_if(|(k, _)| k.as_slice() < key)
             {
                 found.add(k, v.as_deref());
             }
             if !found.is_full() {
-                match own.next_if(|(k, _)| k.as_slice() == key) {
+                match buffered.next_if(|(k, _)| k.as_slice() == key) {
                     Some((k, v)) => found.add(k, v.as_deref()),
                     None if self.is_dropped(family, key) => {}
                     None => found.add(key, Some(value)),
@@ -146,7 +146,7 @@ impl<'a> Rows<'a> {
             if found.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         while !found.is_full()
-            && let Some((k, v)) = own.next()
+            && let Some((k, v)) = buffered.next()
         {
             found.add(k, v.as_deref());
         }
@@ -159,13 +159,13 @@ impl<'a> Rows<'a> {
 }
 
 /// Scan results, limited by count and by value bytes.
-struct First {
+struct ScanResult {
     rows: Vec<Row>,
     rows_left: usize,
     bytes_left: usize,
 }
 
-impl First {
+impl ScanResult {
     fn is_full(&self) -> bool {
         self.rows_left == 0 || self.bytes_left == 0
     }
@@ -179,7 +179,7 @@ impl First {
     }
 }
 
-fn place(family: Family) -> usize {
+fn family_index(family: Family) -> usize {
     match family {
         Family::Log => 0,
         Family::Meta => 1,

@@ -5,7 +5,7 @@ use dolomedes_storage::{Error, Result, engine::Family};
 use super::{
     apply::ApplyContext,
     limits,
-    records::{Facts, Item, NumberRow, Record, Session, take},
+    records::{GroupCounters, Item, NumberRow, Record, Session, take},
     tables::{Table, parts},
 };
 use crate::command::{LogTime, Refusal, Reply, SessionId};
@@ -24,16 +24,16 @@ impl ApplyContext<'_, '_> {
         self.end_sessions(&mut { limits::CATCH_UP_STEPS })?;
         let index = self.index;
         let expires_at = self.now.saturating_add(ttl_ms);
-        let facts = self.facts()?;
-        if facts.sessions.count >= limits::SESSIONS {
+        let group_counters = self.group_counters()?;
+        if group_counters.sessions.count >= limits::SESSIONS {
             return Ok(Reply::Refused(Refusal::Full(format!(
                 "there are {} sessions, which is the most; close some or let them end",
                 limits::SESSIONS
             ))));
         }
-        let id = index.max(facts.last_session.saturating_add(1));
-        facts.last_session = id;
-        facts.sessions.added(expires_at);
+        let id = index.max(group_counters.last_session.saturating_add(1));
+        group_counters.last_session = id;
+        group_counters.sessions.added(expires_at);
         self.store_session(id, Session { ttl_ms, expires_at, items: 0 });
         self.store.rows.put(Family::State, self.tables.timed(Table::SessionEnd, expires_at, id), Vec::new());
         Ok(Reply::Session(id))
@@ -57,7 +57,7 @@ impl ApplyContext<'_, '_> {
             let expires_at = self.now.saturating_add(session.ttl_ms);
             if expires_at > session.expires_at {
                 self.drop_end(id, session.expires_at)?;
-                self.facts()?.sessions.added(expires_at);
+                self.group_counters()?.sessions.added(expires_at);
                 let row = self.tables.timed(Table::SessionEnd, expires_at, id);
                 self.store.rows.put(Family::State, row, Vec::new());
                 self.store_session(id, Session { expires_at, ..session });
@@ -77,7 +77,7 @@ impl ApplyContext<'_, '_> {
     /// Ends expired sessions. Each costs a step, and each of its items another.
     pub(super) fn end_sessions(&mut self, steps: &mut usize) -> Result<()> {
         loop {
-            let (sessions, now) = (self.known_facts()?.sessions, self.now);
+            let (sessions, now) = (self.read_group_counters()?.sessions, self.now);
             let limit = PAGE.min(*steps);
             if limit == 0 || sessions.count == 0 || sessions.from > now {
                 return Ok(());
@@ -100,13 +100,13 @@ impl ApplyContext<'_, '_> {
                 *steps = steps.saturating_sub(items.saturating_add(1));
                 last = at;
             }
-            self.facts()?.sessions.from = if through { now.saturating_add(1) } else { last };
+            self.group_counters()?.sessions.from = if through { now.saturating_add(1) } else { last };
         }
     }
 
     /// When the first session ends.
     pub(super) fn first_session_end(&mut self) -> Result<Option<LogTime>> {
-        let Facts { sessions, .. } = self.known_facts()?;
+        let GroupCounters { sessions, .. } = self.read_group_counters()?;
         if sessions.count == 0 {
             return Ok(None);
         }
@@ -133,7 +133,7 @@ impl ApplyContext<'_, '_> {
     }
 
     /// Attaches an item and its value to a session that has room.
-    pub(super) fn tie(&mut self, id: SessionId, item: Item, name: &[u8], with: u64) -> Result<()> {
+    pub(super) fn attach_item(&mut self, id: SessionId, item: Item, name: &[u8], with: u64) -> Result<()> {
         let mut session = self.session(id)?.ok_or_else(gone)?;
         session.items = session.items.saturating_add(1);
         self.store_session(id, session);
@@ -143,7 +143,7 @@ impl ApplyContext<'_, '_> {
     }
 
     /// Detaches an item from its session.
-    pub(super) fn untie(&mut self, id: SessionId, item: Item, name: &[u8]) -> Result<()> {
+    pub(super) fn detach_item(&mut self, id: SessionId, item: Item, name: &[u8]) -> Result<()> {
         let mut session = self.session(id)?.ok_or_else(gone)?;
         take(&mut session.items, 1, "items of a session")?;
         self.store_session(id, session);
@@ -173,7 +173,7 @@ impl ApplyContext<'_, '_> {
 
     fn drop_end(&mut self, id: SessionId, at: LogTime) -> Result<()> {
         self.store.rows.delete(Family::State, self.tables.timed(Table::SessionEnd, at, id));
-        self.facts()?.sessions.removed()
+        self.group_counters()?.sessions.removed()
     }
 
     /// Ends a session and its items. The limit on items bounds this work.
@@ -193,7 +193,11 @@ impl ApplyContext<'_, '_> {
             } else {
                 let name = String::from_utf8(name)
                     .map_err(|_| Error::corrupt("items of a session", "a lock name is not UTF-8"))?;
-                if kind == Item::Waits as u8 { self.leave(&name, id)? } else { self.let_go(&name, id)? }
+                if kind == Item::Waits as u8 {
+                    self.leave(&name, id)?
+                } else {
+                    self.release_to_next(&name, id)?
+                }
             }
             self.store.rows.delete(Family::State, row);
         }

@@ -19,17 +19,17 @@ pub(super) struct Sweep {
 
 impl Sweep {
     /// Resumes from a cursor, or starts a sweep. Rejects a malformed cursor.
-    pub(super) fn resume(place: Option<&SweepCursor>, now: LogTime) -> Result<Self, Reply> {
-        let Some(place) = place else { return Ok(Self { began: now, last: None }) };
-        Self::decode(place).map_err(|_| {
+    pub(super) fn resume(cursor: Option<&SweepCursor>, now: LogTime) -> Result<Self, Reply> {
+        let Some(cursor) = cursor else { return Ok(Self { began: now, last: None }) };
+        Self::decode(cursor).map_err(|_| {
             let why = "a replay or purge goes on from where the last reply said, which this is not";
             Reply::Refused(Refusal::Invalid(why.to_owned()))
         })
     }
 
-    fn decode(place: &[u8]) -> Result<Self, DecodeError> {
-        let mut from = Decoder::new("sweep cursor", place);
-        if from.u8()? != VERSION || place.len() > limits::SWEEP_CURSOR_BYTES {
+    fn decode(cursor: &[u8]) -> Result<Self, DecodeError> {
+        let mut from = Decoder::new("sweep cursor", cursor);
+        if from.u8()? != VERSION || cursor.len() > limits::SWEEP_CURSOR_BYTES {
             return Err(from.error("unknown cursor version"));
         }
         let sweep = Self { began: from.uint()?, last: from.option(|from| Ok(from.bytes()?.to_vec()))? };
@@ -38,7 +38,7 @@ impl Sweep {
     }
 
     /// Encodes the cursor.
-    pub(super) fn place(&self) -> SweepCursor {
+    pub(super) fn cursor(&self) -> SweepCursor {
         let mut to = Encoder::versioned(VERSION);
         to.uint(self.began).option(self.last.as_ref(), |to, last| _ = to.bytes(last));
         to.finish().into()

@@ -75,7 +75,7 @@ pub(super) enum Table {
     /// client, sequence → reply.
     Remembered = 28,
     /// () → counters for tables 18 and above.
-    Facts = 29,
+    GroupCounters = 29,
     /// () → the cluster's id and map.
     Cluster = 30,
     /// node → a node.

@@ -29,7 +29,7 @@ impl ApplyContext<'_, '_> {
             self.promote(id, &mut steps)?;
             self.expire(id, &mut steps)?;
             self.end_retention(id)?;
-            self.settle(id)?;
+            self.update_state(id)?;
             let review = self.existing(id)?.review.is_some().then_some(self.now);
             let due = [review, self.earliest(id, Table::Delayed)?, self.earliest(id, Table::Expiry)?];
             next = due.into_iter().flatten().chain(next).min();

@@ -68,7 +68,7 @@ struct State {
     /// The purged position: greatest index purged, and the caller's bytes for it.
     purged: Option<(u64, Bytes)>,
     tail: Tail,
-    account: SizeIndex,
+    sizes: SizeIndex,
 }
 
 impl State {
@@ -89,7 +89,7 @@ impl LogStore {
         let first = edge(&mut |visit| engine.scan(Family::Log, &from, &to, visit))?;
         let last = edge(&mut |visit| engine.scan_back(Family::Log, &from, &to, visit))?;
         let held = first.zip(last);
-        let purged = read_fact(engine.as_ref(), group, MetaField::Purged)?.map(split_mark).transpose()?;
+        let purged = read_meta(engine.as_ref(), group, MetaField::Purged)?.map(split_mark).transpose()?;
         if let (Some((first, _)), Some((upto, _))) = (held, &purged)
             && first != upto + 1
         {
@@ -98,12 +98,12 @@ impl LogStore {
                 format!("entries up to {upto} are purged, but the first one held is {first}"),
             ));
         }
-        let mut account = SizeIndex::default();
+        let mut sizes = SizeIndex::default();
         if let Some((first, last)) = held {
-            account.add(first, last, engine.approximate_size(Family::Log, &from, &to)?);
+            sizes.add(first, last, engine.approximate_size(Family::Log, &from, &to)?);
         }
-        let bytes = AtomicU64::new(account.total());
-        let state = Mutex::new(State { held, purged, tail: Tail::new(options.tail_bytes), account });
+        let bytes = AtomicU64::new(sizes.total());
+        let state = Mutex::new(State { held, purged, tail: Tail::new(options.tail_bytes), sizes });
         Ok(Self { inner: Arc::new(Inner { group, sync: sync.clone(), state, bytes }) })
     }
 
@@ -145,7 +145,7 @@ impl LogStore {
         self.write(batch)?;
         state.held = Some((state.held.map_or(first, |(first, _)| first), last));
         for (index, payload) in added {
-            state.account.add(index, index, (payload.len() + frame::OVERHEAD) as u64);
+            state.sizes.add(index, index, (payload.len() + frame::OVERHEAD) as u64);
             state.tail.push(index, payload);
         }
         self.count(state);
@@ -228,7 +228,7 @@ impl LogStore {
         self.write(batch)?;
         state.held = from.checked_sub(1).filter(|&last| first <= last).map(|last| (first, last));
         state.tail.truncate(from);
-        state.account.truncate(from);
+        state.sizes.truncate(from);
         self.count(&state);
         Ok(())
     }
@@ -256,7 +256,7 @@ impl LogStore {
         state.held = state.held.filter(|&(_, last)| upto < last).map(|(_, last)| (upto + 1, last));
         state.purged = Some((upto, Bytes::copy_from_slice(mark)));
         state.tail.purge(upto);
-        state.account.purge(upto);
+        state.sizes.purge(upto);
         self.count(&state);
         Ok(())
     }
@@ -268,23 +268,23 @@ impl LogStore {
 
     /// Saves the vote; durable on return, together with everything written before. Blocks for a sync.
     pub fn save_vote(&self, vote: &[u8]) -> Result<()> {
-        self.write_fact(MetaField::Vote, vote)?;
+        self.write_meta(MetaField::Vote, vote)?;
         self.inner.sync.wait()
     }
 
     /// The vote saved last.
     pub fn read_vote(&self) -> Result<Option<Bytes>> {
-        read_fact(self.engine().as_ref(), self.inner.group, MetaField::Vote)
+        read_meta(self.engine().as_ref(), self.inner.group, MetaField::Vote)
     }
 
     /// Saves how far the log is known to be committed. Unsynced: after a crash it may be older.
     pub fn save_committed(&self, committed: &[u8]) -> Result<()> {
-        self.write_fact(MetaField::Committed, committed)
+        self.write_meta(MetaField::Committed, committed)
     }
 
     /// What [`save_committed`](Self::save_committed) was given last.
     pub fn read_committed(&self) -> Result<Option<Bytes>> {
-        read_fact(self.engine().as_ref(), self.inner.group, MetaField::Committed)
+        read_meta(self.engine().as_ref(), self.inner.group, MetaField::Committed)
     }
 
     /// The approximate uncompressed size of the entries. Never blocks.
@@ -293,12 +293,12 @@ impl LogStore {
     }
 
     fn count(&self, state: &State) {
-        self.inner.bytes.store(state.account.total(), Ordering::Relaxed);
+        self.inner.bytes.store(state.sizes.total(), Ordering::Relaxed);
     }
 
     /// The greatest index whose purge leaves about `keep_bytes` of entries; `None` while the log is smaller than that.
     pub fn purgeable(&self, keep_bytes: u64) -> Option<u64> {
-        self.state().account.purgeable(keep_bytes)
+        self.state().sizes.purgeable(keep_bytes)
     }
 
     /// The thread that makes this log durable.
@@ -322,8 +322,8 @@ impl LogStore {
         written.inspect_err(|error| self.inner.sync.fail(error))
     }
 
-    fn write_fact(&self, fact: MetaField, value: &[u8]) -> Result<()> {
-        let key = fact.key(self.inner.group);
+    fn write_meta(&self, field: MetaField, value: &[u8]) -> Result<()> {
+        let key = field.key(self.inner.group);
         let mut batch = Batch::new();
         batch.put(Family::Meta, key, frame::seal(&key, value));
         self.write(batch)
@@ -395,8 +395,8 @@ fn edge(scan: &mut dyn FnMut(crate::engine::Visit<'_>) -> Result<()>) -> Result<
     found
 }
 
-fn read_fact(reader: &dyn Engine, group: u32, fact: MetaField) -> Result<Option<Bytes>> {
-    let key = fact.key(group);
+fn read_meta(reader: &dyn Engine, group: u32, field: MetaField) -> Result<Option<Bytes>> {
+    let key = field.key(group);
     reader.get(Family::Meta, &key)?.map(|row| frame::open(Family::Meta, &key, row)).transpose()
 }
 

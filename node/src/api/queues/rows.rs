@@ -99,7 +99,9 @@ pub(super) async fn purge(group: Group, request: v1::PurgeRequest) -> Result<v1:
         v1::PurgeFrom::Dead => PurgeFrom::Dead,
         v1::PurgeFrom::Done => PurgeFrom::Done,
         v1::PurgeFrom::Unspecified => {
-            return Err(Status::invalid_argument("`from` is required; set it to READY, DELAYED, DEAD or DONE"));
+            return Err(Status::invalid_argument(
+                "`from` is required; set it to READY, DELAYED, DEAD or DONE",
+            ));
         }
     };
     let command = Command::Purge {

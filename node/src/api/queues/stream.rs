@@ -74,9 +74,9 @@ pub(super) async fn put(
         Ok(replies)
     };
     let there = |channel, request| async move {
-        let (request, fault) = passed_on(request);
+        let (request, fault) = forwarded_requests(request);
         let replies = client(channel).put_stream(request).await?.into_inner();
-        Ok(Response::new(answered(replies, fault)))
+        Ok(Response::new(forwarded_replies(replies, fault)))
     };
     let group = api.node.group_of(&request.get_ref().0.queue);
     api.serve(group, request, here, there).await
@@ -107,9 +107,9 @@ pub(super) async fn consume(
         Ok(replies)
     };
     let there = |channel, request| async move {
-        let (request, fault) = passed_on(request);
+        let (request, fault) = forwarded_requests(request);
         let replies = client(channel).consume(request).await?.into_inner();
-        Ok(Response::new(answered(replies, fault)))
+        Ok(Response::new(forwarded_replies(replies, fault)))
     };
     api.serve(group, request, here, there).await
 }
@@ -174,7 +174,9 @@ impl ConsumerStream {
                 Some(Ask::Subscribe(_)) => {
                     return Err(Status::invalid_argument("`subscribe` may be sent only once per stream"));
                 }
-                None => return Err(Status::invalid_argument("the request is empty or needs a newer release")),
+                None => {
+                    return Err(Status::invalid_argument("the request is empty or needs a newer release"));
+                }
             };
             self.reply(reply).await?;
         }
@@ -216,7 +218,7 @@ impl ConsumerStream {
 }
 
 /// Returns the requests to forward, and a receiver for the error that ends them.
-fn passed_on<T: Send + 'static>(
+fn forwarded_requests<T: Send + 'static>(
     request: Request<Requests<T>>,
 ) -> (Request<impl Stream<Item = T> + Send + 'static>, oneshot::Receiver<Status>) {
     let (tell, fault) = oneshot::channel();
@@ -236,7 +238,10 @@ fn passed_on<T: Send + 'static>(
 }
 
 /// The leader's replies, followed by any error of the request stream.
-fn answered<T: Send + 'static>(replies: Streaming<T>, fault: oneshot::Receiver<Status>) -> Replies<T> {
+fn forwarded_replies<T: Send + 'static>(
+    replies: Streaming<T>,
+    fault: oneshot::Receiver<Status>,
+) -> Replies<T> {
     let replies = pass_stream_on(replies, AHEAD);
     let fault = async move { tokio::time::timeout(FAULT_TIMEOUT, fault).await.ok()?.ok().map(Err) };
     replies.chain(stream::iter([fault]).filter_map(|fault| fault)).boxed()

@@ -21,7 +21,7 @@ pub use self::{
     registry::{Events, Feed, KeyEntry, PastVersion, RegistryPage},
 };
 use super::{
-    records::{Checkpoint, Clock, Dead, Done, Key, NamedQueue, Queue, Receipts, Record, Settled},
+    records::{Checkpoint, Clock, CompletionInfo, Dead, Done, Key, NamedQueue, Queue, Receipts, Record},
     tables::{Range, Table, Tables, parts, read_id},
     tick::removal,
 };
@@ -339,7 +339,7 @@ impl<'a> State<'a> {
         self.list(range, limit, |mut parts, value| {
             parts.u64()?;
             let (at, id) = (parts.u64()?, read_id(&mut parts)?);
-            let Done { key, settled: Settled { units, bytes, .. }, message } = Done::decode(value)?;
+            let Done { key, settled: CompletionInfo { units, bytes, .. }, message } = Done::decode(value)?;
             let (attempts, priority, payload) = (message.attempts, message.priority, message.payload);
             Ok(DoneMessage { id, key, at, units, bytes, attempts, priority, payload })
         })

@@ -10,7 +10,7 @@ use super::{CheckpointInfo, State, behind, checkpoint_info};
 use crate::{
     command::{Change, Event, LogTime, Revision, SessionId},
     machine::{
-        records::{Checkpoint, Facts, PastCheckpoint, RegistryKey, decode_event},
+        records::{Checkpoint, GroupCounters, PastCheckpoint, RegistryKey, decode_event},
         tables::{Table, parts},
     },
 };
@@ -106,13 +106,13 @@ pub struct PastVersion {
 }
 
 impl State<'_> {
-    fn facts(&self) -> Result<Facts> {
-        Ok(self.record::<Facts>(&self.tables.single(Table::Facts))?.unwrap_or_default())
+    fn group_counters(&self) -> Result<GroupCounters> {
+        Ok(self.record::<GroupCounters>(&self.tables.single(Table::GroupCounters))?.unwrap_or_default())
     }
 
     /// The newest change's revision; 0: there was none yet.
     pub fn revision(&self) -> Result<Revision> {
-        Ok(self.facts()?.revision)
+        Ok(self.group_counters()?.revision)
     }
 
     /// A key of the registry.
@@ -138,7 +138,7 @@ impl State<'_> {
     /// The events of `feed` from revision `from` on (0 and 1 mean the very first), at most `limit`. There are no gaps: either
     /// every one is there, or the answer is [`Events::Compacted`].
     pub fn events(&self, from: Revision, feed: &Feed, limit: usize) -> Result<Events> {
-        let Facts { oldest, revision: newest, .. } = self.facts()?;
+        let GroupCounters { oldest, revision: newest, .. } = self.group_counters()?;
         let from = from.max(1);
         if from < oldest {
             return Ok(Events::Compacted { oldest });
@@ -172,7 +172,7 @@ impl State<'_> {
             Some(error) => Err(error),
             // On a live engine, what was there a moment ago may have been trimmed since.
             None if next == from && from < last && limit > 0 => {
-                Ok(Events::Compacted { oldest: self.facts()?.oldest })
+                Ok(Events::Compacted { oldest: self.group_counters()?.oldest })
             }
             None => Ok(Events::Events { events, next, newest }),
         }

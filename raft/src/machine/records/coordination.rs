@@ -14,7 +14,7 @@ use crate::{
 
 /// Counters shared by the non-queue tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::machine) struct Facts {
+pub(in crate::machine) struct GroupCounters {
     /// The latest revision.
     pub(in crate::machine) revision: Revision,
     /// The oldest event that is kept; one above `revision` if none is.
@@ -39,7 +39,7 @@ pub(in crate::machine) struct Facts {
     pub(in crate::machine) last_node: u64,
 }
 
-impl Default for Facts {
+impl Default for GroupCounters {
     fn default() -> Self {
         Self {
             revision: 0,
@@ -60,7 +60,7 @@ impl Default for Facts {
     }
 }
 
-impl Record for Facts {
+impl Record for GroupCounters {
     fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::versioned(VERSION);
         to.uint(self.revision).uint(self.oldest).uint(self.feed_bytes);
@@ -75,7 +75,7 @@ impl Record for Facts {
 
     fn decode(bytes: &[u8]) -> Result<Self> {
         let mut from = open("record of counts", bytes)?;
-        let facts = Self {
+        let group_counters = Self {
             revision: from.uint()?,
             oldest: from.uint()?,
             feed_bytes: from.uint()?,
@@ -92,7 +92,7 @@ impl Record for Facts {
             last_node: from.uint()?,
         };
         from.finish()?;
-        Ok(facts)
+        Ok(group_counters)
     }
 }
 

@@ -18,8 +18,8 @@ use crate::{
 pub(super) use self::{
     cluster::{Cluster, Node, RemovedNode, Token, VotersRow},
     coordination::{
-        Checkpoint, Client, Facts, Holder, Item, Lock, NumberRow, PastCheckpoint, RegistryKey, Session,
-        decode_event, encode_event,
+        Checkpoint, Client, GroupCounters, Holder, Item, Lock, NumberRow, PastCheckpoint, RegistryKey,
+        Session, decode_event, encode_event,
     },
     leased::{Delivery, Leased},
 };
@@ -149,7 +149,8 @@ impl Timeline {
 
 /// Takes `by` off a count. A count that would fall below zero shows damaged rows.
 pub(super) fn take(count: &mut u64, by: u64, what: &'static str) -> Result<()> {
-    *count = count.checked_sub(by).ok_or_else(|| Error::corrupt(what, "the counter would become negative"))?;
+    *count =
+        count.checked_sub(by).ok_or_else(|| Error::corrupt(what, "the counter would become negative"))?;
     Ok(())
 }
 
@@ -457,7 +458,7 @@ impl Stored {
 
 /// How a message ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Settled {
+pub(super) struct CompletionInfo {
     /// The reporting worker. 0 in version 1 rows and for dead letters that the state machine created.
     pub(super) worker: u64,
     /// Units charged.
@@ -494,7 +495,7 @@ pub(super) struct Dead {
     pub(super) key: Bytes,
     pub(super) reason: String,
     pub(super) at: LogTime,
-    pub(super) settled: Settled,
+    pub(super) settled: CompletionInfo,
     pub(super) message: Stored,
 }
 
@@ -513,8 +514,10 @@ impl Dead {
         let key = row.slice_ref(from.bytes()?);
         let (reason, at) = (from.str()?.to_owned(), from.uint()?);
         let settled = match version {
-            VERSION => Settled::default(),
-            _ => Settled { worker: from.uint()?, units: from.uint32()?, bytes: from.uint()?, sequence },
+            VERSION => CompletionInfo::default(),
+            _ => {
+                CompletionInfo { worker: from.uint()?, units: from.uint32()?, bytes: from.uint()?, sequence }
+            }
         };
         Ok(Self { key, reason, at, settled, message: Stored::read(&row, &mut from)? })
     }
@@ -524,7 +527,7 @@ impl Dead {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Done {
     pub(super) key: Bytes,
-    pub(super) settled: Settled,
+    pub(super) settled: CompletionInfo,
     pub(super) message: Stored,
 }
 
@@ -545,7 +548,7 @@ impl Done {
         let key = row.slice_ref(from.bytes()?);
         let (units, bytes) = (from.uint32()?, from.uint()?);
         let worker = if version == VERSION { 0 } else { from.uint()? };
-        let settled = Settled { worker, units, bytes, sequence };
+        let settled = CompletionInfo { worker, units, bytes, sequence };
         Ok(Self { key, settled, message: Stored::read(&row, &mut from)? })
     }
 }
