@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{Consensus, GroupMetrics, GroupOptions, status};
 
 /// Interval between checks of the log size.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Time before a snapshot is requested again. A request is refused while too many older snapshots are being sent, and
 /// ignored during a build.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ pub(super) async fn keep_bounded(raft: Consensus, log: LogStore, options: GroupO
     // The latest snapshot and the time when a newer one was first requested.
     let mut wanted = None;
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        crate::timer::next_tick(CHECK_INTERVAL).await;
         if log.held_bytes() <= limit {
             continue;
         }
