@@ -27,11 +27,10 @@ use super::{FORWARDED, LEADER_TIMEOUT, Role, failed};
 
 /// What anybody may call: what tells nothing, and what asks for credentials of its own. A name that ends with a slash is a
 /// whole service.
-const OPEN: [&str; 5] = [
+const OPEN: [&str; 4] = [
     "/grpc.health.v1.Health/",
     "/grpc.reflection.v1.ServerReflection/",
     "/grpc.reflection.v1alpha.ServerReflection/",
-    "/dolomedes.peer.v1.Peer/",
     "/dolomedes.v1.Cluster/Enrol",
 ];
 const REMOVE_NODE: &str = "/dolomedes.v1.Cluster/RemoveNode";
@@ -334,7 +333,6 @@ mod tests {
             "/grpc.health.v1.Health/Check",
             "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
             "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
-            "/dolomedes.peer.v1.Peer/Call",
             "/dolomedes.v1.Cluster/Enrol",
         ] {
             assert!(is_open(open), "{open}");

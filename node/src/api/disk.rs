@@ -18,8 +18,6 @@ use tonic::{
     codegen::{Body as HttpBody, StdError},
 };
 
-/// What other nodes ask, who see for themselves.
-const PEERS: &str = "/dolomedes.peer.v1.Peer/";
 const HANGS: &str = "the disk of this node does not answer; ask another member";
 
 /// See the module.
@@ -74,9 +72,6 @@ where
         // The one that was found ready has to be used.
         let next = self.inner.clone();
         let mut inner = mem::replace(&mut self.inner, next);
-        if request.uri().path().starts_with(PEERS) {
-            return Box::pin(async move { Ok(inner.call(request).await?.map(Body::new)) });
-        }
         if *self.hangs.borrow() {
             return Box::pin(async { Ok(Status::unavailable(HANGS).into_http()) });
         }

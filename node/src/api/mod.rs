@@ -147,13 +147,15 @@ pub(crate) async fn services(
         .add_service(served)
         .add_service(reflection)
         .add_service(first_reflection);
-    let routes = routes.add_service(peers);
-    let routes = routes.into_axum_router().layer(axum::middleware::from_fn(crate::telemetry::trace_call));
-    let routes = match gate {
-        Some(gate) => routes.layer(auth::AuthLayer(gate)),
-        None => routes,
+    let (router, tracing) =
+        (routes.into_axum_router(), axum::middleware::from_fn(crate::telemetry::trace_call));
+    // One call to `layer`, because each one boxes and clones the service on every request.
+    let router = match gate {
+        Some(gate) => router.layer((answering, explaining, auth::AuthLayer(gate), tracing)),
+        None => router.layer((answering, explaining, tracing)),
     };
-    Ok(routes.layer(explaining).layer(answering).into())
+    // Outside the layers: the peer service authenticates its own callers, and must respond while the disk is stalled.
+    Ok(Routes::from(router).add_service(peers))
 }
 
 impl Api {
@@ -327,10 +329,13 @@ async fn submit(
             Command::Once { client, sequence: operation.sequence, command: Box::new(command) }
         }
     };
+    if !opening {
+        return judge(group.submit(command).await.map_err(failed)?);
+    }
     let reply = group.submit(command.clone()).await.map_err(failed)?;
     match (reply, command) {
         // The first operations of a client make it known.
-        (Reply::Refused(Refusal::NoClient(_)), Command::Once { client, sequence, command }) if opening => {
+        (Reply::Refused(Refusal::NoClient(_)), Command::Once { client, sequence, command }) => {
             let opened = group.submit(Command::OpenClient { client }).await.map_err(failed)?;
             if let Reply::Refused(refusal) = opened {
                 return Err(refused(&refusal));

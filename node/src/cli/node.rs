@@ -74,6 +74,12 @@ pub(super) struct NodeArgs {
     /// Voters per group: 1, 3 or 5; remembered across restarts [default: 3, or the joined cluster's setting]
     #[arg(long, value_name = "N")]
     voters: Option<usize>,
+    /// RocksDB block cache size [default: an eighth of the memory, at least 64MiB]
+    #[arg(long, value_name = "SIZE", value_parser = cache_size)]
+    cache_size: Option<usize>,
+    /// Threads that replicate and apply log entries [default: half the cores, from 2 to 16]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    raft_threads: Option<u16>,
     /// Save periodic cluster snapshots here; set it on every node, because the leader of group 0 takes them
     #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
     snapshots: Option<String>,
@@ -90,6 +96,11 @@ pub(super) struct NodeArgs {
     /// Remove a worker that is silent for this long, and fetch its undelivered pages again; set it on every voter
     #[arg(long, value_name = "TIME", value_parser = time, help_heading = HEADING)]
     evict_workers_after: Option<u64>,
+}
+
+fn cache_size(text: &str) -> Result<usize, String> {
+    let bytes = usize::try_from(crate::config::units::bytes(text)?).unwrap_or(usize::MAX);
+    if bytes < 1 << 20 { Err("expected at least 1MiB".to_owned()) } else { Ok(bytes) }
 }
 
 /// Runs the command.
@@ -142,10 +153,15 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
         crate::jobs::keep_leftovers(dir.path(), clock.now_ms())
             .with_context(|| format!("cannot move the old job files in `{}`", dir.path().display()))?;
     }
+    let engine = RocksOptions::for_server();
     let options = ClusterOptions {
         clock: Arc::new(move || clock.now_ms()),
         group: GroupOptions::default(),
-        engine: RocksOptions { niceness: STAND_BACK, ..RocksOptions::default() },
+        engine: RocksOptions {
+            niceness: STAND_BACK,
+            cache_bytes: args.cache_size.unwrap_or(engine.cache_bytes),
+            ..engine
+        },
         security: security.clone(),
         secret: authority.clone().map(|authority| authority as Arc<dyn SecretStore>),
         first_access,
@@ -153,7 +169,8 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
         version: startup.release(),
     };
     let advertise = config.advertise.clone();
-    let node = Arc::new(ClusterNode::open(dir, config, start, options).await?);
+    let threads = args.raft_threads.map(usize::from);
+    let node = Arc::new(ClusterNode::open_with_threads(dir, config, start, options, threads).await?);
     let jobs = Jobs::new(node.clone(), clock);
     let taker = Snapshotter::new(node.clone());
     let monitor = Monitor::start(node.clone(), security.clone());

@@ -48,8 +48,9 @@ use crate::{
 pub const META: u32 = 0;
 /// The number of the node that begins a cluster; later ones are log indexes, which are greater.
 pub const FIRST_NODE: u64 = 1;
-/// Threads of consensus.
-const THREADS: usize = 2;
+/// Bounds on the default number of consensus threads, which is half the cores.
+const MIN_THREADS: usize = 2;
+const MAX_THREADS: usize = 16;
 /// Threads for what blocks beside: checkpoints, installations, the floor.
 const BLOCKING_THREADS: usize = 8;
 /// How long closing waits for the runtime's threads.
@@ -173,8 +174,24 @@ impl ClusterNode {
         start: ClusterStart,
         options: ClusterOptions,
     ) -> std::result::Result<Self, ClusterError> {
+        Self::open_with_threads(dir, seat, start, options, None).await
+    }
+
+    /// As [`Self::open`], with this many consensus threads instead of a number that suits the machine.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub async fn open_with_threads(
+        dir: DataDir,
+        seat: NodeConfig,
+        start: ClusterStart,
+        options: ClusterOptions,
+        threads: Option<usize>,
+    ) -> std::result::Result<Self, ClusterError> {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let threads = threads.unwrap_or((cores / 2).clamp(MIN_THREADS, MAX_THREADS)).max(1);
         let runtime = Builder::new_multi_thread()
-            .worker_threads(THREADS)
+            .worker_threads(threads)
             .max_blocking_threads(BLOCKING_THREADS)
             .thread_name("raft")
             .enable_all()
