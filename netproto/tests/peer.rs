@@ -124,7 +124,7 @@ async fn a_reader_that_does_not_read_holds_up_the_sender_and_no_other_stream() {
         sent += 1;
         assert!(sent < 100, "nothing holds it up");
     }
-    // At least what waits at either end; at most that, eight in the window, and a few being packed and unpacked.
+    // At least the buffers at both ends; at most those, eight frames in the window and a few in the codecs.
     let depth = u32::try_from(STREAM_DEPTH).unwrap();
     assert!((2 * depth..2 * depth + 24).contains(&sent), "{sent}");
 
@@ -293,7 +293,7 @@ async fn an_opener_that_dies_ends_the_stream_as_lost() {
     let client = client_to(node.address);
     let mut near = open(&client, 2, "x").await.unwrap();
     let (_, _, mut far) = node.accepted().await;
-    // Its connections are cut as they stand.
+    // Closes its connections abruptly.
     client.forget(2);
     let error = next(&mut far).await;
     assert!(matches!(error, Some(Err(PeerError::Lost { node: 1, .. }))), "{error:?}");
@@ -339,7 +339,7 @@ async fn where_nobody_listens_nothing_is_waited_for() {
         listener.local_addr().unwrap()
     };
     let client = client_to(address);
-    // The second one, and the stream, fall into the time before the next attempt.
+    // The second call and the stream fall within the backoff.
     for _ in 0..2 {
         let error = ask(&client, 2, "x").await;
         assert!(matches!(error, Err(PeerError::Unreachable { node: 2, .. })), "{error:?}");
@@ -388,7 +388,7 @@ async fn a_peer_that_has_started_again_is_found_at_the_old_and_at_a_new_address(
     node.kill().await;
     let node = Node::start(member(2), Security::Insecure).await;
     client.set_address(2, node.address.to_string());
-    // No attempt at the old address counts for the new one.
+    // The backoff of the old address does not apply to the new one.
     assert_eq!(ask(&client, 2, "x").await.unwrap(), "x");
 }
 
@@ -521,7 +521,7 @@ async fn over_mutual_tls_nobody_passes_for_another() {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let foreign = ClusterCa::generate(CLUSTER).unwrap();
     let right = |node| mutual(&ca, &ca.issue(node).unwrap());
-    // Server, client (who says that it is node 1 and wants node 2), and what it is told.
+    // The server, the client (which claims to be node 1 calling node 2), and the expected error.
     let table = [
         (
             "a server of another CA",
@@ -542,7 +542,7 @@ async fn over_mutual_tls_nobody_passes_for_another() {
         let node = Node::start(member(2), server).await;
         let client = client(member(1), client_security);
         client.set_address(2, node.address.to_string());
-        // The second one is told the same, whether a connection is tried again or not.
+        // The second call gets the same error, with or without a reconnect.
         for _ in 0..2 {
             let told = refusal(ask(&client, 2, "x").await);
             assert!(told.contains(reason), "{case}: {told}");

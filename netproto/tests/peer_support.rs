@@ -1,4 +1,4 @@
-//! Nodes on the loopback whose handlers do as the request says, and a cable that can be cut or garbled.
+//! Loopback nodes with scripted handlers, and a proxy that can drop or corrupt traffic.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -20,17 +20,17 @@ use tokio::task::JoinHandle;
 
 pub(crate) const CLUSTER: u128 = 0xC1;
 
-/// The longest that anything in these tests may take.
+/// Timeout of each step in these tests.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A deadline that nothing is meant to reach.
+/// A deadline that should never expire.
 pub(crate) const AMPLE: Duration = Duration::from_secs(60);
 
 pub(crate) fn member(node: NodeNumber) -> Member {
     Member { cluster: CLUSTER, node }
 }
 
-/// What `future` gives, which must not take long.
+/// Awaits `future` with a timeout.
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(TIMEOUT, future).await {
         Ok(value) => value,
@@ -38,14 +38,14 @@ pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Answers as the request says: `refuse`, `hang` until the caller has gone, `wait` until released, or an echo.
+/// Acts on the request: `refuse`, `hang` until cancelled, `wait` until released, or echo.
 pub(crate) struct Obedient {
     streams: mpsc::Sender<(NodeNumber, Bytes, PeerStream)>,
     /// A call that hangs or waits has begun.
     pub(crate) begun: Arc<Notify>,
     /// A call that hung was dropped.
     pub(crate) dropped: Arc<Notify>,
-    /// Lets those that wait go on.
+    /// Releases the waiting calls.
     pub(crate) release: Arc<Notify>,
 }
 
@@ -178,7 +178,7 @@ pub(crate) async fn next(stream: &mut PeerStream) -> Option<Result<Bytes, PeerEr
     soon("a frame or the end", stream.frames.recv()).await
 }
 
-/// What a cable does to what goes through it.
+/// The fault that the proxy injects.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub(crate) enum Cable {
@@ -187,13 +187,13 @@ pub(crate) enum Cable {
     GarblesRequests,
     /// The same from the server to the client.
     GarblesAnswers,
-    /// Nothing comes through, and nobody is told.
+    /// Silently drops all traffic.
     Cut,
 }
 
 pub(crate) const MARK: u8 = 0xA5;
 
-/// A way to `to` that does as is set.
+/// Starts a fault-injecting proxy to `to`.
 pub(crate) async fn cable(to: SocketAddr) -> (SocketAddr, Arc<AtomicU8>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

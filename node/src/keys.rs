@@ -1,6 +1,6 @@
-//! What a node keeps for the cluster's security, in its data directory: its key and certificate and the CA's certificate in
-//! `tls`; there also the CA's key, on nodes that are members of group 0; and `operator.token`, an access token, where the
-//! cluster was begun. Everything is on disk, readable for its owner alone, before it is first used.
+//! Credentials in the data directory. `tls/` holds the node's key and certificate, the CA certificate and, on members
+//! of group 0, the CA key. The first node also has the initial access token in `operator.token`. Each file is private
+//! to its owner and durable before first use.
 
 use std::{
     fs,
@@ -21,10 +21,10 @@ use dolomedes_netproto::{
 use dolomedes_raft::cluster::SecretStore;
 use dolomedes_storage::file;
 
-/// Bytes of one of these files at most.
+/// Maximum size of each file.
 const MAX_BYTES: u64 = 64 << 10;
 
-/// The places of a data directory that are for security.
+/// The paths of a data directory's credentials.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     dir: PathBuf,
@@ -55,17 +55,17 @@ impl Keys {
         self.tls().join("ca-key.pem")
     }
 
-    /// Where the access token is that the cluster began with.
+    /// The path of the initial access token.
     pub(crate) fn operator_token(&self) -> PathBuf {
         self.dir.join("operator.token")
     }
 
-    /// Whether the directory is, or is about to be, that of a node of a secure cluster.
+    /// Whether the directory belongs to a secure cluster or is joining one.
     pub(crate) fn are_there(&self) -> bool {
         self.node_key().exists()
     }
 
-    /// The node's key, made if it is not there.
+    /// Loads the node's key, or generates it.
     pub(crate) fn key(&self) -> anyhow::Result<NodeKey> {
         if let Some(pem) = read(&self.node_key())? {
             let place = self.node_key();
@@ -77,8 +77,8 @@ impl Keys {
         Ok(key)
     }
 
-    /// Makes what a new cluster begins with: its CA, the certificate of its first node, whose number is `first`, and an access token. To be called
-    /// before the directory has an identity: nothing was used yet of what a crash has left behind.
+    /// Creates a new cluster's CA, the certificate of node `first`, and an access token. Call it before the directory
+    /// has an identity, when files left by a crash are still unused and safe to replace.
     pub(crate) fn begin(&self, cluster: u128, first: u64) -> anyhow::Result<()> {
         let key = self.key()?;
         let ca = ClusterCa::generate(cluster)?;
@@ -92,13 +92,13 @@ impl Keys {
         Ok(())
     }
 
-    /// Keeps what the node was given with its number.
+    /// Stores the certificates received at enrolment.
     pub(crate) fn enrolled(&self, ca: &str, certificate: &str) -> anyhow::Result<()> {
-        // Whether they belong together is seen now rather than at the next start.
+        // Detects a mismatch now instead of at the next start.
         let key = self.key()?.pem().to_owned();
         Security::mutual(ca, &NodeIdentity { certificate: certificate.to_owned(), key })
             .context("the certificate that the cluster has issued is not good for this node")?;
-        // Of a cluster that was about to begin here when a crash came.
+        // Left over from an interrupted bootstrap.
         for left in [self.ca_key(), self.operator_token()] {
             match fs::remove_file(&left) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -112,7 +112,7 @@ impl Keys {
         Ok(())
     }
 
-    /// What the node knows of itself and its cluster.
+    /// Loads the node's credentials.
     pub(crate) fn access(&self, member: Member) -> anyhow::Result<NodeAccess> {
         Ok(NodeAccess {
             member,
@@ -124,7 +124,7 @@ impl Keys {
         })
     }
 
-    /// The hash of the access token that the cluster began with, as far as it is there.
+    /// The hash of the initial access token, if its file exists.
     pub(crate) fn operator_hash(&self) -> anyhow::Result<Option<[u8; 32]>> {
         let place = self.operator_token();
         let Some(text) = read(&place)? else { return Ok(None) };
@@ -132,7 +132,7 @@ impl Keys {
         Ok(Some(token.hash()))
     }
 
-    /// The CA as far as this node has it.
+    /// Loads the CA certificate, and its key if present.
     pub(crate) fn authority(&self, cluster: u128) -> anyhow::Result<Authority> {
         let certificate = self.needed(&self.ca_certificate())?;
         let ca = match read(&self.ca_key())? {
@@ -181,8 +181,7 @@ fn read(path: &Path) -> anyhow::Result<Option<String>> {
     fs::read_to_string(path).map(Some).with_context(|| format!("cannot read `{}`", path.display()))
 }
 
-/// The cluster's CA on this node: its certificate for sure, and its key if the node is a member of group 0, from another
-/// member of which it then gets it.
+/// The cluster's CA. Every node has the certificate; members of group 0 also fetch the key from another member.
 pub(crate) struct Authority {
     cluster: u128,
     fingerprint: Fingerprint,
@@ -232,7 +231,7 @@ mod tests {
         assert!(!keys.are_there());
         let uuid = keys.key().unwrap().uuid();
         keys.begin(5, FIRST_NODE).unwrap();
-        // What a crash has left behind is replaced, except for the key, of which the node's own id is made.
+        // Files left by a crash are replaced, except the key, which determines the node's UUID.
         keys.begin(6, FIRST_NODE).unwrap();
         assert!(keys.are_there());
         assert_eq!(keys.key().unwrap().uuid(), uuid);
@@ -276,7 +275,7 @@ mod tests {
         keeper.keep(&holder.secret().unwrap()).unwrap();
         assert_eq!(keeper.secret(), holder.secret());
         assert_eq!(second.authority(5).unwrap().secret(), holder.secret());
-        // Another node's certificate is of no use.
+        // Another node's certificate is rejected.
         assert!(first.enrolled(ca.certificate(), &certificate).is_err());
     }
 }

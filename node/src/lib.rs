@@ -1,5 +1,5 @@
-//! The crawler and the program around it: crawl loop, robots, scope, links, records, sinks, configuration, command
-//! line. Knows nothing of how a log entry is stored or a vote is taken.
+//! The crawler and its program: crawl loop, robots.txt, scope, links, records, sinks, configuration and command line.
+//! Log storage and elections belong to other crates.
 
 mod api;
 mod archive;

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    // A thread that panicked may have died between two steps that belong together; another thread going on with what
-    // it left behind could lose or repeat work. So the process ends, and the next start recovers as from a crash.
+    // A panic can leave shared state half updated, and continuing could lose or repeat work. The process aborts, and
+    // the next start recovers as from a crash.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);

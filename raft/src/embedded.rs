@@ -1,5 +1,5 @@
-//! A node of its own in one process: a data directory, its engine, and one group whose only voter is this node. The same
-//! parts as in a cluster; only the network between nodes is missing.
+//! A standalone node: a data directory, its engine, and one group with a sole voter. It runs the cluster code without a
+//! network.
 
 use std::{
     fs::File,
@@ -22,25 +22,25 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::group::{Clock, Group, GroupError, GroupOptions, GroupStart};
 
-/// The group of an embedded node; group 0 is a cluster's own.
+/// The group of an embedded node. Group 0 is reserved for cluster metadata.
 const GROUP: u32 = 1;
 /// The node's number when it creates its own cluster.
 const NODE: u64 = 1;
-/// Threads of consensus: the core of Raft, and the machine beside it.
+/// Consensus threads: one for the Raft core and one for the state machine.
 const THREADS: usize = 2;
-/// Threads for what blocks beside: a checkpoint, an installation, the filling of a filter, the floor.
+/// Threads for blocking work: checkpoints, snapshot installation, Bloom filter loading and the watermark.
 const BLOCKING_THREADS: usize = 4;
 /// How long closing waits for the runtime's threads.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What an embedded node needs to know.
+/// Options of an embedded node.
 #[derive(Clone)]
 pub struct EmbeddedOptions {
     /// The clock that stamps entries.
     pub clock: Clock,
-    /// Bounds of the group.
+    /// Limits of the group.
     pub group: GroupOptions,
-    /// Bounds of the engine.
+    /// Limits of the engine.
     pub engine: RocksOptions,
 }
 
@@ -53,7 +53,7 @@ pub struct Embedded {
 }
 
 impl Embedded {
-    /// Takes the data directory, creating it where there is none, and returns once commands are accepted.
+    /// Locks the data directory, creating it if necessary, and returns once commands are accepted.
     ///
     /// # Errors
     /// If the directory is in use, of a newer release, damaged, or has lost acknowledged state; see [`GroupError`].
@@ -102,21 +102,21 @@ impl Embedded {
         self.group.clone()
     }
 
-    /// The data directory: for those who keep other things in it, like the spool.
+    /// The data directory, which also holds the spool.
     pub fn dir(&self) -> &Arc<DataDir> {
         &self.dir
     }
 
-    /// Returns, with the reason, once the node has failed. The process has to end then, at once.
+    /// Resolves with the reason if the node fails. The process must then exit at once.
     pub fn failed(&self) -> impl Future<Output = String> + Send + use<> {
         self.group.failed()
     }
 
-    /// Answers the commands that were taken, takes no more, makes everything durable and lets go of the directory; the
-    /// engine is closed once no handle to the group is left.
+    /// Completes accepted commands, rejects new ones, syncs storage and releases the directory. The engine closes when
+    /// the last group handle is dropped.
     ///
     /// # Errors
-    /// If the last sync fails; what was acknowledged is durable all the same.
+    /// If the last sync fails; acknowledged writes are still durable.
     pub async fn close(mut self) -> Result<()> {
         let closed = self.group.shutdown().await;
         if let Some(runtime) = self.runtime.take() {
@@ -129,13 +129,13 @@ impl Embedded {
 impl Drop for Embedded {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // A runtime must not be waited for where it may be dropped on another one.
+            // Must not block, because this may run on another runtime.
             runtime.shutdown_background();
         }
     }
 }
 
-/// Waits for the runtime's threads, so that nothing of it holds the engine any more.
+/// Waits for the runtime's threads, so that no task still holds the engine.
 async fn stop(runtime: Runtime) {
     let _ = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(CLOSE_TIMEOUT)).await;
 }

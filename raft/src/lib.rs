@@ -1,5 +1,5 @@
-//! What the nodes agree on: a deterministic state machine (queues, leases, seen set, checkpoints) and the openraft glue
-//! that replicates it. Knows nothing of HTTP, HTML, sinks or the command line.
+//! A deterministic state machine (queues, leases, seen set, checkpoints) and its replication with openraft. HTTP, HTML,
+//! sinks and the command line belong to other crates.
 
 pub mod cluster;
 pub mod codec;

@@ -1,13 +1,13 @@
-//! Log time: what a leader stamps into entries. Pure: the clock's time is an argument. A leader tells its followers how late it is, so
-//! that the next one goes on from there whatever its clock shows: no lease ends early because a clock is ahead. What nobody can
-//! tell, because all were down, has not passed. Only a node that votes alone goes by its clock.
+//! Log time, the timestamp that a leader puts on entries. A core. Leaders send it to their followers, and a new leader
+//! continues from it regardless of its own clock, so a fast clock cannot expire a lease early. It stops while all
+//! voters are down. Only a sole voter follows its wall clock.
 
 use crate::command::LogTime;
 
-/// How much time without a leader does not count, so that no lease ends because nobody could renew it.
+/// Leaderless time that is not counted, because leases cannot be renewed during it.
 const GRACE_MS: u64 = 60_000;
 
-/// What log time was when this node's clock showed something.
+/// A log time and the local clock reading at that moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Known {
     log_time: LogTime,
@@ -19,28 +19,28 @@ impl Known {
         self.log_time.saturating_add(clock_ms.saturating_sub(self.clock_ms))
     }
 
-    /// The same for somebody who is about to lead: the time without a leader does not count, within the grace.
+    /// The log time for a new leader, excluding leaderless time up to the grace period.
     fn without_silence(self, clock_ms: u64) -> LogTime {
         let silent = clock_ms.saturating_sub(self.clock_ms);
         self.log_time.saturating_add(silent.saturating_sub(GRACE_MS))
     }
 }
 
-/// What a node knows of a group's log time.
+/// A node's view of a group's log time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamps {
-    /// Said by the last leader, or as this node began or went on to lead; `None`: nobody has told since it started.
+    /// The last log time received or issued as leader; `None` if there was none since startup.
     known: Option<Known>,
-    /// This node has begun to lead, and has not stopped.
+    /// Whether this node is the leader.
     leads: bool,
-    /// The last stamp that was given.
+    /// The last timestamp issued.
     last: LogTime,
 }
 
 impl Stamps {
-    /// The stamp of the next entry: never less than the one before. Whoever has been elected and has not begun to lead goes by
-    /// what it was told: if it let log time stand at the newest entry, all that follows would seem to come later than it does,
-    /// and leases of these first moments would end early.
+    /// The timestamp for the next entry, which never decreases. Before [`begin`](Self::begin), a new leader uses the
+    /// time that it last received. Using the newest entry's time would make log time jump later, and expire the first
+    /// leases early.
     pub fn stamp(&mut self, clock_ms: u64) -> LogTime {
         if let Some(log_time) = self.led_time(clock_ms) {
             self.last = self.last.max(log_time);
@@ -48,27 +48,27 @@ impl Stamps {
         self.last
     }
 
-    /// How late it is for whoever leads, or is about to.
+    /// The log time for a current or newly elected leader.
     fn led_time(&self, clock_ms: u64) -> Option<LogTime> {
         let known = self.known?;
         Some(if self.leads { known.at(clock_ms) } else { known.without_silence(clock_ms) })
     }
 
-    /// How late it is, as far as this node can say: if nobody has told, by its clock.
+    /// The estimated log time, or the local clock if none was received.
     pub fn now(&self, clock_ms: u64) -> LogTime {
         self.known.map_or(clock_ms, |known| known.at(clock_ms)).max(self.last)
     }
 
-    /// What a leader tells its followers with whatever it sends; `None` if it was told nothing itself and has not begun. Up to
-    /// here somebody has led.
+    /// The log time to send to followers; `None` if the leader does not know it yet. Also records that the group had a
+    /// leader until now.
     pub fn tell(&mut self, clock_ms: u64) -> Option<LogTime> {
         let log_time = self.led_time(clock_ms)?.max(self.last);
         self.known = Some(Known { log_time, clock_ms });
         Some(log_time)
     }
 
-    /// Takes in what the leader has told; `None`: it goes on from the newest entry without knowing how late it is, so what this node
-    /// was told earlier is too late. Once this node leads, that was the one before.
+    /// Records the leader's log time. `None` means that the leader resumes from the newest entry, so an earlier
+    /// estimate is discarded. Ignored on a leader, where it can only come from a predecessor.
     pub fn hear(&mut self, log_time: Option<LogTime>, clock_ms: u64) {
         if self.leads {
             return;
@@ -76,11 +76,11 @@ impl Stamps {
         *self = Self { known: log_time.map(|log_time| Known { log_time, clock_ms }), leads: false, last: 0 };
     }
 
-    /// Begins to lead a group whose newest entry has this stamp, or finds a newer one.
+    /// Starts leading from the timestamp of the newest entry. Call it again if a newer entry is applied.
     pub fn begin(&mut self, newest: LogTime, clock_ms: u64, others_vote: bool) {
         let log_time = match self.led_time(clock_ms) {
             Some(log_time) => log_time,
-            // It has just started, and its clock may be wrong: the group goes on from its newest entry.
+            // After a restart the clock may be wrong, so log time resumes from the newest entry.
             None if others_vote => 0,
             None => clock_ms,
         };
@@ -107,7 +107,7 @@ mod tests {
             stamps.hear(Some(500_000), clock_ms);
             let now = clock_ms + 3_000;
             assert_eq!(stamps.now(now), 503_000, "{clock_ms}");
-            // What is proposed before the leadership has begun must not seem older than it is.
+            // Entries proposed before `begin` must not be backdated.
             assert_eq!((stamps.stamp(now), stamps.tell(now)), (500_000, Some(500_000)));
             stamps.begin(499_000, now, true);
             assert_eq!(stamps.stamp(now), 500_000, "the time without a leader does not count");
@@ -158,17 +158,17 @@ mod tests {
         assert_eq!(stamps.stamp(5), u64::MAX);
     }
 
-    /// What happens to a group of three, by a real time that none of them knows.
+    /// An event in a three-node group whose nodes do not know the true time.
     #[derive(Clone, Copy, Debug)]
     enum Event {
         Pass(u64),
-        /// The leader writes an entry, which this one of the others gets.
+        /// The leader replicates an entry to this follower.
         Write(usize),
-        /// The leader lets this one know that it is there.
+        /// The leader sends a heartbeat to this follower.
         Beat(usize),
-        /// One that has the newest entry is elected.
+        /// A node with the newest entry is elected.
         Elect(usize),
-        /// The elected one has read its state.
+        /// The new leader has read its state.
         Begin,
     }
 
@@ -184,7 +184,7 @@ mod tests {
     }
 
     proptest! {
-        /// Else a lease would end before its time: whoever leads, whatever the clocks show.
+        /// Otherwise a lease could expire early. This holds for any leader and clock skew.
         #[test]
         fn log_time_never_goes_faster_than_time(
             clocks in prop::array::uniform3(0..1_000_000_u64),

@@ -1,4 +1,4 @@
-//! Crashes that lose any suffix of what was not synced: whatever was acknowledged is still there.
+//! Acknowledged writes survive crashes that lose any suffix of the unsynced writes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -26,11 +26,11 @@ fn options() -> GroupOptions {
 
 #[derive(Clone, Debug)]
 struct Incarnation {
-    /// Counters that are counted, in this order.
+    /// The counters to increment, in order.
     counts: Vec<u8>,
-    /// How many of the counts are waited for; the rest may be anywhere.
+    /// How many increments are awaited. The rest are in flight.
     awaited: prop::sample::Index,
-    /// How much of what is unsynced survives.
+    /// How many unsynced writes survive.
     kept: prop::sample::Index,
 }
 
@@ -46,7 +46,7 @@ struct Known {
 }
 
 impl Known {
-    /// Every counter lies between what was acknowledged and what was submitted; from here on it is known.
+    /// Checks that each counter lies between its acknowledged and submitted counts, then adopts its value.
     async fn check(&mut self, group: &Group) {
         for (counter, submitted) in &mut self.submitted {
             let found = counted(group, counter.to_string()).await;
@@ -57,7 +57,7 @@ impl Known {
     }
 }
 
-/// The log has no hole, and begins behind what was purged.
+/// The log has no gap and starts after the purged index.
 fn check_log(engine: &MemoryEngine) {
     let engine: Arc<dyn Engine> = Arc::new(engine.clone());
     let log = LogStore::open(&LogSync::start(engine).unwrap(), GROUP, LogOptions::default()).unwrap();
@@ -111,7 +111,7 @@ fn acknowledged_commands_survive_any_crash() {
         .unwrap();
 }
 
-/// At one moment, each state that a crash can leave.
+/// Checks every state that a crash at one moment can leave.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_crash_image_holds_what_was_acknowledged() {
     let (dir, engine) = (TempDir::new().unwrap(), MemoryEngine::new());
@@ -130,7 +130,7 @@ async fn every_crash_image_holds_what_was_acknowledged() {
     }
 }
 
-/// What was acknowledged but not yet applied when the process ended can be read as soon as the group is open again.
+/// Acknowledged entries whose applied state was lost are readable as soon as the group reopens.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_after_opening_see_what_was_acknowledged() {
     let (dir, engine) = (TempDir::new().unwrap(), MemoryEngine::new());
@@ -138,7 +138,7 @@ async fn reads_after_opening_see_what_was_acknowledged() {
     for _ in 0..50 {
         group.submit(count("n", 100)).await.unwrap();
     }
-    // Where the rows of the last commands were lost and their entries were not.
+    // Includes images that kept the last entries but lost their rows.
     for image in engine.crash_images() {
         let snapshots = TempDir::new().unwrap();
         let group = open(Arc::new(image), snapshots.path(), GroupOptions::default()).await;
@@ -147,7 +147,7 @@ async fn reads_after_opening_see_what_was_acknowledged() {
     }
 }
 
-/// The filter of known fingerprints is made anew at each start; meanwhile and afterwards known messages are known.
+/// Duplicates are detected during and after the Bloom filter's rebuild at startup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn known_fingerprints_are_known_after_a_restart() {
     let (dir, engine) = (TempDir::new().unwrap(), MemoryEngine::new());

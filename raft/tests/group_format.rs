@@ -1,4 +1,4 @@
-//! The bytes of votes, entries and positions: every value comes back, and no bytes do harm.
+//! Votes, entries and positions round-trip, and malformed bytes do not panic.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Groups over engines in memory and on disk, and an engine whose syncs can be held up.
+//! Test groups in memory and on disk, and an engine whose syncs can be blocked.
 
 use std::{
     path::Path,
@@ -62,7 +62,7 @@ pub(crate) fn version(reply: Reply) -> u64 {
     }
 }
 
-/// How often `name` was counted.
+/// The value of the counter `name`.
 pub(crate) async fn counted(group: &Group, name: impl Into<String>) -> u64 {
     let question = Command::SetCheckpoint {
         name: name.into(),
@@ -74,7 +74,7 @@ pub(crate) async fn counted(group: &Group, name: impl Into<String>) -> u64 {
     version(group.submit(question).await.unwrap())
 }
 
-/// Counts `name`, or says why not.
+/// Increments `name`.
 pub(crate) async fn try_count(
     group: &Group,
     name: impl Into<String>,
@@ -82,7 +82,7 @@ pub(crate) async fn try_count(
     group.submit(count(name, 100)).await.map(version)
 }
 
-/// An engine in memory whose syncs wait while they are held up, and its writes while it hangs.
+/// An in-memory engine whose syncs and writes can be blocked.
 pub(crate) struct SlowDisk {
     pub(crate) inner: MemoryEngine,
     held: Mutex<bool>,
@@ -103,7 +103,7 @@ impl SlowDisk {
         })
     }
 
-    /// Until it is held no more.
+    /// Blocks writes until released.
     pub(crate) fn hang(&self) {
         self.hold(true);
         self.hangs.store(true, Ordering::SeqCst);
@@ -177,7 +177,7 @@ impl Engine for SlowDisk {
     }
 }
 
-/// Waits until `condition` holds. What it looks at has no event to wait for, so it is asked again and again.
+/// Polls `condition`, for state that has no event to wait on.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(30);
     while !condition() {

@@ -1,4 +1,4 @@
-//! An embedded node on a real directory: created once, opened again, refused when it is in use or has lost something.
+//! An embedded node on disk: creation, reopening, and rejection of a locked or rolled-back directory.
 
 use std::{
     path::Path,
@@ -40,7 +40,7 @@ async fn a_node_comes_back_with_all_it_acknowledged() {
         if round % 2 == 0 {
             node.close().await.unwrap();
         } else {
-            // Without closing: as after a crash of the process, once the engine has let go.
+            // Dropping without closing is like a process crash, once the engine is released.
             drop(node);
             let deadline = Instant::now() + Duration::from_secs(20);
             loop {

@@ -1,4 +1,4 @@
-//! From commands to entries: order, packing, bounds, endings.
+//! The proposal queue: ordering, batching, limits and shutdown.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ async fn how_a_group_is_can_be_asked_while_its_disk_hangs() {
     let group = open(disk.clone(), dir.path(), GroupOptions::default()).await;
     disk.hang();
     let put = group.try_submit(count("n", 10)).unwrap();
-    // Not on the runtime, of which the disk holds up a thread.
+    // Outside the runtime, because the disk blocks one of its threads.
     let (asked, hung) = (group.clone(), disk.clone());
     let asking = std::thread::spawn(move || {
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
@@ -84,7 +84,7 @@ async fn what_exceeds_the_bounds_is_refused() {
     };
     assert_eq!(refused, SubmitError::Overloaded);
     assert!(group.metrics().queued_bytes > 14 << 20);
-    // One that can wait is served once there is room again.
+    // A blocking submission succeeds once the queue has room.
     let waiting = tokio::spawn({
         let group = group.clone();
         async move { group.submit(count("n", 1 << 20)).await }

@@ -1,4 +1,4 @@
-//! Snapshots: made when the log has grown, the log purged behind them, restored any number of times.
+//! Snapshots: creation as the log grows, log purging, and repeated installation.
 
 use std::{ops::ControlFlow, path::Path, sync::Arc};
 
@@ -25,7 +25,7 @@ use crate::group_harness::{GROUP, count, counted, eventually, open, try_count, v
 
 type Row = (Family, Vec<u8>, Vec<u8>);
 
-/// All rows of the machine, without the part of their keys that names group and generation.
+/// All rows of the state machine, without the part of their keys that names group and generation.
 fn rows(engine: &dyn Reader) -> Vec<Row> {
     let mut rows = Vec::new();
     for family in [Family::State, Family::Seen] {
@@ -61,7 +61,7 @@ async fn restore(from: Arc<dyn Engine>, to: Arc<dyn Engine>) {
     let expected = rows(&*from);
     assert!(!expected.is_empty());
     let taken = source.get_snapshot_builder().await.build_snapshot().await.unwrap();
-    // What comes later is not in it.
+    // Later entries are not in the snapshot.
     apply(&mut source, 200..300).await;
 
     let mut target = state(&to, to_dir.path());
@@ -74,7 +74,7 @@ async fn restore(from: Arc<dyn Engine>, to: Arc<dyn Engine>) {
         assert_eq!(own.meta, taken.meta);
         apply(&mut target, 200..210).await;
     }
-    // Restoring and going on is the same as never having restored.
+    // A restored replica behaves like the original.
     apply(&mut target, 210..300).await;
     assert!(rows(&*to) == rows(&*from), "the rows differ after the same entries");
     drop(target);
@@ -129,7 +129,7 @@ async fn superseded_snapshots_go_with_their_last_handle() {
     let kept = || std::fs::read_dir(dir.path().join("snapshots")).unwrap().count();
     assert_eq!(kept(), MAX_KEPT);
     assert!(state.try_create_snapshot_builder(false).await.is_none(), "the number is bounded");
-    // A snapshot at the same place is the same snapshot.
+    // A snapshot at the same index is reused.
     let again = state.try_create_snapshot_builder(true).await.unwrap().build_snapshot().await.unwrap();
     assert_eq!(again.meta, held[MAX_KEPT - 1].meta);
     assert_eq!(kept(), MAX_KEPT);
@@ -138,7 +138,7 @@ async fn superseded_snapshots_go_with_their_last_handle() {
     assert_eq!(kept(), 1);
     assert!(state.try_create_snapshot_builder(false).await.is_some());
 
-    // At the next start, what has no description is gone, and the newest is found.
+    // Startup removes directories without metadata and finds the newest snapshot.
     std::fs::create_dir_all(dir.path().join(format!("snapshots/g{GROUP}-900/rows"))).unwrap();
     let found = Snapshots::open(&dir.path().join("snapshots"), GROUP).unwrap().current().unwrap();
     assert_eq!((found.meta, kept()), (again.meta, 1));

@@ -29,7 +29,7 @@ struct Builder {
     neighbours: bool,
 }
 
-/// Ends the neighbours before the directory goes.
+/// Stops the other groups before the directory is removed.
 struct Guard {
     stop: Arc<AtomicBool>,
     neighbour: Option<JoinHandle<()>>,
@@ -59,7 +59,7 @@ impl StoreBuilder<Types, GroupLog, GroupState, Guard> for Builder {
     }
 }
 
-/// Appends, truncates and purges the logs of the groups before and behind.
+/// Appends to, truncates and purges the logs of the adjacent groups.
 fn write_beside(sync: &Arc<LogSync>, stop: Arc<AtomicBool>) -> JoinHandle<()> {
     let logs =
         [GROUP - 1, GROUP + 1].map(|group| LogStore::open(sync, group, LogOptions::default()).unwrap());
@@ -76,7 +76,7 @@ fn write_beside(sync: &Arc<LogSync>, stop: Arc<AtomicBool>) -> JoinHandle<()> {
                 }
             }
             next += 2;
-            // Busy, but not with all of the machine.
+            // Avoids saturating the CPU.
             std::thread::park_timeout(Duration::from_micros(200));
         }
     })

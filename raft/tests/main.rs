@@ -1,4 +1,4 @@
-//! What the crate promises, through its public doors.
+//! Tests of the crate's public API.
 
 // Helpers outside of test functions may unwrap as well.
 #![allow(clippy::unwrap_used, clippy::expect_used)]

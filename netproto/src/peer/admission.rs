@@ -1,5 +1,5 @@
-//! Who is let in: what a request says of itself, what its connection's certificate says, and what the membership says,
-//! before a byte of its payload is looked at. Also counts what each peer has under way.
+//! Admission of peer requests. Checks the metadata, the client certificate and the membership before the payload is
+//! read, and limits each peer's connections and requests.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -15,13 +15,12 @@ use super::bounds::{
 use super::hello::{Hello, Line, Member};
 use super::{NodeNumber, Security, security, verdict, version};
 
-/// Says which nodes belong to the cluster. Asked for every request and every opening of a stream, so it must be quick and
-/// must not wait.
+/// Decides which nodes belong to the cluster. Called for every request and new stream, so it must not block.
 pub trait Membership: Send + Sync + 'static {
-    /// Whether `node` is let in.
+    /// Checks that `node` is admitted.
     ///
     /// # Errors
-    /// The reason why not; it reaches the node.
+    /// The reason, which is sent to the node.
     fn admits(&self, node: NodeNumber) -> Result<(), String>;
 
     /// The cluster version. Nodes whose binary does not support it are refused.
@@ -36,32 +35,32 @@ impl<F: Fn(NodeNumber) -> Result<(), String> + Send + Sync + 'static> Membership
     }
 }
 
-/// What a server knows of a connection. Whoever accepts connections puts one of these into the extensions of every
-/// request that comes in on it; without it no request of a peer is answered.
+/// Server-side state of a connection. The accept loop must add it to the extensions of every request, or peer requests
+/// are refused.
 #[derive(Clone, Debug)]
 pub struct PeerConnection(Arc<Known>);
 
 #[derive(Debug)]
 struct Known {
-    /// Under TLS, what the client has shown, verified up to the CA.
+    /// The client certificate, verified against the CA.
     certificate: Option<CertificateDer<'static>>,
-    /// Whose certificate it has been seen to be.
+    /// The member that the certificate was found to name.
     shown: OnceLock<Member>,
-    /// The node whose connection it has turned out to be, and its place among that node's connections.
+    /// The node that owns the connection, and its permit under that node's connection limit.
     owner: Mutex<Option<(NodeNumber, Permit)>>,
 }
 
 impl PeerConnection {
-    /// A connection whose client has shown this certificate, whose chain up to the cluster's CA was verified by TLS.
-    /// `None` if it has shown none, or there is no TLS.
+    /// A connection with a client certificate that TLS has verified against the cluster's CA. `None` if there is no
+    /// certificate or no TLS.
     pub fn new(certificate: Option<CertificateDer<'static>>) -> Self {
         Self(Arc::new(Known { certificate, shown: OnceLock::new(), owner: Mutex::new(None) }))
     }
 
-    /// Whether the client has shown the certificate of `member`.
+    /// Checks that the client presented the certificate of `member`.
     ///
     /// # Errors
-    /// What it has shown instead, if anything.
+    /// If it presented another certificate, or none.
     pub fn is_of(&self, member: Member) -> Result<(), String> {
         if self.0.shown.get() == Some(&member) {
             return Ok(());
@@ -74,7 +73,7 @@ impl PeerConnection {
     }
 }
 
-/// A request that was let in; while it lives, it counts.
+/// An admitted request. It counts against its peer's limit until dropped.
 #[derive(Clone, Debug)]
 pub(super) struct Admitted {
     pub(super) from: NodeNumber,
@@ -157,7 +156,7 @@ impl Interceptor for Gate {
     }
 }
 
-/// What is counted per peer.
+/// The resources that are limited per peer.
 #[derive(Clone, Copy, Debug)]
 enum Counted {
     Connection,
@@ -193,7 +192,7 @@ impl Counted {
     }
 }
 
-/// What each peer has under way: as many rows as members that are connected.
+/// Resource counts of each connected peer.
 #[derive(Clone, Debug, Default)]
 struct Table(Arc<Mutex<HashMap<NodeNumber, [usize; 4]>>>);
 
@@ -214,7 +213,7 @@ impl Table {
     }
 }
 
-/// One that is counted, until it is dropped.
+/// One unit of a resource, released on drop.
 #[derive(Debug)]
 struct Permit {
     node: NodeNumber,
@@ -330,7 +329,7 @@ mod tests {
             }
             let busy = gate.admit(&request(&connections[0], 2, line)).unwrap_err();
             assert_eq!(busy.code(), Code::ResourceExhausted, "{busy}");
-            // Another peer is not held up by it, and an end makes room.
+            // Other peers are not affected, and dropping a request frees its slot.
             let other = PeerConnection::new(None);
             gate.admit(&request(&other, 3, line)).unwrap();
             held.pop();

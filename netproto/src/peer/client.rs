@@ -1,4 +1,4 @@
-//! The sending side: an address book, three lines per peer, deadlines, and the rate of the snapshot lane.
+//! The peer client: an address book, three connections per peer, deadlines, and the snapshot rate limit.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -27,14 +27,13 @@ use super::{
 /// Time for a peer to accept a stream.
 const OPEN_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Time to find out whether anybody listens at an address.
+/// Timeout for probing whether a port is open.
 const LOOK_DEADLINE: Duration = Duration::from_millis(250);
 
-/// Bytes per second on the snapshot lane, where nothing else is asked for: a fifth of a 1 Gbit/s link.
+/// Default rate limit of the snapshot lane, in bytes per second: a fifth of a 1 Gbit/s link.
 pub const SNAPSHOT_RATE: u64 = 25 << 20;
 
-/// Sends to the peers whose addresses it was given. Connections are made when they are needed and end with the last
-/// clone.
+/// Sends requests to peers. Connections are opened on demand and closed when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct PeerClient {
     inner: Arc<Inner>,
@@ -46,7 +45,7 @@ struct Inner {
     security: Security,
     runtime: Handle,
     born: Instant,
-    /// As many as the cluster has members; whoever keeps the addresses also forgets them.
+    /// One entry per member. The caller removes those of former members.
     book: Mutex<HashMap<NodeNumber, Entry>>,
     snapshot_rate: Mutex<Bucket>,
     cluster_version: AtomicU32,
@@ -90,7 +89,7 @@ impl PeerClient {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Notes where `node` listens, `host:port`. If it was elsewhere before, its connections are cut.
+    /// Sets the `host:port` of `node`. If it changes, the old connections are closed.
     pub fn set_address(&self, node: NodeNumber, address: String) {
         let mut book = self.inner.book();
         if book.get(&node).is_some_and(|entry| entry.address == address) {
@@ -146,7 +145,7 @@ impl PeerClient {
         Box::pin(async move { inner.call(since, to, Lane::Control, request, deadline).await })
     }
 
-    /// Forgets the address of `node` and cuts its connections.
+    /// Removes the address of `node` and closes its connections.
     pub fn forget(&self, node: NodeNumber) {
         if let Some(entry) = self.inner.book().remove(&node) {
             entry.close();
@@ -220,7 +219,7 @@ impl Inner {
             let answer = frame::open(answer.into_inner())
                 .map_err(|error| PeerError::Lost { node: to, detail: error.to_string() })?;
             if lane == Lane::Snapshot {
-                // It has come already; the next request waits for it.
+                // The response has already arrived, so its size delays the next request.
                 charge.take(answer.len());
                 charge.spent();
             }
@@ -284,7 +283,7 @@ impl Inner {
     }
 }
 
-/// Bytes taken of the snapshot lane's rate; given back unless they were sent.
+/// Bytes reserved under the snapshot rate limit. They are refunded unless sent.
 struct Charge<'a> {
     rate: &'a Mutex<Bucket>,
     born: Instant,
@@ -325,7 +324,7 @@ fn unreachable(to: NodeNumber, error: &SendError) -> PeerError {
 }
 
 fn stub(link: Link) -> Stub<Link> {
-    // HTTP/2 wants a scheme and an authority; who is meant is in the metadata.
+    // HTTP/2 requires a scheme and an authority. The metadata names the real receiver.
     let origin = hyper::Uri::from_static("http://node.dolomedes");
     Stub::with_origin(link, origin).max_decoding_message_size(MAX_FRAME + FRAME_OVERHEAD)
 }

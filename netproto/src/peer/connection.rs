@@ -1,4 +1,4 @@
-//! A lane to a peer: a connection that is made when it is first needed, and made anew when it has broken.
+//! The connection of one lane to a peer. It is opened on first use and reopened after a failure.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -20,9 +20,9 @@ pub(super) struct Line {
     security: Security,
     runtime: Handle,
     born: Instant,
-    /// What every request on it says of itself.
+    /// The metadata of every request.
     hello: Hello,
-    /// Calls or streams under way.
+    /// Calls or streams in flight.
     pub(super) room: Arc<Semaphore>,
     inner: Mutex<Inner>,
 }
@@ -31,7 +31,7 @@ pub(super) struct Line {
 struct Inner {
     state: State,
     backoff: ReconnectTimer,
-    /// Why it failed last; said again while it is too early to try again.
+    /// The last error, which is returned again during the backoff.
     failure: SendError,
 }
 
@@ -79,7 +79,8 @@ impl Line {
         Hello { version, ..self.hello }.metadata()
     }
 
-    /// The connection, made if need be. Whoever gives up waiting does not end the attempt, which others may wait for.
+    /// Returns the connection, opening it if necessary. Cancelling does not abort the attempt, which other callers may
+    /// share.
     pub(super) async fn link(self: &Arc<Self>) -> Result<Link, SendError> {
         let mut attempted = false;
         loop {
@@ -90,7 +91,7 @@ impl Line {
                     && link.is_closed()
                 {
                     if !link.has_answered() {
-                        // It was opened and served nothing: the same as not opened.
+                        // A connection that closes without any response counts as a failed attempt.
                         inner.failure = link.refusal().unwrap_or_else(|| closed_early(&self.address));
                         inner.backoff.failed(now);
                     }
@@ -99,7 +100,7 @@ impl Line {
                 if let State::Connecting(attempt) = &inner.state
                     && attempt.has_changed().is_err()
                 {
-                    // The runtime has dropped the attempt; one that ends by itself leaves another state.
+                    // The runtime dropped the attempt. A completed attempt would have changed the state.
                     inner.failure = SendError::Unsent("the runtime of the connections has ended".to_owned());
                     inner.state = State::Idle;
                     attempted = true;
@@ -142,12 +143,12 @@ impl Line {
         drop(done);
     }
 
-    /// A response has come: the next failure is the first again.
+    /// Resets the backoff after a response.
     pub(super) fn answered(&self) {
         self.inner().backoff.succeeded();
     }
 
-    /// Cuts the connection, for good.
+    /// Closes the connection permanently.
     pub(super) fn close(&self) {
         let mut inner = self.inner();
         if let State::Up(link) = std::mem::replace(&mut inner.state, State::Closed) {

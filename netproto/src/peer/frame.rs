@@ -1,12 +1,12 @@
-//! The checksum around each payload. TCP's own is 16 bits and TLS's ends with the connection; this one also covers the
-//! memory between.
+//! Payload checksums. TCP's checksum has only 16 bits, and TLS covers only the connection, not the buffers at either
+//! end.
 
 use bytes::Bytes;
 
 use super::bounds::MAX_FRAME;
 use super::wire::Frame;
 
-/// Why a payload cannot be sent or taken.
+/// Why a payload cannot be sent or accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
     #[error("a frame of {0} bytes is over the limit of {MAX_FRAME}; send it in pieces")]
@@ -24,7 +24,7 @@ pub(super) fn seal(payload: Bytes) -> Result<Frame, FrameError> {
     Ok(Frame { crc32: crc32fast::hash(&payload), payload, ..Frame::default() })
 }
 
-/// The frame after which nothing comes; `gone` if nothing is taken any more either.
+/// The final frame of a stream. `gone` means that the sender has also stopped reading.
 pub(super) fn last(gone: bool) -> Frame {
     Frame { last: true, gone, ..Frame::default() }
 }
@@ -72,7 +72,7 @@ mod tests {
             let mut sent = seal(payload.clone()).unwrap().encode_to_vec();
             let at = at.index(sent.len());
             sent[at] ^= 1 << bit;
-            // Whatever it decodes to, it is never another payload.
+            // A corrupt frame never decodes to a different payload.
             if let Ok(frame) = Frame::decode(sent.as_slice()) {
                 let opened = open(frame);
                 prop_assert!(opened.is_err() || opened == Ok(payload));

@@ -1,4 +1,4 @@
-//! What every request says of itself in its metadata, and whether it is meant for this node.
+//! Request metadata, which names the version, cluster, sender, receiver and lane.
 
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
@@ -80,7 +80,7 @@ impl Hello {
         metadata
     }
 
-    /// Reads the metadata; the version first, because another one may have other fields.
+    /// Parses the metadata. The version comes first, because other versions may have other fields.
     pub(super) fn read(metadata: &MetadataMap) -> Result<Self, String> {
         let version: u32 = number(metadata, VERSION)?;
         check_receiver(version)?;
@@ -105,7 +105,7 @@ impl Hello {
         })
     }
 
-    /// Whether this is for `local`.
+    /// Checks that the request is addressed to `local`.
     pub(super) fn check(&self, local: Member) -> Result<(), String> {
         if self.cluster != local.cluster {
             return Err(format!(

@@ -1,8 +1,8 @@
-//! The cluster's certificate authority and the certificates of its nodes: made here, as PEM, kept by whoever asked.
+//! Generates the cluster's certificate authority and node certificates as PEM. The caller stores them.
 //!
-//! Certificates do not expire: a cluster whose clocks are wrong must go on, and a node is shut out by being removed from
-//! the membership, not by a date. A node's certificate names it as `node-<number>.<cluster>.dolomedes`, which is what other nodes
-//! look for, and as [`API_NAME`], which all nodes share and clients look for.
+//! Certificates do not expire, so a cluster with wrong clocks keeps working. Access is revoked by removing the node
+//! from the membership. A node certificate has two names: `node-<number>.<cluster>.dolomedes`, which peers verify, and
+//! the shared [`API_NAME`], which clients verify.
 
 use std::fmt;
 
@@ -22,34 +22,34 @@ use super::hello::Member;
 /// Why a certificate cannot be made or read.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The library failed at making a key or a certificate.
+    /// Generating a key or certificate failed.
     #[error("cannot make {what}: {detail}")]
     Making {
-        /// What was being made.
+        /// The item being generated.
         what: &'static str,
-        /// The library's words.
+        /// The library's error message.
         detail: String,
     },
-    /// The PEM text is not what it should be.
+    /// The PEM text is invalid.
     #[error("{what} cannot be read: {detail}")]
     Reading {
-        /// What was being read.
+        /// The item being parsed.
         what: &'static str,
-        /// What is wrong with it.
+        /// The parse error.
         detail: String,
     },
     /// Certificate, key and cluster do not belong together.
     #[error("the CA's certificate and key are not a pair of this cluster; take both from the same cluster")]
     Mismatch,
-    /// What a node says of its key is not so.
+    /// The node's proof of key possession is invalid.
     #[error("the node has not proved that it has the key for which it wants a certificate")]
     Unproved,
 }
 
-/// The name that all nodes of all clusters have as servers of the API; which cluster it is, the CA says.
+/// The TLS server name of the API on every node. The CA identifies the cluster.
 pub const API_NAME: &str = "cluster.dolomedes";
 
-/// The DNS name in a node's certificate that is its own.
+/// The DNS name that identifies a node in its certificate.
 pub fn node_name(member: Member) -> String {
     format!("node-{}.{:032x}.dolomedes", member.node, member.cluster)
 }
@@ -79,11 +79,11 @@ pub(crate) fn fingerprint_of_der(certificate: &CertificateDer<'_>) -> Fingerprin
 /// The SHA-256 of a certificate.
 pub type Fingerprint = [u8; 32];
 
-/// What a node signs in order to be enrolled begins so; nothing else that its key signs does.
+/// Domain separation prefix of an enrolment proof. The key signs nothing else that starts with it.
 const PROOF_CONTEXT: &[u8] = b"dolomedes enrolment 1\0";
 
-/// A node's key, made by the node itself before it belongs to a cluster. It never leaves the node; the certificate for it
-/// comes with its enrolment.
+/// A node's private key. The node generates it before joining and never sends it; enrolment returns a certificate for
+/// it.
 pub struct NodeKey {
     pem: String,
     pair: KeyPair,
@@ -96,7 +96,7 @@ impl fmt::Debug for NodeKey {
 }
 
 impl NodeKey {
-    /// Makes a new one (ECDSA, P-256).
+    /// Generates an ECDSA P-256 key.
     ///
     /// # Errors
     /// If the library fails.
@@ -105,7 +105,7 @@ impl NodeKey {
         Ok(Self { pem: pair.serialize_pem(), pair })
     }
 
-    /// Takes up one that was kept.
+    /// Loads a stored key.
     ///
     /// # Errors
     /// If `pem` holds no such key.
@@ -124,7 +124,7 @@ impl NodeKey {
         self.pair.der_bytes()
     }
 
-    /// The node's own id: drawn with the key, so that nobody else can use it. See [`node_uuid`].
+    /// The node's UUID. It is derived from the key, so no other node can claim it. See [`node_uuid`].
     pub fn uuid(&self) -> u128 {
         node_uuid(self.public())
     }
@@ -138,7 +138,7 @@ impl NodeKey {
     }
 }
 
-/// Checks what [`NodeKey::prove`] gave.
+/// Verifies a proof from [`NodeKey::prove`].
 ///
 /// # Errors
 /// [`IdentityError::Unproved`].
@@ -156,13 +156,13 @@ fn proof_text(ca: &Fingerprint, address: &str) -> Vec<u8> {
     [PROOF_CONTEXT, ca, address.as_bytes()].concat()
 }
 
-/// The own id of the node with this public key: enrolling again with the same key is enrolling the same node.
+/// The UUID for a public key. Enrolling again with the same key yields the same node.
 pub fn node_uuid(public: &[u8]) -> u128 {
     let hash = digest(&SHA256, public);
     hash.as_ref().iter().take(16).fold(0, |id, byte| id << 8 | u128::from(*byte))
 }
 
-/// A public key that somebody else has the private one of.
+/// The public key of another node.
 struct RemotePublicKey<'a>(&'a [u8]);
 
 impl PublicKeyData for RemotePublicKey<'_> {
@@ -175,7 +175,7 @@ impl PublicKeyData for RemotePublicKey<'_> {
     }
 }
 
-/// A certificate and its key, both PEM. The key is a secret: it goes into no log.
+/// A certificate and its key, both PEM. The key must never be logged.
 #[derive(Clone)]
 pub struct NodeIdentity {
     /// The certificate.
@@ -207,7 +207,7 @@ impl fmt::Debug for ClusterCa {
 }
 
 impl ClusterCa {
-    /// Makes a new authority, with a new key (ECDSA, P-256).
+    /// Generates a CA with a new ECDSA P-256 key.
     ///
     /// # Errors
     /// If the library fails.
@@ -219,16 +219,16 @@ impl ClusterCa {
         Ok(Self { cluster, certificate, key: pair.serialize_pem(), issuer: Issuer::new(params, pair) })
     }
 
-    /// Takes up an authority that [`ClusterCa::generate`] made for this cluster.
+    /// Loads a CA that [`ClusterCa::generate`] created for this cluster.
     ///
     /// # Errors
-    /// If a text is not PEM of a certificate or key, or the two are not of one pair and of this cluster.
+    /// If the PEM is invalid, or the certificate does not match the key and the cluster.
     pub fn from_pem(cluster: u128, certificate: &str, key: &str) -> Result<Self, IdentityError> {
         let der = self::certificate(certificate, "the CA's certificate")?;
         let pair = KeyPair::from_pem(key).map_err(|error| reading("the CA's key", &error.to_string()))?;
         let params = ca_params(cluster)?;
         let again = params.self_signed(&pair).map_err(|error| making("the CA", &error))?;
-        // Name and public key; the rest of the two may differ.
+        // Compares only the subject and public key.
         if anchor(der)? != anchor(again.der().clone())? {
             return Err(IdentityError::Mismatch);
         }
@@ -240,7 +240,7 @@ impl ClusterCa {
         })
     }
 
-    /// The certificate, PEM: what nodes trust.
+    /// The root certificate, PEM.
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
@@ -250,7 +250,7 @@ impl ClusterCa {
         &self.key
     }
 
-    /// Makes a key and a certificate for a node.
+    /// Creates a key and a certificate for a node.
     ///
     /// # Errors
     /// If the library fails.
@@ -259,7 +259,7 @@ impl ClusterCa {
         Ok(NodeIdentity { certificate: self.certify(node, key.public())?, key: key.pem })
     }
 
-    /// Makes a certificate (PEM) for a node with this public key, which it must have proved to have.
+    /// Issues a PEM certificate for a public key. The caller must have verified the node's proof of possession.
     ///
     /// # Errors
     /// If the library fails.
@@ -291,7 +291,7 @@ fn common_name(name: String) -> DistinguishedName {
     distinguished
 }
 
-/// What signatures are checked against.
+/// The trust anchor of a certificate.
 fn anchor(certificate: CertificateDer<'static>) -> Result<Option<TrustAnchor<'static>>, IdentityError> {
     let mut roots = RootCertStore::empty();
     roots.add(certificate).map_err(|error| reading("the CA's certificate", &error.to_string()))?;

@@ -26,16 +26,16 @@ use super::{Security, security, verdict};
 /// Time for name look-up, TCP and TLS together.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Why a request brought no response at all.
+/// Why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SendError {
-    /// It has certainly not been handled.
+    /// The request was not handled.
     #[error("{0}")]
     Unsent(String),
-    /// The other end is not who it was meant to be, or does not take this node for who it is.
+    /// Authentication failed at either end.
     #[error("{0}")]
     Refused(String),
-    /// It may have been handled.
+    /// The request may have been handled.
     #[error("{0}")]
     Broken(String),
 }
@@ -71,7 +71,7 @@ impl Link {
             if !security.suffices_for(reached.ip()) {
                 return Err(SendError::Unsent(format!("{reached} is not on loopback and there is no TLS")));
             }
-            // A connection that cannot do without delays still works.
+            // The connection also works without TCP_NODELAY.
             let _ = tcp.set_nodelay(true);
             let refusal = Refusal::default();
             match security {
@@ -109,7 +109,7 @@ impl Link {
             .handshake(TokioIo::new(stream))
             .await
             .map_err(|error| SendError::Unsent(verdict::chain(&error)))?;
-        // How it ends is told to those whose requests it breaks.
+        // Connection errors are reported through the requests that they fail.
         hyper::rt::Executor::execute(&spawner, connection);
         Ok(Self { sending, refusal, answered: Arc::default(), cut: spawner.cut })
     }
@@ -127,7 +127,7 @@ impl Link {
         self.refusal.0.get().cloned().map(SendError::Refused)
     }
 
-    /// Cuts it, with all that is under way.
+    /// Closes the connection and fails its requests.
     pub(super) fn close(&self) {
         self.cut.cancel();
     }
@@ -166,7 +166,7 @@ impl tower::Service<hyper::Request<Body>> for Link {
     }
 }
 
-/// Runs the parts of one connection, of which hyper has several, and ends them all at once.
+/// Spawns hyper's tasks for one connection, so that they can be cancelled together.
 #[derive(Clone)]
 struct Spawner {
     runtime: Handle,
@@ -189,18 +189,18 @@ where
     }
 }
 
-/// Whether the other end says that it has not begun with the request.
+/// Whether the peer reports that it did not process the request.
 fn never_looked_at(error: &hyper::Error) -> bool {
     let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<h2::Error>());
     cause.is_some_and(|cause| cause.is_remote() && cause.reason() == Some(h2::Reason::REFUSED_STREAM))
 }
 
-/// Why the other end ended TLS, once it has.
+/// The peer's reason for rejecting the TLS session, once known.
 #[derive(Clone, Debug, Default)]
 struct Refusal(Arc<OnceLock<String>>);
 
-/// A TLS stream that notes it when the other end says that it does not take this node's certificate. In TLS 1.3 that comes
-/// after the handshake, and HTTP/2 above keeps no more of it than a text.
+/// A TLS stream that records an alert about this node's certificate. In TLS 1.3 the alert follows the handshake, and
+/// the HTTP/2 layer reduces it to a string.
 struct AlertWatcher<S> {
     inner: S,
     refusal: Refusal,

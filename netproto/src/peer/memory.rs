@@ -1,5 +1,5 @@
-//! A network in memory, for tests and simulations: each way between two nodes can be cut, delayed, or lose requests; nodes can be
-//! taken off. With a seed, on a runtime of one thread, everything happens in the same order again.
+//! An in-memory network for tests and simulations. It can partition, delay or drop traffic and disconnect nodes. On a
+//! single-threaded runtime, the seed makes it deterministic.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,23 +16,23 @@ use tokio::{
 
 use super::{Handler, Lane, NodeNumber, PeerError, PeerStream, Pending, STREAM_DEPTH, Transport};
 
-/// After so long a connection is given up over which nothing comes back, as that of a real transport is.
+/// Timeout of an unresponsive connection, like the keepalive of the real transport.
 const SILENCE: Duration = Duration::from_secs(6);
 
 #[derive(Default)]
 struct State {
     nodes: BTreeMap<u64, Arc<dyn Handler>>,
-    /// How often each node has left: what it had begun before does not speak for it afterwards.
+    /// The incarnation of each node. Traffic from earlier incarnations is dropped.
     lives: BTreeMap<u64, u64>,
-    /// Directions in which nothing passes.
+    /// Partitioned directions.
     cut: BTreeSet<(u64, u64)>,
     delay: Duration,
-    /// Requests out of a thousand that are lost on their way, or whose answer is.
+    /// Loss rate of requests and of responses, per thousand.
     lost: u32,
-    /// Calls on the lane of snapshots that still pass; all without a bound.
+    /// Remaining calls allowed on the snapshot lane; `None` is unlimited.
     snapshot_calls: Option<usize>,
     snapshot_bytes: usize,
-    /// Streams that somebody wanted to open.
+    /// Attempts to open a stream.
     openings: usize,
 }
 
@@ -41,12 +41,12 @@ struct State {
 pub struct Net {
     state: Arc<Mutex<State>>,
     dice: Arc<Mutex<fastrand::Rng>>,
-    /// Counts the changes of what is cut and who is there.
+    /// Counts changes to partitions and connected nodes.
     changes: Arc<watch::Sender<u64>>,
 }
 
 impl Net {
-    /// Without nodes. What is lost is decided by the seed.
+    /// An empty network. The seed determines which messages are lost.
     pub fn new(seed: u64) -> Self {
         Self {
             state: Arc::default(),
@@ -65,12 +65,12 @@ impl Net {
         changed
     }
 
-    /// `handler` answers for `node` from now on.
+    /// Connects `node`, whose requests go to `handler`.
     pub fn join(&self, node: u64, handler: Arc<dyn Handler>) {
         self.change(|state| state.nodes.insert(node, handler));
     }
 
-    /// Nobody answers for `node` any more, and nothing that was made with its [`transport`](Self::transport) before passes.
+    /// Disconnects `node` and invalidates its existing [`transport`](Self::transport) handles.
     pub fn leave(&self, node: u64) {
         self.change(|state| {
             *state.lives.entry(node).or_default() += 1;
@@ -78,12 +78,12 @@ impl Net {
         });
     }
 
-    /// Nothing passes from `from` to `to` any more.
+    /// Blocks traffic from `from` to `to`.
     pub fn cut(&self, from: u64, to: u64) {
         self.change(|state| state.cut.insert((from, to)));
     }
 
-    /// Nothing passes from or to `node`.
+    /// Blocks traffic from and to `node`.
     pub fn isolate(&self, node: u64, others: impl IntoIterator<Item = u64>) {
         for other in others.into_iter().filter(|other| *other != node) {
             self.cut(node, other);
@@ -91,42 +91,42 @@ impl Net {
         }
     }
 
-    /// Whatever passed from `from` to `to` passes again.
+    /// Unblocks traffic from `from` to `to`.
     pub fn mend(&self, from: u64, to: u64) {
         self.change(|state| state.cut.remove(&(from, to)));
     }
 
-    /// Everything passes again.
+    /// Heals all partitions.
     pub fn heal(&self) {
         self.change(|state| state.cut.clear());
     }
 
-    /// How long everything takes, one way.
+    /// Sets the one-way latency.
     pub fn delay(&self, delay: Duration) {
         self.lock().delay = delay;
     }
 
-    /// So many out of a thousand requests, and as many answers, are lost.
+    /// Sets the loss rate of requests and of responses, per thousand.
     pub fn lose(&self, of_a_thousand: u32) {
         self.lock().lost = of_a_thousand;
     }
 
-    /// Lets so many calls on the lane of snapshots pass, and no more.
+    /// Limits the number of further calls on the snapshot lane.
     pub fn allow_snapshot_calls(&self, calls: Option<usize>) {
         self.lock().snapshot_calls = calls;
     }
 
-    /// Bytes that have passed on the lane of snapshots.
+    /// Bytes sent on the snapshot lane.
     pub fn snapshot_bytes(&self) -> usize {
         self.lock().snapshot_bytes
     }
 
-    /// How often anybody has tried to open a stream.
+    /// The number of attempts to open a stream.
     pub fn openings(&self) -> usize {
         self.lock().openings
     }
 
-    /// Sends something that is no business of the nodes' handlers on its way; returns when it would arrive, and whether it does.
+    /// Simulates a message that bypasses the handlers. Waits for the latency and returns whether it arrived.
     pub async fn pass(&self, from: u64, to: u64) -> bool {
         let delay = self.lock().delay;
         sleep(delay).await;
@@ -151,7 +151,7 @@ impl Net {
         self.lock().nodes.get(&node).cloned().ok_or_else(unreachable)
     }
 
-    /// Carries frames one way, until the way is cut, a node has left, or an end is closed.
+    /// Relays frames in one direction until a partition, a disconnect or a close.
     async fn carry(self, from: u64, to: u64, mut sent: mpsc::Receiver<Bytes>, out: Frames) {
         let mut changes = self.changes.subscribe();
         let lives =
@@ -167,7 +167,7 @@ impl Net {
             };
             let broken = self.lock().cut.contains(&(from, to));
             if broken {
-                // As with a connection that nobody closes: silence, and an end only after it has healed.
+                // Like a half-open connection: silent until the partition heals, then closed.
                 if changes.changed().await.is_err() {
                     return;
                 }
@@ -194,7 +194,7 @@ impl Net {
     }
 }
 
-/// Where frames come out.
+/// The destination of relayed frames.
 type Frames = mpsc::Sender<Result<Bytes, PeerError>>;
 
 /// The network as one node sees it.
@@ -206,7 +206,7 @@ struct NodeTransport {
 }
 
 impl NodeTransport {
-    /// Whether the node that this was made for is still there.
+    /// Checks that this incarnation of the node is still connected.
     fn is_there(&self) -> Result<(), PeerError> {
         let state = self.net.lock();
         if state.lives.get(&self.node).copied().unwrap_or_default() == self.life

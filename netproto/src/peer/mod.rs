@@ -1,8 +1,8 @@
-//! How the nodes of a cluster reach each other: opaque requests and ordered streams of them, on lanes that do not wait
-//! for each other. What the bytes mean is the business of whoever sends them.
+//! Node-to-node transport: opaque requests and ordered streams, on independent lanes to avoid head-of-line blocking.
 //!
-//! [`PeerClient`] sends, [`service`] answers behind [`serve`] or whatever else accepts connections, and [`identity`] makes the
-//! certificates with which both know each other. [`memory`] is a network without sockets. The protocol is `proto/dolomedes/peer/v1/peer.proto`.
+//! [`PeerClient`] sends, and [`service`] responds behind [`serve`] or another accept loop. [`identity`] generates the
+//! certificates for mutual TLS. [`memory`] is a network without sockets. The protocol is
+//! `proto/dolomedes/peer/v1/peer.proto`.
 
 mod admission;
 mod bounds;
@@ -43,7 +43,7 @@ use std::{fmt, future::Future, pin::Pin, time::Duration};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-/// A node's number, given once and for ever.
+/// A node's number, which is never reused.
 pub type NodeNumber = u64;
 
 /// A boxed future.
@@ -54,29 +54,28 @@ pub type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub enum Lane {
     /// Votes, heartbeats, transfers of leadership, forwarded operations: small and urgent.
     Control,
-    /// Pieces of snapshots: large, limited in rate, never urgent.
+    /// Snapshot chunks: large, rate-limited and never urgent.
     Snapshot,
 }
 
-/// Frames that wait at either end of a stream, each way, before the sender has to wait; between them goes what fits
-/// a window of 512 KiB.
+/// Frames buffered at each end of a stream, per direction, before the sender blocks. The flow-control window holds
+/// another 512 KiB.
 pub const STREAM_DEPTH: usize = 16;
 
-/// An ordered two-way stream on the lane of appends. Frames arrive in order and whole; the end of `frames` is the end of
-/// the stream, with or without an error before it.
+/// A bidirectional stream on the append lane. Frames arrive whole and in order. The stream ends when `frames` closes,
+/// possibly after an error.
 ///
-/// Dropping `sender` ends this direction once all that was sent has gone out; the opener still gets what the other end
-/// says until that ends, too, while an accepter's end is the end of both directions. Dropping `frames` ends both directions
-/// at once. A frame over the transport's limit ends the stream with an error.
+/// Dropping `sender` flushes and closes that direction. The opener can then still receive, whereas the accepter closes
+/// both directions. Dropping `frames` closes both at once. An oversized frame ends the stream with an error.
 #[derive(Debug)]
 pub struct PeerStream {
     /// Sends to the other end; waits while [`STREAM_DEPTH`] frames wait to go out.
     pub sender: mpsc::Sender<Bytes>,
-    /// What the other end sends.
+    /// Frames from the other end.
     pub frames: mpsc::Receiver<Result<Bytes, PeerError>>,
 }
 
-/// Why a peer gave no answer.
+/// Why a request to a peer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// The request was certainly not handled.
@@ -87,7 +86,7 @@ pub enum PeerError {
         /// What is wrong.
         detail: String,
     },
-    /// The connection broke, or time ran out: the request may have been handled or not.
+    /// The connection broke or the request timed out. It may have been handled.
     #[error("node {node} did not answer: {detail}")]
     Lost {
         /// The peer.
@@ -95,7 +94,7 @@ pub enum PeerError {
         /// What happened.
         detail: String,
     },
-    /// It is not who it was meant to be, or will have nothing to do with this node.
+    /// The peer has the wrong identity, or rejected this node or its request.
     #[error("node {node} refuses: {detail}")]
     Refused {
         /// The peer.
@@ -107,7 +106,7 @@ pub enum PeerError {
 
 /// Sends to peers. Tests and the simulator have their own.
 pub trait Transport: Send + Sync + fmt::Debug + 'static {
-    /// One request, one answer, within `deadline`.
+    /// Creates a unary call with a timeout of `deadline`.
     fn call(
         &self,
         to: NodeNumber,
@@ -116,20 +115,19 @@ pub trait Transport: Send + Sync + fmt::Debug + 'static {
         deadline: Duration,
     ) -> Pending<Result<Bytes, PeerError>>;
 
-    /// Whether the process of `node` has ended: its machine is there, and nobody listens where it did. `false` if that is not
-    /// known.
+    /// Whether the process of `node` has exited, as shown by a refused connection. `false` if unknown.
     fn is_gone(&self, node: NodeNumber) -> Pending<bool>;
 
     /// Opens a stream; `opening` tells the other end what it is for.
     fn open(&self, to: NodeNumber, opening: Bytes) -> Pending<Result<PeerStream, PeerError>>;
 }
 
-/// Answers peers. What comes in was checked to be of a member of this cluster, whole and unaltered.
+/// Handles peer requests, after their sender and checksum have been verified.
 pub trait Handler: Send + Sync + 'static {
     /// Answers a request; an error reaches the sender as [`PeerError::Refused`].
     fn call(&self, from: NodeNumber, lane: Lane, request: Bytes) -> Pending<Result<Bytes, String>>;
 
-    /// Takes a stream that a peer has opened; must return at once.
+    /// Accepts a stream that a peer has opened. Must not block.
     fn accept(&self, from: NodeNumber, opening: Bytes, stream: PeerStream) -> Result<(), String>;
 }
 

@@ -1,5 +1,5 @@
-//! TLS for those who know of a cluster no more than the fingerprint of its CA: clients of the API, and nodes that are
-//! about to join. A node is recognised by its certificate's issuer, whatever address it is reached at.
+//! TLS with a pinned CA fingerprint, for API clients and joining nodes. A server is verified by its certificate's
+//! issuer, regardless of its address.
 
 use std::sync::Arc;
 
@@ -16,13 +16,12 @@ use rustls::{
 use super::SecurityError;
 use super::identity::{Fingerprint, NodeIdentity, fingerprint_of_der};
 
-/// What the other end has shown is of another cluster.
+/// The server's certificate belongs to another cluster.
 #[derive(Debug, thiserror::Error)]
 #[error("it belongs to another cluster than the token: its CA has another fingerprint")]
 pub(crate) struct OtherCluster;
 
-/// A client's side of TLS 1.3 that trusts the nodes of the cluster whose CA has this fingerprint. With `identity` it shows
-/// that certificate if it is asked.
+/// A TLS 1.3 client config that trusts the CA with this fingerprint. `identity` is the optional client certificate.
 pub(crate) fn client_config(
     ca: Fingerprint,
     identity: Option<&NodeIdentity>,
@@ -49,7 +48,7 @@ pub(crate) fn client_config(
         }
     };
     config.alpn_protocols = vec![b"h2".to_vec()];
-    // A node has one certificate, whatever it is called.
+    // A node has only one certificate.
     config.enable_sni = false;
     Ok(Arc::new(config))
 }

@@ -1,16 +1,16 @@
-//! The token bucket of the snapshot lane. Pure: `now` is handed in, the time to wait comes out.
+//! The token bucket of the snapshot lane. A core: it takes the time and returns a delay.
 
 use std::time::Duration;
 
-/// Lets `rate` bytes a second through, and up to a second's worth at once after a pause. A piece that is larger than
-/// what is left goes into debt, which the next ones wait for: pieces of any size pass, and the mean holds.
+/// Allows `rate` bytes per second, with bursts of one second's worth. A chunk that exceeds the balance creates a debt
+/// that delays later chunks, so any size passes and the average rate holds.
 #[derive(Debug)]
 pub(super) struct Bucket {
     /// Bytes per second; at least 1.
     rate: u64,
-    /// Bytes that may go now; negative is debt.
+    /// The balance in bytes; negative is debt.
     left: f64,
-    /// When `left` was true.
+    /// When `left` was last updated.
     at: Duration,
 }
 
@@ -20,16 +20,16 @@ impl Bucket {
         Self { rate, left: rate as f64, at: now }
     }
 
-    /// Takes `bytes`, and says how long to wait before they may be sent.
+    /// Reserves `bytes` and returns the delay before they may be sent.
     pub(super) fn take(&mut self, now: Duration, bytes: usize) -> Duration {
         self.flow(now);
-        // What is owed before these bytes is what they wait for.
+        // Only earlier debt delays these bytes.
         let wait = Duration::try_from_secs_f64((-self.left).max(0.0) / self.rate as f64);
         self.left -= bytes as f64;
         wait.unwrap_or(Duration::MAX)
     }
 
-    /// Gives back what was taken and not sent.
+    /// Refunds reserved bytes that were not sent.
     pub(super) fn refund(&mut self, now: Duration, bytes: usize) {
         self.flow(now);
         self.left = (self.left + bytes as f64).min(self.rate as f64);
@@ -82,7 +82,7 @@ mod tests {
         for _ in 0..10 {
             now += bucket.take(now, 8 << 20);
         }
-        // Nine pieces of eight seconds, less the second that was saved up.
+        // Nine chunks of eight seconds, less the second that was saved up.
         assert_eq!(now.as_secs_f64().round(), 71.0);
     }
 

@@ -1,4 +1,4 @@
-//! When to try again after a connection failed. Pure: `now` is handed in.
+//! Tracks when a failed connection may be retried. A core.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Who may be on the other end of a connection: mutual TLS within one cluster, or nobody but this machine.
+//! Connection security: mutual TLS within a cluster, or plaintext on loopback.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,15 +12,15 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use super::hello::Member;
 use super::identity::{NodeIdentity, node_name};
 
-/// What is wrong with the certificates that were given.
+/// Why the certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SecurityError {
-    /// A PEM text is not what it should be.
+    /// The PEM text is invalid.
     #[error("{what} cannot be read: {detail}")]
     Pem {
         /// Which text.
         what: &'static str,
-        /// What is wrong with it.
+        /// The parse error.
         detail: String,
     },
     /// The certificates do not fit together.
@@ -31,13 +31,13 @@ pub enum SecurityError {
 /// How connections between nodes are protected.
 #[derive(Clone)]
 pub enum Security {
-    /// Not at all: on loopback only, where it is for trying things out.
+    /// Plaintext, for experiments. Allowed only on loopback.
     Insecure,
-    /// TLS 1.3, in which both ends show a certificate of the cluster's CA.
+    /// TLS 1.3, where both ends present a certificate from the cluster's CA.
     Mutual(MutualTls),
 }
 
-/// Both halves of mutual TLS, ready for use.
+/// The client and server configs for mutual TLS.
 #[derive(Clone)]
 pub struct MutualTls {
     pub(crate) client: Arc<ClientConfig>,
@@ -54,10 +54,10 @@ impl fmt::Debug for Security {
 }
 
 impl Security {
-    /// Mutual TLS with the certificate of the cluster's CA (PEM) and this node's identity.
+    /// Mutual TLS from the cluster's CA certificate (PEM) and this node's identity.
     ///
-    /// The server also lets in clients without a certificate, because other services may share its port; those of the
-    /// peers refuse them. A certificate of another CA ends the handshake.
+    /// The server also accepts clients without a certificate, because other services share its port; the peer service
+    /// refuses them. A certificate from another CA fails the handshake.
     ///
     /// # Errors
     /// If a text is not PEM, or the key does not belong to the certificate.
@@ -89,7 +89,7 @@ impl Security {
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(tls)?
             .with_client_cert_verifier(verifier)
-            // With the CA's, by whose fingerprint those recognise the cluster who have nothing else of it.
+            // The chain includes the CA, for clients that know only its fingerprint.
             .with_single_cert(vec![certificate, ca], key)
             .map_err(tls)?;
         server.alpn_protocols = vec![b"h2".to_vec()];

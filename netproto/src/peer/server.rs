@@ -1,4 +1,4 @@
-//! The accept loop: TLS, one [`PeerConnection`] per connection, HTTP/2, and an orderly end.
+//! The accept loop: TLS, one [`PeerConnection`] per connection, HTTP/2 and graceful shutdown.
 
 use std::future::Future;
 use std::io;
@@ -22,41 +22,42 @@ use tower::ServiceExt;
 use super::bounds::{CONNECTION_WINDOW, HTTP2_FRAME, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW};
 use super::{PeerConnection, Security};
 
-/// Connections at once, of whomever; further ones wait in the listener's queue.
+/// Concurrent connections from peers and clients. Further ones wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 1024;
 
 /// Requests and streams at once on one connection.
 const MAX_REQUESTS: u32 = 256;
 
-/// Time for the TLS handshake, and then for the first request: who has nothing to ask keeps no connection.
+/// Timeout for the TLS handshake, and again for the first request, so that unused connections are closed.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Time for requests under way to end after the shutdown began; then connections are cut.
+/// Grace period for requests in flight at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 
-/// Pause after a failed accept, such as for want of file descriptors.
+/// Delay after a failed accept, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// After a failed handshake: time for the client to read why, and bytes that are read meanwhile. Closing with unread bytes
-/// would reset the connection and take the reason with it.
+/// How long and how much to read after a failed handshake. Closing with unread bytes would reset the connection before
+/// the client sees the alert.
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: u64 = 64 << 10;
 
 /// The first byte of a TLS connection: a record of the handshake (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// What a client without TLS is told.
+/// The error for a plaintext client.
 const WITHOUT_TLS: &str =
     "this node speaks TLS only: connect with TLS and a token of its cluster, not insecurely";
 
-/// The larger header lists that are taken, bytes.
+/// Maximum size of a header list, in bytes.
 const MAX_HEADERS: u32 = 16 << 10;
 
-/// Serves `routes` to who connects to `listener`, until `shutdown`; then requests under way have three seconds to end.
-/// Dropping the future cuts all connections at once.
+/// Serves `routes` on `listener` until `shutdown`, then gives requests three seconds to finish. Dropping the future
+/// closes all connections at once.
 ///
 /// # Errors
-/// [`io::ErrorKind::InvalidInput`] if `security` is [`Security::Insecure`] and `listener` can be reached from elsewhere.
+/// [`io::ErrorKind::InvalidInput`] if `security` is [`Security::Insecure`] and `listener` can be reached from
+/// elsewhere.
 pub async fn serve(
     listener: TcpListener,
     routes: Routes,
@@ -78,7 +79,7 @@ pub async fn serve(
     loop {
         let accepted = tokio::select! {
             () = &mut shutdown => break,
-            // Those that ended are taken out of the set.
+            // Reaps finished connections.
             Some(_) = connections.join_next() => continue,
             accepted = accept(&listener, &room) => accepted,
         };
@@ -92,7 +93,7 @@ pub async fn serve(
     drop(listener);
     stopping.cancel();
     let ended = async { while connections.join_next().await.is_some() {} };
-    // What has not ended by then is cut when the set is dropped.
+    // Dropping the set aborts the remaining connections.
     let _ = tokio::time::timeout(SHUTDOWN_GRACE, ended).await;
     Ok(())
 }
@@ -112,7 +113,7 @@ async fn accept(
 }
 
 async fn converse(tcp: TcpStream, routes: Routes, security: Security, stopping: CancellationToken) {
-    // A connection that cannot do without delays still works.
+    // The connection also works without TCP_NODELAY.
     let _ = tcp.set_nodelay(true);
     let Security::Mutual(tls) = security else {
         return speak(tcp, routes, PeerConnection::new(None), stopping).await;
@@ -133,7 +134,7 @@ async fn converse(tcp: TcpStream, routes: Routes, security: Security, stopping: 
             speak(stream, routes, PeerConnection::new(shown), stopping).await;
         }
         Ok(Err((_, tcp))) => {
-            // Whether the client hears of it or not, the connection ends.
+            // Best effort: the connection closes either way.
             let _ = tokio::time::timeout(LINGER, linger(tcp)).await;
         }
         Err(_) => {}
@@ -149,7 +150,7 @@ async fn speaks_tls(tcp: &TcpStream) -> io::Result<bool> {
     }
 }
 
-/// Tells a client that came without TLS to come with it, in words that every gRPC client shows to its user.
+/// Rejects a plaintext client with a gRPC status, which any client can display.
 async fn decline(tcp: TcpStream, stopping: CancellationToken) {
     let answer = service_fn(|_: hyper::Request<Incoming>| async {
         let refusal = tonic::Status::unauthenticated(WITHOUT_TLS);
@@ -213,6 +214,6 @@ where
         }
     }
     serving.as_mut().graceful_shutdown();
-    // How it ends is the business of those who ask on it.
+    // The client sees any error through its requests.
     let _ = serving.await;
 }

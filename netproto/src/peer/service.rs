@@ -1,4 +1,4 @@
-//! The answering side: takes requests and streams through the [`Gate`] to a [`Handler`].
+//! The peer service: passes requests and streams through the [`Gate`] to a [`Handler`].
 
 use std::fmt;
 use std::pin::Pin;
@@ -19,16 +19,16 @@ use super::wire::Frame;
 use super::wire::peer_server::{Peer, PeerServer};
 use super::{Handler, Lane, PeerStream, STREAM_DEPTH, Security, frame, verdict};
 
-/// Time for the first frame of a stream, which says what it is for.
+/// Timeout for a stream's first frame, which states its purpose.
 const OPENING_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The gRPC service `dolomedes.peer.v1.Peer`; goes into [`tonic::service::Routes`] beside others.
 pub type PeerService = InterceptedService<PeerServer<PeerEndpoint>, Gate>;
 
-/// Makes the service that lets `handler` answer the peers of `local`.
+/// Creates the service that passes requests for `local` to `handler`.
 ///
-/// Every request must carry a [`super::PeerConnection`] in its extensions, as [`super::serve`] sees to. Whoever is removed
-/// from the membership is refused from the next request on; streams that are open go on until their handler ends them.
+/// Every request needs a [`super::PeerConnection`] in its extensions, which [`super::serve`] adds. A removed member is
+/// refused from its next request on. Its open streams continue until the handler closes them.
 pub fn service(
     local: Member,
     security: &Security,
@@ -94,7 +94,7 @@ impl Peer for PeerEndpoint {
     }
 }
 
-/// What goes back on a stream; the stream counts for its peer until this has ended, too.
+/// The response half of a stream. The stream counts against its peer's limit until this is dropped too.
 pub struct ResponseStream {
     outgoing: Outgoing,
     _admitted: Admitted,

@@ -1,5 +1,4 @@
-//! Both directions of a stream, the same at either end: what the owner sends goes out as frames, what comes in is opened
-//! and handed to the owner.
+//! Frames outgoing payloads and verifies incoming ones. Both ends of a stream use the same code.
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -15,10 +14,10 @@ use tonic::{Status, Streaming};
 use super::wire::Frame;
 use super::{NodeNumber, PeerError, STREAM_DEPTH, frame, verdict};
 
-/// Time for the other side to end its direction, too, after this one was ended; then the stream is reset.
+/// How long to wait for the peer to close its direction before resetting the stream.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// Who ends a stream tells the other direction here.
+/// Propagates the end of one direction to the other.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StreamEnd {
     ended: CancellationToken,
@@ -29,15 +28,14 @@ impl StreamEnd {
     /// Ends both directions. The first reason counts.
     fn end(&self, reason: Option<PeerError>) {
         if let Some(reason) = reason {
-            // A second reason would only describe what the first has caused.
+            // A later error is only a consequence of the first.
             let _ = self.reason.set(reason);
         }
         self.ended.cancel();
     }
 }
 
-/// What the owner sends, as frames. Ends when the owner drops its sender or the stream has ended otherwise; an error in it
-/// is the reason, for the other side.
+/// The outgoing frames. Ends when the sender is dropped or the stream closes; an error item tells the peer why.
 pub(super) struct Outgoing {
     peer: NodeNumber,
     first: Option<Frame>,
@@ -48,7 +46,7 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    /// The stream, and the end that its owner gets.
+    /// Returns the sender and the stream that it feeds.
     pub(super) fn new(
         peer: NodeNumber,
         first: Option<Frame>,
@@ -72,7 +70,7 @@ impl Stream for Outgoing {
         }
         if self.ended.as_mut().poll(cx).is_ready() {
             self.queue.close();
-            // What was queued is dropped, so that whoever waits for its room learns of the end at once.
+            // Discards queued frames, so that blocked senders fail at once.
             while self.queue.try_recv().is_ok() {}
             let reason = self.fate.reason.get().cloned();
             self.over = true;
@@ -114,13 +112,13 @@ impl Stream for Requests {
 /// Which end of a stream this is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// For the one that has opened it, the end of the answers is the end of it all.
+    /// The client. The end of the responses closes the stream.
     Opener,
-    /// The one that has accepted it may still have things to say after the last request.
+    /// The server. It may keep sending after the last request.
     Accepter,
 }
 
-/// Hands what comes in to the owner, until either is at its end. `held` is whatever has to live as long as the stream.
+/// Forwards incoming frames to `inbox` until either closes. `held` is kept alive as long as the stream.
 pub(super) async fn pump<H: Send>(
     mut incoming: Streaming<Frame>,
     inbox: mpsc::Sender<Result<Bytes, PeerError>>,
@@ -140,7 +138,7 @@ pub(super) async fn pump<H: Send>(
             Ok(Some(frame)) if frame.last && !frame.gone && end == End::Accepter => return,
             Ok(Some(frame)) if frame.last => break None,
             Ok(Some(frame)) => match frame::open(frame) {
-                // Waits while the owner does not read; then the windows fill and the other side waits.
+                // Backpressure: a full inbox fills the flow-control window and blocks the peer.
                 Ok(payload) => {
                     if inbox.send(Ok(payload)).await.is_err() {
                         break None;
@@ -148,7 +146,7 @@ pub(super) async fn pump<H: Send>(
                 }
                 Err(error) => break Some(PeerError::Lost { node: peer, detail: error.to_string() }),
             },
-            // HTTP/2 does not tell an end from a connection that was given up; the last frame does.
+            // Only the final frame distinguishes a clean close from an abandoned connection.
             Ok(None) => {
                 let detail = "the stream was broken off".to_owned();
                 break Some(PeerError::Lost { node: peer, detail });
@@ -160,12 +158,12 @@ pub(super) async fn pump<H: Send>(
     if let Some(error) = error {
         drop(incoming);
         drop(held);
-        // It may have gone; then nobody needs the reason.
+        // The receiver may already be dropped.
         let _ = inbox.send(Err(error)).await;
         return;
     }
     drop(inbox);
-    // To drop what comes in resets the stream, which would overtake the last frame that goes out.
+    // Dropping `incoming` now would reset the stream before the final frame is sent.
     let rest = async { while let Ok(Some(_)) = incoming.message().await {} };
     let _ = tokio::time::timeout(FAREWELL, rest).await;
     drop(held);

@@ -1,4 +1,4 @@
-//! Refusals and failures as gRPC statuses, and back into what a sender is told.
+//! Converts between peer errors and gRPC statuses.
 
 use std::error::Error;
 
@@ -9,17 +9,17 @@ use super::frame::FrameError;
 use super::link::SendError;
 use super::{NodeNumber, PeerError};
 
-/// The sender will not get what it wants, however often it asks.
+/// A permanent rejection.
 pub(super) fn refused(reason: &str) -> Status {
     Status::failed_precondition(shortened(reason))
 }
 
-/// The request was not looked at; later it may be.
+/// The request was not processed and may be retried.
 pub(super) fn busy(reason: &str) -> Status {
     Status::resource_exhausted(shortened(reason))
 }
 
-/// A frame that cannot be opened.
+/// A corrupt or oversized frame.
 pub(super) fn unusable(error: FrameError) -> Status {
     match error {
         FrameError::TooLarge(_) => refused(&error.to_string()),
@@ -27,10 +27,10 @@ pub(super) fn unusable(error: FrameError) -> Status {
     }
 }
 
-/// What a status from `node`, or one made here because nothing came from it, means.
+/// Classifies a status that `node` sent or the local transport generated.
 pub(super) fn peer_error(node: NodeNumber, status: &Status) -> PeerError {
     if let Some(cause) = status.source() {
-        // Made here: the connection failed.
+        // Generated locally: the connection failed.
         return match cause.downcast_ref::<SendError>() {
             Some(SendError::Unsent(detail)) => PeerError::Unreachable { node, detail: detail.clone() },
             Some(SendError::Refused(detail)) => PeerError::Refused { node, detail: detail.clone() },
@@ -66,7 +66,7 @@ pub(super) fn chain(error: &(dyn Error + 'static)) -> String {
     text
 }
 
-/// A reason travels in a header: it has to stay small.
+/// Truncates a message to fit a header.
 fn shortened(reason: &str) -> &str {
     &reason[..reason.floor_char_boundary(MAX_REASON)]
 }

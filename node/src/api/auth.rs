@@ -1,6 +1,6 @@
-//! Who may call the API of a secure cluster: nodes, by the certificate of their connection, and whoever has an access token.
-//! Everything that is not named here as open is closed. Tokens are asked for at the leader of group 0 and remembered for a
-//! second, so that revoking takes effect at once and calls cost no second one.
+//! Authenticates API calls in a secure cluster: nodes by certificate, clients by access token. Every path that is not
+//! listed as open needs credentials. Tokens are looked up on the leader of group 0 and cached for a second, so
+//! revocation is prompt and most calls need no extra round trip.
 
 use std::{
     collections::HashMap,
@@ -25,8 +25,7 @@ use tonic::Status;
 
 use super::{FORWARDED, LEADER_TIMEOUT, Role, failed};
 
-/// What anybody may call: what tells nothing, and what asks for credentials of its own. A name that ends with a slash is a
-/// whole service.
+/// Paths that reveal nothing or check their own credentials. A trailing slash matches a whole service.
 const OPEN: [&str; 4] = [
     "/grpc.health.v1.Health/",
     "/grpc.reflection.v1.ServerReflection/",
@@ -36,18 +35,18 @@ const OPEN: [&str; 4] = [
 const REMOVE_NODE: &str = "/dolomedes.v1.Cluster/RemoveNode";
 /// The reply to a removed node that calls [`REMOVE_NODE`]. Departing workers match this text, so it must not change.
 pub(crate) const CALLER_REMOVED: &str = "the calling node was removed from the cluster; use an access token";
-/// How long a token is good without asking for it again.
+/// How long a cached token is accepted without revalidation.
 const FRESH: Duration = Duration::from_secs(1);
-/// How long a call waits to hear whether a token is good still that was a moment ago; the next one goes by what is heard then.
+/// How long a call waits for the revalidation of a cached token. A later result applies to later calls.
 const KNOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long it is good if nobody can be asked: about as long as it takes to notice that group 0 has no majority.
+/// How long a cached token is accepted while the leader is unreachable: about long enough to notice a lost quorum.
 const STALE: Duration = Duration::from_secs(60);
-/// Tokens that are remembered: as many as there can be.
+/// The cache can hold all of a cluster's tokens.
 const MAX_KNOWN: usize = dolomedes_raft::machine::limits::TOKENS as usize;
-/// Questions about unknown tokens that are under way at once; others wait for their turn. As many may be about known ones.
+/// Concurrent lookups of unknown tokens; further ones wait. Revalidations have a separate limit of the same size.
 const MAX_FORWARDED_REQUESTS: usize = 16;
 
-/// See the module.
+/// Checks credentials and caches tokens.
 pub(super) struct Authenticator {
     node: Arc<ClusterNode>,
     ca: Fingerprint,
@@ -60,13 +59,13 @@ pub(super) struct Authenticator {
 struct Known {
     role: Role,
     confirmed: Instant,
-    /// When somebody began to ask for it last …
+    /// When the last lookup started.
     asked: Instant,
-    /// … and whether there is no answer yet: one question at a time is enough.
+    /// A lookup is in flight, so no other is needed.
     asking: bool,
 }
 
-/// See [`Authenticator::look`].
+/// The state of a token in the cache.
 #[derive(PartialEq, Eq)]
 enum TokenLookup {
     JustNow(Role),
@@ -74,7 +73,7 @@ enum TokenLookup {
     Never,
 }
 
-/// What a call says of who makes it.
+/// The path and credentials of a call.
 struct Caller {
     path: String,
     authorization: Option<String>,
@@ -144,19 +143,19 @@ impl Authenticator {
             TokenLookup::Before(role) => return self.confirm(hash, role).await,
             TokenLookup::Never => {}
         }
-        // In turn: strings that are no tokens must not keep the leader busy.
+        // Limited, so that invalid tokens cannot overload the leader.
         let turn = tokio::time::timeout(LEADER_TIMEOUT, self.questions.acquire()).await;
         let _turn = turn.map_err(|_| {
             Status::resource_exhausted("too many unknown tokens are being looked for; try again")
         })?;
-        // Somebody may have asked for it meanwhile.
+        // Another call may have looked it up meanwhile.
         if let TokenLookup::JustNow(role) = self.look(hash) {
             return Ok(role);
         }
         self.judge(hash, false).await
     }
 
-    /// Asks again for a token that was good a moment ago, and so is until something else is heard.
+    /// Revalidates a cached token, which stays valid unless the leader rejects it.
     async fn confirm(self: &Arc<Self>, hash: [u8; 32], role: Role) -> Result<Role, Status> {
         let Ok(turn) = self.confirmations.clone().try_acquire_owned() else { return Ok(role) };
         self.known().entry(hash).and_modify(|known| known.asking = true);
@@ -170,12 +169,13 @@ impl Authenticator {
         match tokio::time::timeout(KNOWN_TIMEOUT, asking).await {
             Ok(Ok(Err(status))) if status.code() == tonic::Code::Unauthenticated => Err(status),
             Ok(Ok(Ok(current))) => Ok(current),
-            // Nobody could be asked, or nobody has answered yet.
+            // The leader is unreachable or slow.
             _ => Ok(role),
         }
     }
 
-    /// Asks for a token, and notes what is heard. One that was `known` may have been refused meanwhile, which is newer.
+    /// Looks a token up and caches the result. A `known` token that was evicted meanwhile is not added again, because
+    /// that rejection is newer.
     async fn judge(&self, hash: [u8; 32], known: bool) -> Result<Role, Status> {
         if let Some(role) = self.ask(hash).await? {
             if !known || self.known().contains_key(&hash) {
@@ -187,7 +187,7 @@ impl Authenticator {
         Err(refused())
     }
 
-    /// When a token was heard to be good. Who is told that it was before is the only one to ask for as long as an answer is fresh.
+    /// Checks the cache. Only one caller per [`FRESH`] period is asked to revalidate.
     fn look(&self, hash: [u8; 32]) -> TokenLookup {
         let now = Instant::now();
         let mut known = self.known();
@@ -209,7 +209,7 @@ impl Authenticator {
         let lookups = Role::ALL.map(|role| self.node.token(role.key(hash)));
         let found =
             futures_util::future::try_join_all(lookups).await.map_err(|error| match failed(error) {
-                // Nothing was changed: it may be asked again.
+                // A read is safe to retry.
                 status if status.code() == tonic::Code::Unknown => Status::unavailable(status.message()),
                 status => status,
             })?;
@@ -241,7 +241,7 @@ fn refused() -> Status {
     Status::unauthenticated("the access token is not known: it was revoked or has expired; make a new one")
 }
 
-/// The access token of this cluster in a header.
+/// Parses an `authorization` header into an access token for this cluster.
 fn token(authorization: &str, ca: &Fingerprint) -> Result<Token, Status> {
     let (scheme, text) = authorization.split_once(' ').unwrap_or((authorization, ""));
     if !scheme.eq_ignore_ascii_case("bearer") {
@@ -259,7 +259,7 @@ fn token(authorization: &str, ca: &Fingerprint) -> Result<Token, Status> {
     Ok(token)
 }
 
-/// Puts the gate in front of all services.
+/// Adds authentication to a service.
 #[derive(Clone)]
 pub(super) struct AuthLayer(pub(super) Arc<Authenticator>);
 
@@ -271,7 +271,7 @@ impl<S> tower::Layer<S> for AuthLayer {
     }
 }
 
-/// A service behind the gate.
+/// A service that requires authentication.
 #[derive(Clone)]
 pub(super) struct AuthService<S> {
     inner: S,
@@ -295,7 +295,7 @@ where
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
         let header = |name: &str| {
-            // What is not ASCII is no token and no number.
+            // A non-ASCII value is invalid either way.
             request.headers().get(name).map(|value| value.to_str().unwrap_or_default().to_owned())
         };
         let caller = Caller {
@@ -306,7 +306,7 @@ where
             connection: request.extensions().get::<PeerConnection>().cloned(),
         };
         let gate = self.gate.clone();
-        // The one that was found ready has to be used.
+        // Tower requires calling the instance that was polled ready.
         let next = self.inner.clone();
         let mut inner = mem::replace(&mut self.inner, next);
         Box::pin(async move {

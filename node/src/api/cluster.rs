@@ -1,4 +1,4 @@
-//! The service about the cluster itself. Answered by the leader of group 0, which also runs the controller.
+//! The cluster service. The leader of group 0 handles it, because it runs the controller.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +36,7 @@ impl ClusterService {
     }
 }
 
-/// Passes a call on as it is.
+/// Forwards a call unchanged.
 macro_rules! there {
     ($method:ident) => {
         |channel, request| async move { ClusterClient::new(channel).$method(request).await }
@@ -78,7 +78,7 @@ impl Cluster for ClusterService {
             let (mut token, mut ca) = (None, None);
             if let Some(authority) = &authority {
                 token = Some(tokens::check_enrolment(&group, authority, &request, uuid).await?);
-                // Before a use of the token is taken.
+                // Checked before a use of the token is consumed.
                 ca = Some(authority.ca().ok_or_else(|| {
                     Status::unavailable(format!("node {} has not got the CA's key yet", node.number()))
                 })?);
@@ -217,7 +217,7 @@ async fn check_removable(meta: &Group, node: u64) -> Result<(), Status> {
     Ok(())
 }
 
-/// The cluster as this node sees it by itself.
+/// The cluster status from local state only.
 fn seen_here(node: &ClusterNode) -> v1::StatusReply {
     let (picture, members) = (node.seen_here(), node.members());
     let numbers = members.keys().copied().collect();

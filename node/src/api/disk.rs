@@ -1,5 +1,5 @@
-//! While the disk of this node hangs, its calls end, so that callers turn to members that can serve them. From the connection they
-//! could not tell: that is well.
+//! Fails API calls while the disk is stalled, so that clients try another member. Their connection alone would look
+//! healthy.
 
 use std::{
     future::Future,
@@ -20,10 +20,10 @@ use tonic::{
 
 const HANGS: &str = "the disk of this node does not answer; ask another member";
 
-/// See the module.
+/// Wraps a service in a [`DiskGuard`].
 #[derive(Clone)]
 pub(super) struct DiskGuardLayer {
-    /// Whether the disk hangs.
+    /// Whether the disk is stalled.
     pub(super) hangs: watch::Receiver<bool>,
 }
 
@@ -35,7 +35,7 @@ impl<S> tower::Layer<S> for DiskGuardLayer {
     }
 }
 
-/// A service on such a disk.
+/// A service that fails while the disk is stalled.
 #[derive(Clone)]
 pub(super) struct DiskGuard<S> {
     inner: S,
@@ -44,10 +44,10 @@ pub(super) struct DiskGuard<S> {
 
 type Hung = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Returns once the disk hangs.
+/// Returns once the disk is stalled.
 async fn hung(mut hangs: watch::Receiver<bool>) {
     if hangs.wait_for(|hangs| *hangs).await.is_err() {
-        // The node is ending, and says so itself.
+        // The node is shutting down, which ends the call anyway.
         std::future::pending().await
     }
 }
@@ -69,7 +69,7 @@ where
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        // The one that was found ready has to be used.
+        // Tower requires calling the instance that was polled ready.
         let next = self.inner.clone();
         let mut inner = mem::replace(&mut self.inner, next);
         if *self.hangs.borrow() {
@@ -80,17 +80,17 @@ where
             tokio::select! {
                 biased;
                 answer = inner.call(request) => Ok(answer?.map(|body| Body::new(GuardedBody { body, hung: Some(hung) }))),
-                // Nobody knows what comes of it.
+                // The call may still take effect.
                 () = &mut hung => Ok(Status::unknown(HANGS).into_http()),
             }
         })
     }
 }
 
-/// An answer, which may be a stream that lasts for weeks. It ends when the disk hangs.
+/// A response body, possibly a long-lived stream, that ends when the disk stalls.
 struct GuardedBody<R> {
     body: R,
-    /// `None`: it has ended so.
+    /// `None` once a stall has ended the body.
     hung: Option<Hung>,
 }
 
@@ -133,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    /// A stream that is silent behind its first message.
+    /// A stream that stays pending after its first message.
     fn silent() -> impl HttpBody<Data = Bytes, Error = Infallible> + Unpin {
         let first = Ok(Frame::data(Bytes::from_static(b"first")));
         StreamBody::new(futures_util::StreamExt::chain(

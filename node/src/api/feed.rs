@@ -1,5 +1,4 @@
-//! Follows the feed of group 0 while this node leads it, for those who wait for something in it: sessions in line for a
-//! lock, and watches. One task reads it once, however many wait.
+//! Follows the change feed of group 0 on its leader, for lock waiters and watches. One task reads it for all of them.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -15,37 +14,37 @@ use dolomedes_raft::{
 };
 use tokio::sync::{oneshot, watch};
 
-/// Events read in one look.
+/// Events per read.
 const AT_ONCE: usize = 1_024;
-/// How long a read that failed is not repeated; the group itself reports a broken engine.
+/// Delay after a failed read. The group itself reports storage failures.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Events that are kept in memory at most.
+/// Maximum number of cached events.
 const TAIL_EVENTS: usize = 4_096;
-/// Bytes of them at most.
+/// Maximum size of the cached events.
 const TAIL_BYTES: usize = 4 << 20;
 
-/// Who waits for which lock. A session waits for a lock once; asking again replaces who is told.
+/// Waiters by session and lock. A repeated call replaces the earlier waiter.
 type Waiting = HashMap<(SessionId, String), oneshot::Sender<Option<Fence>>>;
 
-/// Somebody's place among those who wait; dropped, it is given up.
+/// A registered lock waiter. Dropping it unregisters it.
 pub(super) struct Waiter<'a> {
     feeds: &'a Feeds,
     key: (SessionId, String),
     granted: oneshot::Receiver<Option<Fence>>,
 }
 
-/// What somebody who waits for a lock hears.
+/// A notification for a lock waiter.
 pub(super) enum LockEvent {
     /// The session was granted the lock, perhaps before this wait began.
     Granted(Fence),
-    /// The feed can say no more, and one has to look.
+    /// Events may have been missed, so the waiter must read the lock.
     Unknown,
     /// Another call of the same session waits for the lock now.
     Replaced,
 }
 
 impl Waiter<'_> {
-    /// What happens first.
+    /// Waits for the next event.
     pub(super) async fn news(&mut self) -> LockEvent {
         match (&mut self.granted).await {
             Ok(Some(fence)) => LockEvent::Granted(fence),
@@ -66,21 +65,21 @@ impl Drop for Waiter<'_> {
     }
 }
 
-/// See the module.
+/// Distributes feed events to waiters and watches.
 pub(super) struct Feeds {
-    /// As many as there are calls that wait; each ends with its own patience.
+    /// One entry per waiting call, each bounded by its own timeout.
     waiting: Mutex<Waiting>,
     tail: Mutex<Tail>,
     /// The newest revision that was read here.
     newest: watch::Sender<u64>,
 }
 
-/// The newest events without gaps, so that watches that keep up need not read.
+/// The newest events, without gaps, so that current watches need no storage read.
 #[derive(Default)]
 struct Tail {
     events: VecDeque<Event>,
     bytes: usize,
-    /// The revision behind the last one.
+    /// The revision after the last cached one.
     next: Revision,
 }
 
@@ -113,7 +112,7 @@ impl Tail {
     }
 }
 
-/// About the bytes that a change takes.
+/// The approximate size of a change.
 fn size(change: &Change) -> usize {
     64 + match change {
         Change::Set { key, value, .. } => key.len() + value.len(),
@@ -136,7 +135,7 @@ impl Feeds {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The events of `feed` from revision `from` on, at most `limit`, and where to go on; `None` if they have to be read.
+    /// Up to `limit` events of `feed` from revision `from`, and the next revision. `None` on a cache miss.
     pub(super) fn since(&self, from: Revision, feed: &Feed, limit: usize) -> Option<(Vec<Event>, Revision)> {
         self.tail().since(from, feed, limit)
     }
@@ -149,7 +148,7 @@ impl Feeds {
         Waiter { feeds: self, key, granted }
     }
 
-    /// Tells of new revisions.
+    /// Subscribes to the newest revision.
     pub(super) fn newest(&self) -> watch::Receiver<u64> {
         self.newest.subscribe()
     }
@@ -186,14 +185,14 @@ impl Feeds {
         }
     }
 
-    /// Goes on from revision `next`. Everybody has to look, since events may have been missed.
+    /// Restarts at revision `next` and wakes all waiters, since events may have been missed.
     fn begin(&self, next: Revision) {
         *self.tail() = Tail { next, ..Tail::default() };
         self.newest.send_replace(next.saturating_sub(1));
         self.look_all();
     }
 
-    /// Those who wait for locks have to look.
+    /// Creates all lock waiters read their lock again.
     fn look_all(&self) {
         for (_, sender) in self.waiting().drain() {
             let _ = sender.send(None);
@@ -201,8 +200,7 @@ impl Feeds {
     }
 
     async fn read_on(&self, group: &Group, from: Revision) -> (usize, Revision) {
-        // Not on a thread for blocking work: what was written a moment ago is in memory, and the way there and back would
-        // take longer than the look.
+        // Not on the blocking pool: recent writes are in memory, so the thread switch would cost more than the read.
         let read = group.view(|reader, generation| {
             State::new(reader, group.number(), generation).events(from, &Feed::All, AT_ONCE)
         });

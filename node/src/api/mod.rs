@@ -1,5 +1,5 @@
-//! The public API over gRPC: what `netproto/proto` describes, carried out by the node that leads the group concerned. A
-//! node that does not lead passes the call on as it is, once.
+//! The public gRPC API of `netproto/proto`. The leader of the relevant group executes each call; other nodes forward it
+//! unchanged, at most once.
 
 mod auth;
 mod cluster;
@@ -51,18 +51,18 @@ use crate::{
     snapshot::Snapshotter,
 };
 
-/// Bytes of a message, either way: a put or a grant of 1 MiB, with room for what frames it.
+/// Maximum message size in either direction: a put or grant of 1 MiB, with room for framing.
 const MESSAGE_BYTES: usize = 8 << 20;
-/// Marks a call that was passed on: it is not passed on again.
+/// Marks a forwarded call, which is not forwarded again.
 const FORWARDED: &str = "dolomedes-passed-on";
 /// How long a call waits for a leader to be known.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long connecting to the leader may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long it takes at most until every node has heard of a new one.
+/// Time for every node to learn of a new member.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the services share.
+/// State shared by the services.
 #[derive(Clone)]
 pub(crate) struct Api {
     node: Arc<ClusterNode>,
@@ -73,11 +73,11 @@ pub(crate) struct Api {
     authority: Option<Arc<Authority>>,
 }
 
-/// All services of the node: the API, health and reflection, and what other nodes ask. In a secure cluster, which is one
-/// with an `authority`, they are behind a gate. `process`: a random number of this process.
+/// Builds the node's routes: the API, health, reflection and the peer service. With an `authority`, calls are
+/// authenticated. `process` is a random id of this process.
 ///
 /// # Errors
-/// If the descriptions of the services cannot be read.
+/// If the service descriptors are invalid.
 pub(crate) async fn services(
     node: Arc<ClusterNode>,
     (jobs, taker, monitor): (Arc<Jobs>, Snapshotter, Monitor),
@@ -133,7 +133,7 @@ pub(crate) async fn services(
             .register_encoded_file_descriptor_set(wire::DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    // Tools that are not of the newest still speak the first version.
+    // Older tools still use v1alpha.
     let (reflection, first_reflection) = (described().build_v1()?, described().build_v1alpha()?);
     let routes = Routes::new(queues)
         .add_service(cluster)
@@ -167,7 +167,7 @@ impl Api {
         })
     }
 
-    /// Carries a call out here, if this node leads `group`, or passes it on to who does.
+    /// Executes a call locally if this node leads `group`, or forwards it to the leader.
     async fn serve<Q, T, L, P>(
         &self,
         group: u32,
@@ -207,14 +207,14 @@ impl Api {
             }
         };
         let mut answer = answer.map_err(|status| as_told(status, leader))?;
-        // So that the caller can ask there itself the next time.
+        // Lets the client call the leader directly next time.
         if let Ok(address) = address.parse() {
             answer.metadata_mut().insert(LEADER, address);
         }
         Ok(answer)
     }
 
-    /// Carries a call out here, if it is about this node, or passes it on to the one that it is about.
+    /// Executes a call locally if this is `node`, or forwards it there.
     async fn serve_on<Q, T, L, P>(
         &self,
         node: u64,
@@ -241,7 +241,7 @@ impl Api {
         answer.map_err(|status| as_told(status, node))
     }
 
-    /// Where a node is reached. One that has just joined is known to the leader first, and here a moment later.
+    /// A node's address. Waits briefly, because the leader learns of a new member first.
     async fn address_of(&self, node: u64) -> Option<String> {
         let deadline = Instant::now() + NEWS_TIMEOUT;
         loop {
@@ -253,13 +253,13 @@ impl Api {
         }
     }
 
-    /// Marks a call that is passed on: the caller was let in here, and the other node takes this one's word for it.
+    /// Marks a call as forwarded. The receiver trusts this node to have authenticated the client.
     fn vouch(&self, metadata: &mut MetadataMap) {
         metadata.insert(FORWARDED, MetadataValue::from(self.node.number()));
         metadata.insert(CALLING_NODE, MetadataValue::from(self.node.number()));
     }
 
-    /// The connection to a node; made when it is first used, and anew if the node has another address.
+    /// The connection to a node, opened on first use and replaced when its address changes.
     fn channel(&self, node: u64, address: &str) -> Result<Channel, Status> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, channel)) = channels.get(&node).filter(|(known, _)| known == address) {
@@ -268,22 +268,22 @@ impl Api {
         let to = Member { cluster: self.node.cluster(), node };
         let channel = node_channel(address, to, &self.security, CONNECT_TIMEOUT)
             .ok_or_else(|| Status::internal(format!("`{address}` of node {node} is not an address")))?;
-        // As many as there are members.
+        // Bounded by the number of members.
         channels.insert(node, (address.to_owned(), channel.clone()));
         Ok(channel)
     }
 }
 
-/// Why a call failed that was passed on to `node`, as the caller is to hear it.
+/// Maps the error of a call forwarded to `node` to the status for the client.
 fn as_told(status: Status, node: u64) -> Status {
-    // Not that node's own word. To the caller, too, it has to be plain that the call may have been carried out.
+    // A transport error. The client must know that the call may have taken effect.
     if status.source().is_some() && may_have_happened(&status) {
         return Status::unknown(format!("the connection to node {node} broke"));
     }
     status
 }
 
-/// A stream of another node's, passed on as it is, `ahead` messages of it at once.
+/// Relays another node's stream, buffering `ahead` messages.
 fn pass_stream_on<T: Send + 'static>(
     mut stream: tonic::Streaming<T>,
     ahead: usize,
@@ -298,7 +298,7 @@ fn pass_stream_on<T: Send + 'static>(
             let next = match next {
                 Ok(None) => return,
                 Ok(Some(message)) => Ok(message),
-                // Not that node's own word.
+                // A transport error.
                 Err(status) if status.source().is_some() => Err(Status::unavailable(
                     "the node that the stream came from is gone; go on at any member",
                 )),
@@ -313,7 +313,7 @@ fn pass_stream_on<T: Send + 'static>(
     ReceiverStream::new(receiver)
 }
 
-/// Submits `command`, wrapped so that it happens once if the call carries an operation id.
+/// Submits `command`, as an idempotent request if the call has an operation id.
 async fn submit(
     group: &Group,
     command: Command,
@@ -334,7 +334,7 @@ async fn submit(
     }
     let reply = group.submit(command.clone()).await.map_err(failed)?;
     match (reply, command) {
-        // The first operations of a client make it known.
+        // A client's first operations register it.
         (Reply::Refused(Refusal::NoClient(_)), Command::Once { client, sequence, command }) => {
             let opened = group.submit(Command::OpenClient { client }).await.map_err(failed)?;
             if let Reply::Refused(refusal) = opened {
@@ -375,7 +375,7 @@ fn refused(refusal: &Refusal) -> Status {
     }
 }
 
-/// Reads what was committed before the call.
+/// Creates a linearizable read.
 pub(crate) async fn read<T: Send + 'static>(
     group: &Group,
     read: impl FnOnce(&State<'_>) -> dolomedes_storage::Result<T> + Send + 'static,

@@ -1,4 +1,4 @@
-//! `dolomedes cluster …`: looking at a cluster and changing who belongs to it, through any member.
+//! `dolomedes cluster`: inspects a cluster and changes its membership through any member.
 
 mod health;
 mod node_ref;
@@ -26,11 +26,10 @@ use super::{
 
 /// How long `remove` waits until groups have changed their members.
 const CHANGE: Duration = Duration::from_secs(30);
-/// How long a node that lives may take to hand its places over: others may have to receive all that it has.
+/// Timeout for replacing a live node. Its successor may need a full snapshot.
 const HAND_OVER: Duration = Duration::from_secs(600);
-/// A node that was silent for so long, in milliseconds, is no more asked to give anything away.
+/// A node that has been silent this long is removed without draining.
 const GONE_MS: u64 = 5_000;
-/// How often it looks.
 const LOOK: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
@@ -159,13 +158,12 @@ async fn execute(command: ClusterCommand) -> anyhow::Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Has a node that is about to go give its votes and leaderships away, so that no group is without a leader meanwhile. Returns
-/// where the others are reached.
+/// Drains a node before its removal, so that no group loses its leader. Returns the addresses of the other nodes.
 async fn give_away(client: &Client, node: u64) -> anyhow::Result<Vec<String>> {
     let nodes = client.status().await?.nodes;
     let others: Vec<String> =
         nodes.iter().filter(|known| known.id != node).map(|known| known.address.clone()).collect();
-    // Whoever is not there or alone has nobody to give anything to.
+    // A node that is down or alone cannot be drained.
     if others.is_empty() || others.len() == nodes.len() {
         return Ok(others);
     }
@@ -174,7 +172,7 @@ async fn give_away(client: &Client, node: u64) -> anyhow::Result<Vec<String>> {
     }
     client.drain_node(v1::DrainNodeRequest { node, undo: false, for_good: true }).await?;
     let has_left = |status: &v1::StatusReply| {
-        // Of a group without a leader nothing is known; it may need the node for its next one.
+        // A leaderless group's membership is unknown, and its election may need this node.
         status
             .groups
             .iter()
@@ -211,12 +209,13 @@ async fn crawls_stopped(client: &Client, node: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until no group changes its members, for a while; returns those that still do, or `None` if nobody says.
+/// Waits, with a timeout, for membership changes to finish. Returns the groups still changing, or `None` if no member
+/// responds.
 async fn changing(client: &Client, others: &[String]) -> Option<Vec<u32>> {
     let changing = |status: &v1::StatusReply| {
         status.groups.iter().filter(|group| group.changing).map(|group| group.group).collect::<Vec<_>>()
     };
-    // Who was asked until now may be the very node that is gone.
+    // The current client may be connected to the removed node.
     for client in [Ok(client.clone()), client.with_other_members(others)].into_iter().flatten() {
         if let Ok(status) = until(&client, CHANGE, |status| changing(status).is_empty()).await {
             return Some(changing(&status));
@@ -225,7 +224,7 @@ async fn changing(client: &Client, others: &[String]) -> Option<Vec<u32>> {
     None
 }
 
-/// Looks at the cluster until it is so, for a while; returns what was seen last.
+/// Polls the status until the condition holds or the timeout expires, and returns the last status.
 async fn until(
     client: &Client,
     patience: Duration,

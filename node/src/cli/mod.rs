@@ -1,7 +1,7 @@
-//! The command line: grammar, and from errors to exit codes. What a command does is in its own file.
+//! The command line: argument parsing and exit codes. Each command has its own module.
 //!
-//! Exit codes: 0 done, 1 failed (the message says how to go on), 2 wrong usage, 130 or 143 stopped by SIGINT or SIGTERM
-//! (resumable).
+//! Exit codes: 0 success, 1 failure (the message names the remedy), 2 usage error, 130 or 143 stopped by SIGINT or
+//! SIGTERM (resumable).
 
 mod autoscale;
 mod bench;
@@ -102,11 +102,11 @@ enum Command {
 pub(crate) enum Exit {
     /// As asked.
     Done,
-    /// What was asked for did not come about; said on stderr already.
+    /// It failed, and has already printed the reason.
     Failed,
-    /// As another program, with its exit code.
+    /// With the exit code of a child process.
     As(u8),
-    /// By this signal, ready to be resumed.
+    /// Stopped by this signal; it can be resumed.
     Stopped(i32),
 }
 
@@ -116,7 +116,7 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(mut error) => {
             redact_arguments(&mut error);
-            // Help and version are "errors" of kind success to clap; a closed pipe on printing them is nobody's loss.
+            // clap returns help and version output as errors too. A closed pipe is harmless here.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }

@@ -1,5 +1,4 @@
-//! `dolomedes node`: one member of a cluster, from its data directory to its last word. Who it is and how it comes to be
-//! a member is in `startup`.
+//! `dolomedes node`: runs a cluster member until shutdown. Bootstrapping and joining are in [`crate::startup`].
 
 mod config;
 
@@ -34,10 +33,9 @@ use crate::{
     web,
 };
 
-/// Most groups beside group 0: each costs timers and threads' time on every node.
+/// Maximum number of queue groups. Each costs timers and CPU time on every node.
 const MAX_GROUPS: u32 = 64;
-/// How far all other threads stand back behind those of consensus, as `nice` counts: with every processor busy, everybody waits
-/// for what they do.
+/// The `nice` value of all threads outside consensus. On a saturated machine, all other work waits for consensus.
 const STAND_BACK: i32 = 10;
 /// A healthy worker can be silent for a few seconds during an election.
 const MIN_EVICTION_MS: u64 = 5_000;
@@ -126,8 +124,8 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("node")
-        // Consensus has threads of its own, made by the first one, which stands where it stood. On Linux each thread has a
-        // priority of its own, and takes over that of its maker.
+        // On Linux, a thread inherits its creator's priority. The main thread keeps its own and creates the consensus
+        // threads.
         .on_thread_start(|| _ = rustix::process::setpriority_process(None, STAND_BACK))
         .enable_all()
         .build()
@@ -221,7 +219,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     if startup.worker && ending.is_ok() {
         Box::pin(worker::leave(&node, &jobs)).await;
     }
-    // What the crawls hold is given back first: that takes leaders. A node that was removed has lost it already.
+    // Leases are released first, because that needs leaders. A removed node has already lost them.
     match ending {
         Ok(_) => jobs.stop().await,
         Err(_) => jobs.break_off(),
@@ -231,7 +229,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     for task in saving.into_iter().chain(evicting) {
         task.abort();
     }
-    // Others must be reached while leaderships are handed over, so the server goes last.
+    // The server stops last, because leadership transfers need it.
     let closed = node.close().await;
     stopping.cancel();
     let _ = serving.await;

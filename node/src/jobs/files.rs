@@ -1,4 +1,4 @@
-//! The files with a node's records of a job, as far as they are delivered for good.
+//! Lists a node's output files of a job, up to their committed offsets.
 
 use std::{
     fs, io,
@@ -16,18 +16,17 @@ pub(crate) struct Deliverable {
     pub name: String,
     /// Where it is.
     pub path: PathBuf,
-    /// How much of it counts.
+    /// Its committed length.
     pub bytes: u64,
 }
 
-/// The files of the job in `dir`, sorted by name; none if the node has none. Indexes over all files of a node are left out:
-/// whoever gathers several nodes makes one of its own.
+/// The job's files in `dir`, sorted by name. Per-node indexes are omitted, because an export builds its own.
 pub(crate) fn deliverables(dir: &Path) -> anyhow::Result<Vec<Deliverable>> {
     let sinks = dir.join("sinks");
     if !sinks.exists() {
         return Ok(Vec::new());
     }
-    // Of files that are being written, what the marks say; others are complete.
+    // Open files end at their committed offset. The others are complete.
     let marked = CommittedOffsets::open(&sinks)?.lengths()?;
     let out = dir.join("out");
     let mut found = Vec::new();

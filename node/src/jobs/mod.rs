@@ -1,6 +1,6 @@
-//! Jobs of a cluster, as one node works on them: which there are is looked up again and again, and for each that runs there
-//! is a crawl here. What a job is and how it stands is kept by the group of its queue; here are only a node's own part of
-//! it, its spool and its records, in `jobs/NAME.GROUP.QUEUE` of the data directory.
+//! Runs cluster jobs on this node: polls the job list and starts a crawl for each running job. A job's spec and state
+//! are replicated with its queue. Only the spool and records are local, in `jobs/NAME.GROUP.QUEUE` of the data
+//! directory.
 
 mod cleanup;
 mod departure;
@@ -42,18 +42,18 @@ use crate::{
 const EVERY: Duration = Duration::from_millis(500);
 /// Jobs that a node works on at once; further ones wait for one of them to end.
 const MAX_AT_ONCE: usize = 64;
-/// Jobs of which a node remembers what it said.
+/// Jobs whose log and statistics stay in memory.
 const MAX_REMEMBERED: usize = 1_024;
-/// How long a job rests here after trouble.
+/// Delay before a failed run is retried.
 const REST: Duration = Duration::from_secs(5);
-/// Failures in a row, without a URL settled by anybody in between, after which a job counts as stuck here.
+/// Consecutive failures, while no node completes a URL, after which a job counts as stuck here.
 const STUCK: u32 = 3;
 /// How long an export waits for a node's last records.
 const WRITING_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long closing waits for crawls to give back what they hold.
+/// How long shutdown waits for crawls to release their leases.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A job, by the group of its queue and the queue. Neither is ever given to another one.
+/// A job's group and queue id. The pair is never reused.
 pub(crate) type JobId = (u32, QueueId);
 
 /// The jobs on this node.
@@ -64,24 +64,24 @@ pub(crate) struct Jobs {
     dir: PathBuf,
     table: Mutex<BTreeMap<JobId, Entry>>,
     listings: listing::Listings,
-    /// Nothing is begun any more.
+    /// Stops the crawls and prevents new ones.
     stopping: CancellationToken,
-    /// Nobody is waited for any more.
+    /// Aborts pending frontier calls.
     closing: CancellationToken,
 }
 
-/// What this node knows of a job.
+/// The local state of a job.
 struct Entry {
     name: String,
     log: Arc<JobLog>,
     watch: Arc<Watch>,
     working: Option<RunningJob>,
-    /// After an end without trouble: there is nothing to do here unless the job runs.
+    /// The last run ended cleanly, so nothing is left to do unless the job is running.
     rested: bool,
     trouble: String,
-    /// Failures in a row while nobody got on with the job.
+    /// Consecutive failures while no node made progress.
     failures: u32,
-    /// URLs of the job that are done or given up, whoever did it.
+    /// The job's done and dead URLs, across all nodes.
     settled: u64,
     not_before: Instant,
 }
@@ -91,19 +91,19 @@ struct RunningJob {
     task: tokio::task::JoinHandle<anyhow::Result<()>>,
 }
 
-/// How a job stands on this node.
+/// The status of a job on this node.
 #[derive(Debug, Default)]
 pub(crate) struct LocalStatus {
     pub working: bool,
     pub in_flight: u64,
-    /// Requests that may be under way at once.
+    /// The concurrency limit.
     pub limit: u64,
     /// In hundredths.
     pub weight: u64,
     pub hosts: u64,
     pub pages: u64,
     pub trouble: String,
-    /// It has failed again and again, and nobody gets on with the job.
+    /// Runs keep failing, and no node makes progress.
     pub stuck: bool,
     pub sinks: Vec<crate::sink::SinkStatus>,
     /// The last run has ended with every record in every sink.
@@ -135,7 +135,7 @@ impl Jobs {
                 () = self.stopping.cancelled() => return,
             }
             for group in self.node.queue_groups() {
-                // Whoever cannot be asked now is asked again soon.
+                // An unavailable group is retried at the next poll.
                 if let Ok(found) = self.poll_listing(group).await {
                     self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
                     for info in found.iter() {
@@ -146,7 +146,7 @@ impl Jobs {
         }
     }
 
-    /// Sees to a job: begins to work on it, or stops.
+    /// Starts or stops the local crawl to match the job's state.
     fn attend(self: &Arc<Self>, group: u32, info: &QueueInfo) {
         let Some(name) = info.name.strip_prefix(spec::PREFIX) else { return };
         let id = (group, info.id);
@@ -180,7 +180,7 @@ impl Jobs {
         }
         if let Some(working) = &entry.working {
             if Stats::get(&entry.watch.stats.pages) > 0 {
-                // The trouble of earlier runs is over.
+                // Progress clears the errors of earlier runs.
                 entry.trouble.clear();
                 entry.failures = 0;
             }
@@ -216,7 +216,7 @@ impl Jobs {
             Some(RunningJob { stop, task: tokio::spawn(updates::work_until_updated(run, info.id)) });
     }
 
-    /// Takes in how the work on a job ended.
+    /// Records the result of a finished run.
     fn conclude(&self, entry: &mut Entry, working: RunningJob) {
         use futures_util::FutureExt as _;
         let ended = match working.task.now_or_never() {
@@ -247,10 +247,10 @@ impl Jobs {
         self.table().values().rfind(|entry| entry.name == name).map(|entry| entry.watch.clone())
     }
 
-    /// How a job stands here.
+    /// The status of a job on this node.
     pub(crate) fn on_node(&self, name: &str, lines: usize) -> LocalStatus {
         let table = self.table();
-        // Of several jobs that had this name, the newest.
+        // The newest job with this name.
         let Some(entry) = table.values().rfind(|entry| entry.name == name) else {
             return LocalStatus::default();
         };
@@ -271,11 +271,10 @@ impl Jobs {
         }
     }
 
-    /// Waits until this node has written down all that it has of a job that has ended: its last records are still on their way
-    /// then.
+    /// Waits until this node has written its last records of a job that has ended.
     ///
     /// # Errors
-    /// What keeps it from that, if it takes long.
+    /// On timeout, the reason for the delay.
     pub(crate) async fn written_down(&self, name: &str, id: JobId) -> Result<(), String> {
         let deadline = Instant::now() + WRITING_TIMEOUT;
         loop {
@@ -293,7 +292,7 @@ impl Jobs {
         }
     }
 
-    /// Lets all crawls give back what they hold, and waits for that a while.
+    /// Stops all crawls and waits, with a timeout, until they release their leases.
     pub(crate) async fn stop(&self) {
         self.stopping.cancel();
         let working: Vec<RunningJob> =
@@ -305,7 +304,7 @@ impl Jobs {
         self.closing.cancel();
     }
 
-    /// Breaks all crawls off at once: this node may ask nobody for anything any more.
+    /// Aborts all crawls, for a node that can no longer use the cluster.
     pub(crate) fn break_off(&self) {
         self.stopping.cancel();
         for working in self.table().values_mut().filter_map(|entry| entry.working.take()) {
@@ -314,7 +313,7 @@ impl Jobs {
         self.closing.cancel();
     }
 
-    /// The way to a job's queue.
+    /// A handle to a job's queue.
     pub(crate) fn frontier(&self, group: u32, queue: String) -> Frontier {
         Frontier::Cluster(Shared {
             node: self.node.clone(),
@@ -334,7 +333,7 @@ impl Jobs {
     }
 }
 
-/// A node as a worker on a job. Workers that are users' own choose small numbers or random ones, so this is out of their way.
+/// A node's consumer number for a job. Users choose small or random numbers, so a collision is unlikely.
 pub(crate) fn worker(node: u64, (group, queue): JobId) -> u64 {
     let mut bytes = [0; 20];
     bytes[..8].copy_from_slice(&node.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Having pages fetched again whose records a removed node takes with it.
+//! Requeues pages whose records are lost with a removed node.
 
 use anyhow::{Context as _, bail};
 use dolomedes_raft::{
@@ -8,7 +8,7 @@ use dolomedes_raft::{
 
 use super::{Jobs, spec, worker};
 
-/// Messages that one command recalls at most.
+/// Maximum number of messages requeued per command.
 const AT_ONCE: u32 = 4_096;
 
 /// Makes every page ready again that `node` completed and did not deliver to remote sinks, in all jobs. Returns how many.
@@ -32,7 +32,7 @@ async fn requeue_job(jobs: &Jobs, group: u32, name: &str, queue: QueueId, node: 
     if frontier.judged_upto(worker).await?.is_none() {
         return Ok(0);
     }
-    // Whatever it may still hand in is refused from here on, also if that is the first that it does.
+    // Fences out any later completion from the node, even its first.
     let attached = match frontier.submit(Command::Attach { node: worker }).await? {
         Reply::Attached(attached) => attached,
         other => bail!("`{name}` cannot be taken from node {node}: {other:?}"),
@@ -53,7 +53,7 @@ async fn requeue_job(jobs: &Jobs, group: u32, name: &str, queue: QueueId, node: 
     Ok(recalled)
 }
 
-/// The same for all nodes of a cluster whose snapshot is being restored: none of them takes its records along.
+/// Requeues the pages of all nodes in a snapshot being restored, because it does not contain their records.
 pub(crate) fn requeue_restored(restored: &mut Restore) -> anyhow::Result<u64> {
     let nodes = restored.old_nodes()?;
     let mut recalled = 0;

@@ -12,9 +12,9 @@ use crate::{
     crawl::{self, AttachedJob, End, Frontier, JobDirs, Requester, RunResult, SchedulerLimits, Watch},
 };
 
-/// So long a host that a dead node held is kept from the others.
+/// Host lease TTL: how long a dead node blocks its hosts.
 const LEASE_MS: u64 = 15_000;
-/// How often to look for work that others have put or given back.
+/// Poll interval for URLs that other nodes have queued or released.
 const POLL_MS: u64 = 500;
 
 pub(super) struct Run {

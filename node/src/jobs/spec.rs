@@ -1,5 +1,5 @@
-//! What a job is, as the cluster keeps it with the job's queue: how it was submitted, and the key of its fingerprints. Each
-//! node reads its own [`CrawlConfig`] out of that.
+//! The job spec stored with a job's queue: the submitted options and the fingerprint key. Each node derives its
+//! [`CrawlConfig`] from it.
 
 use std::path::Path;
 
@@ -14,9 +14,9 @@ use crate::{
     url::canonical::CanonicalRules,
 };
 
-/// What the names of jobs' queues begin with.
+/// The name prefix of job queues.
 pub(crate) const PREFIX: &str = "job/";
-/// Bytes of the certificates that come with a job.
+/// Maximum size of a job's CA certificates.
 const MAX_CA_BYTES: usize = 256 << 10;
 /// The options that can change after a job is submitted.
 pub(crate) const UPDATABLE: [&str; 7] = [
@@ -29,7 +29,7 @@ pub(crate) const UPDATABLE: [&str; 7] = [
     "max-bytes-per-host",
 ];
 
-/// See the module.
+/// The replicated definition of a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Spec {
@@ -46,7 +46,7 @@ pub(crate) struct Spec {
 }
 
 impl Spec {
-    /// The spec of a job as it is submitted; everything about it is checked.
+    /// Validates a submitted job and builds its spec.
     pub(crate) fn new(seeds: &[String], options: JobOptions, ca: String) -> anyhow::Result<Self> {
         ensure!(
             options.network.ca_file.is_none(),
@@ -85,7 +85,7 @@ impl Spec {
         Document::json(json)?.parse(|key| file::check_key(key, &known)).context("in the options")
     }
 
-    /// The options as a JSON object, those that were left out left out.
+    /// The options as a JSON object, without unset ones.
     pub(crate) fn options_json(&self) -> anyhow::Result<String> {
         Ok(serde_json::to_string(&set_options(&self.options)?)?)
     }
@@ -124,7 +124,7 @@ impl Spec {
         CanonicalRules::for_options(self.options.keep_tracking, self.options.sort_query)
     }
 
-    /// Reads what [`bytes`](Self::bytes) wrote. Refuses a job with options that this release does not know.
+    /// Decodes the output of [`bytes`](Self::bytes). Refuses a job with options that this release does not know.
     pub(crate) fn read(bytes: &[u8]) -> anyhow::Result<Self> {
         const UNREADABLE: &str = "the job has a description that this release cannot read";
         let stored: Value = serde_json::from_slice(bytes).context(UNREADABLE)?;
@@ -144,17 +144,17 @@ impl Spec {
         Ok(spec)
     }
 
-    /// What is kept with the queue.
+    /// Encodes the spec for storage.
     pub(crate) fn bytes(&self) -> anyhow::Result<Vec<u8>> {
         Ok(serde_json::to_vec(self)?)
     }
 
-    /// Whether it is the same job, apart from what is drawn at random.
+    /// Whether the specs are equal, ignoring random fields.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Self { hash_seed: 0, ..self.clone() } == Self { hash_seed: 0, ..other.clone() }
     }
 
-    /// What it means on a node that keeps the job's files in `dir`. The certificates are written there.
+    /// The crawl config for a node that keeps the job's files in `dir`. Writes the certificates there.
     pub(crate) fn config(&self, dir: &Path) -> anyhow::Result<CrawlConfig> {
         let mut options = self.options.clone();
         if !self.ca.is_empty() {

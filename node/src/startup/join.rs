@@ -18,7 +18,7 @@ use crate::{config::Usage, keys::Keys};
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Sees to it that `--join` with a directory that is a member's already is no mistake: a service may say it at each start.
+/// Checks that `--join` on an existing member names its own cluster. A service may pass the flag at every start.
 pub(super) fn check_same_cluster(options: &Options, dir: &DataDir, keys: &Keys) -> anyhow::Result<()> {
     let place = options.data_dir.display();
     let member = member(dir, ClusterStart::Again)?;
@@ -75,12 +75,12 @@ pub(super) async fn join(
         config.uuid = key.uuid();
     }
     config.joining.clone_from(&members);
-    // Before the cluster gives a number away: asking again must not be asking for a second one.
+    // Stores the UUID before enrolling, so that a retry gets the same node number.
     config.save(dir.path())?;
     enrol(options, config, keys, &members, credentials.zip(key)).await
 }
 
-/// Whether an address is where this node is listening already. A name that is not known now may be later.
+/// Whether `address` is this node's own. A failed DNS lookup is not an error, since the name may resolve later.
 async fn is_itself(address: &str, config: &NodeConfig) -> bool {
     let Ok(own) = config.listen.parse::<SocketAddr>() else { return address == config.advertise };
     let found = tokio::net::lookup_host(address).await;

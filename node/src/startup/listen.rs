@@ -9,13 +9,13 @@ use tokio::net::TcpListener;
 use super::{Options, usage};
 use crate::{config::Usage, keys::random};
 
-/// Listens where it is told to or has listened before.
+/// Binds the given or stored address, and returns the updated node config.
 pub(super) async fn bind(
     options: &Options,
     stored: Option<NodeConfig>,
 ) -> anyhow::Result<(TcpListener, NodeConfig)> {
     let listen = options.listen.clone().or_else(|| {
-        // A node that was restored has never listened.
+        // A restored node has no stored address.
         stored.as_ref().map(|config| config.listen.clone()).filter(|listen| !listen.is_empty())
     });
     let listen = listen.ok_or_else(|| usage(anyhow!("--listen is needed for a new --data-dir")))?;
@@ -38,7 +38,7 @@ pub(super) async fn bind(
         ))
     );
     let advertise = advertise.unwrap_or_else(|| bound.to_string());
-    // A port that the system chose stays the node's.
+    // Keeps an ephemeral port across restarts.
     let listen = if listen.ends_with(":0") { bound.to_string() } else { listen };
     let config = match stored {
         Some(config) => {

@@ -40,7 +40,7 @@ impl Options {
     }
 }
 
-/// What a node starts with.
+/// Everything needed to open a node.
 pub(crate) struct StartupConfig {
     pub config: NodeConfig,
     pub listener: TcpListener,
@@ -48,7 +48,7 @@ pub(crate) struct StartupConfig {
     pub security: Security,
     /// `None` in an insecure cluster.
     pub authority: Option<Arc<Authority>>,
-    /// The hash of the access token that a new cluster begins with.
+    /// The hash of the initial access token.
     pub first_access: Option<[u8; 32]>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn is_address(address: &str) -> bool {
     address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
 }
 
-/// Finds out who this node is and where it listens; enrols it if it is to join.
+/// Binds the listener and loads the node's identity, bootstrapping or joining if it has none.
 pub(crate) async fn prepare(options: &Options, dir: &DataDir) -> anyhow::Result<StartupConfig> {
     let stored = NodeConfig::load(dir.path())?;
     let keys = Keys::of(dir.path());
@@ -128,7 +128,7 @@ fn member(dir: &DataDir, start: ClusterStart) -> anyhow::Result<Member> {
     })
 }
 
-/// Begins a cluster or joins one.
+/// Bootstraps a cluster or joins one.
 async fn first_start(
     options: &Options,
     dir: &DataDir,
@@ -136,7 +136,7 @@ async fn first_start(
     config: &mut NodeConfig,
 ) -> anyhow::Result<ClusterStart> {
     let members = match &options.join[..] {
-        // A crash came between its number and its identity.
+        // Stored members mean that the node crashed after enrolling but before saving its identity.
         [] if config.joining.is_empty() => config.members.values().cloned().collect(),
         [] => config.joining.clone(),
         join => join.to_vec(),

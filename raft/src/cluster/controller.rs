@@ -1,5 +1,5 @@
-//! Takes the pictures that [`super::plan`] wants to see, and carries its steps out. Runs on every node and does something
-//! on the one that leads group 0.
+//! The membership controller: collects the state of all groups and executes the steps of [`super::plan`]. It runs on
+//! every node but acts only on the leader of group 0.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,13 +16,13 @@ use super::{
 };
 use crate::{command::DesiredState, group::Group, machine::read::NodeInfo};
 
-/// How often the controller looks.
+/// Time between two rounds.
 const EVERY: Duration = Duration::from_millis(200);
 /// Rounds that are skipped in a row while the cluster is stable and no log changes.
 const IDLE_ROUNDS: u32 = 4;
 /// A node that has been silent for longer may need a step soon.
 const MAX_STABLE_SILENCE_MS: u64 = 1_000;
-/// How long a node may take to say that it is there before it is handed a leadership.
+/// Timeout of the liveness check before a leadership transfer.
 const STILL_THERE: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -71,7 +71,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if let Some(step) = plan::next_step(&states, &groups, &shared.options.plan) {
             tracing::info!(?step, "changing a membership");
             if let Err(reason) = carry(&shared, step.clone()).await {
-                // It is planned anew from what is then seen.
+                // The next round plans again.
                 tracing::info!(?step, reason, "a step was not carried out");
             }
         } else if is_stable(&states, &groups) {
@@ -88,7 +88,7 @@ fn is_stable(nodes: &BTreeMap<u64, NodeState>, groups: &BTreeMap<u32, GroupState
     nodes.values().all(|node| node.silent_ms < MAX_STABLE_SILENCE_MS) && groups.values().all(in_sync)
 }
 
-/// The groups of which a node was no member when the controller looked last.
+/// The groups that did not include `node` in the last round.
 pub(super) fn outside(shared: &Shared, node: u64) -> BTreeSet<u32> {
     let picture = shared.picture.lock().unwrap_or_else(PoisonError::into_inner);
     let is_outside = |state: &GroupState| {
@@ -104,7 +104,7 @@ pub(super) fn own_groups(shared: &Shared) -> BTreeMap<u32, GroupState> {
     seen
 }
 
-/// All groups, as this node sees them. How far the others are is known to leaders alone.
+/// The local view of all groups. Only a leader knows the replication lag.
 pub(super) fn seen_here(shared: &Shared) -> BTreeMap<u32, GroupState> {
     let mut seen = BTreeMap::new();
     for (&number, group) in &shared.groups {
@@ -113,7 +113,7 @@ pub(super) fn seen_here(shared: &Shared) -> BTreeMap<u32, GroupState> {
         let mut state = GroupState {
             joint: metrics.joint,
             changing: metrics.joint || !metrics.membership_committed,
-            // Another one may have been elected that does not know it yet.
+            // A node that no longer leads must not report itself as the leader.
             leader: if metrics.leads {
                 Some(shared.number)
             } else {
@@ -141,7 +141,7 @@ pub(super) fn seen_here(shared: &Shared) -> BTreeMap<u32, GroupState> {
     seen
 }
 
-/// All groups: those led here, and those that others say they lead. Of a group that nobody says to lead, nothing is known.
+/// Collects each group's state from its leader. A group without one gets an empty state.
 async fn picture(shared: &Arc<Shared>, nodes: &[NodeInfo]) -> BTreeMap<u32, GroupState> {
     let mut groups = own_groups(shared);
     if groups.len() < shared.groups.len() {
@@ -178,21 +178,21 @@ fn states(
         .iter()
         .filter(|node| !is_worker(&node.version))
         .map(|node| {
-            // Either way of hearing of it is good enough.
+            // Both Raft responses and node heartbeats show liveness.
             let answered = groups.values().filter_map(|group| group.silent_ms.get(&node.node)).min().copied();
             let told = millis(shared.silent(node.node));
             let silent_ms = answered.map_or(told, |answered| answered.min(told));
             (node.node, NodeState { silent_ms, wish: node.wish })
         })
         .collect();
-    // Whoever votes without being listed has to go.
+    // A group member without a node record must be removed.
     for voter in groups.values().flat_map(|group| group.voters.iter().chain(&group.learners)) {
         states.entry(*voter).or_insert(NodeState { silent_ms: u64::MAX, wish: DesiredState::Leave });
     }
     states
 }
 
-/// Has a step carried out by the leader of its group.
+/// Sends a step to the leader of its group.
 pub(super) async fn carry(shared: &Arc<Shared>, step: Step) -> Result<(), String> {
     let group = group_of(&step);
     match shared.leader(group) {
@@ -205,15 +205,15 @@ pub(super) async fn carry(shared: &Arc<Shared>, step: Step) -> Result<(), String
     }
 }
 
-/// Carries a step out, as the leader of its group.
+/// Executes a step as the leader of its group.
 pub(super) async fn execute_locally(shared: &Shared, step: Step) -> Result<(), String> {
     let number = group_of(&step);
     let group = shared.groups.get(&number).ok_or_else(|| format!("there is no group {number} here"))?;
     if let Step::MoveLeader { to, .. } = step
         && to != shared.number
     {
-        // From the moment in which a leader hands over, it takes no writes: whoever has just gone would keep the group waiting until
-        // its next election.
+        // A leader rejects writes once a transfer starts, so a dead target would block the group until the next
+        // election.
         let answer = heartbeat::ask_within(shared, to, NodeRequest::Picture, STILL_THERE).await;
         answer.map_err(|error| format!("node {to} cannot lead now: {error}"))?;
     }

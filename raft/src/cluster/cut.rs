@@ -1,6 +1,6 @@
-//! A consistent cut of all groups: whoever saw one write and then made another never finds the second without the first in
-//! it. All groups are held at once ([`crate::group::WriteBarrier`]), one view of this node's engine is taken, and it counts if every
-//! hold stood until then. The rows are read from that view afterwards, at leisure.
+//! A causally consistent cut across all groups. It sets a [`crate::group::WriteBarrier`] in each group and opens a read
+//! view of the local engine. The view is valid if every barrier held until then. Rows are read from it after writes
+//! have resumed.
 
 use std::time::Duration;
 
@@ -22,14 +22,14 @@ use crate::group::{
     snapshot,
 };
 
-/// How often a cut is tried: a change of a leader spoils one.
+/// Attempts at a cut. A leader change invalidates one.
 const TRIES: u32 = 10;
-/// The pause before the second try; it grows with each.
+/// Delay before the second attempt. It grows linearly.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Pieces that are read ahead of whoever takes them.
+/// Chunks of read-ahead.
 const AHEAD: usize = 2;
 
-/// Where a group was cut.
+/// A group's log position in a cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupCut {
     /// The group.
@@ -40,11 +40,11 @@ pub struct GroupCut {
     pub index: u64,
 }
 
-/// Why there is no cut.
+/// Why a cut failed.
 enum CutError {
-    /// Something changed while it was taken; the next try may do.
+    /// A leader or barrier changed. A retry may succeed.
     Moved(String),
-    /// This node had not applied in time what the groups have.
+    /// The local replica did not catch up in time.
     Behind(String),
 }
 
@@ -60,20 +60,20 @@ impl From<&str> for CutError {
     }
 }
 
-/// A cut, and what was in it.
+/// A cut and its rows.
 pub struct Cut {
     /// All groups, ascending.
     pub groups: Vec<GroupCut>,
-    /// The rows, group by group, as [`crate::group::chunks`], and `None` behind the last one: what ends without is not whole.
+    /// The rows of each group as [`crate::group::chunks`], followed by `None`. Without that, the cut is incomplete.
     pub pieces: mpsc::Receiver<Result<Option<(u32, Bytes)>>>,
 }
 
 impl ClusterNode {
-    /// Takes a cut of the cluster, for which this node has to be a member of all groups. Writers wait for some milliseconds.
-    /// Afterwards, [`cluster_version`](Self::cluster_version) is at least that of the data in the cut.
+    /// Takes a cut, which delays writes for a few milliseconds. This node must be a member of all groups. Afterwards,
+    /// [`cluster_version`](Self::cluster_version) is at least that of the data in the cut.
     ///
     /// # Errors
-    /// Why there is none; it may be tried again later, or on another node.
+    /// The reason for the failure. Retry later or on another node.
     pub async fn cut(&self) -> std::result::Result<Cut, String> {
         let mut reason = String::new();
         for tried in 0..TRIES {
@@ -81,7 +81,7 @@ impl ClusterNode {
             match self.try_cut().await {
                 Ok(cut) => return upgrade::sync_local(self.shared()).await.map(|_| cut),
                 Err(CutError::Moved(why)) => reason = why,
-                // Writers have waited for nothing: not again and again.
+                // No retry, because each attempt would block writers again.
                 Err(CutError::Behind(why)) => return Err(why),
             }
             tracing::debug!(reason, "no cut yet");
@@ -115,7 +115,7 @@ impl ClusterNode {
                 return Err(format!("node {} is no member of group {number}", self.number()).into());
             }
         }
-        // Group 0 first: whoever holds it has the turn, so that two cuts never wait for each other.
+        // Group 0 goes first and acts as a lock, so that two cuts cannot deadlock.
         let mut held = vec![(META, self.hold(META).await?)];
         let others = groups.keys().copied().filter(|group| *group != META);
         let others = join_all(others.map(|group| async move { (group, self.hold(group).await) })).await;
@@ -139,8 +139,8 @@ impl ClusterNode {
         Ok(cut)
     }
 
-    /// Waits until this node has applied what the groups had when they were held, and takes a view. It is read once the
-    /// sender says that it is good.
+    /// Waits until the local replicas reach the barriers, then opens a view. Reading starts when the returned sender
+    /// confirms it.
     async fn take(
         &self,
         held: &[(u32, WriteBarrier)],
@@ -176,7 +176,7 @@ impl ClusterNode {
     }
 }
 
-/// Takes the view, says what is in it, and reads it out if it is found good.
+/// Opens the view, reports its positions, and streams its rows once confirmed.
 fn read(
     engine: &dyn Engine,
     groups: &[u32],

@@ -1,5 +1,5 @@
-//! Tells whether the disk of this node hangs, and lets others lead while it does: nobody who asks over a connection that is well
-//! could tell. Where nobody else votes, all wait.
+//! Detects a stalled disk and gives up leadership while it lasts, since the node's connections would still look
+//! healthy. A sole voter keeps leading, and its clients wait.
 
 use std::{mem, sync::Weak, time::Duration};
 
@@ -9,20 +9,20 @@ use tokio::sync::watch;
 use crate::group::LeadershipSwitch;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Looks in a row at work of which nothing comes to its end: 3 s. A busy disk takes a second at times.
+/// Consecutive checks without progress that mean a stall: 3 s. A busy disk can take a second for one write.
 const TIMEOUT: u32 = 12;
 
-/// Tells a disk that hangs from one that has nothing to do.
+/// Distinguishes a stalled disk from an idle one.
 #[derive(Debug, Default)]
 struct Disk {
     ended: u64,
-    /// Looks in a row at which nothing had ended, though something had begun. Time itself does not count: this process may have
-    /// stood still, too.
+    /// Consecutive checks with pending writes and no progress. Elapsed time would mislead if the process itself was
+    /// suspended.
     looks: u32,
 }
 
 impl Disk {
-    /// Whether it hangs, by what is known of its work now.
+    /// Takes the current write statistics and returns whether the disk is stalled.
     fn hangs(&mut self, (ended, busy): (u64, bool)) -> bool {
         let looks = if busy && ended == self.ended { self.looks.saturating_add(1) } else { 0 };
         *self = Self { ended, looks };
@@ -30,8 +30,8 @@ impl Disk {
     }
 }
 
-/// Begins to watch the disk of a node with these groups, until nobody wants to know any more. On a thread of its own: those of
-/// the runtimes may wait for the disk themselves.
+/// Monitors the disk until all receivers are dropped. It has its own thread, because runtime threads may be blocked on
+/// the disk.
 pub(super) fn watch_over(
     work: Weak<WriteStats>,
     groups: Vec<LeadershipSwitch>,
@@ -66,13 +66,13 @@ mod tests {
     fn a_disk_hangs_that_ends_nothing_of_what_has_begun() {
         let mut disk = Disk::default();
         for (looks, ended, busy, hangs) in [
-            // There is nothing to do.
+            // Idle.
             (50, 5, false, false),
             (TIMEOUT - 1, 5, true, false),
             (1, 5, true, true),
             (50, 5, true, true),
             (1, 6, true, false),
-            // Slow, and always at work.
+            // Slow but making progress.
             (TIMEOUT - 1, 7, true, false),
             (TIMEOUT - 1, 8, true, false),
             (50, 8, false, false),

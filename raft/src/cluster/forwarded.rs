@@ -1,5 +1,4 @@
-//! What a node asks of the leader of a group, for a part of it that lives on another node: to carry a command out, or how
-//! a queue or a worker stands. The bytes, and the answers as the leader gives them.
+//! Commands and reads that a node forwards to a group's leader: their types, execution and encoding.
 
 use bytes::Bytes;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
@@ -15,25 +14,25 @@ use crate::{
     machine::read::{ConsumerInfo, QueueInfo, State, TokenInfo},
 };
 
-/// Queues that one answer lists at most.
+/// Maximum number of queues in a response.
 const MAX_QUEUES: usize = 4_096;
 
-/// See the module.
+/// A request for a group's leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ForwardedRequest {
-    /// Carry this out.
+    /// Submits a command.
     Submit(Box<Command>),
-    /// The queues whose names begin so, by name, with their numbers.
+    /// Lists the queues with this name prefix, sorted by name.
     Queues(String),
-    /// A queue's numbers and what it keeps for its user.
+    /// Reads a queue's counters and spec.
     Queue(String),
-    /// What has been judged of a worker.
+    /// Reads a consumer's receipt.
     Consumer(u64),
-    /// The token with this hash, unless its time is over.
+    /// Looks up an unexpired token by hash.
     Token(TokenHash),
-    /// Hold new commands back for a moment.
+    /// Sets a write barrier.
     WriteBarrier,
-    /// Let them go on again.
+    /// Lifts a write barrier.
     LiftBarrier(WriteBarrier),
     /// The value of a checkpoint. Needs cluster version 2.
     Checkpoint(String),
@@ -42,7 +41,7 @@ pub(super) enum ForwardedRequest {
 /// An answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ForwardedResponse {
-    /// The machine's reply.
+    /// The state machine's reply.
     Reply(Box<Reply>),
     /// To [`ForwardedRequest::Queues`].
     Queues(Vec<QueueInfo>),
@@ -54,21 +53,20 @@ pub(super) enum ForwardedResponse {
     Token(Option<TokenInfo>),
     /// To [`ForwardedRequest::WriteBarrier`].
     Held(WriteBarrier),
-    /// To [`ForwardedRequest::LiftBarrier`]: whether it stood until now.
+    /// To [`ForwardedRequest::LiftBarrier`]: whether the barrier held until now.
     LiftBarrier(bool),
     /// To [`ForwardedRequest::Checkpoint`].
     Checkpoint(Option<Bytes>),
 }
 
 impl ForwardedRequest {
-    /// Answers it as a member of the group; with [`SubmitError::NotLeader`] unless this node leads it. What is read is
-    /// as new as anything that was acknowledged before.
+    /// Executes the request, or fails with [`SubmitError::NotLeader`]. Reads are linearizable.
     pub(super) async fn answer(self, group: &Group) -> Result<ForwardedResponse, SubmitError> {
         match self {
             Self::Submit(command) => {
                 return group.submit(*command).await.map(|reply| ForwardedResponse::Reply(Box::new(reply)));
             }
-            // Boxed, or the types of whoever asks anything grow too deep for the compiler.
+            // Boxed to keep the callers' future types within the compiler's recursion limit.
             Self::WriteBarrier => return group.hold().boxed().await.map(ForwardedResponse::Held),
             Self::LiftBarrier(hold) => {
                 return group.let_go(hold).boxed().await.map(ForwardedResponse::LiftBarrier);
@@ -103,7 +101,7 @@ impl ForwardedRequest {
                 })
             })
         };
-        // A storage that cannot be read ends the node; whoever asked hears that the group is closed.
+        // A storage error ends the node, so the caller sees a closed group.
         match tokio::task::spawn_blocking(read).await {
             Ok(Ok(Some(told))) => Ok(told),
             Ok(Ok(None)) | Err(_) => Err(SubmitError::Closed),

@@ -1,5 +1,5 @@
-//! Who is there. Every node tells the leader of group 0 twice a second that it is; the leader remembers when it heard of
-//! whom, and says where everybody is reached. A node that hears that it was removed stops.
+//! Node heartbeats. Every node sends one to the leader of group 0 twice a second. The leader records its time and
+//! replies with the members' addresses. A node stops when it learns that it was removed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -22,21 +22,20 @@ use crate::{
     group::Group,
 };
 
-/// How often a node tells that it is there.
 const EVERY: Duration = Duration::from_millis(500);
-/// How long an answer may take.
+/// Default timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a node that starts waits for a leader other than itself, at most, and for each answer.
+/// Total and per-request timeouts of the incarnation check at startup.
 const WELCOME: Duration = Duration::from_secs(2);
 const WELCOME_ANSWER: Duration = Duration::from_millis(300);
-/// How often it asks.
+/// Delay between two rounds of that check.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Members that it asks in one round at most: any of them knows the leader.
+/// Members contacted per round. Any of them knows the leader.
 const MAX_ASKED: usize = 6;
-/// How a refusal of a removed node begins, so that the node understands it.
+/// Prefix of the error for a removed node. Other releases match it, so it must not change.
 pub(super) const REMOVED: &str = "removed from the cluster: node ";
 
-/// When which node was heard of last.
+/// The time of each node's last heartbeat.
 #[derive(Debug)]
 pub(super) struct Heartbeats {
     since: Mutex<Instant>,
@@ -50,7 +49,7 @@ impl Default for Heartbeats {
 }
 
 impl Heartbeats {
-    /// Begins to count: who was not heard of before is not blamed for that.
+    /// Restarts all timers, so that silence before this node became leader does not count.
     pub(super) fn begin(&self) {
         *self.since.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
@@ -59,14 +58,14 @@ impl Heartbeats {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
     }
 
-    /// How long nothing was heard of `node`.
+    /// Time since the last heartbeat from `node`.
     pub(super) fn silent(&self, node: u64) -> Duration {
         let since = *self.since.lock().unwrap_or_else(PoisonError::into_inner);
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.get(&node).copied().unwrap_or(since).max(since).elapsed()
     }
 
-    /// Forgets who is no member.
+    /// Drops the entries of former members.
     pub(super) fn keep(&self, members: &BTreeMap<u64, String>) {
         self.nodes
             .lock()
@@ -75,12 +74,12 @@ impl Heartbeats {
     }
 }
 
-/// Tells the leader of group 0 again and again that this node is there.
+/// Sends heartbeats to the leader of group 0.
 pub(super) async fn tell(shared: Arc<Shared>) {
     let mut every = crate::timer::interval(EVERY);
-    // Whom to ask, if nobody is known to lead, or who is thought to does not.
+    // Members are tried in turn while the leader is unknown or in doubt.
     let (mut turn, mut doubted) = (0_usize, false);
-    // Who leads, as somebody has just said who does not.
+    // The leader that a follower has just named.
     let mut hint: Option<u64> = None;
     let mut refreshed_at = None;
     loop {
@@ -113,7 +112,7 @@ pub(super) async fn tell(shared: Arc<Shared>) {
                 let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
                 if doubted {
                     turn += 1;
-                    // Two who are both wrong may name each other.
+                    // Follows only one hint, because two stale nodes may name each other.
                     hint = leader.filter(|leader| hinted.is_none() && *leader != shared.number);
                 } else {
                     *leaders = all;
@@ -157,7 +156,7 @@ pub(super) async fn tell(shared: Arc<Shared>) {
     }
 }
 
-/// Tells those who have lost what they had acknowledged to stop.
+/// Tells followers that have lost acknowledged entries to stop.
 pub(super) async fn warn(shared: Arc<Shared>) {
     let warn = |group: &Group| {
         let (mut outdated, shared) = (group.outdated(), shared.clone());
@@ -165,7 +164,7 @@ pub(super) async fn warn(shared: Arc<Shared>) {
             while outdated.changed().await.is_ok() {
                 let node = outdated.borrow_and_update().node;
                 tracing::warn!(node, "the node has lost what it had acknowledged");
-                // It is noticed again as long as the node goes on.
+                // No retry: the loss is detected again while the node keeps running.
                 let _ = ask(&shared, node, NodeRequest::Outdated).await;
             }
         }
@@ -179,16 +178,16 @@ async fn refresh(shared: &Arc<Shared>) -> dolomedes_storage::Result<()> {
     reading.await.unwrap_or(Ok(()))
 }
 
-/// Why a node must stop whose disk went back.
+/// The error for a node whose disk was rolled back.
 fn older(node: u64) -> String {
     Refusal::OlderDisk(node).to_string()
 }
 
-/// Asks the others whether this is the newest disk of the node, before it takes part in anything. Who cannot be asked, or knows
-/// of no leader, may be waiting for just this node: then it goes on, and is told later.
+/// Checks with the leader that this node's disk was not rolled back, before it joins consensus. If no leader is
+/// reachable, the election may need this node, so it starts and a later heartbeat repeats the check.
 ///
 /// # Errors
-/// Why it must not take part.
+/// Why the node must not start.
 pub(super) async fn is_welcome(
     peers: &PeerClient,
     own: u64,
@@ -226,7 +225,7 @@ pub(super) async fn is_welcome(
                 Err(_) => {}
             }
         }
-        // They believe that this node still leads, and are about to elect another one.
+        // Peers that still name this node as leader are about to elect another, so it waits for that.
         if !follow_this_one || Instant::now() > until {
             return Ok(());
         }
@@ -234,7 +233,7 @@ pub(super) async fn is_welcome(
     }
 }
 
-/// Notes where a node is reached now, its release, and which start of it this is.
+/// Records a node's address, release and incarnation in group 0.
 pub(super) async fn introduce(
     shared: &Shared,
     node: u64,
@@ -257,7 +256,7 @@ pub(super) async fn introduce(
     }
 }
 
-/// Notes the same of this node, which leads group 0.
+/// Records the same for this node, which leads group 0.
 pub(super) async fn introduce_self(shared: &Shared, address: String) -> Result<(), String> {
     introduce(shared, shared.number, address, shared.options.version.clone(), shared.life).await
 }
@@ -267,7 +266,7 @@ pub(super) async fn ask(shared: &Shared, to: u64, ask: NodeRequest) -> Result<No
     ask_within(shared, to, ask, TIMEOUT).await
 }
 
-/// Asks a node, and waits so long for its answer.
+/// Sends a request with the given timeout.
 pub(super) async fn ask_within(
     shared: &Shared,
     to: u64,
@@ -278,7 +277,7 @@ pub(super) async fn ask_within(
     wire::decode_answer(&answer).map_err(|error| PeerError::Lost { node: to, detail: error.to_string() })
 }
 
-/// Answers a node.
+/// Handles a request from another node.
 pub(super) async fn answer(
     shared: &Arc<Shared>,
     from: u64,
@@ -305,7 +304,7 @@ pub(super) async fn answer(
             let draining = leads && shared.is_to_drain(from);
             Ok(NodeResponse::Known { leader, nodes, leaders, outside, draining })
         }
-        // Who asks may want to have a group led here.
+        // This request is also the liveness check before a leadership transfer.
         NodeRequest::Picture if shared.closing.load(Relaxed) => Err("it is stopping".to_owned()),
         NodeRequest::Picture if *shared.disk_hangs.borrow() => Err("its disk does not answer".to_owned()),
         NodeRequest::Picture => Ok(NodeResponse::Picture(controller::own_groups(shared))),

@@ -1,5 +1,5 @@
-//! A node of a cluster: its groups, the way to other nodes, and the controller that decides who votes. What clients ask
-//! of it over gRPC is not known here.
+//! A cluster node: its Raft groups, routing to other nodes, and the membership controller. The gRPC API is in the
+//! `node` crate.
 
 mod controller;
 mod cut;

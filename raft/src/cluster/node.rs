@@ -1,4 +1,4 @@
-//! A node of a cluster: holds together what it consists of, and closes it again.
+//! The state and lifecycle of a cluster node.
 
 mod open;
 
@@ -44,49 +44,49 @@ use crate::{
     version,
 };
 
-/// The group that keeps the cluster itself.
+/// The group that holds cluster metadata.
 pub const META: u32 = 0;
-/// The number of the node that begins a cluster; later ones are log indexes, which are greater.
+/// The number of the node that bootstraps a cluster. Later nodes get a log index, which is greater.
 pub const FIRST_NODE: u64 = 1;
 /// Bounds on the default number of consensus threads, which is half the cores.
 const MIN_THREADS: usize = 2;
 const MAX_THREADS: usize = 16;
-/// Threads for what blocks beside: checkpoints, installations, the floor.
+/// Threads for blocking work: checkpoints, snapshot installation and the watermark.
 const BLOCKING_THREADS: usize = 8;
 /// How long closing waits for the runtime's threads.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node that stops waits for others to take its leaderships over.
+/// Timeout for leadership transfers at shutdown.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Removed nodes that are refused by name; others are refused because nobody knows them.
+/// Removed nodes that are rejected as such. Any beyond these are rejected as unknown.
 const REMOVED_KNOWN: usize = 10_000;
-/// How often somebody who waits for a leader looks.
+/// Poll interval while waiting for a leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a cluster node needs to know beside its directory.
+/// Options of a cluster node.
 #[derive(Clone)]
 pub struct ClusterOptions {
     /// The clock that stamps entries.
     pub clock: Clock,
-    /// Bounds of each group.
+    /// Limits of each group.
     pub group: GroupOptions,
-    /// Bounds of the engine.
+    /// Limits of the engine.
     pub engine: RocksOptions,
-    /// How nodes know each other.
+    /// How nodes authenticate each other.
     pub security: Security,
-    /// How many voters, and how patient with silent ones.
+    /// The number of voters, and when to replace an unresponsive one.
     pub plan: PlanRules,
-    /// This release, for others to see.
+    /// The release that this node reports.
     pub version: String,
     /// Keeps the secret that the members of group 0 share; `None` where there is none.
     pub secret: Option<Arc<dyn SecretStore>>,
-    /// The access token that a new cluster begins with.
+    /// The hash of a new cluster's initial access token.
     pub first_access: Option<TokenHash>,
 }
 
-/// Where a node comes from.
+/// How a node gets its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterStart {
-    /// It begins a new cluster, whose id is drawn by the caller.
+    /// It bootstraps a new cluster, with an id that the caller generates.
     Bootstrap {
         /// The cluster's id.
         cluster: u128,
@@ -98,7 +98,7 @@ pub enum ClusterStart {
         /// Its number there.
         node: u64,
     },
-    /// It has been there before.
+    /// It restarts with its stored identity.
     Again,
 }
 
@@ -111,7 +111,7 @@ pub enum ClusterError {
     /// A group.
     #[error(transparent)]
     Group(#[from] GroupError),
-    /// The directory is not what the start says.
+    /// Startup failed, for example because the directory does not match the start mode.
     #[error("{0}")]
     Start(String),
 }
@@ -132,26 +132,25 @@ pub(super) struct Shared {
     pub(super) peers: PeerClient,
     pub(super) options: ClusterOptions,
     pub(super) heard: Heartbeats,
-    /// Which start of this node this is.
     pub(super) life: Incarnation,
-    /// The newest starts of the nodes, and what is wished of them, as far as this node has applied it.
+    /// Each node's incarnation and desired state, from the local replica.
     infos: Mutex<BTreeMap<u64, (Incarnation, DesiredState)>>,
-    /// What is wished of this node, as the leader of group 0 has told.
+    /// Whether this node is draining, according to the leader of group 0.
     pub(super) draining: AtomicBool,
-    /// This node gives everything away, and takes nothing any more.
+    /// The node is shutting down and accepts no leadership.
     pub(super) closing: AtomicBool,
-    /// What is known of the members: this node's rows of group 0, or what their leader says.
+    /// Member addresses, from the local replica of group 0 or its leader.
     directory: Mutex<BTreeMap<u64, String>>,
     /// Nodes that were removed, as far as this node knows.
     removed: Mutex<Vec<u64>>,
-    /// What the controller saw last, while this node runs it.
+    /// The group states from the controller's last round, while this node runs it.
     pub(super) picture: Mutex<BTreeMap<u32, GroupState>>,
-    /// Who leads each group, as far as was heard from others.
+    /// Leader hints from other nodes.
     pub(super) leaders: Mutex<BTreeMap<u32, u64>>,
-    /// The groups of which this node is no member any more, or not yet, as the leader of group 0 has told. The node's own rows may
-    /// say otherwise: nobody sends it the change by which it went.
+    /// The groups that do not include this node, according to the leader of group 0. The local replica may disagree,
+    /// because a node does not receive the entry that removes it.
     pub(super) outside: Mutex<BTreeSet<u32>>,
-    /// Whether its disk hangs.
+    /// Whether its disk is stalled.
     pub(super) disk_hangs: watch::Receiver<bool>,
     /// Why this node has to stop.
     pub(super) dismissed: watch::Sender<Option<String>>,
@@ -163,8 +162,8 @@ pub(super) struct Shared {
 }
 
 impl ClusterNode {
-    /// Opens the node of `dir`, which listens and is reached as `seat` says, and returns once its storage is sound and its
-    /// groups run; whether they have leaders is another matter.
+    /// Opens the node in `dir`. Returns once its storage is verified and its groups are running, without waiting for
+    /// leaders.
     ///
     /// # Errors
     /// If the storage fails or is damaged, or the directory is another node's.
@@ -177,7 +176,7 @@ impl ClusterNode {
         Self::open_with_threads(dir, seat, start, options, None).await
     }
 
-    /// As [`Self::open`], with this many consensus threads instead of a number that suits the machine.
+    /// As [`Self::open`], with this many consensus threads instead of a number that suits the state machine.
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -212,7 +211,7 @@ impl ClusterNode {
         }
     }
 
-    /// Whether the node's disk hangs while others could serve: then they lead, and what is asked of this node may never be answered.
+    /// Whether the disk is stalled while other voters can take over. Requests to this node may then never complete.
     pub fn disk_hangs(&self) -> watch::Receiver<bool> {
         self.shared.disk_hangs.clone()
     }
@@ -252,7 +251,7 @@ impl ClusterNode {
         group_of(queue, self.shared.groups.len())
     }
 
-    /// Returns once a leader of `group` is known, here or by hearsay.
+    /// Waits until a leader of `group` is known, from Raft or from a hint.
     pub async fn known_leader(&self, group: u32) -> u64 {
         loop {
             if let Some(leader) = self.shared.leader(group) {
@@ -262,32 +261,32 @@ impl ClusterNode {
         }
     }
 
-    /// Where a node is reached, as far as is known here.
+    /// The last known address of a node.
     pub fn address(&self, node: u64) -> Option<String> {
         self.shared.directory().get(&node).cloned()
     }
 
-    /// All members that are known here, and where they are reached.
+    /// The known members and their addresses.
     pub fn members(&self) -> BTreeMap<u64, String> {
         self.shared.directory().clone()
     }
 
-    /// What the controller saw last of the groups; empty unless this node leads group 0.
+    /// The group states from the controller's last round; empty unless this node leads group 0.
     pub fn picture(&self) -> BTreeMap<u32, GroupState> {
         self.shared.picture.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What this node itself sees of the groups: old if it is cut off, and there even if nobody leads.
+    /// The local view of the groups. It needs no leader, but is stale during a partition.
     pub fn seen_here(&self) -> BTreeMap<u32, GroupState> {
         controller::seen_here(&self.shared)
     }
 
-    /// How many nodes are to vote in each group, as this node was told.
+    /// The configured number of voters per group.
     pub fn wanted_voters(&self) -> usize {
         self.shared.options.plan.voters
     }
 
-    /// How long nothing was heard of a node, while this node leads group 0.
+    /// Time since a node's last heartbeat. Meaningful only on the leader of group 0.
     pub fn silent(&self, node: u64) -> Duration {
         self.shared.silent(node)
     }
@@ -297,30 +296,30 @@ impl ClusterNode {
         (self.shared.options.clock)()
     }
 
-    /// Whether this node is drained, and is to work on nothing.
+    /// Whether this node is draining and must not crawl.
     pub fn is_draining(&self) -> bool {
         self.shared.draining.load(Relaxed)
     }
 
-    /// Whether a node may take part, as far as is known here.
+    /// Checks that a node is not known to be removed.
     ///
     /// # Errors
-    /// Why not.
+    /// The message for the removed node.
     pub fn admits(&self, node: u64) -> std::result::Result<(), String> {
         self.shared.admits(node)
     }
 
-    /// The service that answers other nodes, to be served where the seat says.
+    /// The peer service, to be served on the node's listen address.
     pub fn peer_service(&self) -> PeerService {
         let local = Member { cluster: self.shared.cluster, node: self.shared.number };
         let handler = Arc::new(PeerHandler { shared: self.shared.clone(), groups: self.shared.handler() });
         service(local, &self.shared.options.security, self.shared.clone(), handler)
     }
 
-    /// Asks the controller's leader to let another voter lead a group.
+    /// Transfers the leadership of a group to another voter.
     ///
     /// # Errors
-    /// What stands against it.
+    /// Why the transfer failed.
     pub async fn move_leader(&self, group: u32, to: u64) -> std::result::Result<(), String> {
         controller::carry(&self.shared, super::plan::Step::MoveLeader { group, to }).await
     }
@@ -345,17 +344,17 @@ impl ClusterNode {
         }
     }
 
-    /// Hands leaderships over, answers what was taken, makes everything durable and lets go of the directory.
+    /// Transfers leaderships, completes accepted commands, syncs storage and releases the directory.
     ///
     /// # Errors
-    /// If the last sync fails; what was acknowledged is durable all the same.
+    /// If the last sync fails; acknowledged writes are still durable.
     pub async fn close(&self) -> Result<()> {
         self.shared.closing.store(true, Relaxed);
         for task in &self.background {
             task.abort();
         }
         let handing: Vec<_> = self.shared.groups.values().map(|group| group.hand_over()).collect();
-        // Who is alone, or has nobody close enough, just stops: the others elect.
+        // Without a caught-up successor, the node just stops and the others hold an election.
         let _ = tokio::time::timeout(HAND_OVER_TIMEOUT, futures_util::future::join_all(handing)).await;
         let mut closed = Ok(());
         for group in self.shared.groups.values() {
@@ -373,7 +372,7 @@ impl ClusterNode {
 impl Drop for ClusterNode {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.get_mut().unwrap_or_else(PoisonError::into_inner).take() {
-            // A runtime must not be waited for where it may be dropped on another one.
+            // Must not block, because this may run on another runtime.
             runtime.shutdown_background();
         }
     }
@@ -388,7 +387,7 @@ impl Shared {
         self.directory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where others reach this node.
+    /// The advertised address.
     pub(super) fn advertise(&self) -> String {
         self.seat.lock().unwrap_or_else(PoisonError::into_inner).advertise.clone()
     }
@@ -399,7 +398,7 @@ impl Shared {
         handler
     }
 
-    /// Who leads a group: known for sure where this node is a member, else by hearsay.
+    /// A group's leader: from Raft if this node is a member, otherwise from hints.
     pub(super) fn leader(&self, group: u32) -> Option<u64> {
         let status = *self.groups.get(&group)?.watch().borrow();
         if status.leads {
@@ -409,7 +408,7 @@ impl Shared {
         if !outside {
             let votes =
                 || self.groups.get(&group).is_some_and(|group| group.metrics().voters.contains(&self.number));
-            // A voter that knows of no leader will hear of the next one itself.
+            // A voter learns of the next leader directly, so it ignores hints.
             if status.leader.is_some() || votes() {
                 return status.leader;
             }
@@ -427,7 +426,7 @@ impl Shared {
         meta.view(|reader, generation| State::new(reader, META, generation).nodes())
     }
 
-    /// Takes over what group 0 says of the nodes, as far as this node has applied it.
+    /// Reloads the members from the local replica of group 0.
     pub(super) fn refresh_from_rows(&self) -> Result<Vec<NodeInfo>> {
         let Some(meta) = self.meta() else { return Ok(Vec::new()) };
         let (nodes, removed) = meta.view(|reader, generation| {
@@ -447,7 +446,7 @@ impl Shared {
         Ok(nodes)
     }
 
-    /// What this node tells of itself.
+    /// This node's heartbeat.
     pub(super) fn presence(&self) -> wire::NodeRequest {
         wire::NodeRequest::Presence {
             address: self.advertise(),
@@ -456,12 +455,12 @@ impl Shared {
         }
     }
 
-    /// Whether the cluster knows of this start of a node.
+    /// Whether group 0 has recorded this incarnation of a node.
     pub(super) fn knows_incarnation(&self, node: u64, life: Incarnation) -> bool {
         self.info(node).is_some_and(|(known, _)| known == life)
     }
 
-    /// Whether a node is to lead nothing and to work on nothing.
+    /// Whether a node must neither lead nor crawl.
     pub(super) fn is_to_drain(&self, node: u64) -> bool {
         self.info(node).is_some_and(|(_, wish)| wish != DesiredState::Any)
     }
@@ -470,7 +469,7 @@ impl Shared {
         self.infos.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
     }
 
-    /// Makes these the known members: their addresses are used from now on and kept for the next start.
+    /// Replaces the member addresses and stores them for the next start.
     pub(super) fn set_directory(&self, members: BTreeMap<u64, String>) {
         let mut directory = self.directory();
         if *directory == members {
@@ -487,7 +486,7 @@ impl Shared {
         let mut seat = self.seat.lock().unwrap_or_else(PoisonError::into_inner);
         seat.members = members;
         if let Err(error) = seat.save(&self.path) {
-            // The next start only has fewer members to ask.
+            // Not fatal: the next start just knows fewer members.
             tracing::warn!(%error, "the members cannot be noted for the next start");
         }
     }
@@ -507,7 +506,7 @@ impl Membership for Shared {
     }
 }
 
-/// Answers peers: consensus, and what nodes ask beside it.
+/// Dispatches peer requests to Raft or to the node.
 struct PeerHandler {
     shared: Arc<Shared>,
     groups: GroupHandler,
@@ -540,15 +539,15 @@ impl Handler for PeerHandler {
     }
 }
 
-/// Which of a cluster's groups keeps the queue of this name: by its slot among 256, so that more groups would take whole slots over.
-/// `groups` counts group 0, too, which keeps none.
+/// The group that holds a queue. Names hash to 256 slots, so added groups could take over whole slots. `groups`
+/// includes group 0, which holds no queues.
 pub fn group_of(queue: &str, groups: usize) -> u32 {
     let slot = xxhash_rust::xxh3::xxh3_64(queue.as_bytes()) % crate::command::SLOTS as u64;
     let groups = (groups as u64).saturating_sub(1).max(1);
     1 + u32::try_from(slot % groups).unwrap_or(0)
 }
 
-/// Waits for the runtime's threads, so that nothing of it holds the engine any more.
+/// Waits for the runtime's threads, so that no task still holds the engine.
 async fn stop(runtime: Runtime) {
     let _ = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(CLOSE_TIMEOUT)).await;
 }

@@ -1,5 +1,5 @@
-//! What a node has to remember beside its identity so that it starts again without flags: where it listens, how many
-//! groups the cluster has, and through whom it gets back in. A text file, `NODE`, in the data directory.
+//! The `NODE` text file in the data directory. It stores what a node needs to restart without flags: its addresses, the
+//! number of groups and the known members.
 
 use std::{
     collections::BTreeMap,
@@ -15,38 +15,38 @@ use super::plan::PlanRules;
 
 /// The first line of the file.
 const HEADER: &str = "dolomedes node 1";
-/// Bytes of the file at most: some 10,000 members.
+/// Maximum file size, enough for about 10,000 members.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Why a seat cannot be read.
+/// Why a node config cannot be read.
 pub type NodeConfigError = Error;
 
-/// See the module.
+/// The contents of the `NODE` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// Drawn at random with the directory, before the node has a number: enrolling twice gives the same number.
+    /// Generated before the node has a number. It makes enrolment idempotent.
     pub uuid: u128,
     /// Where the node listens, `host:port`.
     pub listen: String,
-    /// Where others reach it, `host:port`.
+    /// The `host:port` that other nodes connect to.
     pub advertise: String,
     /// How often the node was started.
     pub starts: u64,
-    /// Groups beside group 0; 0 while that is not known yet.
+    /// The number of queue groups; 0 until known.
     pub groups: u32,
-    /// How many nodes are to vote in each group.
+    /// The desired number of voters per group.
     pub voters: usize,
-    /// Through whom it was about to join when it was started last; empty once it has, or if it began the cluster.
+    /// The addresses of an unfinished join; otherwise empty.
     pub joining: Vec<String>,
-    /// The members that were known last, and where they are reached. Only a hint: the truth is in group 0.
+    /// The last known members and their addresses. Only a hint: group 0 is authoritative.
     pub members: BTreeMap<u64, String>,
 }
 
 impl NodeConfig {
-    /// The seat kept in a data directory; `None` in a new one.
+    /// Loads the config of a data directory; `None` for a new one.
     ///
     /// # Errors
-    /// If the file cannot be read, or makes no sense.
+    /// If the file is unreadable or invalid.
     pub fn load(dir: &Path) -> Result<Option<Self>> {
         let path = place(dir);
         let size = match fs::metadata(&path) {
@@ -62,7 +62,7 @@ impl NodeConfig {
         Self::parse(&text).map(Some).map_err(|why| bad(&why))
     }
 
-    /// Keeps it. Durable on return.
+    /// Saves the config durably.
     ///
     /// # Errors
     /// If the file cannot be written.

@@ -1,15 +1,14 @@
-//! What has to change next in the memberships of a cluster's groups. A core: it is shown the nodes, the groups and what
-//! people wish, and names one step or none. Who carries it out, and how the pictures are taken, is
-//! [`super::controller`]'s business.
+//! Plans membership changes. A core: it takes the nodes, their desired states and the groups, and returns at most one
+//! step, which [`super::controller`] executes.
 //!
-//! All groups have the same voters. Their number is odd and at most [`MAX_VOTERS`]: a fourth voter would make
-//! majorities larger without letting one more node fail. A sole voter gets a learner, which holds a second copy.
+//! All groups have the same voters. Their number is odd and at most [`MAX_VOTERS`]: a fourth voter would enlarge the
+//! quorum without tolerating another failure. A sole voter gets a learner, which holds a second copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::DesiredState;
 
-/// Voters of a group at most.
+/// Maximum number of voters per group.
 pub const MAX_VOTERS: usize = 5;
 /// Learners and voters this many entries behind count as caught up.
 pub const CLOSE: u64 = 512;
@@ -17,9 +16,9 @@ pub const CLOSE: u64 = 512;
 /// A node as the plan sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeState {
-    /// How long nothing was heard of it, in milliseconds; 0 for one that answers.
+    /// Milliseconds since the last contact; 0 for a responsive node.
     pub silent_ms: u64,
-    /// What it is wanted for.
+    /// Its desired state.
     pub wish: DesiredState,
 }
 
@@ -30,15 +29,15 @@ pub struct GroupState {
     pub voters: BTreeSet<u64>,
     /// The learners.
     pub learners: BTreeSet<u64>,
-    /// Two sets of voters are in force: a change was begun and not ended.
+    /// The group is in joint consensus.
     pub joint: bool,
-    /// A change was begun, and the death of the leader could still undo it.
+    /// A change is in progress, and a leader failure could still undo it.
     pub changing: bool,
-    /// The leader; `None`: nobody leads, and nothing can be changed.
+    /// The leader. Without one, the membership cannot change.
     pub leader: Option<u64>,
-    /// Entries that each member is behind the leader.
+    /// Each member's replication lag, in entries.
     pub behind: BTreeMap<u64, u64>,
-    /// How long each member has not answered the leader, in milliseconds.
+    /// Milliseconds since each member last responded to the leader.
     pub silent_ms: BTreeMap<u64, u64>,
     /// The leader's term.
     pub term: u64,
@@ -48,12 +47,12 @@ pub struct GroupState {
     pub applied: u64,
 }
 
-/// How patient the plan is, and how many voters it wants.
+/// The planner's voter count and timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlanRules {
-    /// Voters wanted at most; even numbers count as the odd one below.
+    /// Maximum number of voters. An even number is rounded down.
     pub voters: usize,
-    /// A voter that was silent for so long is replaced, if another node can take its place.
+    /// A voter that is silent for this long is replaced, if there is a spare.
     pub replace_after_ms: u64,
     /// A node that was silent for no longer than this counts as healthy.
     pub healthy_ms: u64,
@@ -68,33 +67,33 @@ impl Default for PlanRules {
 /// One step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// End a change of voters that was begun.
+    /// Leave joint consensus.
     FinishChange {
         /// The group.
         group: u32,
     },
-    /// Let a node follow a group.
+    /// Add a node as a learner.
     AddLearner {
         /// The group.
         group: u32,
         /// The node.
         node: u64,
     },
-    /// Give a group other voters, all of which are members already.
+    /// Change the voters. All new voters are already members.
     ChangeVoters {
         /// The group.
         group: u32,
-        /// All its voters from then on.
+        /// The complete new set of voters.
         voters: BTreeSet<u64>,
     },
-    /// Take a node that does not vote out of a group.
+    /// Remove a learner.
     RemoveLearner {
         /// The group.
         group: u32,
         /// The node.
         node: u64,
     },
-    /// Let another voter lead a group.
+    /// Transfer leadership to another voter.
     MoveLeader {
         /// The group.
         group: u32,
@@ -103,8 +102,7 @@ pub enum Step {
     },
 }
 
-/// The next step, if there is one to take. The same picture gives the same step, and once all steps are taken there is
-/// none, so whoever leads may ask again and again.
+/// The next step, if any. The plan is deterministic and converges, so any leader can call this repeatedly.
 pub fn next_step(
     nodes: &BTreeMap<u64, NodeState>,
     groups: &BTreeMap<u32, GroupState>,
@@ -113,7 +111,7 @@ pub fn next_step(
     if let Some((&group, _)) = groups.iter().find(|(_, state)| state.joint && state.leader.is_some()) {
         return Some(Step::FinishChange { group });
     }
-    // One change at a time over all groups: whatever is decided, it is decided for the first group that needs it.
+    // One change at a time across all groups, starting with the first group that needs it.
     let membership = groups.iter().filter(|(_, state)| state.leader.is_some()).find_map(|(&group, state)| {
         let wanted = wanted_voters(nodes, &state.voters, rules);
         step_towards(group, state, &wanted, nodes, rules)
@@ -121,8 +119,7 @@ pub fn next_step(
     membership.or_else(|| balance(nodes, groups, rules))
 }
 
-/// The voters that a group with `present` ones should have: whom it has, as long as they are there or may come back, and
-/// then the nodes with the lowest numbers.
+/// The desired voters: the `present` ones that are up or may return, then the nodes with the lowest numbers.
 fn wanted_voters(
     nodes: &BTreeMap<u64, NodeState>,
     present: &BTreeSet<u64>,
@@ -140,8 +137,8 @@ fn wanted_voters(
         .copied()
         .filter(|node| usable(node) && !present.contains(node) && silent(node) <= rules.healthy_ms)
         .collect();
-    // Without a spare, a voter stays that is drained or long silent: a smaller group survives no more than it does, and keeps what
-    // is written on fewer disks.
+    // Without a spare, a drained or silent voter stays. A smaller group would tolerate no more failures and keep fewer
+    // copies.
     let drained = |node: &u64| nodes.get(node).is_some_and(|state| state.wish == DesiredState::Drain);
     let lost = |node: &u64| usable(node) && silent(node) >= rules.replace_after_ms;
     let mut others: Vec<u64> = present.iter().copied().filter(|node| drained(node) || lost(node)).collect();
@@ -169,18 +166,18 @@ fn step_towards(
     nodes: &BTreeMap<u64, NodeState>,
     rules: &PlanRules,
 ) -> Option<Step> {
-    // If all are to leave, somebody has to stay.
+    // One voter must stay even if all are leaving.
     if *wanted != state.voters && !wanted.is_empty() {
         let coming = || wanted.iter().copied().filter(|node| !state.voters.contains(node));
         if let Some(node) = coming().find(|node| !state.learners.contains(node)) {
             return Some(Step::AddLearner { group, node });
         }
         let close = |node: &u64| state.behind.get(node).is_some_and(|behind| *behind <= CLOSE);
-        // A group is changed while all of those who stay are there: else the change itself could cost the majority.
+        // All remaining voters must be healthy, or the change itself could lose the quorum.
         let healthy = |node: &u64| nodes.get(node).is_some_and(|node| node.silent_ms <= rules.healthy_ms);
         let staying_are_well = state.voters.intersection(wanted).all(healthy);
         if coming().all(|node| close(&node)) && staying_are_well {
-            // The leader goes last, and not by its own hand.
+            // A leader transfers its leadership before it is removed.
             if let Some(leader) = state.leader.filter(|leader| !wanted.contains(leader)) {
                 let heir = state.voters.intersection(wanted).copied().find(|node| close(node));
                 if let Some(to) = heir.filter(|heir| *heir != leader) {
@@ -213,7 +210,7 @@ fn standby(state: &GroupState, nodes: &BTreeMap<u64, NodeState>, rules: &PlanRul
     candidates.min().map(|(.., id)| id)
 }
 
-/// Leaders are spread: no healthy voter leads two groups more than another, and the others lead none.
+/// Balances leaders: the counts of healthy voters differ by at most one, and other nodes lead nothing.
 fn balance(
     nodes: &BTreeMap<u64, NodeState>,
     groups: &BTreeMap<u32, GroupState>,
@@ -400,7 +397,7 @@ mod tests {
         assert_eq!(next_step(&three, &one(state), &PlanRules::default()), None);
     }
 
-    /// Follows the steps of random pictures to their end: they end, and the voters are then an odd number of healthy nodes.
+    /// From random states, the plan converges on an odd number of healthy voters.
     #[test]
     fn steps_lead_to_an_end() {
         use std::collections::VecDeque;

@@ -1,6 +1,6 @@
-//! The directory of the first node of a new cluster, made of a cut of an old one; offline. What belonged to the old cluster
-//! itself ends: its nodes and tokens, sessions with what goes with them, leases. A directory that is not finished is refused
-//! by every start, and can be begun again.
+//! Builds the data directory of a new cluster's first node from a cut, offline. It drops the old cluster's nodes,
+//! tokens, leases, and sessions with their locks and ephemeral keys. An unfinished directory cannot start, but can be
+//! restored again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,30 +31,30 @@ use crate::{
     version::{MAX_CLUSTER_VERSION, label},
 };
 
-/// Sessions that are ended in one step.
+/// Sessions closed per step.
 const SESSIONS_AT_ONCE: usize = 64;
-/// Leases that are looked at in one step.
+/// Leases scanned per step.
 const LEASES_AT_ONCE: usize = 1_024;
-/// Stands for the address of a node that was never started; its first start replaces it.
+/// Placeholder address, replaced at the node's first start.
 const NOWHERE: &str = "unknown:0";
 
-/// The cluster that is to be.
+/// The identity of the restored cluster.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
-    /// Its id, drawn at random.
+    /// Its id, generated at random.
     pub cluster: u128,
     /// The id of its first node.
     pub uuid: u128,
     /// This release.
     pub version: String,
-    /// The access token that it begins with.
+    /// The hash of its initial access token.
     pub access: Option<TokenHash>,
-    /// The present time in milliseconds since 1970. The fences of locks go on above it in microseconds: so they are above all
-    /// that the old cluster has given since the cut, or another one that was restored earlier.
+    /// The current Unix time in milliseconds. Lock fencing tokens continue from it in microseconds, so they exceed any
+    /// issued since the cut by the old cluster or an earlier restore.
     pub now_ms: u64,
 }
 
-/// A directory in the making.
+/// A restore in progress.
 pub struct Restore {
     groups: BTreeMap<u32, RestoredGroup>,
     engine: Arc<dyn Engine>,
@@ -62,17 +62,17 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Takes the directory, in which there must be no node.
+    /// Locks the directory, which must not hold a node.
     ///
     /// # Errors
-    /// Those of the storage, here and below.
+    /// Storage errors, as for the other methods.
     pub fn begin(path: &Path) -> Result<Self> {
         let dir = DataDir::begin(path)?;
         let engine = Arc::new(RocksEngine::open(dir.db(), RocksOptions::default())?);
         Ok(Self { groups: BTreeMap::new(), engine, dir })
     }
 
-    /// Puts a group in, whose rows are `pieces`.
+    /// Installs a group from its chunks.
     pub fn install(&mut self, cut: GroupCut, pieces: &mut dyn Iterator<Item = Result<Bytes>>) -> Result<()> {
         let engine = self.engine.clone();
         let group = RestoredGroup::install(engine, cut.group, (cut.term, cut.index), pieces)?;
@@ -91,7 +91,7 @@ impl Restore {
         self.groups.keys().copied().filter(|group| *group != META).collect()
     }
 
-    /// Carries a command out on a group.
+    /// Applies a command to a group.
     pub fn apply(&mut self, group: u32, command: Command) -> Result<Reply> {
         let mut replies = self.group(group)?.apply(vec![command])?;
         replies.pop().ok_or_else(|| Error::Engine("a command was not answered".to_owned()))
@@ -110,12 +110,12 @@ impl Restore {
         })
     }
 
-    /// The number of the first node: the next one behind those of the old cluster.
+    /// The first node number that the old cluster did not use.
     pub fn next_node(&mut self) -> Result<u64> {
         Ok(self.old_nodes()?.last().copied().unwrap_or(FIRST_NODE).saturating_add(1))
     }
 
-    /// Ends sessions and leases, whose owners are not there any more.
+    /// Ends all sessions and leases, since their owners are gone.
     pub fn end_claims(&mut self) -> Result<()> {
         let meta = self.group(META)?;
         loop {
@@ -144,7 +144,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Makes the directory that of `node`, the first one of a new cluster. Durable on return.
+    /// Assigns the directory to `node`, the new cluster's first node. Durable on return.
     pub fn finish(mut self, node: u64, new: NewCluster) -> Result<()> {
         let NewCluster { cluster, uuid, version, access, now_ms } = new;
         let version = label(&version, MAX_CLUSTER_VERSION);

@@ -1,4 +1,4 @@
-//! Reaching a group wherever it is led. Each call is one try; who repeats it has to know whether it may be.
+//! Routes requests to a group's leader. Each call makes one attempt, and the caller decides whether a retry is safe.
 
 use std::{sync::PoisonError, time::Duration};
 
@@ -17,20 +17,20 @@ use crate::{
     machine::read::{ConsumerInfo, QueueInfo, TokenInfo},
 };
 
-/// How long an answer of a leader elsewhere may take.
+/// Timeout of a forwarded request.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long it may take once somebody else leads: who has stepped down answers at once.
+/// Remaining timeout after a leader change. A live former leader responds at once.
 const LATE: Duration = Duration::from_secs(1);
-/// How often it is looked who leads.
+/// Poll interval for leader changes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl ClusterNode {
-    /// Has `command` carried out by `group`, whoever leads it.
+    /// Submits `command` to the leader of `group`.
     ///
     /// # Errors
-    /// See [`SubmitError`]: after [`SubmitError::Unknown`] it may have been carried out or not, after the others not.
+    /// See [`SubmitError`]. Only after [`SubmitError::Unknown`] may the command have been applied.
     pub async fn submit(&self, group: u32, command: Command) -> Result<Reply, SubmitError> {
-        // What it leases, others can work on.
+        // A node with a stalled disk lets its leases expire, so that others take over.
         if *self.shared().disk_hangs.borrow() {
             return Err(SubmitError::NotLeader { leader: None });
         }
@@ -40,10 +40,10 @@ impl ClusterNode {
         }
     }
 
-    /// The queues of `group` whose names begin with `prefix`, some thousands at most.
+    /// The queues of `group` with this name prefix, up to a few thousand.
     ///
     /// # Errors
-    /// If the leader cannot be asked; likewise below.
+    /// If the leader is unavailable, as for the other reads.
     pub async fn queues(&self, group: u32, prefix: &str) -> Result<Vec<QueueInfo>, SubmitError> {
         match self.ask_leader(group, ForwardedRequest::Queues(prefix.to_owned())).await? {
             ForwardedResponse::Queues(queues) => Ok(queues),
@@ -51,7 +51,7 @@ impl ClusterNode {
         }
     }
 
-    /// A queue of `group`, and what it keeps for its user.
+    /// A queue of `group`, with its spec.
     pub async fn queue(&self, group: u32, name: &str) -> Result<Option<(QueueInfo, Bytes)>, SubmitError> {
         match self.ask_leader(group, ForwardedRequest::Queue(name.to_owned())).await? {
             ForwardedResponse::Queue(found) => Ok(found.map(|found| *found)),
@@ -59,7 +59,7 @@ impl ClusterNode {
         }
     }
 
-    /// What `group` has judged of a worker.
+    /// A consumer's epoch and receipt in `group`.
     pub async fn consumer(&self, group: u32, worker: u64) -> Result<Option<ConsumerInfo>, SubmitError> {
         match self.ask_leader(group, ForwardedRequest::Consumer(worker)).await? {
             ForwardedResponse::Consumer(found) => Ok(found),
@@ -83,7 +83,7 @@ impl ClusterNode {
         }
     }
 
-    /// Holds the new commands of a group back, wherever it is led; see [`WriteBarrier`].
+    /// Sets a [`WriteBarrier`] on a group's leader.
     pub(super) async fn hold(&self, group: u32) -> Result<WriteBarrier, String> {
         match self.ask_leader(group, ForwardedRequest::WriteBarrier).await {
             Ok(ForwardedResponse::Held(hold)) => Ok(hold),
@@ -95,7 +95,7 @@ impl ClusterNode {
         }
     }
 
-    /// Ends a hold; whether it stood until now.
+    /// Lifts a barrier and returns whether it held until now.
     pub(super) async fn let_go(&self, group: u32, hold: WriteBarrier) -> Result<bool, SubmitError> {
         match self.ask_leader(group, ForwardedRequest::LiftBarrier(hold)).await? {
             ForwardedResponse::LiftBarrier(stood) => Ok(stood),
@@ -103,8 +103,7 @@ impl ClusterNode {
         }
     }
 
-    /// Returns when there is no use any more in waiting for what `leader` was asked about a group: for a second now somebody else
-    /// has led it.
+    /// Returns a second after another node has replaced `leader`, when a response from it is no longer expected.
     pub async fn succeeded(&self, group: u32, leader: u64) {
         while self.shared().leader(group).is_none_or(|now| now == leader) {
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -132,14 +131,14 @@ impl ClusterNode {
         match asked {
             Ok(NodeResponse::Group(told)) => {
                 if let Err(SubmitError::NotLeader { leader }) = told {
-                    // Hearsay that was wrong is corrected by who knows better.
+                    // Corrects the stale leader hint.
                     let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
                     match leader {
                         Some(leader) => leaders.insert(number, leader),
                         None => leaders.remove(&number),
                     };
                 }
-                // That its group is closed there says nothing about the group.
+                // Only that node's replica is closed, not the whole group.
                 told.map_err(|error| match error {
                     SubmitError::Closed => SubmitError::NotLeader { leader: None },
                     error => error,

@@ -1,6 +1,5 @@
-//! The secret that the members of group 0 share: whatever their leader needs so that it can let new nodes in. It is kept
-//! on their disks and goes from one to another over their own connections, never through the log, which is copied, kept
-//! and shown in too many places. What the secret is, is not known here.
+//! Distributes an opaque secret that the leader of group 0 needs to enrol nodes. Members of group 0 store it on disk
+//! and fetch it from each other. It never enters the log, which is copied and exposed too widely.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -12,7 +11,7 @@ use super::{
     wire::{NodeRequest, NodeResponse},
 };
 
-/// How often a member that has no secret looks for one.
+/// Retry interval while the secret is missing.
 const EVERY: Duration = Duration::from_millis(250);
 
 /// Keeps the secret of a cluster on a node's disk.
@@ -20,14 +19,14 @@ pub trait SecretStore: Send + Sync + 'static {
     /// The secret, if this node has it.
     fn secret(&self) -> Option<Bytes>;
 
-    /// Keeps it, durably. May block.
+    /// Stores the secret durably. May block.
     ///
     /// # Errors
     /// If it is not this cluster's secret, or cannot be written.
     fn keep(&self, secret: &[u8]) -> Result<(), String>;
 }
 
-/// A secret on its way; shows itself to nobody.
+/// A secret in transit, redacted in debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Secret(pub(super) Bytes);
 
@@ -49,7 +48,7 @@ pub(super) fn hand_over(shared: &Shared, to: u64) -> Result<Secret, String> {
     keeper.secret().map(Secret).ok_or_else(|| format!("node {} has no secret either", shared.number))
 }
 
-/// Gets the secret from another member once this node is one, and then ends.
+/// Fetches the secret from another member once this node has joined group 0.
 pub(super) async fn fetch(shared: Arc<Shared>) {
     let Some(keeper) = shared.options.secret.clone() else { return };
     let mut every = tokio::time::interval(EVERY);
@@ -64,7 +63,7 @@ pub(super) async fn fetch(shared: Arc<Shared>) {
             continue;
         }
         let mut others: Vec<u64> = members(&shared).filter(|node| *node != shared.number).collect();
-        // The leader has been a voter for longest, most likely.
+        // The leader is the most likely to have it.
         let leader = shared.leader(META);
         others.sort_unstable_by_key(|node| (Some(*node) != leader, *node));
         let Some(&from) = others.get(turn % others.len().max(1)) else { continue };

@@ -1,7 +1,6 @@
-//! Lets log time pass in a group while this node leads it, where something ends by that alone and somebody has to write the
-//! entry: sessions in group 0, the time for which queues keep what was worked off in the others. Without any of these once a minute,
-//! since log time goes on from the newest entry when all nodes were down: no more than that is lost of any term. Not at once after
-//! an election: those who keep their sessions alive have to find the new leader first.
+//! Advances log time on the leader with tick entries, so that sessions (group 0) and retained messages (other groups)
+//! expire. Otherwise it ticks once a minute: log time resumes from the newest entry after a full outage, so at most a
+//! minute is lost. It pauses after an election, because clients must find the new leader to send keepalives.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,18 +11,18 @@ use crate::{
     machine::read::State,
 };
 
-/// How often it is looked whether there is anything that can end: a session …
+/// Check interval for sessions.
 const LOOK: Duration = Duration::from_millis(500);
-/// … or what a queue keeps.
+/// Check interval for retained messages.
 const LOOK_AT_QUEUES: Duration = Duration::from_secs(5);
-/// The least time between two ticks.
+/// Minimum time between two ticks.
 const LEAST: Duration = Duration::from_millis(100);
-/// How old the newest entry gets, in milliseconds.
+/// Maximum age of the newest entry.
 const OLDEST_MS: u64 = 60_000;
-/// How long after an election nothing ends.
+/// Grace period after an election.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// For all groups of the node.
+/// Runs a ticker for each group.
 pub(super) async fn run(shared: Arc<Shared>) {
     futures_util::future::join_all(shared.groups.iter().map(|(number, group)| tick(*number, group))).await;
 }
@@ -42,7 +41,7 @@ async fn tick(number: u32, group: &Group) {
                 reading
                     .view(|reader, generation| can_end(&State::new(reader, number, generation), number, now))
             });
-            // A storage that cannot be read ends the node by itself.
+            // A storage error ends the node elsewhere.
             if !matches!(any.await, Ok(Ok(true))) {
                 crate::timer::next_tick(look).await;
                 if number == META {

@@ -1,5 +1,4 @@
-//! What the nodes of a cluster say to each other beside consensus, in bytes: that a node is there, what a leader sees of
-//! its group, and steps that a group's leader is to carry out.
+//! Encodes node-to-node messages outside Raft: heartbeats, group states, membership steps and forwarded requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,27 +14,27 @@ use super::{
 };
 use crate::{command::Incarnation, group::SubmitError};
 
-/// Begins every message here. Those of consensus begin with their own version, which is another number.
+/// The first byte of these messages. Raft messages start with a different version byte.
 pub(super) const TAG: u8 = 0xD0;
 const VERSION: u8 = 1;
 
-/// A question to a node.
+/// A request to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NodeRequest {
-    /// The sender is there.
+    /// A node heartbeat.
     Presence {
-        /// Where it is reached now.
+        /// The sender's advertised address.
         address: String,
         /// Its release.
         version: String,
-        /// Which start of it this is.
+        /// The sender's incarnation.
         life: Incarnation,
     },
-    /// What does the receiver see of the groups that it leads?
+    /// Asks for the state of the groups that the receiver leads.
     Picture,
-    /// Carry this step out, as the leader of its group.
+    /// Executes a step on the leader of its group.
     Execute(Step),
-    /// Something about a group that the receiver leads.
+    /// A forwarded request for a group that the receiver leads.
     Group {
         /// The group.
         group: u32,
@@ -44,7 +43,7 @@ pub(super) enum NodeRequest {
     },
     /// The secret that the members of group 0 share.
     Secret,
-    /// The receiver has lost what it had acknowledged, and must not go on.
+    /// The receiver has lost acknowledged entries and must stop.
     Outdated,
     /// Which cluster version does each member support? Since cluster version 2.
     Versions,
@@ -53,26 +52,26 @@ pub(super) enum NodeRequest {
 /// An answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NodeResponse {
-    /// To a presence: who leads group 0 as far as is known; and, from that leader, where every node is reached.
+    /// The reply to a heartbeat. Only the leader of group 0 fills in the fields after `leader`.
     Known {
         /// The leader of group 0.
         leader: Option<u64>,
-        /// The nodes; empty from anybody else.
+        /// The address of each member.
         nodes: BTreeMap<u64, String>,
-        /// The leaders of all groups, likewise.
+        /// The leader of each group.
         leaders: BTreeMap<u32, u64>,
-        /// The groups of which the receiver is no member, likewise.
+        /// The groups that do not include the receiver.
         outside: BTreeSet<u32>,
-        /// Whether the receiver is to give everything away, likewise.
+        /// Whether the receiver is draining.
         draining: bool,
     },
     /// The groups that the receiver leads.
     Picture(BTreeMap<u32, GroupState>),
-    /// The step was carried out.
+    /// The request was executed.
     Carried,
     /// The secret.
     Secret(Secret),
-    /// To a question about a group.
+    /// The result of a forwarded request.
     Group(Result<ForwardedResponse, SubmitError>),
     /// To [`NodeRequest::Versions`].
     Versions(MemberVersions),

@@ -1,5 +1,5 @@
-//! Holding a group's new commands back for a moment, so that several groups can be looked at as of one moment. Callers
-//! only wait a little longer. A hold ends by itself, whatever becomes of who asked for it.
+//! Write barriers, which briefly delay a group's new commands so that several groups can be read at one point in time.
+//! A barrier expires even if its requester fails.
 
 use std::{
     sync::{Arc, PoisonError},
@@ -13,24 +13,24 @@ use tokio::{
 
 use super::{Group, SubmitError, runtime::blocking, snapshot::read_position};
 
-/// How long commands are held back at most, from the first that has to wait.
+/// Maximum duration of a barrier, counted from the first delayed command.
 pub const MAX_BARRIER_DURATION: Duration = Duration::from_secs(2);
 
-/// Every entry on its way keeps it open for reading; a hold has it for writing. Who waits to write goes before new readers.
+/// Each entry in flight holds a read lock, and a barrier holds the write lock. A waiting writer blocks new readers.
 pub(super) type BarrierState = Arc<RwLock<()>>;
 
-/// A hold that stands, or stood a moment ago.
+/// Identifies a write barrier, which may have expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteBarrier {
     /// The leader's term.
     pub term: u64,
-    /// Tells it from other holds of this term.
+    /// Distinguishes the barriers of one term.
     pub number: u64,
-    /// The last entry that was applied when it began: everything that anybody was answered.
+    /// The applied index when the barrier was set. It covers every acknowledged write.
     pub applied: u64,
 }
 
-/// The hold that stands, to be let go of.
+/// The current barrier, and the means to lift it.
 #[derive(Default)]
 pub(super) struct ActiveBarrier {
     last: u64,
@@ -38,11 +38,11 @@ pub(super) struct ActiveBarrier {
 }
 
 impl Group {
-    /// Lets no new command into the log for [`MAX_BARRIER_DURATION`] at most, or until [`let_go`](Self::let_go). Returns once all
-    /// that were on their way are answered. One hold stands at a time; others wait for their turn.
+    /// Sets a write barrier, which lasts until [`let_go`](Self::let_go) or for [`MAX_BARRIER_DURATION`]. Returns once
+    /// all commands in flight have completed. Concurrent barriers wait in turn.
     ///
     /// # Errors
-    /// If this node does not lead, or the commands on their way take too long.
+    /// If this node does not lead, or the commands in flight take too long.
     pub async fn hold(&self) -> Result<WriteBarrier, SubmitError> {
         let until = Instant::now() + MAX_BARRIER_DURATION;
         let barrier = self.inner.queue.barrier().write_owned();
@@ -64,21 +64,20 @@ impl Group {
         };
         self.inner.runtime.spawn(async move {
             let _ = timeout_at(until, &mut released).await;
-            // A release that comes from here on is told that it is late; only then may commands pass.
+            // A late release must see the expiry before any command passes.
             released.close();
             drop(closed);
         });
         Ok(WriteBarrier { term, number, applied: position.applied.map_or(0, |applied| applied.index) })
     }
 
-    /// Ends a hold. Returns whether it stood until now: nobody has led the group since but this node, and nothing new has
-    /// come into its log.
+    /// Lifts a barrier. Returns whether it held until now: the leader is unchanged and the log has no new entry.
     ///
     /// # Errors
     /// If this node does not lead any more.
     pub async fn let_go(&self, hold: WriteBarrier) -> Result<bool, SubmitError> {
-        // A leader that was deposed may not know it yet; a quorum does. And what was given up as unknown before the hold may
-        // have been committed after all.
+        // Only a quorum can confirm the leadership. Also, an earlier command with an unknown outcome may have committed
+        // since.
         let leads = self.linearizable().await;
         let unchanged = *self.inner.shared.applied.borrow() == hold.applied;
         let release = {

@@ -1,5 +1,5 @@
-//! The rows of one group in pieces: what a snapshot is sent and received as. The same rows come from every node that has
-//! applied as much, since the keys are without group and generation. Only the bytes; who sends them is [`super::rpc`]'s.
+//! Encodes a group's rows as snapshot chunks, which [`super::rpc`] transfers. Keys omit the group and generation, so
+//! all nodes produce the same chunks at the same applied index.
 
 use std::ops::ControlFlow;
 
@@ -15,25 +15,24 @@ use dolomedes_storage::{
 
 const VERSION: u8 = 1;
 
-/// A piece ends with the row that reaches so many bytes, as does what is held in memory of a scan.
+/// A chunk, or a page of a scan, ends with the row that reaches this size.
 pub const CHUNK_BYTES: usize = 1 << 20;
 
-/// The families that hold rows of the machine, in the order in which they are sent.
+/// The families that hold rows of the state machine, in the order in which they are sent.
 pub(super) const FAMILIES: [Family; 2] = [Family::State, Family::Seen];
 
-/// The last row of a piece: the position of its family in [`FAMILIES`], and its key.
+/// The last row of a chunk: the position of its family in [`FAMILIES`], and its key.
 pub type ChunkCursor = (u8, Bytes);
 
 /// Rows by key.
 pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// What the key of every row of a generation starts with; the machine's tables say so too.
+/// The key prefix of a generation. It must match the state machine's tables.
 pub(crate) fn prefix(group: u32, generation: u64) -> Vec<u8> {
     KeyBuilder::new().u32(group).u64(generation).build()
 }
 
-/// The rows of `family` under `prefix`, which is taken off their keys, behind the key `after`. None are left where there
-/// are none.
+/// The next rows of `family` after the key `after`, with `prefix` stripped. Empty at the end.
 pub(super) fn page(reader: &dyn Reader, family: Family, prefix: &[u8], after: Option<&[u8]>) -> Result<Rows> {
     let Some(end) = successor(prefix) else { return Ok(Rows::new()) };
     let start = match after {
@@ -49,7 +48,7 @@ pub(super) fn page(reader: &dyn Reader, family: Family, prefix: &[u8], after: Op
     Ok(rows)
 }
 
-/// The piece behind `after`, and the place of its last row; `None` behind the last piece.
+/// The chunk after the cursor `after`, and the next cursor; `None` at the end.
 pub(crate) fn next_piece(
     reader: &dyn Reader,
     prefix: &[u8],
@@ -75,7 +74,7 @@ fn encode(family: u8, rows: &Rows) -> Bytes {
     encoder.finish().into()
 }
 
-/// Reads a piece: the position of its family, and its rows, at least one, in ascending order.
+/// Reads a chunk: the position of its family, and its rows, at least one, in ascending order.
 pub fn decode(bytes: &[u8]) -> std::result::Result<(u8, Rows), DecodeError> {
     let mut decoder = Decoder::new("a piece of a snapshot", bytes);
     if decoder.u8()? != VERSION {

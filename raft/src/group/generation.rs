@@ -1,5 +1,5 @@
-//! Replacing all rows of a group: they are copied beside the present ones under a new generation, and one synced row
-//! makes that generation the valid one. A crash leaves either state whole; what belongs to neither is removed at start.
+//! Atomically replaces a group's rows. They are copied under a new generation, and one synced row switches to it. A
+//! crash leaves the old or the new state, and leftovers are removed at startup.
 
 use std::{
     collections::VecDeque,
@@ -27,12 +27,12 @@ use super::{
 pub(super) enum Source {
     /// A checkpoint of a whole engine.
     Checkpoint(Box<dyn Reader>),
-    /// So many pieces in a directory.
+    /// A directory with this many chunks.
     Pieces(PathBuf, u64),
 }
 
-/// Replaces the rows of `group` by those in `from`, which have to be what `meta` says, and the position with them. Returns
-/// the new position. Can be repeated with the same source any number of times.
+/// Replaces the rows and applied position of `group` with those in `from`, which must match `meta`. Returns the new
+/// position. Idempotent.
 pub(super) fn install(
     engine: &dyn Engine,
     group: u32,
@@ -71,7 +71,7 @@ pub(super) fn install(
     Ok(position)
 }
 
-/// Puts the rows of `pieces`, which are all of a group's in their order, under a generation that has none.
+/// Writes all of a group's chunks, in order, into an empty generation.
 pub(super) fn fill(
     engine: &dyn Engine,
     group: u32,
@@ -93,7 +93,7 @@ pub(super) fn fill(
     }
 }
 
-/// Adds rows under the prefix `target`, which has none.
+/// Adds rows under the unused prefix `target`.
 fn put(engine: &dyn Engine, family: Family, target: Vec<u8>, pages: Pages<'_>) -> Result<()> {
     let mut rows = Rows { pages, target, page: VecDeque::new(), failed: None };
     if rows.fill()? {
@@ -125,7 +125,7 @@ fn end_of_group(group: u32) -> Vec<u8> {
     prefix(group, u64::MAX)
 }
 
-/// A range without rows costs a look, not a tombstone.
+/// Checks first, so that an empty range leaves no tombstone.
 fn remove_range(engine: &dyn Engine, family: Family, from: Vec<u8>, to: Vec<u8>) -> Result<()> {
     let mut found = false;
     engine.scan(family, &from, &to, &mut |_, _| {
@@ -140,7 +140,7 @@ fn remove_range(engine: &dyn Engine, family: Family, from: Vec<u8>, to: Vec<u8>)
     Ok(())
 }
 
-/// Pages of rows, without what their keys begin with.
+/// Pages of rows, with the key prefix stripped.
 type Pages<'a> = Box<dyn Iterator<Item = Result<chunks::Rows>> + 'a>;
 
 /// The rows of a family under a prefix.
@@ -155,7 +155,7 @@ fn scanned<'a>(reader: &'a dyn Reader, family: Family, prefix: Vec<u8>) -> Pages
     }))
 }
 
-/// The rows of a family among pieces.
+/// The rows of a family among chunks.
 fn received(dir: &Path, count: u64, family: Family) -> Pages<'_> {
     Box::new((0..count).filter_map(move |number| {
         let read = read_piece(dir, number).and_then(|piece| Ok(chunks::decode(&piece)?));
@@ -166,7 +166,7 @@ fn received(dir: &Path, count: u64, family: Family) -> Pages<'_> {
     }))
 }
 
-/// Rows under the prefix that they are to have, page by page.
+/// Iterates over pages of rows and adds the target prefix.
 struct Rows<'a> {
     pages: Pages<'a>,
     target: Vec<u8>,
@@ -175,7 +175,7 @@ struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    /// Reads the next page if the present one is used up; whether there is a row.
+    /// Reads the next page if necessary, and returns whether a row is left.
     fn fill(&mut self) -> Result<bool> {
         while self.page.is_empty() {
             match self.pages.next() {

@@ -1,4 +1,4 @@
-//! What a group does of its own accord: it keeps its followers while it leads, and wants to lead once it hears of no leader.
+//! Lets a replica give up leadership by suspending its heartbeats and elections.
 
 use std::sync::{
     Arc,
@@ -9,7 +9,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::{Consensus, Group};
 
-/// Allows that, or does not. Holds nothing of the group's storage.
+/// Enables or disables a replica's heartbeats and elections. It holds no reference to storage.
 #[derive(Clone)]
 pub struct LeadershipSwitch {
     raft: Consensus,
@@ -17,7 +17,7 @@ pub struct LeadershipSwitch {
 }
 
 impl Group {
-    /// See [`LeadershipSwitch`].
+    /// The group's [`LeadershipSwitch`].
     pub fn initiative(&self) -> LeadershipSwitch {
         self.inner.initiative.clone()
     }
@@ -28,8 +28,8 @@ impl LeadershipSwitch {
         Self { raft, allowed: Arc::new(AtomicBool::new(true)) }
     }
 
-    /// Without it nothing is asked of the group here, since each command and each read would keep its followers, and whoever else
-    /// votes elects another leader soon.
+    /// While disallowed, the replica also rejects commands and reads, because they would renew its lease. The other
+    /// voters soon elect a new leader.
     pub fn allow(&self, allowed: bool) {
         self.allowed.store(allowed, Relaxed);
         let config = self.raft.runtime_config();
@@ -41,7 +41,7 @@ impl LeadershipSwitch {
         self.allowed.load(Relaxed)
     }
 
-    /// Whether somebody else votes, too.
+    /// Whether the group has another voter.
     pub fn others_vote(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

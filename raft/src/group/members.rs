@@ -1,5 +1,5 @@
-//! Who is in a group: learners come, voters change, nodes go, leadership is handed over. One change at a time; the caller
-//! says which membership it decided upon, so that two of them cannot undo each other's work.
+//! Membership changes and leadership transfers, one at a time. A caller names the membership that it expects, so
+//! concurrent callers cannot undo each other's changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,11 +17,11 @@ use super::{
     types::{LeaderTerm, LogId, Types},
 };
 
-/// A follower that is this many entries behind is not handed the leadership: writes would wait for it.
+/// Maximum lag of a transfer target, in entries. Writes wait while it catches up.
 const CLOSE: u64 = 64;
-/// How long a hand-over waits for a follower to come close, and then for it to lead.
+/// Timeout for the target to catch up, and again for it to become leader.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A follower that has not answered for so long is not chosen to lead.
+/// A follower that is silent for this long is not chosen as the target.
 const ALIVE: Duration = Duration::from_millis(500);
 
 /// Why a membership was not changed.
@@ -30,16 +30,16 @@ pub enum ChangeError {
     /// This node does not lead the group; nothing was changed.
     #[error("this node does not lead the group; the leader is {leader:?}")]
     NotLeader {
-        /// Who leads, where that is known.
+        /// The leader, if known.
         leader: Option<u64>,
     },
-    /// The membership is another one than the caller expected, or is being changed; nothing was changed.
+    /// The membership differs from the expected one, or another change is in progress; nothing was changed.
     #[error("the membership has changed meanwhile, look at it again: {detail}")]
     Changed {
-        /// What was found.
+        /// The actual state.
         detail: String,
     },
-    /// The change makes no sense; nothing was changed.
+    /// The change is invalid; nothing was changed.
     #[error("the change is refused: {detail}")]
     Refused {
         /// Why.
@@ -48,10 +48,10 @@ pub enum ChangeError {
     /// The leader changed meanwhile: the change may have been made, in part or not at all.
     #[error("the outcome is unknown: the leader changed meanwhile")]
     Unknown,
-    /// Nobody took the leadership in time.
+    /// The leadership transfer timed out.
     #[error("node {to} did not take the leadership in time")]
     NotTaken {
-        /// The node that was to lead.
+        /// The target node.
         to: u64,
     },
     /// The group is closed or has failed.
@@ -60,8 +60,8 @@ pub enum ChangeError {
 }
 
 impl Group {
-    /// Adds `node` as a learner: it gets all entries and does not vote. Returns once that is committed, without waiting
-    /// for the node to catch up; adding what is a member already changes nothing.
+    /// Adds `node` as a learner, unless it is already a member. Returns once that is committed, without waiting for it
+    /// to catch up.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -73,9 +73,9 @@ impl Group {
         self.change(ChangeMembers::AddNodes(nodes), true, None).await
     }
 
-    /// Makes `voters` the voters of the group, if its membership is still `expected`. New ones have to be learners already
-    /// and should have caught up; old ones that are not among them become learners. Finishes first what a leader before
-    /// left half done. Returns once it is committed.
+    /// Sets the voters, if the membership is still `expected`, and waits for the commit. New voters must be learners
+    /// and should have caught up. Former voters become learners. A previous leader's joint configuration is completed
+    /// first.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -88,7 +88,7 @@ impl Group {
         self.change(ChangeMembers::ReplaceAllVoters(voters), true, expected).await
     }
 
-    /// Ends a joint configuration that a leader before this one has left. Changes nothing where there is none.
+    /// Completes a joint configuration left by a previous leader, if any.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -96,7 +96,8 @@ impl Group {
         self.finish_change(None).await.map(|_| ())
     }
 
-    /// Removes `node`, voter or learner. It is not told; see to it that it stops. A leader should hand over first.
+    /// Removes a voter or learner. The node is not notified, so the caller must stop it. A leader should transfer its
+    /// leadership first.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -112,8 +113,8 @@ impl Group {
         Ok(())
     }
 
-    /// Hands the leadership over to the voter `to`, once it is close behind, and returns when it leads. Commands that are
-    /// submitted here meanwhile are answered with [`super::SubmitError::NotLeader`].
+    /// Transfers leadership to the voter `to` once it has caught up, and waits until it leads. Meanwhile, commands fail
+    /// with [`super::SubmitError::NotLeader`].
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -156,8 +157,8 @@ impl Group {
         }
     }
 
-    /// Hands the leadership over to whichever voter is best for it, for example before a shutdown. Does nothing where
-    /// this node does not lead, or nobody else votes.
+    /// Transfers leadership to the most suitable voter, for example before shutdown. Does nothing on a follower or a
+    /// sole voter.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -183,7 +184,7 @@ impl Group {
         metrics.voters.union(&metrics.learners).copied().collect()
     }
 
-    /// Ends a joint configuration; returns the membership that is to be expected then.
+    /// Completes a joint configuration and returns the resulting membership.
     async fn finish_change(
         &self,
         expected: Option<MembershipId>,

@@ -1,9 +1,8 @@
-//! A Raft group: the machine of [`crate::machine`], its log, and openraft between them. Callers submit commands and get
-//! replies; which entries these became, and what a vote is, stays in here. A group of one voter and one of many are the
-//! same but for the transport: a node without peers has one that reaches nobody.
+//! A Raft group: the state machine ([`crate::machine`]), its log and openraft. Callers submit commands and get replies;
+//! entries and votes stay internal. A standalone group differs from a replicated one only in its transport.
 //!
-//! Any error of the storage, and any panic in here, ends the group for good: [`Group::failed`] tells, and the process
-//! has to end. Nothing of it may be used afterwards, since what is on disk is known only after the next start.
+//! A storage error or panic stops the group permanently. [`Group::failed`] reports it, and the process must exit,
+//! because the state on disk is unknown until recovery.
 
 mod barrier;
 pub mod chunks;
@@ -76,29 +75,29 @@ use crate::{
     machine::read::State,
 };
 
-/// Gives the present time in milliseconds. It may jump: what entries are stamped with ([`crate::stamp`]) never goes back.
+/// Returns the current time in milliseconds. It may jump; log time ([`crate::stamp`]) stays monotonic.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 pub(crate) type Consensus = openraft::Raft<Types, GroupState>;
 
-/// How long an election may take at start before opening is given up.
+/// Timeout for a sole voter's election at startup.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A leader that nobody has answered for so many leases leaves its callers waiting no longer.
+/// A leader without quorum contact for this many lease periods fails its pending commands.
 const QUORUM_TIMEOUT: u32 = 2;
 
-/// Bounds of a group.
+/// Limits of a group.
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
-    /// Entries on their way at once. More of them hide a slow disk better, fewer make larger entries.
+    /// Maximum entries in flight. More hide disk latency, and fewer give larger batches.
     pub in_flight: usize,
-    /// A snapshot is made once the log holds so many bytes beyond what is kept anyway.
+    /// Log growth beyond `keep_log_bytes` that triggers a snapshot.
     pub snapshot_log_bytes: u64,
     /// Bytes of log that are kept although a snapshot covers them, for followers that lag.
     pub keep_log_bytes: u64,
     /// Bytes of log that are kept for followers that are catching up.
     pub catch_up_log_bytes: u64,
-    /// Heartbeats and elections, where there are peers.
+    /// Heartbeat and election timeouts of a node with peers.
     pub times: GroupTimeouts,
 }
 
@@ -114,26 +113,26 @@ impl Default for GroupOptions {
     }
 }
 
-/// What a group stands on.
+/// The dependencies and options of a group.
 pub struct GroupStart {
     /// The group's number.
     pub group: u32,
-    /// The node's number, given once and for ever.
+    /// The node's number, which is never reused.
     pub node: u64,
-    /// Where everything is kept.
+    /// The storage engine.
     pub engine: Arc<dyn Engine>,
     /// The sync thread of that engine.
     pub sync: Arc<LogSync>,
     /// A directory for snapshots, on the same filesystem as the engine.
     pub snapshots: PathBuf,
-    /// What was recorded of the node's groups, apart from the engine; `None` for an engine without a disk.
+    /// The durable watermark, stored outside the engine; `None` for an in-memory engine.
     pub floor: Option<Arc<Mutex<Watermark>>>,
     /// The clock that stamps entries.
     pub clock: Clock,
-    /// The way to other nodes; `None` for a node that has none.
+    /// The peer transport; `None` for a standalone node.
     pub transport: Option<Arc<dyn Transport>>,
-    /// Whether this node creates the group, as its only voter, where there is none. Exactly one node may; the others
-    /// start empty and wait to be added. Of no meaning once the group exists.
+    /// Whether this node creates the group as its sole voter. Exactly one node may; the others start empty and wait to
+    /// be added. Ignored once the group exists.
     pub bootstrap: bool,
     /// Bounds.
     pub options: GroupOptions,
@@ -176,20 +175,20 @@ struct Inner {
     endpoint: Arc<Endpoint>,
     outdated: watch::Sender<Outdated>,
     mark: GroupWatermark,
-    /// What entries are stamped with.
+    /// The source of log time.
     stamper: Arc<Stamper>,
     /// The runtime that consensus runs on; callers may be on another.
     runtime: Handle,
 }
 
 impl Group {
-    /// Opens the group where it stands. If this node is its only voter, returns once the node leads it and everything that
-    /// was ever acknowledged can be read; otherwise at once, and whoever has the handler for the transport has to
-    /// [add](GroupHandler::add) the group, so that it can be reached. Runs on the present tokio runtime from then on.
+    /// Opens the group on the current tokio runtime. A sole voter returns once it leads and all acknowledged writes are
+    /// readable. Other nodes return at once, and the caller must [add](GroupHandler::add) the group to the transport's
+    /// handler.
     ///
     /// # Errors
-    /// If the storage fails or is damaged, if the log and the rows contradict each other, or if others vote in the group and
-    /// there is no transport.
+    /// If the storage fails or is damaged, if the log and the rows contradict each other, or if others vote in the
+    /// group and there is no transport.
     pub async fn open(start: GroupStart) -> Result<Self, GroupError> {
         let GroupStart { group, node, engine, sync, snapshots, floor, clock, transport, bootstrap, options } =
             start;
@@ -289,10 +288,10 @@ impl Group {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Puts `command` into the log and returns the machine's reply: then it is durable and applied. Commands enter the
-    /// log in the order in which they are submitted. Waits while the queue is full.
+    /// Submits `command` and returns its reply once it is durable and applied. Commands enter the log in submission
+    /// order. Waits while the queue is full.
     ///
-    /// Dropping the future does not take the command back.
+    /// Dropping the future does not cancel the command.
     ///
     /// # Errors
     /// See [`SubmitError`]; after [`SubmitError::Unknown`] the command may be applied or not.
@@ -300,11 +299,11 @@ impl Group {
         self.inner.queue.submit(command).await
     }
 
-    /// Like [`submit`](Self::submit), but never waits for room. The command is on its way when this returns; the future
-    /// gives its reply.
+    /// Like [`submit`](Self::submit), but fails if the queue is full. The command is queued on return, and the future
+    /// yields its reply.
     ///
     /// # Errors
-    /// [`SubmitError::Overloaded`] if there is no room, or another submission is under way.
+    /// [`SubmitError::Overloaded`] if there is no room, or another submission is in flight.
     pub fn try_submit(
         &self,
         command: Command,
@@ -312,13 +311,13 @@ impl Group {
         self.inner.queue.try_submit(command)
     }
 
-    /// Returns when everything that was committed before the call, by whomever, can be read here (ReadIndex, section
-    /// 6.4 of the Raft thesis).
+    /// Waits until everything committed before the call is readable locally (ReadIndex, section 6.4 of the Raft
+    /// thesis).
     ///
     /// # Errors
     /// If this node does not lead, or the group has stopped.
     pub async fn linearizable(&self) -> Result<(), SubmitError> {
-        // Asking the others would keep them.
+        // ReadIndex heartbeats would renew the leader's lease.
         if !self.inner.initiative.is_allowed() {
             return Err(SubmitError::NotLeader { leader: None });
         }
@@ -335,7 +334,7 @@ impl Group {
         }
     }
 
-    /// Runs `work` where consensus runs.
+    /// Runs `work` on the consensus runtime.
     async fn on_runtime<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -343,11 +342,11 @@ impl Group {
         self.inner.runtime.spawn(work).await.map_err(|_| ChangeError::Closed)
     }
 
-    /// Reads one consistent state of the group's rows: `read` gets a view and the generation that is valid in it. It may
-    /// be older than what others have been told; see [`linearizable`](Self::linearizable). Blocks on the disk.
+    /// Calls `read` with a consistent view of the local replica and its generation. The view may be stale; see
+    /// [`linearizable`](Self::linearizable). Blocks on the disk.
     ///
     /// # Errors
-    /// Those of the storage and of `read`.
+    /// If the storage or `read` fails.
     pub fn view<T>(
         &self,
         read: impl FnOnce(&dyn Reader, u64) -> dolomedes_storage::Result<T>,
@@ -357,12 +356,12 @@ impl Group {
         read(&*view, position.generation)
     }
 
-    /// Log time, as far as this node has been told. Rows are as old as the newest entry, which may have been a while ago.
+    /// This node's estimate of the current log time. The time stored in the rows is only that of the newest entry.
     pub fn now(&self) -> LogTime {
         self.inner.stamper.now()
     }
 
-    /// While this node leads: followers that have lost what they had acknowledged, as often as that is noticed.
+    /// On the leader, reports each time that a follower is found to have lost acknowledged entries.
     pub fn outdated(&self) -> watch::Receiver<Outdated> {
         self.inner.outdated.subscribe()
     }
@@ -377,7 +376,7 @@ impl Group {
         &self.inner.shared.engine
     }
 
-    /// What the group is doing.
+    /// The current metrics.
     pub fn metrics(&self) -> GroupMetrics {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -388,13 +387,13 @@ impl Group {
         }
     }
 
-    /// Tells of every change of the leader and of what can be read.
+    /// Subscribes to changes of the leader and the applied index.
     pub fn watch(&self) -> watch::Receiver<GroupStatus> {
         self.inner.status.clone()
     }
 
-    /// Tells the index of the last entry whose effects can be read, as soon as they can be: before [`watch`](Self::watch)
-    /// does, which hears of it by way of consensus.
+    /// Subscribes to the applied index. It updates earlier than [`watch`](Self::watch), which goes through openraft's
+    /// metrics.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.shared.applied.subscribe()
     }
@@ -403,8 +402,7 @@ impl Group {
         self.inner.endpoint.clone()
     }
 
-    /// Returns, with the reason, once the group has failed; never if it is shut down in good order. The process has to
-    /// end then.
+    /// Resolves with the reason if the group fails, but not on a clean shutdown. The process must then exit.
     pub fn failed(&self) -> impl Future<Output = String> + Send + use<> {
         let mut failure = self.inner.failure.clone();
         async move {
@@ -417,10 +415,10 @@ impl Group {
         }
     }
 
-    /// Takes no more commands, answers those that were taken, stops, and makes everything durable.
+    /// Rejects new commands, completes accepted ones, stops the group and syncs storage.
     ///
     /// # Errors
-    /// If the last sync fails; what was acknowledged is durable all the same.
+    /// If the last sync fails; acknowledged writes are still durable.
     pub async fn shutdown(&self) -> dolomedes_storage::Result<()> {
         self.inner.stopping.send_replace(true);
         let proposer = self.inner.proposer.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -445,7 +443,7 @@ impl Group {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // Without a shutdown, what is on its way may or may not be applied, as after a crash.
+        // Without a shutdown, commands in flight may or may not be applied, as after a crash.
         self.stopping.send_replace(true);
         self.background.iter().for_each(JoinHandle::abort);
         self.endpoint.close();
@@ -454,15 +452,15 @@ impl Drop for Inner {
     }
 }
 
-/// Where log time is, once everything that was committed is applied.
+/// The log time of the last applied entry.
 fn log_time(shared: &Shared) -> dolomedes_storage::Result<LogTime> {
     let view = shared.engine.snapshot();
     let position = snapshot::read_position(&*view, shared.group)?;
     State::new(&*view, shared.group, position.generation).log_time()
 }
 
-/// Creates the group if that is wanted. Where nobody else votes, makes this node its leader and returns the term, when all
-/// of the log is applied, so that from here on reads see whatever was acknowledged before the start.
+/// Bootstraps the group if requested. A sole voter then elects itself, applies the whole log so that reads see all
+/// earlier writes, and returns its term.
 async fn begin(
     raft: &Consensus,
     node: u64,
@@ -500,7 +498,7 @@ async fn begin(
     Ok(Some(led.current_term))
 }
 
-/// Reports the end of consensus unless it was asked for.
+/// Reports when openraft stops unexpectedly.
 async fn report_failure(
     raft: Consensus,
     stopping: watch::Receiver<bool>,

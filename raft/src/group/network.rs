@@ -1,12 +1,12 @@
-//! The transport of a node that has no peers. Should a membership name another node all the same, that node is answered
-//! for as unreachable, never as agreeing.
+//! The transport of a standalone node. If a membership names another node anyway, that node is unreachable and never
+//! counts towards a quorum.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use dolomedes_netproto::peer::{Lane, NodeNumber, PeerError, PeerStream, Pending, Transport};
 
-/// Reaches nobody.
+/// Fails every request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct NoPeers;
 

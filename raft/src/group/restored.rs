@@ -1,5 +1,5 @@
-//! A group whose rows come from elsewhere and that nobody runs yet: rows are put in, commands are carried out on them as if
-//! they were the last ones of a log, and then one node is made its only voter. Offline; nothing is durable before the end.
+//! Restores a group offline: installs its rows, applies commands as if they ended the log, and makes one node the sole
+//! voter. Nothing is durable before that last step.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ use crate::{
 
 const GENERATION: u64 = 1;
 
-/// See the module.
+/// A group that is being restored.
 pub(crate) struct RestoredGroup {
     engine: Arc<dyn Engine>,
     group: u32,
@@ -37,8 +37,8 @@ pub(crate) struct RestoredGroup {
 }
 
 impl RestoredGroup {
-    /// Puts the rows of `pieces` into an engine that holds nothing of the group. They are what the group had when it had
-    /// applied the entry `applied` of `term`.
+    /// Installs chunks into an engine that has no data for the group. They are its state after entry `applied` of
+    /// `term`.
     pub(crate) fn install(
         engine: Arc<dyn Engine>,
         group: u32,
@@ -49,12 +49,12 @@ impl RestoredGroup {
         Ok(Self { engine, group, machine: Machine::new(group, GENERATION), term, applied })
     }
 
-    /// Carries commands out, all at the log time at which the rows stand.
+    /// Applies commands without advancing log time.
     pub(crate) fn apply(&mut self, commands: Vec<Command>) -> Result<Vec<Reply>> {
         self.step(|machine, rows, index| machine.apply(rows, index, &Entry { stamp: 0, commands }))
     }
 
-    /// One more entry, that does `work`.
+    /// Runs `work` as one more entry.
     pub(crate) fn step<T>(
         &mut self,
         work: impl FnOnce(&mut Machine, &mut Overlay<'_>, u64) -> Result<T>,
@@ -71,7 +71,7 @@ impl RestoredGroup {
         read(&State::new(&*self.engine, self.group, GENERATION))
     }
 
-    /// Makes `node` the only voter of the group, whose log goes on behind what was applied. Durable on return.
+    /// Makes `node` the sole voter, with a log that continues after the applied index. Durable on return.
     pub(crate) fn finish(self, sync: &Arc<LogSync>, node: u64) -> Result<()> {
         let last = LogId::new(LeaderTerm::new(self.term), self.applied);
         let members =

@@ -1,24 +1,23 @@
-//! The settings of openraft, each where it departs from the default and why.
+//! openraft's settings, with the reason for each one that differs from the default.
 
 use std::{sync::Arc, time::Duration};
 
 use openraft::{Config, SnapshotPolicy};
 
-/// How long a group waits for a leader that says nothing. A follower campaigns once it has not heard of its leader for
-/// `election_max` (the lease that every heartbeat grants) and then for a time of its own between `election_min` and
-/// `election_max`; the one with the shortest wins. With the defaults that is 1 to 1.6 seconds after the last heartbeat, about
-/// 1.2 in the middle with two followers left, and a round of pre-votes and one of votes on top.
+/// Heartbeat and election timeouts. Each heartbeat grants the leader a lease of `election_max`. After it expires, each
+/// follower waits a random time between `election_min` and `election_max`, then campaigns. With the defaults, that is 1
+/// to 1.6 seconds after the last heartbeat (about 1.2 with two followers), plus a pre-vote and a vote round.
 ///
-/// Nobody waits so long for a leader whose process has ended (see `rpc::failover`). What is left are machines that lost power
-/// or network, and those that are too busy: on two full processors a thread waits for its turn for up to half a second, which
-/// must cost no leader its place. Pre-votes keep a single node that heard nothing from disturbing the others.
+/// A leader whose process exits is replaced sooner (see `rpc::failover`), so these timeouts cover only power loss,
+/// partitions and overload. On two saturated cores a thread can wait half a second, which must not depose a leader.
+/// Pre-votes stop an isolated node from disrupting the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupTimeouts {
-    /// Between two heartbeats of a leader.
+    /// The heartbeat interval. It is up to twice as long while the group is idle.
     pub heartbeat: Duration,
-    /// The least time that a follower waits, once the lease of its leader has ended.
+    /// Minimum election timeout, counted from the end of the leader's lease.
     pub election_min: Duration,
-    /// The greatest, and that lease.
+    /// Maximum election timeout, and the length of the lease.
     pub election_max: Duration,
 }
 
@@ -33,7 +32,7 @@ impl Default for GroupTimeouts {
 }
 
 impl GroupTimeouts {
-    /// For a node without peers: nothing depends on the times, and each of openraft's ticks wakes a thread.
+    /// Long timeouts for a standalone node, where they only determine how often a thread wakes.
     pub(super) fn alone() -> Self {
         Self {
             heartbeat: Duration::from_millis(250),
@@ -66,14 +65,15 @@ pub(super) fn settings(group: u32, times: GroupTimeouts) -> Result<Arc<Config>, 
         enable_leader_restore: Some(false),
         // Never accept that a node's log went backwards: a lost disk is a new node.
         allow_log_reversion: Some(false),
-        // A leader without a quorum falls silent after this, so that others can elect; the least that is allowed.
+        // A leader without a quorum pauses its heartbeats for this long, so that others can elect. This is the minimum
+        // allowed.
         quorum_loss_probe_interval: Some(millis(times.election_max) * 2),
-        // A peer that was not there is tried again soon: it may be needed for the next quorum.
+        // An unreachable peer is retried soon, because the next quorum may need it.
         backoff: "100ms".to_owned(),
         install_snapshot_timeout: INSTALL_MS,
         // Bounded by bytes in the log's reads.
         max_payload_entries: 512,
-        // Few proposals are in flight at once; what waits, waits in the group's own bounded queue.
+        // Few proposals are in flight. The rest wait in the group's own bounded queue.
         api_channel_size: Some(1024),
         // Snapshots and purges are decided by bytes of log (see `retention`), not by counts of entries.
         snapshot_policy: SnapshotPolicy::Never,

@@ -1,8 +1,8 @@
-//! Snapshots of a group on disk: a checkpoint of the whole engine, and beside it what it covers of this group. They are
-//! handed around as a path with a guard, never as a buffer; a superseded one is removed when its last handle is gone.
+//! Raft snapshots on disk: a checkpoint of the whole engine, plus this group's applied position. A handle is a path
+//! with a guard, never a buffer. A superseded snapshot is removed when its last handle is dropped.
 //!
-//! Layout: `<snapshots>/g<group>-<number>/rows` is the checkpoint, `…/meta` the applied position in it with a checksum.
-//! `meta` is written aside, synced and renamed, so a directory without it is what a crash left behind.
+//! Layout: `<snapshots>/g<group>-<number>/rows` is the checkpoint, and `…/meta` is the position with a checksum. `meta`
+//! is written atomically, so a directory without it is left over from a crash.
 
 use std::{
     fs, io,
@@ -24,8 +24,8 @@ use super::{
     types::{Snapshot, SnapshotMeta},
 };
 
-/// Snapshots that may exist at once for a group: the newest, and older ones that are still being sent. No further one is
-/// built while there are so many, because each keeps files on disk that the engine could have dropped.
+/// Maximum snapshots per group: the newest, and older ones still being sent. Each pins files that the engine could
+/// otherwise delete, so no more are built at this limit.
 pub const MAX_KEPT: usize = 3;
 
 const ROWS: &str = "rows";
@@ -35,7 +35,7 @@ const META: &str = "meta";
 #[derive(Clone, Debug)]
 pub struct SnapshotData {
     guard: Arc<Guard>,
-    /// How many pieces there are, if it was received in pieces and is no checkpoint.
+    /// The number of chunks, for a received snapshot.
     pieces: Option<u64>,
 }
 
@@ -52,20 +52,20 @@ impl Drop for Guard {
         if self.superseded.load(Ordering::Acquire)
             && let Err(error) = fs::remove_dir_all(&self.dir)
         {
-            // Not an error of the group: what is left is removed at the next start.
+            // Not fatal: the next start removes the leftovers.
             tracing::warn!(dir = %self.dir.display(), %error, "cannot remove a superseded snapshot");
         }
     }
 }
 
 impl SnapshotData {
-    /// Pieces that were received into `dir`, which goes with the last handle.
+    /// A snapshot received into `dir`, which is removed with the last handle.
     pub(super) fn received(dir: PathBuf, pieces: u64) -> Self {
         let guard = Guard { dir, superseded: AtomicBool::new(true), _alive: Arc::default() };
         Self { guard: Arc::new(guard), pieces: Some(pieces) }
     }
 
-    /// Where pieces are, and how many, if it was received.
+    /// The directory and number of chunks, for a received snapshot.
     pub(super) fn pieces(&self) -> Option<(PathBuf, u64)> {
         self.pieces.map(|pieces| (self.guard.dir.clone(), pieces))
     }
@@ -95,8 +95,8 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// Finds the newest snapshot of `group` in the directory `root`, which is created if need be, and removes what
-    /// crashes and predecessors left there.
+    /// Finds the newest snapshot of `group` in `root`, creating the directory if necessary, and removes incomplete and
+    /// older ones.
     ///
     /// # Errors
     /// [`Error::Corrupt`] for a snapshot whose description is damaged; nothing is removed then.
@@ -145,8 +145,8 @@ impl Snapshots {
         Arc::strong_count(&self.alive) - 1 < MAX_KEPT
     }
 
-    /// Makes a snapshot of what `engine` holds now and publishes it, unless a newer one has been published meanwhile.
-    /// Returns the newest. Blocks on the disk.
+    /// Builds a snapshot and publishes it, unless a newer one was published meanwhile. Returns the newest. Blocks on
+    /// the disk.
     ///
     /// # Errors
     /// If the engine or a file fails; the group has to stop then.
@@ -155,10 +155,10 @@ impl Snapshots {
         let dir = self.root.join(format!("g{}-{}", self.group, self.next.fetch_add(1, Ordering::Relaxed)));
         fs::create_dir(&dir).map_err(|error| Error::io("create directory", &dir, error))?;
         let data = handle(dir.clone(), &self.alive);
-        // Until it is published, it goes with its handle.
+        // An unpublished snapshot is removed with its handle.
         data.guard.superseded.store(true, Ordering::Release);
         engine.checkpoint(&data.rows())?;
-        // What the checkpoint holds must not be ahead of what the engine itself would hold after a crash.
+        // The checkpoint must not be ahead of the engine's durable state.
         engine.sync()?;
         let position = read_position(&*engine.open_checkpoint(&data.rows())?, self.group)?;
         write_meta(&dir, self.group, &position)?;

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::Clock;
 use crate::{command::LogTime, stamp::Stamps};
 
-/// Each call does what the one of its name does in [`Stamps`].
+/// A thread-safe wrapper of [`Stamps`] that supplies the clock.
 pub(super) struct Stamper {
     clock: Clock,
     stamps: Mutex<Stamps>,

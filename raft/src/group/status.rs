@@ -1,5 +1,4 @@
-//! What a group is doing, for those who ask and for those who watch; and what has to happen when this node begins to
-//! lead: log time goes on from where the group's is.
+//! Derives a group's metrics and status from openraft's, and resumes log time when this node becomes leader.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +14,7 @@ use super::{Consensus, log_time, runtime::blocking, stamper::Stamper, state::Sha
 /// Minimum time between two checks for a lost quorum while the metrics do not change.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Names one membership: term and index of the entry that brought it.
+/// Identifies a membership by the term and index of its log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MembershipId {
     /// The term.
@@ -24,19 +23,19 @@ pub struct MembershipId {
     pub index: u64,
 }
 
-/// How a follower or learner keeps up, as its leader knows it.
+/// The replication progress of a follower or learner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FollowerMetrics {
-    /// Index of the last entry that it surely has.
+    /// The highest index known to be replicated to it.
     pub matched: Option<u64>,
-    /// How long ago it was sent the last of what it has answered.
+    /// Time since the leader sent the last request that it acknowledged.
     pub answered: Option<Duration>,
 }
 
-/// What a group is doing.
+/// A replica's metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupMetrics {
-    /// Index of the last entry whose effects can be read.
+    /// Index of the last applied entry.
     pub applied: Option<u64>,
     /// Index of the last entry in the log.
     pub last: Option<u64>,
@@ -44,46 +43,46 @@ pub struct GroupMetrics {
     pub snapshot: Option<u64>,
     /// Index of the last entry that was purged.
     pub purged: Option<u64>,
-    /// The present term.
+    /// The current term.
     pub term: u64,
-    /// Who leads, as far as is known here.
+    /// The leader, if known.
     pub leader: Option<u64>,
     /// Whether this node leads.
     pub leads: bool,
-    /// Who votes; in a joint configuration, everybody who votes in either.
+    /// The voters; during joint consensus, those of both configurations.
     pub voters: BTreeSet<u64>,
-    /// Who gets all entries and does not vote.
+    /// The learners, which replicate but do not vote.
     pub learners: BTreeSet<u64>,
-    /// Whether a change of voters is half done.
+    /// Whether the group is in joint consensus.
     pub joint: bool,
-    /// The membership that is in force.
+    /// The effective membership.
     pub membership: Option<MembershipId>,
-    /// Whether the membership in force is committed.
+    /// Whether the effective membership is committed.
     pub membership_committed: bool,
-    /// How the others keep up; only on the leader.
+    /// Replication progress; only on the leader.
     pub followers: BTreeMap<u64, FollowerMetrics>,
-    /// How long ago a quorum was sent what it has answered; only on a leader.
+    /// Time since the leader sent the last request that a quorum acknowledged.
     pub quorum_answered: Option<Duration>,
-    /// Bytes of the log's entries, about.
+    /// Approximate size of the log.
     pub log_bytes: u64,
-    /// Bytes of commands that wait or are on their way.
+    /// Size of the commands that are queued or in flight.
     pub queued_bytes: usize,
 }
 
-/// What is told to those who watch a group.
+/// The status that a group publishes to its subscribers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// The present term.
+    /// The current term.
     pub term: u64,
-    /// Who leads, as far as is known here.
+    /// The leader, if known.
     pub leader: Option<u64>,
     /// Whether this node leads.
     pub leads: bool,
-    /// Whether it leads, and a quorum has answered not long ago.
+    /// Whether it leads and has recent quorum contact.
     pub heard: bool,
-    /// Whether it leads, and the effects of everything before its term can be read.
+    /// Whether it leads and has applied all entries of earlier terms.
     pub settled: bool,
-    /// Index of the last entry whose effects can be read.
+    /// Index of the last applied entry.
     pub applied: Option<u64>,
 }
 
@@ -123,7 +122,7 @@ pub(super) fn metrics(metrics: &RaftMetrics<Types>) -> GroupMetrics {
     }
 }
 
-/// How far a leadership has been prepared for.
+/// The leader's state when it last initialised log time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LeaderReadiness {
     /// Its term.
@@ -138,7 +137,7 @@ pub(super) struct MetricsWatcher {
     pub(super) shared: Arc<Shared>,
     pub(super) stamper: Arc<Stamper>,
     pub(super) status: watch::Sender<GroupStatus>,
-    /// After so long without an answer a leader has lost its followers.
+    /// Time without a quorum acknowledgement after which contact counts as lost.
     pub(super) patience: Duration,
     pub(super) begun: Option<LeaderReadiness>,
 }
@@ -152,7 +151,7 @@ impl MetricsWatcher {
                 let silence = seen.last_quorum_acked.as_ref().map_or(Duration::ZERO, |at| at.elapsed());
                 (self.status_of(&seen), self.preparing(&seen), silence)
             };
-            // Another one may have led in between without being seen here.
+            // Another node may have led between two observations.
             if !status.leads || self.begun.is_some_and(|begun| begun.term != status.term) {
                 self.stamper.end();
             }
@@ -191,8 +190,8 @@ impl MetricsWatcher {
         }
     }
 
-    /// What has to be prepared, and whether others vote: something when this node begins to lead, and once more when it
-    /// has applied all of what came before.
+    /// Returns the readiness, and whether other voters exist, when log time must be initialised: on election, and again
+    /// after earlier terms are applied.
     fn preparing(&self, seen: &RaftMetrics<Types>) -> Option<(LeaderReadiness, bool)> {
         if seen.state != ServerState::Leader {
             return None;

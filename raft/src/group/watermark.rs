@@ -1,5 +1,5 @@
-//! Keeps the node's floor file ([`dolomedes_storage::watermark`]) up to what is durable of a group's log, so that a store
-//! which has lost acknowledged state is refused at the next start.
+//! Advances the durable watermark ([`dolomedes_storage::watermark`]) to a group's synced log position, so that a store
+//! that has lost acknowledged writes is rejected at startup.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -14,11 +14,10 @@ use dolomedes_storage::{
 
 use super::{format, runtime::blocking};
 
-/// How often the floor is raised while entries come: a sync of a small file each time. A loss of less than this is not
-/// noticed.
+/// Each update syncs a small file. The loss of writes newer than this is not detected.
 const EVERY: Duration = Duration::from_secs(10);
 
-/// One group's part of the floor.
+/// One group's part of the watermark.
 #[derive(Clone)]
 pub(super) struct GroupWatermark {
     floor: Option<Arc<Mutex<Watermark>>>,
@@ -27,10 +26,10 @@ pub(super) struct GroupWatermark {
 }
 
 impl GroupWatermark {
-    /// Compares the log with what was recorded of it.
+    /// Checks the log against the watermark.
     ///
     /// # Errors
-    /// If the log has lost what had been durable.
+    /// If the log has lost durable entries.
     pub(super) fn open(floor: Option<Arc<Mutex<Watermark>>>, log: LogStore, group: u32) -> Result<Self> {
         let mark = Self { floor, log, group };
         if let Some(floor) = &mark.floor {
@@ -48,7 +47,7 @@ impl GroupWatermark {
         })
     }
 
-    /// Records what the log holds now, once it is durable. Blocks.
+    /// Syncs the log and records its position. Blocks.
     pub(super) fn raise(&self) -> Result<()> {
         let Some(floor) = &self.floor else { return Ok(()) };
         let position = self.position()?;
@@ -57,13 +56,13 @@ impl GroupWatermark {
         if floor.get(self.group) == Some(position) { Ok(()) } else { floor.record([(self.group, position)]) }
     }
 
-    /// Raises the floor from time to time, for ever.
+    /// Advances the watermark periodically.
     pub(super) async fn keep_raised(self) {
         loop {
             let mark = self.clone();
             match blocking(move || mark.raise()).await {
                 Ok(Ok(())) => {}
-                // Not fatal for the group: the floor only stays lower than it could be.
+                // Not fatal for the group: the watermark only stays lower than it could be.
                 Ok(Err(error)) => tracing::warn!(%error, "cannot raise the floor"),
                 Err(_) => return,
             }

@@ -1,4 +1,4 @@
-//! Members come and go, leadership is handed over, and who was away for long gets a snapshot.
+//! Membership changes, leadership transfers and catching up from snapshots.
 
 use std::{
     collections::BTreeSet,
@@ -101,7 +101,7 @@ async fn leadership_goes_from_hand_to_hand_and_nothing_is_lost() {
     cluster.agree().await;
 }
 
-/// Makes node 3 miss more than what is kept of the log.
+/// Makes node 3 lag beyond the retained log.
 async fn leave_behind(cluster: &Cluster) {
     let leader = cluster.group(1);
     cluster.caught_up(GROUP, cluster.ids()).await;
@@ -119,12 +119,12 @@ async fn leave_behind(cluster: &Cluster) {
 async fn a_node_that_was_away_for_long_gets_a_snapshot_that_goes_on_where_it_broke_off() {
     let mut cluster = Cluster::new(3, short_log()).await;
     let leader = cluster.group(1);
-    // Rows of several pieces.
+    // Rows of several chunks.
     for number in 0..24 {
         leader.submit(count(format!("big{number}"), 200_000)).await.unwrap();
     }
     leave_behind(&cluster).await;
-    // The offer and two pieces; then the receiver is gone, too.
+    // Allows the offer and two chunks, then the receiver crashes.
     cluster.net.allow_snapshot_calls(Some(3));
     cluster.net.heal();
     cluster.until("two pieces are sent", || (cluster.net.snapshot_bytes() > 2 << 20).then_some(())).await;

@@ -1,4 +1,4 @@
-//! Leaders come and go; what was acknowledged stays.
+//! Acknowledged writes survive leader changes.
 
 use std::time::{Duration, Instant};
 
@@ -31,13 +31,13 @@ async fn a_leader_that_is_cut_off_is_replaced_and_its_command_is_not_lost_twice(
     cut_off(|cluster| cluster.net.isolate(1, 1..=3)).await;
 }
 
-/// It hears of its successor, and cannot tell it that it has heard.
+/// An asymmetric partition: the old leader can receive but not send.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_not_heard_any_more_leaves_nobody_waiting() {
     cut_off(|cluster| (2..=3).for_each(|other| cluster.net.cut(1, other))).await;
 }
 
-/// As one whose disk hangs: its process is well, and so are the ways to it.
+/// As with a stalled disk: the process and the network are healthy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_gives_its_place_away_is_replaced_though_nobody_writes() {
     let cluster = Cluster::new(3, GroupOptions::default()).await;
@@ -45,7 +45,7 @@ async fn a_leader_that_gives_its_place_away_is_replaced_though_nobody_writes() {
     let initiative = cluster.group(1).initiative();
     assert!(initiative.others_vote());
     initiative.allow(false);
-    // What is asked of it all the while would keep its followers.
+    // These requests would renew its lease if it served them.
     let old = cluster.group(1);
     let asking = tokio::spawn(async move {
         loop {
@@ -79,7 +79,7 @@ async fn cut_off(cut: impl Fn(&Cluster)) {
     cluster.agree().await;
 }
 
-/// With these times nobody would stand for election within the test's patience.
+/// The election timeout is longer than the test's deadline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_process_has_ended_is_not_waited_for() {
     let minutes = |n: u64| Duration::from_secs(n * 60);
@@ -96,7 +96,7 @@ async fn a_leader_whose_process_has_ended_is_not_waited_for() {
     }
 }
 
-/// Whoever cannot be reached is tried again after pauses, and costs the others no processor meanwhile.
+/// An unreachable node is retried with a backoff, not in a busy loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_down_is_not_asked_all_the_time() {
     let mut cluster = Cluster::new(3, GroupOptions::default()).await;

@@ -1,4 +1,4 @@
-//! Groups over several nodes, in one process: engines in memory and a network that can be cut.
+//! Multi-node groups in one process, with in-memory engines and a network that can be partitioned.
 
 mod changes;
 mod elections;

@@ -100,7 +100,7 @@ impl Cluster {
         self.nodes.insert(node, Node { engine, dir, groups });
     }
 
-    /// Crashes `node` with all but `keep` of its unsynced writes lost; returns what its next life finds.
+    /// Crashes `node`, losing all but `keep` of its unsynced writes. Returns the surviving storage.
     pub(crate) fn crash(&mut self, node: u64, keep: impl FnOnce(usize) -> usize) -> Node {
         self.net.leave(node);
         let Node { engine, dir, groups } = self.nodes.remove(&node).unwrap();
@@ -114,7 +114,7 @@ impl Cluster {
         self.open(node, left.engine, left.dir, false, clock()).await;
     }
 
-    /// Shuts `node` down in good order.
+    /// Shuts `node` down cleanly.
     pub(crate) async fn stop(&mut self, node: u64) {
         for group in self.nodes[&node].groups.values() {
             group.shutdown().await.unwrap();
@@ -139,7 +139,7 @@ impl Cluster {
         self.group(node).metrics()
     }
 
-    /// The node that leads, once there is one among `of` that all of them follow.
+    /// Waits until the nodes in `of` agree on one of them as leader.
     pub(crate) async fn leader_among(&self, of: impl IntoIterator<Item = u64>) -> u64 {
         let of: BTreeSet<u64> = of.into_iter().collect();
         self.until(&format!("{of:?} agree on a leader"), || {
@@ -155,7 +155,7 @@ impl Cluster {
         self.leader_among(self.ids()).await
     }
 
-    /// Waits until `found` finds something, or fails with what the nodes were doing at the end.
+    /// Polls `found` until it returns a value. On timeout, panics with the nodes' metrics.
     pub(crate) async fn until<T>(&self, what: &str, mut found: impl FnMut() -> Option<T>) -> T {
         let deadline = Instant::now() + DEADLINE;
         loop {
@@ -170,7 +170,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until all of `nodes` have applied what the farthest of them has in its log now.
+    /// Waits until all `nodes` have applied the longest of their logs.
     pub(crate) async fn caught_up(&self, number: u32, nodes: impl IntoIterator<Item = u64>) {
         let nodes: Vec<u64> = nodes.into_iter().collect();
         self.until(&format!("{nodes:?} have caught up"), || {
@@ -181,8 +181,8 @@ impl Cluster {
         .await;
     }
 
-    /// Counts `name` at whichever node leads, until it is acknowledged. Returns how often it was submitted without being
-    /// refused, and the count.
+    /// Increments `name` on the leader, retrying until acknowledged. Returns the attempts that may have applied, and
+    /// the count.
     pub(crate) async fn count_somehow(&self, name: &str, among: &[u64]) -> (u64, u64) {
         let deadline = Instant::now() + DEADLINE;
         let mut submitted = 0;
@@ -204,7 +204,7 @@ impl Cluster {
         }
     }
 
-    /// All rows of a group's machine on `node`, without the part of their keys that names the generation.
+    /// All rows of a group's state machine on `node`, without the part of their keys that names the generation.
     pub(crate) fn rows(&self, node: u64, number: u32) -> Vec<Row> {
         let mut rows = Vec::new();
         let (from, to) = (number.to_be_bytes(), (number + 1).to_be_bytes());
@@ -221,7 +221,7 @@ impl Cluster {
         rows
     }
 
-    /// All nodes come to hold the same rows.
+    /// Asserts that all nodes converge on the same rows.
     pub(crate) async fn agree(&self) {
         for number in &self.numbers {
             self.caught_up(*number, self.ids()).await;

@@ -1,4 +1,4 @@
-//! Opening a node: its identity, its storage, its groups, and for the first node of all its cluster.
+//! Opens a node's identity, storage and groups. The first node also bootstraps the cluster.
 
 use std::{
     collections::BTreeMap,
@@ -35,7 +35,7 @@ use crate::{
 /// A node's shared part, its directory, and its tasks.
 pub(super) type Opened = (Arc<Shared>, Arc<DataDir>, Vec<JoinHandle<()>>);
 
-/// Opens storage and groups, and starts what goes on beside them.
+/// Opens storage and groups, and starts the background tasks.
 pub(super) async fn open(
     mut dir: DataDir,
     mut seat: NodeConfig,
@@ -129,7 +129,7 @@ pub(super) async fn open(
     Ok((shared, Arc::new(dir), background))
 }
 
-/// The directory's identity, made if it is new.
+/// Loads the directory's identity, or creates it.
 fn identity(
     dir: &mut DataDir,
     seat: &NodeConfig,
@@ -151,8 +151,8 @@ fn identity(
     Ok(wanted)
 }
 
-/// Makes the cluster known to itself, if it is not, and notes where this node is reached before anybody can ask. Only a node
-/// does that leads alone: the first one, new or restored.
+/// Writes the cluster's initial state if it is missing, and records this node's address before it serves requests. Only
+/// a sole voter does this: the first node, new or restored.
 async fn found(shared: &Arc<Shared>) -> std::result::Result<(), ClusterError> {
     let Some(meta) = shared.meta() else { return Ok(()) };
     let metrics = meta.metrics();

@@ -1,5 +1,5 @@
-//! Entries to one follower: pipelined over one stream, a few requests ahead of the answers. The stream outlives the
-//! sessions that openraft cuts replication into; any error ends it, and the next request opens another.
+//! Pipelines AppendEntries requests to one follower over a stream. The stream outlives openraft's replication sessions.
+//! Any error closes it, and the next request opens another.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -22,10 +22,9 @@ use super::{
     wire,
 };
 
-/// Requests on their way to a follower at most: enough to hide the round trip; more would only be sent in vain when the
-/// stream breaks.
+/// Maximum requests in flight: enough to hide the round trip. More would be wasted if the stream breaks.
 const IN_FLIGHT: usize = 4;
-/// No further request is sent while so many bytes are on their way.
+/// Sending pauses while this many bytes are in flight.
 const IN_FLIGHT_BYTES: usize = 4 << 20;
 /// How long a follower may take to make a request durable. Far more than a heartbeat: a slow disk is no reason to send
 /// everything again.
@@ -39,13 +38,13 @@ pub(super) struct Appends {
     pub(super) target: u64,
     pub(super) transport: Arc<dyn Transport>,
     stream: Option<PeerStream>,
-    /// The last entry that the follower has said is on its disk, in this term of the leader.
+    /// The highest index that the follower has acknowledged in this term.
     acknowledged: Option<u64>,
     outdated: watch::Sender<Outdated>,
     pub(super) stamper: Arc<Stamper>,
 }
 
-/// A follower whose log went back behind what it had acknowledged, and how often that was noticed.
+/// A follower that has lost acknowledged entries, and a count of the detections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outdated {
     /// The node.
@@ -76,7 +75,7 @@ impl Appends {
         NetworkError::from_string(format!("appends to node {}: {detail}", self.target)).into()
     }
 
-    /// Sends what `input` gives and yields the answers in order. Ends with `input`, or with the first error.
+    /// Sends the requests from `input` and yields the responses in order, until `input` ends or an error occurs.
     pub(super) fn run<'s, S>(
         &'s mut self,
         input: S,
@@ -85,7 +84,7 @@ impl Appends {
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            // Until the session has ended in good order, the stream is not there for another one.
+            // The stream is reused only if the session ends cleanly.
             let pipe = self.stream.take();
             let session =
                 Session { home: self, pipe, input, ended: false, flights: VecDeque::new(), bytes: 0 };
@@ -112,12 +111,12 @@ fn usable(stream: &PeerStream) -> bool {
 
 struct Session<'s, S> {
     home: &'s mut Appends,
-    /// Opened with the first request and not before: openraft's pauses after a failure lie in the waiting for that.
+    /// Opened only with the first request, because openraft backs off by delaying that request.
     pipe: Option<PeerStream>,
     input: S,
     /// Whether `input` has ended.
     ended: bool,
-    /// When each request that has no answer yet has to have one, and its bytes.
+    /// The deadline and size of each request in flight.
     flights: VecDeque<(Instant, usize)>,
     bytes: usize,
 }
@@ -157,7 +156,7 @@ where
     async fn send_next(&mut self) -> Result<(), RPCError<Types>> {
         let request = self.input.next().await;
         if request.is_some() && !self.pipe.as_ref().is_some_and(usable) {
-            // There was none, or it broke while nothing was on its way.
+            // There was no stream, or it broke while idle.
             self.pipe = None;
             self.pipe = Some(self.home.open().await?);
         }
@@ -193,7 +192,7 @@ where
         }
         match &answer {
             Ok(Some(upto)) => self.home.acknowledged = self.home.acknowledged.max(Some(upto.index)),
-            // Openraft relies on what was acknowledged. Such a disk was rolled back, or has lied about its syncs.
+            // The disk was rolled back or ignored an fsync. openraft assumes that acknowledged entries persist.
             Err(StreamAppendError::Conflict(at)) if Some(at.index) <= self.home.acknowledged => {
                 let node = self.home.target;
                 self.home.outdated.send_modify(|last| *last = Outdated { node, noticed: last.noticed + 1 });

@@ -1,9 +1,8 @@
-//! What a follower does when its leader's process has ended: it does not wait until the leader has been silent for long enough,
-//! but stands for election. The kernel tells: it closes the connections of a process that ends, however it ends, and refuses
-//! further ones. Machines that lose their power or their network say nothing, and are waited for.
+//! Fast failover when the leader's process exits. The kernel closes its connections and refuses new ones, so followers
+//! can start an election without waiting for the timeout. Power and network failures give no such signal.
 //!
-//! Nothing depends on this but time: votes decide as ever. They are asked for as if the leader had handed over, so that voters
-//! grant them although the leader's lease has not run out (Raft thesis, section 4.2.3).
+//! This affects only timing, not safety. Votes are requested as in a leadership transfer, so voters grant them before
+//! the leader's lease expires (Raft thesis, section 4.2.3).
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,15 +22,15 @@ use super::{
     wire::{self, Request},
 };
 
-/// An ending process closes one socket after the other: it is looked for so often, with a pause between.
+/// An exiting process closes its sockets one by one, so its port is probed several times.
 const LOOKS: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(15);
-/// How long another voter may take to say how far its log goes.
+/// Timeout for asking another voter for its last log id.
 const ANSWER: Duration = Duration::from_millis(50);
-/// Who has the longest log stands first; the others give it so much time each, so that votes are not split.
+/// Delay between candidates, longest log first, to avoid split votes.
 const TURN: Duration = Duration::from_millis(100);
 
-/// A group's side of it.
+/// Runs the failover of one group.
 #[derive(Clone)]
 pub(super) struct Failover {
     pub(super) group: u32,
@@ -40,7 +39,7 @@ pub(super) struct Failover {
 }
 
 impl Failover {
-    /// To be called when `leader` has closed its stream. Returns at once if it does not lead.
+    /// Call this when the stream from `leader` closes. Does nothing unless that node is the current leader.
     pub(super) async fn look_after(&self, leader: u64) {
         for _ in 0..LOOKS {
             if !self.follows(leader) {
@@ -69,7 +68,7 @@ impl Failover {
         }
         let Ok(vote) = self.raft.with_raft_state(|state| *state.vote_ref()).await else { return };
         let ask = |last| VoteRequest::new(Vote::new(vote.leader_id.term + 1, own), last);
-        // Asked as the others are: entries count that are not on the disk yet.
+        // A local pre-vote gives a comparable log id, which includes unflushed entries.
         let Ok(VoteResponse { last_log_id: last, .. }) = self.raft.pre_vote(ask(None)).await else { return };
         let asked = ask(last);
         let others = voters.iter().filter(|voter| **voter != own && **voter != dead);
@@ -78,13 +77,13 @@ impl Failover {
         sleep(TURN * u32::try_from(before).unwrap_or(u32::MAX)).await;
         if self.follows(dead) {
             tracing::info!(group = self.group, dead, "the leader's process has ended; standing for election");
-            // It fails only if the group has.
+            // Fails only if the group has failed.
             let _ = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, own, last)).await;
         }
     }
 
-    /// Whether another voter has a longer log than this one, or the same and a smaller number. Asking for a pre-vote tells how
-    /// long its log is, and changes nothing there.
+    /// Whether another voter has a longer log, or an equal log and a lower number. A pre-vote reveals its last log id
+    /// without side effects.
     async fn comes_before(&self, voter: u64, own: u64, asked: &VoteRequest<Types>) -> bool {
         let request = wire::encode_request(self.group, &Request::PreVote(asked.clone()));
         let Ok(answer) = self.transport.call(voter, Lane::Control, request, ANSWER).await else {

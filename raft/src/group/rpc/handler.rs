@@ -1,4 +1,4 @@
-//! Answers the other nodes for all groups of this one. Several groups share one transport; each request names its group.
+//! Handles incoming Raft RPCs. A node's groups share one transport, and each request names its group.
 
 use std::{
     collections::BTreeMap,
@@ -32,16 +32,16 @@ use super::{
 
 use crate::command::LogTime;
 
-/// Requests of one stream that may be with openraft at once; more than it takes itself.
+/// Requests in flight per stream. This exceeds openraft's own limit.
 const PIPELINED: usize = 128;
 
-/// How long entries may take to be applied before a snapshot is installed; then the sender tries again.
+/// Timeout for applying pending entries before a snapshot is installed. The sender then retries.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often it is looked for.
+/// Poll interval during that wait.
 const QUIET_CHECK: Duration = Duration::from_millis(2);
 const UNKNOWN: &str = "this snapshot was not offered";
 
-/// The groups of a node, for its transport.
+/// Dispatches RPCs to a node's groups.
 #[derive(Default)]
 pub struct GroupHandler {
     groups: Mutex<BTreeMap<u32, Arc<Endpoint>>>,
@@ -53,12 +53,12 @@ impl GroupHandler {
         Self::default()
     }
 
-    /// Answers for `group` from now on.
+    /// Starts handling RPCs for `group`.
     pub fn add(&self, group: &Group) {
         self.lock().insert(group.number(), group.endpoint());
     }
 
-    /// Answers for the group no more; its streams end.
+    /// Stops handling RPCs for the group and closes its streams.
     pub fn remove(&self, group: u32) {
         if let Some(endpoint) = self.lock().remove(&group) {
             endpoint.close();
@@ -81,7 +81,7 @@ impl Handler for GroupHandler {
             .and_then(|(group, request)| Ok((self.find(group)?, request)));
         Box::pin(async move {
             let (endpoint, request) = found?;
-            // On consensus' own threads, whoever's threads the transport runs on.
+            // The transport may run on another runtime than consensus.
             let runtime = endpoint.runtime.clone();
             let answering = runtime.spawn(async move { endpoint.answer(from, request).await });
             answering.await.unwrap_or_else(|error| Err(format!("answering failed: {error}")))
@@ -114,7 +114,7 @@ fn finished(vote: Vote) -> Bytes {
     wire::encode_received(&Received { vote, next: 0, after: None, done: true })
 }
 
-/// Where one group is asked.
+/// The RPC handler of one group.
 pub(in crate::group) struct Endpoint {
     group: u32,
     raft: Consensus,
@@ -261,18 +261,17 @@ impl Endpoint {
         Ok(progress(own, incoming.as_ref()))
     }
 
-    /// Lets no entries in, and waits until all that are there are applied; that is how it stays while the guard lives.
+    /// Blocks new entries while the guard lives, and waits until the existing ones are applied.
     ///
-    /// openraft panics (its issue 2116) if entries that came before a snapshot, or come while it is installed, are to be
-    /// applied after the snapshot has taken their place in the log. Entries of this leader that are not known to be committed
-    /// are so when the next heartbeat says how far the group has got: farther than the snapshot.
+    /// openraft panics (its issue 2116) if it has to apply entries that an installed snapshot has replaced. Pending
+    /// entries from this leader commit with its next heartbeat, whose commit index is beyond the snapshot.
     async fn quiet(&self) -> Result<OwnedRwLockWriteGuard<()>, String> {
         let closed = self.gate.clone().write_owned().await;
         let applied = async {
             loop {
                 let written = self.raft.watch_log_progress().get();
                 let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
-                // What another leader left is not applied before this one has confirmed it.
+                // Entries from an earlier leader are not applied until this one confirms them.
                 let waiting = written.filter(|written| written.vote == own).and_then(|at| at.last_log_id);
                 if self.raft.watch_apply_progress().get() >= waiting {
                     return Ok(());
@@ -303,7 +302,7 @@ fn stopped(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// A vote is spoken for by the node that it names, and by nobody else.
+/// Checks that a vote was sent by the node that it names.
 fn own(from: NodeNumber, vote: &Vote) -> Result<(), String> {
     if vote.leader_id.voted_for == from {
         Ok(())
@@ -312,10 +311,10 @@ fn own(from: NodeNumber, vote: &Vote) -> Result<(), String> {
     }
 }
 
-/// The gate that a request holds open, and the log time that it brings.
+/// A request's read guard and log time.
 type Passed = (Option<OwnedRwLockReadGuard<()>>, Option<LogTime>);
 
-/// Feeds one stream into openraft and sends the answers back, both without waiting for the other.
+/// Feeds a stream of appends to openraft and concurrently sends the responses.
 async fn take_appends(
     raft: Consensus,
     gate: Arc<RwLock<()>>,
@@ -339,7 +338,7 @@ async fn take_appends(
                 return None;
             }
         };
-        // Without entries it cannot bring anything that an installation would have to fear.
+        // A request without entries cannot conflict with a snapshot installation.
         let pass = if request.entries.is_empty() { None } else { Some(gate.clone().read_owned().await) };
         passing.send((pass, log_time)).await.ok()?;
         Some((request, (frames, gate, passing)))

@@ -1,6 +1,6 @@
-//! What the nodes of a group say to each other, over whatever [`Transport`](dolomedes_netproto::peer::Transport) carries
-//! it: votes, heartbeats and transfers as single requests on the urgent lane, entries pipelined over one stream per group
-//! and peer, snapshots in pieces on a lane of their own.
+//! Raft RPCs over a [`Transport`](dolomedes_netproto::peer::Transport). Votes, heartbeats and leadership transfers are
+//! unary calls on the control lane. Entries are pipelined over one stream per group and peer. Snapshot chunks have
+//! their own lane.
 
 mod appends;
 mod failover;

@@ -1,4 +1,4 @@
-//! openraft's view of the other nodes of a group. What is said is [`super::wire`]'s; how it gets there, the transport's.
+//! Implements openraft's network traits with [`super::wire`] and the peer transport.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -29,14 +29,14 @@ use super::{
     wire::{self, Request},
 };
 
-/// Makes a [`Peer`] per node and purpose.
+/// Creates a [`Peer`] per node and purpose.
 #[derive(Clone)]
 pub(in crate::group) struct Peers {
     pub(in crate::group) group: u32,
     pub(in crate::group) transport: Arc<dyn Transport>,
     /// Opens the checkpoints that snapshots are read from.
     pub(in crate::group) engine: Arc<dyn Engine>,
-    /// Told of followers whose logs went back.
+    /// Reports followers that have lost acknowledged entries.
     pub(in crate::group) outdated: watch::Sender<Outdated>,
     pub(in crate::group) stamper: Arc<Stamper>,
 }
@@ -89,8 +89,7 @@ impl Peer {
     }
 }
 
-/// What to make of a peer that gave no answer: one that is not there is tried again after a while, one that was lost at
-/// once.
+/// Maps a transport error. openraft backs off from an unreachable peer, but retries a lost request at once.
 pub(super) fn failed(error: PeerError) -> RPCError<Types> {
     match error {
         PeerError::Unreachable { .. } | PeerError::Refused { .. } => {

@@ -1,7 +1,7 @@
-//! A snapshot that comes in pieces: each is checked and becomes a file, so that a transfer goes on where it broke off, also
-//! after a crash and from another leader. One at a time per group.
+//! Receives a snapshot, one at a time per group. Each chunk is verified and stored as a file, so a transfer can resume
+//! after a crash or a leader change.
 //!
-//! Layout: `<snapshots>/r<group>-<term>-<index>/<number>` is a checksum and the piece.
+//! Layout: `<snapshots>/r<group>-<term>-<index>/<number>` holds a checksum and the chunk.
 
 use std::{
     fs,
@@ -19,7 +19,7 @@ use super::{
     wire::Chunk,
 };
 
-/// What has come of the snapshot that is being received.
+/// A partly received snapshot.
 pub(super) struct Transfer {
     pub(super) meta: SnapshotMeta,
     dir: PathBuf,
@@ -28,7 +28,7 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    /// Begins to receive, or goes on with what is there of it; whatever was received of others is removed. Blocks.
+    /// Starts or resumes a transfer, and removes the chunks of other snapshots. Blocks.
     pub(super) fn begin(root: &Path, group: u32, meta: SnapshotMeta) -> Result<Self> {
         let name = match meta.last_log_id {
             Some(last) => format!("r{group}-{}-{}", last.leader_id.term, last.index),
@@ -53,7 +53,7 @@ impl Transfer {
         Ok(transfer)
     }
 
-    /// The place where the next piece ends, if it is there and whole.
+    /// The cursor after the next chunk, if that chunk is stored and intact.
     fn found(&self) -> Result<Option<ChunkCursor>> {
         let path = path(&self.dir, self.next);
         match read(&path) {
@@ -64,7 +64,7 @@ impl Transfer {
         }
     }
 
-    /// Whether `rows` follow on what there is, and where they end.
+    /// Checks that `rows` follow the received ones, and returns the new cursor.
     fn check(&self, rows: &[u8]) -> std::result::Result<ChunkCursor, String> {
         let (family, rows) = chunks::decode(rows).map_err(|error| error.to_string())?;
         let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else {
@@ -77,10 +77,10 @@ impl Transfer {
         Ok((family, last.clone().into()))
     }
 
-    /// Takes a piece, if it is the next one. Blocks.
+    /// Stores a chunk if it is the next one. Blocks.
     ///
     /// # Errors
-    /// If it was damaged on its way, or cannot be written.
+    /// If it is corrupt or cannot be written.
     pub(super) fn take(&mut self, piece: &Chunk) -> std::result::Result<(), String> {
         if piece.number != self.next {
             return Ok(());
@@ -104,7 +104,7 @@ impl Transfer {
         self.meta.last_log_id.is_some_and(|id| id.index == last)
     }
 
-    /// All of it, to be installed; the files go with the last handle.
+    /// The complete snapshot. Its files are removed when the last handle is dropped.
     pub(super) fn finished(self) -> (SnapshotMeta, SnapshotData) {
         (self.meta, SnapshotData::received(self.dir, self.next))
     }
@@ -124,7 +124,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     Ok(rows.to_vec())
 }
 
-/// Reads piece `number` of what was received in `dir`.
+/// Reads chunk `number` from `dir`.
 pub(in crate::group) fn read_piece(dir: &Path, number: u64) -> Result<Vec<u8>> {
     read(&path(dir, number))
 }

@@ -1,4 +1,4 @@
-//! Sends a snapshot in pieces, one after the other, from where the receiver has got to.
+//! Sends a snapshot chunk by chunk, resuming at the receiver's cursor.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ use super::{
     wire::{self, Chunk, Install, Offer, Received, Request},
 };
 
-/// A transfer in which a piece is not taken in this time has stalled and begins anew, from where it got to.
+/// Timeout per chunk, after which the transfer restarts from the receiver's cursor.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One transfer.

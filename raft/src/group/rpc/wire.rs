@@ -1,5 +1,5 @@
-//! Bytes of what the nodes of a group say to each other. Own formats with a version byte, as for what is stored. Total:
-//! no bytes make a decoder panic, or allocate more than a small multiple of their length.
+//! The versioned encoding of Raft RPCs. No input makes a decoder panic or allocate more than a small multiple of its
+//! length.
 
 use bytes::Bytes;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
@@ -14,7 +14,7 @@ use super::super::{
 };
 use crate::command::LogTime;
 
-/// The first byte of everything.
+/// The first byte of every message.
 const VERSION: u8 = 1;
 
 const APPEND: u8 = 1;
@@ -26,22 +26,22 @@ const CHUNK: u8 = 6;
 const INSTALL: u8 = 7;
 const APPEND_STREAM: u8 = 8;
 
-/// What one node asks of another, on behalf of a group.
+/// A Raft RPC.
 #[derive(Clone, Debug)]
 pub enum Request {
     /// A heartbeat, or entries outside of a stream; and the log time, if the leader knows it already.
     Append(AppendEntriesRequest<Types>, Option<LogTime>),
-    /// A vote is asked for.
+    /// Requests a vote.
     Vote(VoteRequest<Types>),
     /// Whether a vote would be granted.
     PreVote(VoteRequest<Types>),
-    /// Leadership is handed over.
+    /// Transfers leadership.
     Transfer(TransferLeaderRequest<Types>),
-    /// A snapshot is offered: how far has it been received?
+    /// Offers a snapshot and asks for the receiver's progress.
     Offer(Offer),
-    /// A piece of the snapshot that was offered.
+    /// A chunk of the snapshot that was offered.
     Piece(Chunk),
-    /// All pieces have been sent; they are to be installed.
+    /// Installs the snapshot after its last chunk.
     Install(Install),
 }
 
@@ -50,18 +50,18 @@ pub enum Request {
 pub struct Offer {
     /// The leader's vote.
     pub vote: Vote,
-    /// What the snapshot covers. Its last log id names it: rows are the same on every node that has applied so far.
+    /// The snapshot's metadata. The last log id identifies it, because all nodes have the same rows at that entry.
     pub meta: SnapshotMeta,
 }
 
-/// A piece of a snapshot.
+/// A chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
     /// The leader's vote.
     pub vote: Vote,
     /// Index of the last entry that the snapshot covers.
     pub last: u64,
-    /// Counts the pieces from 0.
+    /// Counts the chunks from 0.
     pub number: u64,
     /// CRC-32 of `rows`.
     pub checksum: u32,
@@ -76,7 +76,7 @@ pub struct Install {
     pub vote: Vote,
     /// Index of the last entry that the snapshot covers.
     pub last: u64,
-    /// How many pieces there are.
+    /// How many chunks there are.
     pub pieces: u64,
 }
 
@@ -85,9 +85,9 @@ pub struct Install {
 pub struct Received {
     /// The receiver's vote; a greater one than the sender's ends the transfer.
     pub vote: Vote,
-    /// The piece that it wants next.
+    /// The number of the next expected chunk.
     pub next: u64,
-    /// The last row that it has: family and key. The next piece begins behind it.
+    /// The family and key of the last received row.
     pub after: Option<(u8, Bytes)>,
     /// Nothing more is needed: the receiver has applied as much as the snapshot covers.
     pub done: bool,
@@ -204,7 +204,7 @@ pub fn encode_request(group: u32, request: &Request) -> Bytes {
     encoder.finish().into()
 }
 
-/// Reads what [`encode_request`] wrote: the group and the request.
+/// Decodes the output of [`encode_request`]: the group and the request.
 pub fn decode_request(bytes: &Bytes) -> Result<(u32, Request), DecodeError> {
     let mut decoder = versioned("a request of a group", bytes)?;
     let (kind, group) = (decoder.u8()?, decoder.uint32()?);
@@ -240,14 +240,14 @@ pub fn decode_request(bytes: &Bytes) -> Result<(u32, Request), DecodeError> {
     Ok((group, request))
 }
 
-/// What opens a stream of appends of `group`.
+/// Encodes the first frame of an append stream for `group`.
 pub fn encode_opening(group: u32) -> Bytes {
     let mut encoder = start(APPEND_STREAM);
     encoder.uint(u64::from(group));
     encoder.finish().into()
 }
 
-/// Reads what [`encode_opening`] wrote: the group.
+/// Decodes the output of [`encode_opening`]: the group.
 pub fn decode_opening(bytes: &[u8]) -> Result<u32, DecodeError> {
     let mut decoder = versioned("the opening of a stream", bytes)?;
     if decoder.u8()? != APPEND_STREAM {
@@ -266,7 +266,7 @@ pub fn encode_append(request: &AppendEntriesRequest<Types>, log_time: Option<Log
     encoder.finish().into()
 }
 
-/// Reads what [`encode_append`] wrote.
+/// Decodes the output of [`encode_append`].
 pub fn decode_append(bytes: &Bytes) -> Result<(AppendEntriesRequest<Types>, Option<LogTime>), DecodeError> {
     let mut decoder = versioned("appended entries", bytes)?;
     let request = (take_append(&mut decoder, bytes)?, decoder.option(Decoder::uint)?);
@@ -274,7 +274,7 @@ pub fn decode_append(bytes: &Bytes) -> Result<(AppendEntriesRequest<Types>, Opti
     Ok(request)
 }
 
-/// The answer to an append, in a stream or not.
+/// Encodes the response to an append, in a stream or not.
 pub fn encode_appended(result: &StreamAppendResult<Types>) -> Bytes {
     let mut encoder = Encoder::versioned(VERSION);
     match result {
@@ -287,7 +287,7 @@ pub fn encode_appended(result: &StreamAppendResult<Types>) -> Bytes {
     encoder.finish().into()
 }
 
-/// Reads what [`encode_appended`] wrote.
+/// Decodes the output of [`encode_appended`].
 pub fn decode_appended(bytes: &[u8]) -> Result<StreamAppendResult<Types>, DecodeError> {
     let mut decoder = versioned("the answer to an append", bytes)?;
     let result = match decoder.u8()? {
@@ -300,7 +300,7 @@ pub fn decode_appended(bytes: &[u8]) -> Result<StreamAppendResult<Types>, Decode
     Ok(result)
 }
 
-/// The answer to a vote.
+/// Encodes the response to a vote.
 pub fn encode_voted(response: &VoteResponse<Types>) -> Bytes {
     let mut encoder = Encoder::versioned(VERSION);
     put_vote(&mut encoder, &response.vote);
@@ -308,7 +308,7 @@ pub fn encode_voted(response: &VoteResponse<Types>) -> Bytes {
     encoder.finish().into()
 }
 
-/// Reads what [`encode_voted`] wrote.
+/// Decodes the output of [`encode_voted`].
 pub fn decode_voted(bytes: &[u8]) -> Result<VoteResponse<Types>, DecodeError> {
     let mut decoder = versioned("the answer to a vote", bytes)?;
     let (vote, vote_granted) = (take_vote(&mut decoder)?, decoder.bool()?);
@@ -317,7 +317,7 @@ pub fn decode_voted(bytes: &[u8]) -> Result<VoteResponse<Types>, DecodeError> {
     Ok(VoteResponse { vote, vote_granted, last_log_id })
 }
 
-/// The answer to a transfer of leadership.
+/// Encodes the response to a transfer of leadership.
 pub fn encode_transferred(response: &TransferLeaderResponse<Types>) -> Bytes {
     let mut encoder = Encoder::versioned(VERSION);
     match response {
@@ -335,7 +335,7 @@ pub fn encode_transferred(response: &TransferLeaderResponse<Types>) -> Bytes {
     encoder.finish().into()
 }
 
-/// Reads what [`encode_transferred`] wrote.
+/// Decodes the output of [`encode_transferred`].
 pub fn decode_transferred(bytes: &[u8]) -> Result<TransferLeaderResponse<Types>, DecodeError> {
     let mut decoder = versioned("the answer to a transfer", bytes)?;
     let response = match decoder.u8()? {
@@ -354,7 +354,7 @@ pub fn decode_transferred(bytes: &[u8]) -> Result<TransferLeaderResponse<Types>,
     Ok(response)
 }
 
-/// The answer to an offer, a piece, or an installation.
+/// Encodes the response to an offer, a chunk, or an installation.
 pub fn encode_received(received: &Received) -> Bytes {
     let mut encoder = Encoder::versioned(VERSION);
     put_vote(&mut encoder, &received.vote);
@@ -365,7 +365,7 @@ pub fn encode_received(received: &Received) -> Bytes {
     encoder.finish().into()
 }
 
-/// Reads what [`encode_received`] wrote.
+/// Decodes the output of [`encode_received`].
 pub fn decode_received(bytes: &Bytes) -> Result<Received, DecodeError> {
     let mut decoder = versioned("the progress of a snapshot", bytes)?;
     let (vote, next, done) = (take_vote(&mut decoder)?, decoder.uint()?, decoder.bool()?);
