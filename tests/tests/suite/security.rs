@@ -298,7 +298,7 @@ fn secure_and_insecure_refuse_each_other_and_say_why() {
     let (mut secure, mut insecure) = (secure, insecure);
     secure.kill(0);
     insecure.kill(0);
-    run(["node", "--data-dir", &secure_dir, "--insecure"]).expect_code(2).says(&["leave --insecure away"]);
+    run(["node", "--data-dir", &secure_dir, "--insecure"]).expect_code(2).says(&["omit --insecure"]);
     run(["node", "--data-dir", &insecure_dir]).expect_code(2).says(&["pass --insecure"]);
     secure.restart(0);
     insecure.restart(0);
