@@ -2,53 +2,99 @@
 //! It stores whole fingerprints, so it has false negatives after an eviction but no false positives. The seen set in the
 //! state machine remains authoritative.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Entries per set. A full set evicts its oldest entry.
-const WAYS: usize = 4;
+/// Entries per set. A full set evicts its least recently used entry.
+const WAYS: usize = 8;
 /// Independently locked parts.
 const SHARDS: usize = 64;
+/// The initial number of sets in a shard.
+const MIN_SETS: usize = 8;
+/// Marks an unused entry.
+const EMPTY: u128 = 0;
 
-/// A fixed-size, set-associative table of fingerprints.
+/// Fingerprints, the most recently used first.
+type Set = [u128; WAYS];
+
+/// A bounded, set-associative table of fingerprints. It starts small, so that a small crawl's table fits in the CPU cache.
 #[derive(Debug)]
 pub(crate) struct KnownCache {
-    shards: Vec<Mutex<Box<[[u128; WAYS]]>>>,
-    sets_per_shard: usize,
+    shards: Vec<Mutex<Shard>>,
+    max_sets: usize,
+}
+
+#[derive(Debug)]
+struct Shard {
+    /// The length is a power of two.
+    sets: Vec<Set>,
+    entries: usize,
 }
 
 impl KnownCache {
     /// A cache of at most `bytes` bytes (rounded down to a power of two, at least 64 KiB).
     pub(crate) fn with_bytes(bytes: usize) -> Self {
-        let sets = (bytes.max(64 << 10) / (16 * WAYS)).next_power_of_two();
-        let sets = if sets * 16 * WAYS > bytes.max(64 << 10) { sets / 2 } else { sets };
-        let sets_per_shard = (sets / SHARDS).max(1);
-        let shards =
-            (0..SHARDS).map(|_| Mutex::new(vec![[0; WAYS]; sets_per_shard].into_boxed_slice())).collect();
-        Self { shards, sets_per_shard }
+        let max_sets = 1 << (bytes / SHARDS / size_of::<Set>()).max(MIN_SETS).ilog2();
+        Self { shards: (0..SHARDS).map(|_| Mutex::new(Shard::new(MIN_SETS))).collect(), max_sets }
     }
 
-    fn locate(&self, fingerprint: u128) -> (usize, usize) {
-        let shard = (fingerprint as usize) % SHARDS;
-        let set = ((fingerprint >> 64) as usize) % self.sets_per_shard;
-        (shard, set)
+    fn shard(&self, fingerprint: u128) -> MutexGuard<'_, Shard> {
+        // Poisoning is harmless: every entry is valid at all times.
+        self.shards[fingerprint as usize % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the frontier certainly has the fingerprint.
     pub(crate) fn contains(&self, fingerprint: u128) -> bool {
-        let (shard, set) = self.locate(fingerprint);
-        // Poisoning is harmless: every entry is valid at all times.
-        let sets = self.shards[shard].lock().unwrap_or_else(PoisonError::into_inner);
-        fingerprint != 0 && sets[set].contains(&fingerprint)
+        fingerprint != EMPTY && self.shard(fingerprint).touch(fingerprint)
     }
 
     /// Adds a fingerprint that the frontier has accepted or reported as a duplicate.
     pub(crate) fn insert(&self, fingerprint: u128) {
-        let (shard, set) = self.locate(fingerprint);
-        let mut sets = self.shards[shard].lock().unwrap_or_else(PoisonError::into_inner);
-        let ways = &mut sets[set];
-        if !ways.contains(&fingerprint) {
-            ways.rotate_right(1);
-            ways[0] = fingerprint;
+        let mut shard = self.shard(fingerprint);
+        if fingerprint == EMPTY || shard.touch(fingerprint) {
+            return;
+        }
+        if shard.sets.len() < self.max_sets && shard.entries >= shard.sets.len() * WAYS / 2 {
+            shard.grow();
+        }
+        shard.push(fingerprint);
+    }
+}
+
+impl Shard {
+    fn new(sets: usize) -> Self {
+        Self { sets: vec![[EMPTY; WAYS]; sets], entries: 0 }
+    }
+
+    fn set(&mut self, fingerprint: u128) -> &mut Set {
+        let index = (fingerprint >> 64) as usize & (self.sets.len() - 1);
+        &mut self.sets[index]
+    }
+
+    /// Moves the fingerprint to the front of its set, and returns whether it is there.
+    fn touch(&mut self, fingerprint: u128) -> bool {
+        let set = self.set(fingerprint);
+        let Some(way) = set.iter().position(|&entry| entry == fingerprint) else { return false };
+        if way > 0 {
+            set.copy_within(..way, 1);
+            set[0] = fingerprint;
+        }
+        true
+    }
+
+    fn push(&mut self, fingerprint: u128) {
+        let set = self.set(fingerprint);
+        let evicted = set[WAYS - 1];
+        set.copy_within(..WAYS - 1, 1);
+        set[0] = fingerprint;
+        self.entries += usize::from(evicted == EMPTY);
+    }
+
+    /// Splits each set in two, keeping the order of its entries.
+    fn grow(&mut self) {
+        let larger = Self::new(2 * self.sets.len());
+        let old = std::mem::replace(self, larger);
+        for &entry in old.sets.as_flattened().iter().rev().filter(|&&entry| entry != EMPTY) {
+            self.push(entry);
         }
     }
 }
@@ -58,24 +104,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remembers_exactly_and_forgets_the_oldest() {
+    fn matches_exactly_and_evicts_the_least_recently_used() {
         let cache = KnownCache::with_bytes(64 << 10);
+        let in_one_set = |n: usize| 7 + ((n as u128) << 100);
         assert!(!cache.contains(7));
-        cache.insert(7);
+        (0..WAYS).for_each(|n| cache.insert(in_one_set(n)));
         assert!(cache.contains(7));
         assert!(!cache.contains(7 + (1 << 127)));
-        // Same shard, same set: the low and the high word agree modulo the table's size.
-        let sets = (cache.sets_per_shard as u128) << 64;
-        for n in 1..=WAYS as u128 {
-            cache.insert(7 + n * sets);
+        cache.insert(in_one_set(WAYS));
+        for n in 0..=WAYS {
+            assert_eq!(cache.contains(in_one_set(n)), n != 1, "{n}");
         }
-        assert!(!cache.contains(7));
-        assert!(cache.contains(7 + sets));
+    }
+
+    #[test]
+    fn grows_to_its_bound_without_losing_entries() {
+        let cache = KnownCache::with_bytes(3 << 19);
+        let in_one_shard = |n: u128| n << 64;
+        (1..=1_024).for_each(|n| cache.insert(in_one_shard(n)));
+        assert!((1..=1_024).all(|n| cache.contains(in_one_shard(n))));
+        (1..=10_000).for_each(|n| cache.insert(in_one_shard(n)));
+        assert_eq!(cache.shard(0).sets.len() * size_of::<Set>() * SHARDS, 1 << 20);
     }
 
     #[test]
     fn zero_is_never_known() {
         let cache = KnownCache::with_bytes(0);
+        cache.insert(0);
         assert!(!cache.contains(0));
     }
 }
