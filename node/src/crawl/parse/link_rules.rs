@@ -20,8 +20,8 @@ use crate::{
     },
 };
 
-/// Size in bytes of the cache of known URLs, which holds a million.
-const KNOWN_BYTES: usize = 16 << 20;
+/// Maximum size in bytes of the cache of known URLs.
+const KNOWN_BYTES: usize = 32 << 20;
 /// Size in bytes of the cache of out-of-scope URLs.
 const FOREIGN_BYTES: usize = 1 << 20;
 
