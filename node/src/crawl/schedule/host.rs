@@ -44,6 +44,7 @@ pub(crate) struct Host {
     pub(crate) lease_until: u64,
     pub(crate) pace: HostThrottle,
     pub(crate) robots: Robots,
+    pub(crate) robots_bytes: usize,
     pub(crate) session: Session,
     pub(crate) rejection_rules: RejectionRules,
     pub(crate) queue: VecDeque<LeasedTask>,
@@ -64,10 +65,16 @@ pub(crate) struct Host {
     /// See [`crate::crawl::HostScheduler::set_run`].
     pub(crate) run: u64,
     /// Its place in `due`, if it is there.
-    pub(crate) due_at: Option<u64>,
+    pub(crate) due: Option<(u64, u64)>,
 }
 
 impl Host {
+    /// Approximate memory use.
+    pub(crate) fn bytes(&self) -> usize {
+        let task = self.queue.front().map_or(0, |next| size_of::<LeasedTask>() + 2 * next.task.url.len());
+        size_of::<Self>() + self.robots_bytes + self.session.cookies.len() + self.queue.len() * task
+    }
+
     /// Whether nothing of it is waiting, in work or on its way here.
     pub(crate) fn is_done(&self) -> bool {
         self.queue.is_empty() && self.in_flight == 0 && !self.more_asked

@@ -5,6 +5,7 @@
 //! Drain after each `handle_*`: [`HostScheduler::poll_return`], [`HostScheduler::poll_start`], then [`HostScheduler::claim_plan`] and
 //! [`HostScheduler::next_timeout`].
 
+mod claims;
 mod feedback;
 mod groups;
 mod leases;
@@ -73,7 +74,10 @@ pub struct HostScheduler {
     by_key: HashMap<Bytes, HostId>,
     /// Hosts with work and a free slot, by the time of their next request; the middle number rotates equals.
     due: BTreeSet<(u64, u64, HostId)>,
-    turns: HashMap<HostId, u64>,
+    /// Hosts that may need more URLs.
+    refills: BTreeSet<HostId>,
+    /// Memory of all hosts at the last [`Self::review`].
+    host_bytes: usize,
     next_turn: u64,
     next_id: HostId,
     in_flight: usize,
@@ -81,6 +85,7 @@ pub struct HostScheduler {
     leaving: Vec<HostId>,
     /// The frontier may have something that is not here yet.
     claim_at: Option<u64>,
+    last_claim_at: u64,
     claiming: bool,
     /// Leases that the running claim asks more for.
     asked_more: Vec<LeaseRef>,
@@ -111,12 +116,14 @@ impl HostScheduler {
             hosts: HashMap::new(),
             by_key: HashMap::new(),
             due: BTreeSet::new(),
-            turns: HashMap::new(),
+            refills: BTreeSet::new(),
+            host_bytes: 0,
             next_turn: 0,
             next_id: 1,
             in_flight: 0,
             leaving: Vec::new(),
             claim_at: Some(0),
+            last_claim_at: 0,
             claiming: false,
             asked_more: Vec::new(),
             asked_keys: false,
@@ -201,21 +208,22 @@ impl HostScheduler {
     fn forget(&mut self, id: HostId, now: u64) {
         if let Some(host) = self.hosts.remove(&id) {
             self.update_group(id, GroupEvent::Left(host.pace.in_flight()), now);
-            if let Some(at) = host.due_at {
-                self.due.remove(&(at, self.turns.get(&id).copied().unwrap_or(0), id));
+            if let Some((at, turn)) = host.due {
+                self.due.remove(&(at, turn, id));
             }
             if self.by_key.get(&host.lease.key) == Some(&id) {
                 self.by_key.remove(&host.lease.key);
             }
         }
-        self.turns.remove(&id);
+        self.refills.remove(&id);
     }
 
     /// Puts a host where it belongs among those that are due, or off the list.
     fn reschedule(&mut self, id: HostId, now: u64) {
+        self.check_refill(id, now);
         let Some(host) = self.hosts.get_mut(&id) else { return };
-        if let Some(at) = host.due_at.take() {
-            self.due.remove(&(at, self.turns.get(&id).copied().unwrap_or(0), id));
+        if let Some((at, turn)) = host.due.take() {
+            self.due.remove(&(at, turn, id));
         }
         if host.queue.is_empty() {
             return;
@@ -244,10 +252,9 @@ impl HostScheduler {
             let Some(free_at) = groups.next_at(id, now) else { return };
             at = at.max(free_at);
         }
-        host.due_at = Some(at);
         let turn = self.next_turn;
         self.next_turn += 1;
-        self.turns.insert(id, turn);
+        host.due = Some((at, turn));
         self.due.insert((at, turn, id));
     }
 
@@ -265,7 +272,7 @@ impl HostScheduler {
             }
             self.due.remove(&(at, turn, id));
             let Some(host) = self.hosts.get_mut(&id) else { continue };
-            host.due_at = None;
+            host.due = None;
             if host.lease_until < now + LEASE_MARGIN_MS {
                 self.leaving.push(id);
                 continue;
@@ -365,6 +372,7 @@ impl HostScheduler {
         if redirected {
             host.pace.hold(now, host.pace.delay_ms());
         }
+        host.robots_bytes = verdict.heap_bytes();
         host.robots = Robots::Known(verdict);
         self.take_signal(id, sign, now);
         self.after_robots(id, now);
@@ -431,6 +439,7 @@ impl HostScheduler {
     /// To be called about twice a second, with the time by which the caller was late: adjusts what is done at once.
     pub fn review(&mut self, lag_ms: u64, now: u64) {
         self.limit.review(lag_ms, self.in_flight);
+        self.host_bytes = self.hosts.values().map(Host::bytes).sum();
         if let Some(groups) = &mut self.groups {
             groups.expire(now);
         }
@@ -506,18 +515,20 @@ impl HostScheduler {
             return None;
         }
         let start = (self.in_flight < self.slots()).then(|| self.due.first().map(|&(at, ..)| at)).flatten();
-        let claim = if self.claiming { None } else { self.claim_at };
-        start.into_iter().chain(claim).min()
+        start.into_iter().chain(self.next_claim_at()).min()
     }
 
     /// A line per host for people, the fullest first.
-    pub fn describe(&self, now: u64, most: usize) -> Vec<String> {
+    pub fn describe(&self, now: u64, limit: usize) -> Vec<String> {
         let mut hosts: Vec<&Host> = self.hosts.values().collect();
-        hosts.sort_by(|a, b| {
-            let load = |host: &Host| host.ready_left + host.queue.len() as u64 + u64::from(host.in_flight);
-            load(b).cmp(&load(a)).then_with(|| a.lease.key.cmp(&b.lease.key))
-        });
-        hosts.iter().take(most).map(|host| host.describe(now)).collect()
+        let load = |host: &Host| host.ready_left + host.queue.len() as u64 + u64::from(host.in_flight);
+        let order = |a: &&Host, b: &&Host| load(b).cmp(&load(a)).then_with(|| a.lease.key.cmp(&b.lease.key));
+        if limit < hosts.len() {
+            hosts.select_nth_unstable_by(limit, order);
+            hosts.truncate(limit);
+        }
+        hosts.sort_unstable_by(order);
+        hosts.iter().map(|host| host.describe(now)).collect()
     }
 }
 

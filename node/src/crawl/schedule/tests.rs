@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dolomedes_raft::command::{Grant, LeaseRef, Message, MessageId};
 
-use super::host_state::HostState;
+use super::host_state::{HostState, Session};
 use crate::{
     crawl::{HostScheduler, LeaseUpdate, SchedulerLimits, Start, Task, WeightChange},
     politeness::{FetchResult, HostThrottle, PolitenessRules},
@@ -317,4 +317,70 @@ fn a_large_politeness_group_shares_one_delay_and_leaves_room_for_others() {
         }
     }
     assert_eq!(started, [(0, 0), (0, 12), (1_000, 1), (2_000, 2)]);
+}
+
+/// Crawls an endless web of endless hosts for 10 simulated seconds. Returns the requests and claims of the last second,
+/// and the hosts held.
+fn broad_crawl(delay_ms: u64, latency_ms: u64, note: Option<Bytes>) -> (usize, usize, usize) {
+    let pace = PolitenessRules { delay_ms, ..PolitenessRules::default() };
+    let mut scheduler = HostScheduler::new(SchedulerLimits { concurrency: 64, pace, ..limits() });
+    let (mut in_flight, mut fences) = (std::collections::VecDeque::new(), 1_u64..);
+    let (mut requests, mut claims) = (0, 0);
+    for now in 0..10_000 {
+        if now % 1_000 == 0 {
+            (requests, claims) = (0, 0);
+        }
+        if now % 500 == 0 {
+            scheduler.review(0, now);
+        }
+        while let Some((_, host)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
+            scheduler.handle_result(
+                host,
+                Some(FetchResult::Response { status: 200, retry_after_ms: None }),
+                now,
+            );
+        }
+        while let Some(Start::Fetch { host, .. }) = scheduler.poll_start(now) {
+            scheduler.handle_sent(host, now);
+            in_flight.push_back((now + latency_ms, host));
+            requests += 1;
+        }
+        let Some(plan) = scheduler.claim_plan(now) else { continue };
+        claims += 1;
+        let new = fences.by_ref().take(plan.keys as usize);
+        let new =
+            new.map(|fence| (LeaseRef { key: format!("http://h{fence}.test").into(), fence }, plan.per_key));
+        for (lease, urls) in new.chain(plan.more.into_iter().map(|more| (more.lease, more.messages))) {
+            let urls = vec![("http://a.test/", 0); urls as usize];
+            scheduler.handle_grant(
+                Grant { lease, note: note.clone(), ready_left: 99, ..grant(&urls) },
+                now,
+                now,
+            );
+        }
+        scheduler.handle_claimed(true, None, now);
+    }
+    (requests, claims, scheduler.hosts())
+}
+
+#[test]
+fn a_broad_crawl_leases_enough_hosts_to_fill_its_slots_with_few_claims() {
+    for (delay_ms, latency_ms, min_requests, max_hosts) in [
+        (1_000, 10, 6_000, 7_500),
+        (1_000, 200, 300, 1_100),
+        (0, 10, 6_000, 1_100),
+        (1_000, 1, 15_000, 16_384),
+    ] {
+        let (requests, claims, hosts) = broad_crawl(delay_ms, latency_ms, None);
+        let case = format!("{delay_ms}, {latency_ms}: {requests} requests, {claims} claims, {hosts} hosts");
+        assert!(requests >= min_requests && claims <= 40 && hosts <= max_hosts, "{case}");
+    }
+}
+
+#[test]
+fn hosts_with_large_state_stop_further_leases() {
+    let session = Session { cookies: vec![0; 16 << 10].into(), ..Session::default() };
+    let state = HostState::encode(None, &HostThrottle::new(PolitenessRules::default()), &[], 0, &session);
+    let (.., hosts) = broad_crawl(1_000, 1, Some(state.into()));
+    assert!((1_024..6_000).contains(&hosts), "{hosts}");
 }

@@ -6,32 +6,28 @@ use std::{
 };
 
 use bytes::Bytes;
-use dolomedes_raft::command::{Grant, LeaseRef, LeaseRefill, MessageId};
+use dolomedes_raft::command::{Grant, LeaseRef, MessageId};
 use url::Url;
 
-use super::{ClaimPlan, HostId, HostScheduler, LeasedTask, Returned};
+use super::{HostId, HostScheduler, LeasedTask, Returned};
 use crate::{
     crawl::{
         fetch::revisit::Revisit,
         schedule::{
-            host::{Host, Robots, target_queue},
+            host::{Host, Robots},
             host_state::HostState,
             share::Share,
         },
         task::Task,
     },
     politeness::HostThrottle,
-    robots::VerdictKind,
+    robots::{RobotsVerdict, VerdictKind},
 };
 
-/// Hosts held that more is asked for in one claim, and leases renewed by one command, at most.
-const MAX_MORE: usize = 4_096;
-/// Hosts of which the window remembers that it has passed them on.
-const MAX_FORWARDED: usize = 1_024;
-/// Hosts asked for in one claim at most.
-const MAX_CLAIM_KEYS: usize = 256;
-/// Hosts held at the same time, per slot of concurrency.
-const HOSTS_PER_SLOT: usize = 16;
+/// Maximum leases renewed by one command.
+const MAX_RENEWALS: usize = 4_096;
+/// Maximum remembered hosts that were left to other nodes.
+const MAX_PASSED_ON: usize = 1_024;
 
 impl HostScheduler {
     /// Takes a grant in. `asked_at` is when the claim was sent: the lease is counted from then, to be safe.
@@ -111,6 +107,7 @@ impl HostScheduler {
         pace.hold(now, grant.hold_ms);
         // Where robots.txt is not asked for, there is no telling.
         let answered = note.robots.as_ref().is_some_and(|verdict| verdict.kind() != VerdictKind::Unreachable);
+        let robots_bytes = note.robots.as_ref().map_or(0, RobotsVerdict::heap_bytes);
         let robots = match note.robots.filter(|_| self.limits.robots) {
             Some(verdict) => {
                 pace.set_crawl_delay(self.crawl_delay(&verdict));
@@ -124,6 +121,7 @@ impl HostScheduler {
             lease_until: until,
             pace,
             robots,
+            robots_bytes,
             session: note.session,
             rejection_rules: self.rejection_rules,
             queue: VecDeque::new(),
@@ -136,7 +134,7 @@ impl HostScheduler {
             leaving: passes_on,
             turned_away: note.turned_away,
             run: self.run,
-            due_at: None,
+            due: None,
         };
         if host.leaving {
             self.passed_on = true;
@@ -161,7 +159,7 @@ impl HostScheduler {
         let passes_on =
             self.share.as_ref().is_some_and(Share::gives_way) && turned_away == [self.limits.worker];
         if passes_on {
-            self.passed_on_before.truncate(MAX_FORWARDED - 1);
+            self.passed_on_before.truncate(MAX_PASSED_ON - 1);
             self.passed_on_before.push_front(key.clone());
         }
         passes_on
@@ -186,93 +184,6 @@ impl HostScheduler {
         None
     }
 
-    /// What to claim now, if anything. Only one claim runs at a time: answer with [`HostScheduler::handle_claimed`].
-    pub fn claim_plan(&mut self, now: u64) -> Option<ClaimPlan> {
-        if self.claiming || self.stopping || self.claim_at.is_none_or(|at| at > now) {
-            return None;
-        }
-        let mut more = Vec::new();
-        let mut startable = 0usize;
-        for host in self.hosts.values_mut() {
-            if host.due_at.is_some_and(|at| at <= now + 50) {
-                let slots = self.limits.pace.per_host.saturating_sub(host.in_flight) as usize;
-                startable += slots.min(host.queue.len());
-            }
-            if more.len() < MAX_MORE && host.wants_more(&self.limits, now) {
-                let want = host.target(&self.limits, now).saturating_sub(host.queue.len() as u64);
-                host.more_asked = true;
-                more.push(LeaseRefill {
-                    lease: host.lease.clone(),
-                    messages: u32::try_from(want.min(host.ready_left)).unwrap_or(u32::MAX),
-                });
-            }
-        }
-        // Claims go out in a stable order, whatever the hash map's.
-        more.sort_by(|a, b| a.lease.key.cmp(&b.lease.key));
-        let free = self.slots().saturating_sub(self.in_flight + startable);
-        let room = (self.limits.concurrency * HOSTS_PER_SLOT).saturating_sub(self.hosts.len());
-        // One at least, so that hosts that fill all slots do not keep others out; turns are taken among those held.
-        let wanted = free.max(1).min(room).min(MAX_CLAIM_KEYS);
-        let held = self.hosts.len();
-        let keys = self.share.as_mut().map_or(wanted, |share| share.ask(wanted, held, now));
-        self.claim_at = None;
-        (self.brought, self.passed_on) = (0, false);
-        if keys == 0 && more.is_empty() {
-            // With its share in hand, it looks again later; a full window claims when a host leaves.
-            let share = self.share.as_ref().filter(|_| room > 0);
-            self.claim_at = share.map(|share| share.beyond_at().max(now + 1));
-            return None;
-        }
-        self.claiming = true;
-        self.asked_keys = keys > 0;
-        self.asked_more.extend(more.iter().map(|more| more.lease.clone()));
-        let per_key = target_queue(self.limits.pace.delay_ms, self.limits.pace.per_host);
-        Some(ClaimPlan { keys: keys as u32, per_key: per_key as u32, more })
-    }
-
-    /// Ends the running claim. `next_due_ms`: when the frontier has something next, if it said so; `got`: whether
-    /// anything was granted.
-    pub fn handle_claimed(&mut self, got: bool, next_due_ms: Option<u64>, now: u64) {
-        self.claiming = false;
-        for lease in std::mem::take(&mut self.asked_more) {
-            let Some(&id) = self.by_key.get(&lease.key) else { continue };
-            let Some(host) = self.hosts.get_mut(&id).filter(|host| host.lease.fence == lease.fence) else {
-                continue;
-            };
-            // What was asked for and not granted is not to be had now; the next verdict says if that changes.
-            if std::mem::take(&mut host.more_asked) {
-                host.ready_left = 0;
-            }
-            if host.is_done() {
-                self.leaving.push(id);
-            }
-        }
-        if let Some(share) = &mut self.share {
-            share.on_claimed(self.brought);
-        }
-        // What went back is for others first, so that no claim follows at once.
-        if got && !std::mem::take(&mut self.passed_on) {
-            // Above its share it is not in a hurry.
-            let above = self.share.as_ref().filter(|share| self.hosts.len() >= share.hosts());
-            self.want_claim(above.map_or(now, |share| share.beyond_at().max(now)));
-        } else if let Some(after) = self.look_again(next_due_ms) {
-            let at = now + after;
-            self.claim_at = Some(self.claim_at.map_or(at, |other| other.min(at)));
-        }
-    }
-
-    /// How long to wait after a claim that got nothing.
-    fn look_again(&self, next_due_ms: Option<u64>) -> Option<u64> {
-        let due = next_due_ms.filter(|_| self.asked_keys).map(|after| after.max(1));
-        // What somebody else puts, and when somebody else is done, is not said.
-        due.into_iter().chain(self.limits.poll_ms).min()
-    }
-
-    /// The frontier has new work, or may have.
-    pub fn want_claim(&mut self, now: u64) {
-        self.claim_at = Some(self.claim_at.map_or(now, |at| at.min(now)));
-    }
-
     /// Takes in what a completion said about a lease.
     pub fn handle_verdict(&mut self, lease: &LeaseRef, stands: bool, ready_left: u64, now: u64) {
         let Some(&id) = self.by_key.get(&lease.key) else { return };
@@ -287,6 +198,7 @@ impl HostScheduler {
         }
         host.ready_left = ready_left;
         if host.wants_more(&self.limits, now) {
+            self.refills.insert(id);
             self.want_claim(now);
         } else if host.is_done() {
             // It was kept for more, and there is none.
@@ -299,7 +211,7 @@ impl HostScheduler {
         let mut due: Vec<&Host> =
             self.hosts.values().filter(|host| host.lease_until < now + self.limits.lease_ms / 2).collect();
         due.sort_by(|a, b| (a.lease_until, &a.lease.key).cmp(&(b.lease_until, &b.lease.key)));
-        due.iter().take(MAX_MORE).map(|host| host.lease.clone()).collect()
+        due.iter().take(MAX_RENEWALS).map(|host| host.lease.clone()).collect()
     }
 
     /// Takes in the answer to a renewal sent at `asked_at`.
