@@ -10,6 +10,8 @@ use super::pool::PoolLimits;
 
 /// Idle connections kept under any limit: each holds tens of KiB of buffers.
 const MAX_IDLE: usize = 2048;
+/// The same while all of them are in regular use.
+const MAX_RECENT: usize = 6144;
 /// A higher limit, or none, is treated as this one.
 const MAX_LIMIT: usize = 1 << 20;
 
@@ -30,7 +32,10 @@ impl Budget {
         let sixteenth = (limit.min(MAX_LIMIT) / 16).max(1);
         let total = 7 * sixteenth;
         // A quarter is left for idle connections, so that keep-alive still works while requests queue.
-        Self { pool: PoolLimits { total, active: total * 3 / 4, idle: MAX_IDLE }, dns_sockets: 3 * sixteenth }
+        Self {
+            pool: PoolLimits { total, active: total * 3 / 4, idle: MAX_IDLE, recent: MAX_RECENT },
+            dns_sockets: 3 * sixteenth,
+        }
     }
 }
 

@@ -10,6 +10,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use lru::LruCache;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Duration, Instant};
+
+/// A broad crawl returns to each host after one politeness delay, in turn. Evicting by LRU within that time would close
+/// every connection just before its next use.
+const RECENT: Duration = Duration::from_millis(2_500);
 
 /// The bounds of a [`Pool`].
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +25,8 @@ pub(super) struct PoolLimits {
     pub(super) active: usize,
     /// Pooled connections.
     pub(super) idle: usize,
+    /// Pooled connections, while all origins were used within [`RECENT`].
+    pub(super) recent: usize,
 }
 
 /// Connections `C` by origin `K`.
@@ -40,6 +47,7 @@ struct Origin<C> {
     connections: VecDeque<C>,
     /// There is one connection, which stays in the pool while requests use it.
     multiplexed: bool,
+    used: Instant,
 }
 
 impl<K, C> Pool<K, C> {
@@ -60,7 +68,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Pool<K, C> {
         let permit = self.slots.acquire().await.ok();
         let mut state = self.state();
         state.active += 1;
-        let (connection, shared) = match state.origins.get(&key) {
+        let (connection, shared) = match state.touch(&key) {
             Some(origin) if origin.multiplexed => (origin.connections.front().cloned(), true),
             Some(_) => (state.take(&key, VecDeque::pop_back), false),
             None => (None, false),
@@ -83,6 +91,12 @@ impl<K: Hash + Eq + Clone, C: Clone> Pool<K, C> {
 }
 
 impl<K: Hash + Eq + Clone, C> State<K, C> {
+    fn touch(&mut self, key: &K) -> Option<&Origin<C>> {
+        let origin = self.origins.get_mut(key)?;
+        origin.used = Instant::now();
+        Some(origin)
+    }
+
     fn take(&mut self, key: &K, pop: fn(&mut VecDeque<C>) -> Option<C>) -> Option<C> {
         let origin = self.origins.peek_mut(key)?;
         let connection = pop(&mut origin.connections)?;
@@ -99,14 +113,22 @@ impl<K: Hash + Eq + Clone, C> State<K, C> {
 
     fn put_shared(&mut self, key: &K, connection: C, limits: PoolLimits) {
         self.remove(key);
-        self.origins.put(key.clone(), Origin { connections: [connection].into(), multiplexed: true });
+        self.origins.put(
+            key.clone(),
+            Origin { connections: [connection].into(), multiplexed: true, used: Instant::now() },
+        );
         self.pooled += 1;
         self.evict(limits);
     }
 
     fn evict(&mut self, limits: PoolLimits) {
-        while self.pooled > limits.idle.min(limits.total.saturating_sub(self.active)) {
-            let Some(key) = self.origins.peek_lru().map(|(key, _)| key.clone()) else { return };
+        let room = limits.total.saturating_sub(self.active);
+        while self.pooled > limits.idle.min(room) {
+            let Some((key, oldest)) = self.origins.peek_lru() else { return };
+            if self.pooled <= limits.recent.min(room) && oldest.used.elapsed() < RECENT {
+                return;
+            }
+            let key = key.clone();
             self.take(&key, VecDeque::pop_front);
         }
     }
@@ -169,7 +191,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Slot<'_, K, C> {
         let mut state = self.pool.state();
         self.counted = false;
         state.active -= 1;
-        let empty = || Origin { connections: VecDeque::new(), multiplexed: false };
+        let empty = || Origin { connections: VecDeque::new(), multiplexed: false, used: Instant::now() };
         let origin = state.origins.get_or_insert_mut_ref(&self.key, empty);
         if !origin.multiplexed && origin.connections.len() < per_origin {
             origin.connections.push_back(connection);
@@ -196,7 +218,7 @@ mod tests {
 
     use super::*;
 
-    const LIMITS: PoolLimits = PoolLimits { total: 4, active: 3, idle: 3 };
+    const LIMITS: PoolLimits = PoolLimits { total: 4, active: 3, idle: 3, recent: 3 };
 
     #[tokio::test]
     async fn the_least_recently_used_origin_is_evicted() {
@@ -208,6 +230,21 @@ mod tests {
             slot.keep(origin, 1);
         }
         assert_eq!(reused, "---a-ac-");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn recently_used_connections_may_exceed_the_idle_limit() {
+        for (interval, expected) in [(RECENT / 4, "---abc"), (RECENT, "------")] {
+            let pool = Pool::new(PoolLimits { idle: 1, ..LIMITS });
+            let mut reused = String::new();
+            for origin in "abcabc".chars() {
+                let (slot, connection) = pool.acquire(origin).await;
+                reused.push(connection.unwrap_or('-'));
+                slot.keep(origin, 1);
+                tokio::time::advance(interval).await;
+            }
+            assert_eq!(reused, expected);
+        }
     }
 
     #[tokio::test]
