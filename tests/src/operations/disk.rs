@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dolomedes_netproto::wire::{Client, v1};
+use dolomedes_netproto::wire::{Client, ClientError, v1};
 
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::say;
@@ -104,7 +104,11 @@ async fn drain(client: &Client, messages: u32) {
         outcome: Some(v1::result::Outcome::Done(Default::default())),
     };
     while client.describe_queue(QUEUE).await.unwrap().counts.unwrap().done < messages.into() {
-        let grants = client.claim(claim.clone()).await.unwrap().grants.into_iter();
+        let grants = match client.claim(claim.clone()).await {
+            // The leader changed. Any leases from this claim expire and are granted again.
+            Err(ClientError::Unknown(_)) => continue,
+            reply => reply.unwrap().grants.into_iter(),
+        };
         let completions = grants.map(|grant| v1::Completion {
             results: grant.messages.iter().map(done).collect(),
             lease: grant.lease,
