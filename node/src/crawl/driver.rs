@@ -1,19 +1,18 @@
-//! The crawl loop: the shell around [`super::schedule::scheduler`]. One task owns the window and does nothing that takes long; claims,
-//! renewals and visits run beside it and report back through one bounded channel.
+//! The crawl loop: the I/O shell of the [`HostScheduler`]. One task owns the scheduler and never blocks. Claims,
+//! renewals and requests run in other tasks and report through one bounded channel.
+
+mod requests;
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use dolomedes_raft::{
-    command::{Command, Consumer, LeaseRef, NewMessage, Outcome, QueueId, QueueState, Reply},
+    command::{Command, Consumer, LeaseRef, NewMessage, QueueId, QueueState, Reply},
     group::SubmitError,
     machine::read::QueueInfo,
 };
@@ -24,28 +23,28 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    commit::finisher::{CommittedBatch, Finished},
+    commit::{CommittedBatch, Finished},
     fetch::{
         request::RobotsFetched,
         visit::{Visited, Visitor},
     },
     frontier::Frontier,
-    schedule::scheduler::{HostId, HostScheduler, Returned, Start},
+    schedule::scheduler::{HostId, HostScheduler},
     status::{summary::End, watch::Watch},
 };
 use crate::clock::Clock;
 
-/// How long running requests may go on after a stop was asked for.
+/// Grace period for requests in flight at shutdown.
 const STOP_TIMEOUT_MS: u64 = 3_000;
-/// How often counters are read for watchers, and leases looked through for renewal.
+/// Interval of status updates and lease renewal checks.
 const HOUSEKEEPING: Duration = Duration::from_millis(500);
-/// Bytes of results that are not finished, from which on nothing more is started.
-const UNFINISHED_BYTES: usize = 32 << 20;
+/// No request starts while uncommitted results take this much memory.
+const MAX_UNCOMMITTED_BYTES: usize = 32 << 20;
 /// Hosts described for watchers.
 const HOSTS_DESCRIBED: usize = 64;
 
 enum Event {
-    Looked { info: Option<QueueInfo> },
+    QueueRead { info: Option<QueueInfo> },
     Claimed { answer: Result<Reply, SubmitError>, asked_at: u64 },
     Renewed { answer: Result<Reply, SubmitError>, leases: Vec<LeaseRef>, asked_at: u64 },
     Sent { host: HostId },
@@ -62,32 +61,6 @@ struct TaskRef {
     /// What was requested for it, if anything.
     url: Option<url::Url>,
     is_probe: bool,
-}
-
-/// Tells the loop when a request goes out, so that the host's delay counts from there.
-struct Sent {
-    host: HostId,
-    events: mpsc::Sender<Event>,
-    told: AtomicBool,
-}
-
-impl Sent {
-    fn new(host: HostId, events: &mpsc::Sender<Event>) -> Self {
-        Self { host, events: events.clone(), told: AtomicBool::new(false) }
-    }
-
-    fn tell(&self) {
-        let told = self.events.try_send(Event::Sent { host: self.host }).is_ok();
-        self.told.store(told, Relaxed);
-    }
-
-    /// Makes up for what was not told, because the loop was behind or the request never went out: the host waits for it.
-    async fn end(self) {
-        if !self.told.load(Relaxed) {
-            // The loop has ended if nobody listens.
-            let _ = self.events.send(Event::Sent { host: self.host }).await;
-        }
-    }
 }
 
 /// Drives one job until it ends or is stopped.
@@ -108,30 +81,30 @@ struct Run {
     driver: Driver,
     events_in: mpsc::Sender<Event>,
     events: mpsc::Receiver<Event>,
-    /// Results that the finisher has no room for yet; bounded by what runs, since nothing starts meanwhile.
+    /// Results that the finisher has no room for. Bounded, because no request starts while any wait.
     backlog: VecDeque<Finished>,
-    /// Results handed to the finisher and not settled yet.
+    /// Results that are not committed yet.
     outstanding: usize,
-    /// What they take in memory, about.
+    /// Their approximate size.
     outstanding_bytes: usize,
-    /// Sitemaps that a host's robots.txt named. They travel with the host's next result, before the note in which the
-    /// verdict is kept: so a crash between the two only makes robots.txt be fetched again.
+    /// Sitemaps listed in a host's robots.txt. They are queued with the host's next result, before the host state that
+    /// stores the rules, so a crash in between only refetches robots.txt.
     sitemaps: HashMap<Bytes, Vec<NewMessage>>,
-    /// Claims and renewals under way.
-    asking: usize,
+    /// Claims and renewals in flight.
+    submitted: usize,
     renewing: bool,
-    /// The queue's numbers are on their way.
-    looking: bool,
+    /// A read of the queue's counters is in flight.
+    reading_queue: bool,
     stopping_since: Option<u64>,
-    /// Cancels the visits that are still running when patience ends.
+    /// Cancels requests when the grace period ends.
     visits: CancellationToken,
-    /// Cancels what is nobody's work once the crawl stops.
+    /// Cancels robots.txt requests as soon as the crawl stops.
     robots: CancellationToken,
     state: Option<QueueState>,
 }
 
 impl Driver {
-    /// Runs to the end. Afterwards everything that was claimed is completed or given back.
+    /// Runs to the end. On return, every claimed URL is completed or released.
     pub(super) async fn run(self) -> anyhow::Result<End> {
         let (events_in, events) = mpsc::channel(1_024);
         let visits = CancellationToken::new();
@@ -143,9 +116,9 @@ impl Driver {
             outstanding: 0,
             outstanding_bytes: 0,
             sitemaps: HashMap::new(),
-            asking: 0,
+            submitted: 0,
             renewing: false,
-            looking: false,
+            reading_queue: false,
             stopping_since: None,
             robots: visits.child_token(),
             visits: visits.clone(),
@@ -153,14 +126,14 @@ impl Driver {
         };
         let (ended, mut settled) = run.run().await;
         visits.cancel();
-        // The stages hold the spool until what they were given is through, or has failed.
+        // The commit stages keep the spool open until they have drained or failed.
         while settled.recv().await.is_some() {}
         ended
     }
 }
 
 impl Run {
-    /// Runs to the end and lets go of everything but what the stages still have to say.
+    /// Runs to the end, then drops everything but the finisher's replies.
     async fn run(mut self) -> (anyhow::Result<End>, mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>) {
         let ended = self.until_end().await;
         (ended, self.driver.settled)
@@ -188,10 +161,10 @@ impl Run {
                 }
                 settled = self.driver.settled.recv() => match settled {
                     Some(settled) => self.settle(settled?),
-                    None => bail!("the stages that finish pages have ended"),
+                    None => bail!("the commit pipeline stopped"),
                 },
                 _ = sleep_until(wake) => {}
-                due = housekeeping.tick() => self.keep_house(due),
+                due = housekeeping.tick() => self.housekeep(due),
                 () = self.driver.stop.cancelled(), if !stopping => self.begin_stop(),
             }
         }
@@ -216,7 +189,7 @@ impl Run {
             }
         }
         while let Some(returned) = self.driver.scheduler.poll_return(now) {
-            self.give_back(returned)?;
+            self.finish(returned.into())?;
         }
         while let Some((host, key)) = self.driver.scheduler.poll_ungrouped() {
             let (visitor, events) = (self.driver.visitor.clone(), self.events_in.clone());
@@ -231,7 +204,7 @@ impl Run {
             }
             // A start may have found that a lease is running out.
             while let Some(returned) = self.driver.scheduler.poll_return(now) {
-                self.give_back(returned)?;
+                self.finish(returned.into())?;
             }
         }
         if let Some(plan) = self.driver.scheduler.claim_plan(now) {
@@ -253,23 +226,23 @@ impl Run {
         stats.hosts.store(self.driver.scheduler.hosts() as u64, Relaxed);
         stats.limit.store(self.driver.scheduler.slots() as u64, Relaxed);
         stats.weight.store(self.driver.scheduler.weight().into(), Relaxed);
-        if let Some(news) = self.driver.scheduler.take_change() {
-            self.driver.watch.say(&self.driver.visitor.job, now, news.to_string());
+        if let Some(change) = self.driver.scheduler.take_change() {
+            self.driver.watch.say(&self.driver.visitor.job, now, change.to_string());
         }
         Ok(())
     }
 
-    /// Whether the results that are not finished yet leave room for more.
+    /// Back-pressure from the commit stages.
     fn may_start(&self) -> bool {
-        self.backlog.is_empty() && self.outstanding_bytes < UNFINISHED_BYTES
+        self.backlog.is_empty() && self.outstanding_bytes < MAX_UNCOMMITTED_BYTES
     }
 
     fn finisher_gone(&mut self) -> anyhow::Result<()> {
-        // Its own error says why, and is on its way here.
+        // Prefer the finisher's own error.
         while let Ok(settled) = self.driver.settled.try_recv() {
             settled?;
         }
-        bail!("the stages that finish pages have ended")
+        bail!("the commit pipeline stopped")
     }
 
     fn ask(
@@ -277,7 +250,7 @@ impl Run {
         command: Command,
         event: impl FnOnce(Result<Reply, SubmitError>) -> Event + Send + 'static,
     ) {
-        self.asking += 1;
+        self.submitted += 1;
         let (frontier, events) = (self.driver.frontier.clone(), self.events_in.clone());
         tokio::spawn(async move {
             let answer = frontier.submit(command).await;
@@ -286,83 +259,14 @@ impl Run {
         });
     }
 
-    fn start(&mut self, start: Start) {
-        let (visitor, events) = (self.driver.visitor.clone(), self.events_in.clone());
-        let (visits, stopped) = (self.visits.clone(), self.robots.clone());
-        match start {
-            Start::Robots { host, key, previous, pause_ms } => {
-                let next = self.driver.scheduler.next_work(host).cloned();
-                tokio::spawn(async move {
-                    let name = String::from_utf8_lossy(&key).into_owned();
-                    let pause = Duration::from_millis(pause_ms);
-                    let sent = Sent::new(host, &events);
-                    let tell = || sent.tell();
-                    let event = tokio::select! {
-                        (fetched, sitemaps) = visitor.check_host(&name, next, previous, pause, &tell) => {
-                            Event::Robots { host, key, fetched, sitemaps }
-                        }
-                        () = stopped.cancelled() => Event::RobotsGivenUp { host },
-                    };
-                    sent.end().await;
-                    let _ = events.send(event).await;
-                });
-            }
-            Start::Settle { host, lease, work, reason } => {
-                let revisit = self.driver.scheduler.take_revisit(host, work.id);
-                let left = TaskRef { id: work.id, attempt: work.attempt, url: None, is_probe: false };
-                tokio::spawn(async move {
-                    let visited = visitor.settle_unvisited(work, revisit, reason);
-                    let _ = events
-                        .send(Event::Visited { host, lease, work: left, visited: Box::new(visited) })
-                        .await;
-                });
-            }
-            Start::Fetch { host, lease, work, paced } => {
-                let revisit = self.driver.scheduler.take_revisit(host, work.id);
-                let probe = self.driver.scheduler.probe_url(host, &work.url);
-                tokio::spawn(async move {
-                    let sent = paced.then(|| Sent::new(host, &events));
-                    let tell = || {
-                        if let Some(sent) = &sent {
-                            sent.tell();
-                        }
-                    };
-                    let visit = async {
-                        match &probe {
-                            Some(url) => visitor.probe_page(url, &tell).await,
-                            None => visitor.visit(&work, revisit, &tell).await,
-                        }
-                    };
-                    let visited = tokio::select! {
-                        visited = visit => visited,
-                        () = visits.cancelled() => Visited::given_back(),
-                    };
-                    let left = TaskRef {
-                        id: work.id,
-                        attempt: work.attempt,
-                        is_probe: probe.is_some(),
-                        url: probe.or(Some(work.url)),
-                    };
-                    if let Some(sent) = sent {
-                        sent.end().await;
-                    }
-                    let _ = events
-                        .send(Event::Visited { host, lease, work: left, visited: Box::new(visited) })
-                        .await;
-                });
-            }
-        }
-    }
-
     fn handle(&mut self, event: Event) -> anyhow::Result<()> {
         let now = self.driver.clock.now_ms();
         match event {
             Event::Claimed { answer, asked_at } => {
-                self.asking -= 1;
+                self.submitted -= 1;
                 if answer == Err(SubmitError::Unknown) {
-                    // There may be leases now that nobody here knows of. Attaching anew ends them; what is in hand is
-                    // finished first.
-                    tracing::info!("the outcome of a claim is unknown; beginning anew");
+                    // The claim may have created leases. Commit what is in flight and attach again, which ends them.
+                    tracing::info!("the outcome of a claim is unknown; attaching again");
                     self.driver.scheduler.handle_claimed(false, None, now);
                     if self.stopping_since.is_none() {
                         self.begin_stop();
@@ -372,7 +276,7 @@ impl Run {
                 let claimed = match answer.context("cannot claim work")? {
                     Reply::Claimed(claimed) => claimed,
                     Reply::Refused(refusal) => bail!("cannot claim work: {refusal}"),
-                    other => bail!("cannot claim work: unexpected answer {other:?}"),
+                    other => bail!("cannot claim work: unexpected reply {other:?}"),
                 };
                 self.state = Some(claimed.state);
                 let got = !claimed.grants.is_empty();
@@ -383,13 +287,13 @@ impl Run {
                     }
                     let unreadable = self.driver.scheduler.handle_grant(grant, asked_at, now);
                     for id in unreadable {
-                        self.finish(Finished::dead(lease.clone(), Some(id), "unreadable"))?;
+                        self.finish(Finished::unreadable(lease.clone(), id))?;
                     }
                 }
                 self.driver.scheduler.handle_claimed(got, claimed.next_due_ms, now);
             }
-            Event::Looked { info } => {
-                self.looking = false;
+            Event::QueueRead { info } => {
+                self.reading_queue = false;
                 if let Some(info) = info {
                     self.driver.watch.set_counters(info.counters);
                     let hosts = info.waiting_keys + info.leased_keys;
@@ -397,12 +301,12 @@ impl Run {
                 }
             }
             Event::Renewed { answer, leases, asked_at } => {
-                self.asking -= 1;
+                self.submitted -= 1;
                 self.renewing = false;
                 let stand = match answer.context("cannot renew leases")? {
                     Reply::Renewed(stand) => stand,
                     Reply::Refused(refusal) => bail!("cannot renew leases: {refusal}"),
-                    other => bail!("cannot renew leases: unexpected answer {other:?}"),
+                    other => bail!("cannot renew leases: unexpected reply {other:?}"),
                 };
                 for (lease, stands) in leases.iter().zip(stand) {
                     self.driver.scheduler.handle_renewed(lease, stands, asked_at, now);
@@ -435,46 +339,20 @@ impl Run {
                     watch.on_breaker(&visitor.job, transition, blocked, now);
                 }
                 let after = scheduler.handle_result(host, visited.host, now);
-                self.finish(Finished {
-                    lease,
-                    id: Some(work.id),
-                    attempt: work.attempt,
-                    outcome: visited.outcome,
-                    outlinks: visited.outlinks,
-                    record: visited.record,
-                    pace: after.pace,
-                    release: after.release,
-                    bytes: 0,
-                })?;
+                let result = Finished::new(lease, work.id, work.attempt, visited.outcome, after);
+                self.finish(result.with_outlinks(visited.outlinks).with_record(visited.record))?;
             }
-        }
-        Ok(())
-    }
-
-    fn give_back(&mut self, returned: Returned) -> anyhow::Result<()> {
-        let Returned { lease, messages, pace, release } = returned;
-        // The last one, without a message, carries the pace and may give the lease back.
-        let last = (None, 0);
-        for (id, attempt) in messages.into_iter().map(|(id, attempt)| (Some(id), attempt)).chain([last]) {
-            self.finish(Finished {
-                attempt,
-                outcome: Outcome::Retry { after_ms: 0, reason: "given_back".into(), free: true },
-                pace: id.is_none().then(|| pace.clone()),
-                release: release && id.is_none(),
-                ..Finished::dead(lease.clone(), id, "")
-            })?;
         }
         Ok(())
     }
 
     fn finish(&mut self, mut result: Finished) -> anyhow::Result<()> {
         self.outstanding += 1;
-        if let Some(sitemaps) = self.sitemaps.remove(&result.lease.key) {
+        if let Some(sitemaps) = self.sitemaps.remove(&result.lease().key) {
             // Ahead of a plain link to the same URL, to which depth limits and robots.txt would apply.
-            result.outlinks.splice(..0, sitemaps);
+            result.prepend_outlinks(sitemaps);
         }
-        result.weigh();
-        self.outstanding_bytes += result.bytes;
+        self.outstanding_bytes += result.bytes();
         if !self.backlog.is_empty() {
             self.backlog.push_back(result);
             return Ok(());
@@ -493,25 +371,23 @@ impl Run {
         let now = self.driver.clock.now_ms();
         self.outstanding -= settled.results;
         self.outstanding_bytes = self.outstanding_bytes.saturating_sub(settled.bytes);
-        let mut freed = false;
         for (lease, stands, ready_left) in &settled.leases {
             self.driver.scheduler.handle_verdict(lease, *stands, *ready_left, now);
-            freed |= !stands && *ready_left > 0;
         }
-        if settled.grew || freed || self.outstanding == 0 {
+        if settled.made_work() || self.outstanding == 0 {
             self.driver.scheduler.want_claim(now);
         }
     }
 
-    /// `due`: when it was to be called.
-    fn keep_house(&mut self, due: Instant) {
+    /// `due` is when the timer should have fired.
+    fn housekeep(&mut self, due: Instant) {
         let now = self.driver.clock.now_ms();
         let lag_ms = u64::try_from(due.elapsed().as_millis()).unwrap_or(u64::MAX);
         let before = self.driver.scheduler.slots();
         self.driver.scheduler.review(lag_ms, now);
         let slots = self.driver.scheduler.slots();
         if slots != before {
-            tracing::debug!(slots, before, lag_ms, "another number of requests at once");
+            tracing::debug!(slots, before, lag_ms, "concurrency changed");
         }
         self.refresh_watch(now);
         if self.driver.watch.control().take_requeued() {
@@ -536,13 +412,13 @@ impl Run {
     fn refresh_watch(&mut self, now: u64) {
         let (frontier, queue, events) =
             (self.driver.frontier.clone(), self.driver.queue, self.events_in.clone());
-        // One at a time: where the last one is still under way, its numbers come a little later.
-        if !self.looking {
-            self.looking = true;
+        // One read at a time.
+        if !self.reading_queue {
+            self.reading_queue = true;
             tokio::spawn(async move {
                 // Only a refresh is missed if this fails; a group reports a broken engine itself.
                 let info = frontier.info(queue).await.ok();
-                let _ = events.send(Event::Looked { info }).await;
+                let _ = events.send(Event::QueueRead { info }).await;
             });
         }
         self.driver.watch.expire_blocked(now);
@@ -564,7 +440,7 @@ impl Run {
     }
 
     fn end(&self) -> Option<End> {
-        let idle = self.outstanding == 0 && self.backlog.is_empty() && self.asking == 0;
+        let idle = self.outstanding == 0 && self.backlog.is_empty() && self.submitted == 0;
         if !idle {
             return None;
         }
