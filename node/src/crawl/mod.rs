@@ -1,6 +1,7 @@
-//! A crawl of one job on one node: opens the node and the job, takes up what an earlier run left, drives it to its end.
-//! The walk of a URL through these files is in ARCHITECTURE.md.
+//! Runs one job on one node: opens it, recovers what an earlier run left, and drives it to its end. A URL passes
+//! through the stages `schedule`, `fetch`, `parse` and `commit`; see ARCHITECTURE.md.
 
+#[doc(hidden)]
 pub mod commit;
 mod control;
 mod driver;
@@ -59,19 +60,19 @@ use crate::{
     totals::Totals,
 };
 
-/// Failed probes of a host, after the failures that opened its breaker, until it is given up.
+/// Failed circuit breaker probes after which a host is given up.
 const PROBES: u32 = 3;
-/// Crashes at which a URL may be leased before it is given up as what may cause them. A crash ends the leases of a hundred
-/// innocent URLs as well, so it takes many.
+/// Crashes with a URL leased after which it is treated as their cause. The number is high because every crash also ends
+/// the leases of many harmless URLs.
 const MAX_LOST: u32 = 100;
-/// Results that wait for the stages that finish them, per request at once.
+/// Depth of the commit queue, per request slot.
 const RESULTS_PER_REQUEST: usize = 4;
 
-/// Crawls until the job ends or `stop` is cancelled. What it does can be watched in `watch`.
+/// Crawls until the job ends or `stop` is cancelled, and reports progress in `watch`.
 ///
 /// # Errors
-/// If the state or the output cannot be opened or written. Nothing acknowledged is lost then, and the same call goes on
-/// once the cause is gone.
+/// If the state or the output cannot be opened or written. Nothing acknowledged is lost, and the same call resumes once
+/// the cause is fixed.
 pub async fn run(
     mut config: CrawlConfig,
     watch: Arc<Watch>,
@@ -95,7 +96,7 @@ pub async fn run(
     let node = open::embedded(&config, clock).await?;
     let failed = node.failed();
     let frontier = Frontier::Embedded(node.group());
-    let place = JobDirs {
+    let dirs = JobDirs {
         job: open::JOB.to_owned(),
         worker: open::WORKER,
         spool: node.dir().spool(),
@@ -104,19 +105,20 @@ pub async fn run(
     };
     let run = async {
         let _metrics = crate::telemetry::observe_storage(vec![node.group()], node.dir().path());
-        let taken = open::take_job(&node.group(), &config).await?;
-        let queue = taken.queue;
+        let attached = open::take_job(&node.group(), &config).await?;
+        let queue = attached.queue;
         status::blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
         let _attached = watch.control().attach(node.group(), queue);
-        if !Box::pin(start_refresh(&frontier, &place, &taken, &config, &watch, clock, &stop)).await? {
-            seeding::retry_failed(&frontier, &taken, config.retry_failed, &watch).await?;
+        if !Box::pin(start_refresh(&frontier, &dirs, &attached, &config, &watch, clock, &stop)).await? {
+            seeding::retry_failed(&frontier, &attached, config.retry_failed, &watch).await?;
         }
-        let seeded =
-            stop.run_until_cancelled(seeding::add_seeds(&frontier, &taken, &config, seed_file, &watch)).await;
+        let seeded = stop
+            .run_until_cancelled(seeding::add_seeds(&frontier, &attached, &config, seed_file, &watch))
+            .await;
         let interrupted = seeded.transpose()?.is_none();
         let limits = limits(&config);
         let mut worked =
-            work(&frontier, &place, taken, &config, limits, requester, watch.clone(), clock, stop).await?;
+            work(&frontier, &dirs, attached, &config, limits, requester, watch.clone(), clock, stop).await?;
         if interrupted {
             (worked.end, worked.already_finished) = (End::Stopped, false);
         }
@@ -143,14 +145,14 @@ pub async fn run(
 /// Starts a round of `--refresh` if one is due, or completes an interrupted start. Returns whether it did.
 async fn start_refresh(
     frontier: &Frontier,
-    place: &JobDirs,
-    taken: &AttachedJob,
+    dirs: &JobDirs,
+    attached: &AttachedJob,
     config: &CrawlConfig,
     watch: &Watch,
     clock: Clock,
     stop: &CancellationToken,
 ) -> anyhow::Result<bool> {
-    match taken.before {
+    match attached.before {
         Some(QueueState::Finished) if config.refresh || config.run.every_ms.is_some() => {
             // After a crash the last records may be only in the spool. Without seeds, this run just delivers them.
             let mut config = config.clone();
@@ -158,8 +160,8 @@ async fn start_refresh(
             let requester = Requester::new(&config.network, false, 0, clock)?;
             work(
                 frontier,
-                place,
-                taken.clone(),
+                dirs,
+                attached.clone(),
                 &config,
                 limits(&config),
                 requester,
@@ -178,27 +180,27 @@ async fn start_refresh(
         }
         _ => return Ok(false),
     }
-    stop.run_until_cancelled(refresh::queue_revisits(frontier, taken, config, watch)).await.transpose()?;
+    stop.run_until_cancelled(refresh::queue_revisits(frontier, attached, config, watch)).await.transpose()?;
     Ok(true)
 }
 
-/// Checks what a job's options mean beyond themselves: patterns, start URLs, the network's options.
+/// Validates a job's patterns, seeds and network options.
 ///
 /// # Errors
-/// What is wrong with them.
+/// The first invalid option.
 pub(crate) fn check(config: &CrawlConfig) -> anyhow::Result<()> {
     let clock = Clock::start();
     Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, clock)?;
     open::check(config, clock)
 }
 
-/// Works on a job until it ends or `stop` is cancelled, and brings every record that was judged to the sinks. When this
-/// returns, nothing of it uses the files of `place` any more.
+/// Runs a job until it ends or `stop` is cancelled, and delivers every accepted record. On return, all files in `dirs`
+/// are closed.
 #[expect(clippy::too_many_arguments, reason = "each is another part of the job's surroundings")]
 pub(crate) async fn work(
     frontier: &Frontier,
-    place: &JobDirs,
-    taken: AttachedJob,
+    dirs: &JobDirs,
+    attached: AttachedJob,
     config: &CrawlConfig,
     limits: SchedulerLimits,
     requester: Requester,
@@ -206,17 +208,17 @@ pub(crate) async fn work(
     clock: Clock,
     stop: CancellationToken,
 ) -> anyhow::Result<RunResult> {
-    let queue = taken.queue;
-    let mut requester = requester.with_seeds(&config.job.seeds, &taken.spec.seeds).for_job(&place.job);
-    let _metrics = crate::telemetry::observe_job(&place.job, watch.clone());
-    let (listener, job) = (watch.clone(), place.job.clone());
+    let queue = attached.queue;
+    let mut requester = requester.with_seeds(&config.job.seeds, &attached.spec.seeds).for_job(&dirs.job);
+    let _metrics = crate::telemetry::observe_job(&dirs.job, watch.clone());
+    let (listener, job) = (watch.clone(), dirs.job.clone());
     requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
     let embedded = matches!(frontier, Frontier::Embedded(_));
     let extractor = Arc::new(
-        parse::extractor::Extractor::open(&config.extract, frontier, place, watch.clone(), clock).await?,
+        parse::extractor::Extractor::open(&config.extract, frontier, dirs, watch.clone(), clock).await?,
     );
     let open::Job { consumer, spool, mut supervisor, rules, already_finished } =
-        open::open(frontier, place, taken, config, &watch, clock).await?;
+        open::open(frontier, dirs, attached, config, &watch, clock).await?;
     let delivery = supervisor.outputs.clone();
     let end = if already_finished {
         Ok(End::Finished)
@@ -227,7 +229,7 @@ pub(crate) async fn work(
             rules: rules.clone(),
             watch: watch.clone(),
             clock,
-            job: place.job.clone(),
+            job: dirs.job.clone(),
             max_attempts: config.run.max_attempts,
             retry_delay_ms: config.run.retry_delay_ms,
             politeness_by: config.run.politeness_by,
@@ -268,14 +270,14 @@ pub(crate) async fn work(
         extractor.report();
         end
     };
-    // Also after a failure: what was judged before is delivered, and the files are let go.
+    // Even after a failure, deliver the accepted records and close the files.
     let delivered = supervisor.close(end.as_ref().ok().copied(), &stop).await;
     match end {
         Ok(end) => {
             delivered?;
             Ok(RunResult { end, already_finished, totals: delivery.totals() })
         }
-        // The sinks' own failure explains more than that the crawl could not go on without them.
+        // A sink's own error is more useful than the crawl's follow-up error.
         Err(error) => Err(match delivery.failure() {
             Some(failure) => failure.context("records cannot be delivered"),
             None => error,
@@ -283,13 +285,13 @@ pub(crate) async fn work(
     }
 }
 
-/// What working on a job came to.
+/// The result of one run of a job.
 pub(crate) struct RunResult {
     /// Why it ended.
     pub end: End,
     /// Whether the job was finished before.
     pub already_finished: bool,
-    /// What the records of this node count up to.
+    /// Totals over this node's records.
     pub totals: Totals,
 }
 
@@ -299,14 +301,14 @@ struct Ended {
     started: Instant,
 }
 
-/// Closes a node that is of no more use. RocksDB has threads of its own, which must have ended before the process does;
-/// after a failure of the storage that may not come about, so there is an end to waiting.
+/// Closes a node after an error. RocksDB's threads must end before the process does, but may hang after a storage
+/// failure, hence the timeout.
 async fn close_after_failure(node: Embedded) {
     /// Longest wait.
     const TIMEOUT: Duration = Duration::from_secs(5);
     match tokio::time::timeout(TIMEOUT, node.close()).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "the data directory was not closed in order"),
+        Ok(Err(error)) => tracing::warn!(%error, "the data directory was not closed cleanly"),
         Err(_) => tracing::warn!("the data directory could not be closed in time"),
     }
 }

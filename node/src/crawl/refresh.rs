@@ -21,7 +21,7 @@ const CHUNK_BYTES: u64 = 2 << 20;
 
 pub(super) async fn queue_revisits(
     frontier: &Frontier,
-    taken: &AttachedJob,
+    attached: &AttachedJob,
     config: &CrawlConfig,
     watch: &Watch,
 ) -> anyhow::Result<()> {
@@ -32,9 +32,12 @@ pub(super) async fn queue_revisits(
     let file = File::open(&path).with_context(unreadable)?;
     let round = file.metadata().with_context(unreadable)?.len();
     // No trap is checked here, so the year does not matter.
-    let rules =
-        LinkRules::new(&CrawlConfig { job: taken.spec.clone(), ..config.clone() }, taken.spec.hash_seed, 0)?;
-    set_state(frontier, taken, QueueState::Paused).await?;
+    let rules = LinkRules::new(
+        &CrawlConfig { job: attached.spec.clone(), ..config.clone() },
+        attached.spec.hash_seed,
+        0,
+    )?;
+    set_state(frontier, attached, QueueState::Paused).await?;
     let mut queued = 0;
     // Failures go second, so that they do not hide the version before them.
     for with_version in [true, false] {
@@ -54,18 +57,18 @@ pub(super) async fn queue_revisits(
                 }
             }
             messages.retain(|message| !message.fingerprint.is_some_and(|it| rules.known.contains(it)));
-            queued += enqueue(frontier, taken.queue, messages, |known| rules.known.insert(known)).await?;
+            queued += enqueue(frontier, attached.queue, messages, |known| rules.known.insert(known)).await?;
             watch.set_seeds_read(queued);
         }
     }
     watch.set_seeds_read(0);
-    set_state(frontier, taken, QueueState::Running).await?;
-    watch.notify(format!("refreshing {} URLs", frontier.info(taken.queue).await?.counters.ready));
+    set_state(frontier, attached, QueueState::Running).await?;
+    watch.notify(format!("refreshing {} URLs", frontier.info(attached.queue).await?.counters.ready));
     Ok(())
 }
 
-async fn set_state(frontier: &Frontier, taken: &AttachedJob, state: QueueState) -> anyhow::Result<()> {
-    let reply = frontier.submit(Command::SetQueueState { queue: taken.queue, state }).await?;
+async fn set_state(frontier: &Frontier, attached: &AttachedJob, state: QueueState) -> anyhow::Result<()> {
+    let reply = frontier.submit(Command::SetQueueState { queue: attached.queue, state }).await?;
     ensure!(reply == Reply::Done, "cannot start the refresh: {reply:?}");
     Ok(())
 }

@@ -32,20 +32,20 @@ pub(super) async fn open_file(config: &mut CrawlConfig) -> anyhow::Result<Option
 /// Queues all seeds. Safe to interrupt and repeat: seeds are deduplicated like links.
 pub(super) async fn add_seeds(
     frontier: &Frontier,
-    taken: &AttachedJob,
+    attached: &AttachedJob,
     config: &CrawlConfig,
     file: Option<SeedReader>,
     watch: &Watch,
 ) -> anyhow::Result<()> {
     let canonical = CanonicalRules::for_options(config.job.keep_tracking, config.job.sort_query);
-    let message = |url| crate::seeds::message(url, &canonical, taken.spec.hash_seed);
+    let message = |url| crate::seeds::message(url, &canonical, attached.spec.hash_seed);
     let seeds = config
         .job
         .seeds
         .iter()
         .map(|seed| message(crate::url::canonical::parse(seed, &canonical)?))
         .collect::<Result<Vec<NewMessage>, _>>()?;
-    let mut added = enqueue(frontier, taken.queue, seeds, |_| {}).await?;
+    let mut added = enqueue(frontier, attached.queue, seeds, |_| {}).await?;
     if let Some(file) = file {
         let (mut batches, mut read, mut bad) = (read_ahead(file)?, 0, 0);
         while let Some(lines) = batches.recv().await {
@@ -62,7 +62,7 @@ pub(super) async fn add_seeds(
                 }
             }
             read += seeds.len() as u64;
-            added += enqueue(frontier, taken.queue, seeds, |_| {}).await?;
+            added += enqueue(frontier, attached.queue, seeds, |_| {}).await?;
             watch.set_seeds_read(read);
         }
         watch.set_seeds_read(0);
@@ -70,7 +70,7 @@ pub(super) async fn add_seeds(
             watch.notify(format!("seed file: {read} URLs read, {bad} bad lines skipped"));
         }
     }
-    if added > 0 && taken.before.is_some() {
+    if added > 0 && attached.before.is_some() {
         let (seeds, dir) = (if added == 1 { "seed joins" } else { "seeds join" }, config.data_dir.display());
         watch.notify(format!("{added} new {seeds} the existing crawl in `{dir}`; for a separate crawl, pass another --data-dir and --out"));
     }
@@ -99,13 +99,13 @@ fn read_ahead(mut file: SeedReader) -> anyhow::Result<mpsc::Receiver<anyhow::Res
 /// Requeues the URLs that were given up: on request, or when the last run ended without a single page.
 pub(super) async fn retry_failed(
     frontier: &Frontier,
-    taken: &AttachedJob,
+    attached: &AttachedJob,
     requested: bool,
     watch: &Watch,
 ) -> anyhow::Result<()> {
-    let queue = taken.queue;
+    let queue = attached.queue;
     let got_nothing =
-        taken.before == Some(QueueState::Finished) && frontier.info(queue).await?.counters.units == 0;
+        attached.before == Some(QueueState::Finished) && frontier.info(queue).await?.counters.units == 0;
     if !requested && !got_nothing {
         return Ok(());
     }

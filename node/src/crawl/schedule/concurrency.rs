@@ -1,43 +1,42 @@
-//! How many requests at once node and network bear: as many as are allowed, until there are signs of congestion. Additive
-//! increase, multiplicative decrease (Chiu and Jain 1989; RFC 5681 3.1), with requests in flight for the congestion
-//! window, as Netflix's concurrency-limits and Vector's adaptive request concurrency do it. A core.
+//! Adaptive request concurrency, by additive increase and multiplicative decrease (Chiu and Jain 1989; RFC 5681 3.1). A
+//! pure core.
 //!
-//! Congestion is that the node lags behind its own timers, or that several hosts that used to answer do not. One slow
-//! host is none, nor is a slow answer: what a site takes to think is not known. It begins at the top, since the user has
-//! said what is to be borne, so that a crawl without trouble never notices it.
+//! Congestion means that the node lags behind its timers, or that several working hosts stop responding. Latency is not
+//! used, because a site's processing time is unknown. The limit starts at the configured maximum, so a healthy crawl is
+//! unaffected.
 
 use super::{scheduler::HostId, weight::HealthSignal};
 
-/// A loop that is so late has more to do than it can. A busy node with 64 requests is late by some 30 ms.
+/// Timer lag that indicates overload. A busy node with 64 requests lags by about 30 ms.
 const LAG_MS: u64 = 500;
 /// Hosts that have to be silent in one round.
 const SILENT_HOSTS: usize = 3;
-/// Which part of the round's requests has to be theirs: one in so many.
+/// The failures must be at least one in this many of the round's requests.
 const SILENT_PART: u32 = 10;
 /// The limit falls to seven tenths.
 const DECREASE: (usize, usize) = (7, 10);
-/// It rises by this part of the most in each round, and never falls below it: one in so many.
+/// The maximum divided by this is both the increase per round and the minimum.
 const STEP: usize = 16;
 
-/// See the module.
+/// The current limit and the signals of this round.
 #[derive(Debug)]
 pub(crate) struct ConcurrencyLimit {
     most: usize,
     now: usize,
-    /// Whether more would have been started since the last round.
+    /// Whether the limit delayed a request in this round.
     reached: bool,
-    /// Requests that have ended since.
+    /// Requests that ended in this round.
     ended: u32,
-    /// Of these to hosts that used to answer, without an answer.
+    /// Of these, requests without a response from a host that responded before.
     silent: u32,
-    /// Their hosts, as many as matter.
+    /// Their hosts, up to [`SILENT_HOSTS`].
     silent_hosts: Vec<HostId>,
-    /// Requests that were under way when the limit fell last: their ends are still about the time before.
+    /// Requests that started before the last decrease. Their results are ignored.
     old: usize,
 }
 
 impl ConcurrencyLimit {
-    /// Begins with `most`, which it never exceeds.
+    /// Starts at `max`, which it never exceeds.
     pub(crate) fn new(most: usize) -> Self {
         let most = most.max(1);
         Self {
@@ -51,7 +50,7 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Requests at once, at least one.
+    /// The current limit, at least one.
     pub(crate) fn now(&self) -> usize {
         self.now
     }
@@ -61,14 +60,14 @@ impl ConcurrencyLimit {
         self.reached = true;
     }
 
-    /// Takes in how a request to a host ended.
-    pub(crate) fn on_signal(&mut self, host: HostId, sign: HealthSignal) {
+    /// Counts the result of a request.
+    pub(crate) fn on_signal(&mut self, host: HostId, signal: HealthSignal) {
         if self.old > 0 {
             self.old -= 1;
             return;
         }
         self.ended = self.ended.saturating_add(1);
-        if sign == (HealthSignal::Silence { known: true }) {
+        if signal == (HealthSignal::Silence { known: true }) {
             self.silent = self.silent.saturating_add(1);
             if self.silent_hosts.len() < SILENT_HOSTS && !self.silent_hosts.contains(&host) {
                 self.silent_hosts.push(host);
@@ -81,7 +80,7 @@ impl ConcurrencyLimit {
         let silence =
             self.silent_hosts.len() >= SILENT_HOSTS && self.silent.saturating_mul(SILENT_PART) >= self.ended;
         let step = (self.most / STEP).max(1);
-        // A lag counts in each round: unlike silence, it is about now.
+        // Lag is current, so it counts in every round.
         if lag_ms >= LAG_MS || silence {
             self.now = (self.now * DECREASE.0 / DECREASE.1).max(step);
             self.old = in_flight;
@@ -101,11 +100,11 @@ mod tests {
     const LOST: HealthSignal = HealthSignal::Silence { known: true };
     const DEAD: HealthSignal = HealthSignal::Silence { known: false };
 
-    /// The limit of 64 after one round with these ends, (how many, sign, of how many hosts).
+    /// The limit after one round from 64. `ends` holds (requests, signal, hosts).
     fn round(lag_ms: u64, ends: &[(u64, HealthSignal, u64)]) -> usize {
         let mut limit = ConcurrencyLimit::new(64);
-        for &(times, sign, hosts) in ends {
-            (0..times).for_each(|n| limit.on_signal(n % hosts, sign));
+        for &(times, signal, hosts) in ends {
+            (0..times).for_each(|n| limit.on_signal(n % hosts, signal));
         }
         limit.review(lag_ms, 0);
         limit.now()

@@ -1,5 +1,5 @@
-//! One leased host in the window: its messages here, its pace, its robots verdict, and what follows from them. A core;
-//! which host's turn it is, is [`super::scheduler`]'s business.
+//! One leased host: its local URL queue, throttle and robots rules. A pure core; [`super::scheduler`] chooses between
+//! hosts.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,12 +20,11 @@ use crate::{
     robots::{RobotsVerdict, VerdictKind},
 };
 
-/// A host that may not be used for longer than this is given back, so that its messages and its hold live in the
-/// frontier instead of here.
+/// A host that is blocked for longer than this is released, and waits in the frontier.
 pub(crate) const MAX_LOCAL_HOLD_MS: u64 = 20_000;
-/// A host that is given up goes back for no longer than this: a link to it that turns up late must not hold up a crawl's end.
+/// Maximum hold of a host that was given up, so that a late link to it cannot delay the end of the crawl for long.
 const MAX_GIVEN_UP_MS: u64 = 120_000;
-/// Messages of one host held here at most.
+/// Maximum local URLs of one host.
 const MAX_HOST_QUEUE: u64 = 512;
 
 /// What is known of a host's robots.txt.
@@ -52,19 +51,19 @@ pub(crate) struct Host {
     pub(crate) revisits: BTreeMap<MessageId, Revisit>,
     pub(crate) in_flight: u32,
     pub(crate) ready_left: u64,
-    pub(crate) note_changed: bool,
-    /// A claim for more of its messages is under way: until it is answered, the lease must not be given back.
+    pub(crate) state_changed: bool,
+    /// A refill is in flight. The lease must be kept until its reply.
     pub(crate) more_asked: bool,
     /// Whether it has ever answered, here or to an earlier owner.
     pub(crate) answered: bool,
-    /// Workers whom it refused or did not answer since it last answered anybody. This one, and another one: that is
-    /// enough to know that it is the host's own affair.
-    pub(crate) turned_away: Vec<u64>,
-    /// It is to go to others: nothing more of it is started or claimed here.
+    /// Up to two workers that got a rejection or no response since the host last responded. Two show that the fault is
+    /// the host's.
+    pub(crate) rejected_workers: Vec<u64>,
+    /// The host is being released: no further request or refill starts.
     pub(crate) leaving: bool,
     /// See [`crate::crawl::HostScheduler::set_run`].
     pub(crate) run: u64,
-    /// Its place in `due`, if it is there.
+    /// Its time and turn in the scheduler's `due` set.
     pub(crate) due: Option<(u64, u64)>,
 }
 
@@ -75,7 +74,7 @@ impl Host {
         size_of::<Self>() + self.robots_bytes + self.session.cookies.len() + self.queue.len() * task
     }
 
-    /// Whether nothing of it is waiting, in work or on its way here.
+    /// Whether it has no URL queued, in flight or being claimed.
     pub(crate) fn is_done(&self) -> bool {
         self.queue.is_empty() && self.in_flight == 0 && !self.more_asked
     }
@@ -85,7 +84,7 @@ impl Host {
         self.session.breaker.needs_probe(&self.rejection_rules)
     }
 
-    /// Messages to hold here.
+    /// Target length of the local queue.
     pub(crate) fn target(&self, limits: &SchedulerLimits, now: u64) -> u64 {
         match self.given_up(limits, now) {
             Some(_) => MAX_HOST_QUEUE,
@@ -102,28 +101,27 @@ impl Host {
             && (self.given_up(limits, now).is_some() || usable())
     }
 
-    /// What the end of a request to it says about this node, whose number is `worker`. To be asked before the pace takes it
-    /// in.
-    pub(crate) fn sign(&mut self, result: FetchResult, worker: u64, now: u64) -> Option<HealthSignal> {
+    /// The health signal that a result gives for this node, `worker`. Call it before the throttle sees the result.
+    pub(crate) fn signal(&mut self, result: FetchResult, worker: u64, now: u64) -> Option<HealthSignal> {
         let known = self.answered;
-        let sign = match result {
+        let signal = match result {
             FetchResult::Abandoned => return None,
             FetchResult::Response { status: 429 | 503, .. } => HealthSignal::Refusal,
             FetchResult::Response { .. } => HealthSignal::Answer,
             FetchResult::Failed => HealthSignal::Silence { known },
         };
         self.answered |= matches!(result, FetchResult::Response { .. });
-        if sign == HealthSignal::Answer {
-            self.turned_away.clear();
-            return Some(sign);
+        if signal == HealthSignal::Answer {
+            self.rejected_workers.clear();
+            return Some(signal);
         }
-        let others = self.turned_away.iter().any(|other| *other != worker);
-        if !self.turned_away.contains(&worker) && self.turned_away.len() < 2 {
-            self.turned_away.push(worker);
+        let others = self.rejected_workers.iter().any(|other| *other != worker);
+        if !self.rejected_workers.contains(&worker) && self.rejected_workers.len() < 2 {
+            self.rejected_workers.push(worker);
         }
-        // Of requests that were under way when a block began, one says it all.
-        let repeats = sign == HealthSignal::Refusal && self.pace.blocked_until(now).is_some();
-        (!others && !repeats).then_some(sign)
+        // Concurrent requests that hit the same block count once.
+        let repeats = signal == HealthSignal::Refusal && self.pace.blocked_until(now).is_some();
+        (!others && !repeats).then_some(signal)
     }
 
     /// Why this host's URLs are settled without requests, if they are.
@@ -141,7 +139,7 @@ impl Host {
             .then_some("robots_unreachable")
     }
 
-    /// When a robots.txt that could not be reached may be asked for again (RFC 9309 2.3.1.4: until then, nothing).
+    /// When an unreachable robots.txt may be retried. Nothing is fetched until then (RFC 9309 2.3.1.4).
     pub(crate) fn robots_retry_at(&self, now: u64) -> u64 {
         match &self.robots {
             Robots::Known(verdict) if verdict.kind() == VerdictKind::Unreachable && verdict.is_fresh(now) => {
@@ -151,15 +149,21 @@ impl Host {
         }
     }
 
-    /// What a completion tells the frontier of its pace; with the note if it has changed or this is the `last`.
+    /// The delay and hold for a completion, with the host state if it changed or this is the lease's `last` completion.
     pub(crate) fn outgoing_pace(&mut self, limits: &SchedulerLimits, now: u64, last: bool) -> Pace {
-        let note = (last || self.note_changed).then(|| {
-            self.note_changed = false;
+        let note = (last || self.state_changed).then(|| {
+            self.state_changed = false;
             let robots = match &self.robots {
                 Robots::Known(verdict) | Robots::Fetching(Some(verdict)) => Some(verdict.as_ref()),
                 Robots::Unknown | Robots::Fetching(None) => None,
             };
-            Bytes::from(HostState::encode(robots, &self.pace, &self.turned_away, self.run, &self.session))
+            Bytes::from(HostState::encode(
+                robots,
+                &self.pace,
+                &self.rejected_workers,
+                self.run,
+                &self.session,
+            ))
         });
         let mut pace = self.pace.pace(now, note);
         pace.hold_ms = pace.hold_ms.max(self.robots_retry_at(now).saturating_sub(now));
@@ -171,7 +175,7 @@ impl Host {
         pace
     }
 
-    /// A line for people.
+    /// A status line.
     pub(crate) fn describe(&self, now: u64) -> String {
         let robots = match &self.robots {
             Robots::Unknown => "unknown",
@@ -194,7 +198,7 @@ impl Host {
     }
 }
 
-/// How many messages of a host to hold here: enough for about five seconds at its pace, or two rounds of its slots.
+/// Target length of a host's local queue: two URLs per slot, but no more than about five seconds of work.
 pub(crate) fn target_queue(delay_ms: u64, per_host: u32) -> u64 {
     let rounds = 2 * u64::from(per_host);
     let paced = 5_000u64.checked_div(delay_ms).unwrap_or(MAX_HOST_QUEUE);

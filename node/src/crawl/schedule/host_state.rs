@@ -1,6 +1,5 @@
-//! What the owner of a host leaves for the next one, kept as the key's note in the frontier: robots verdict, pace, cookies, and whom
-//! the host turned away.
-//! Bytes ↔ values only; a note that cannot be read counts as none, since all it holds can be found out again.
+//! Encoding of the host state, which the frontier stores with the host's key for its next owner: robots rules,
+//! throttle, cookies and rejections. Unreadable state counts as empty, since the crawl can rebuild it.
 
 use bytes::Bytes;
 use dolomedes_raft::machine::limits::KEY_STATE_BYTES;
@@ -12,7 +11,7 @@ use crate::{
     robots::RobotsVerdict,
 };
 
-/// The crawler's standing with a host.
+/// Cookies and the 403/429 circuit breaker of a host.
 #[derive(Clone, PartialEq, prost::Message)]
 #[prost(skip_debug)]
 pub(crate) struct Session {
@@ -29,26 +28,26 @@ impl std::fmt::Debug for Session {
     }
 }
 
-/// The parts of a note, still encoded where the reader has to add its own rules.
+/// Decoded host state.
 #[derive(Debug, Default)]
 pub(crate) struct HostState<'a> {
     /// What robots.txt says.
     pub robots: Option<RobotsVerdict>,
     /// For [`HostThrottle::restore`].
     pub pace: Option<&'a [u8]>,
-    /// Workers whom it refused or did not answer since it last answered anybody.
-    pub turned_away: Vec<u64>,
+    /// Workers that got a rejection or no response since the host last responded.
+    pub rejected_workers: Vec<u64>,
     /// The run of an embedded crawl that wrote it; 0 in a cluster.
     pub run: u64,
     pub session: Session,
 }
 
 impl<'a> HostState<'a> {
-    /// The note's bytes.
+    /// Encodes within the frontier's size limit.
     pub(crate) fn encode(
         robots: Option<&RobotsVerdict>,
         pace: &HostThrottle,
-        turned_away: &[u64],
+        rejected_workers: &[u64],
         run: u64,
         session: &Session,
     ) -> Vec<u8> {
@@ -57,19 +56,19 @@ impl<'a> HostState<'a> {
             out.bytes(&robots.encode());
         });
         out.bytes(&pace.encode());
-        out.list(turned_away, |out, worker| {
+        out.list(rejected_workers, |out, worker| {
             out.uint(*worker);
         });
         out.uint(run).bytes(&session.encode_to_vec());
         let note = out.finish();
         if note.len() > KEY_STATE_BYTES && robots.is_some() {
             // robots.txt can be fetched again; cookies cannot.
-            return Self::encode(None, pace, turned_away, run, session);
+            return Self::encode(None, pace, rejected_workers, run, session);
         }
         note
     }
 
-    /// Reads a note as far as it can be read.
+    /// Decodes what is readable.
     pub(crate) fn decode(bytes: &'a [u8]) -> Self {
         let (robots, note) = Self::split(bytes).unwrap_or_default();
         Self { robots: robots.and_then(|robots| RobotsVerdict::decode(robots).ok()), ..note }
@@ -87,12 +86,12 @@ impl<'a> HostState<'a> {
             return Err(input.error("unknown format"));
         }
         let (robots, pace) = (input.option(Decoder::bytes)?, input.bytes()?);
-        // Notes of earlier releases end here.
-        let turned_away = if input.remaining() > 0 { input.list(Decoder::uint)? } else { Vec::new() };
+        // The following fields are optional.
+        let rejected_workers = if input.remaining() > 0 { input.list(Decoder::uint)? } else { Vec::new() };
         let run = if input.remaining() > 0 { input.uint()? } else { 0 };
         let session =
             Session::decode(if input.remaining() > 0 { input.bytes()? } else { &[] }).unwrap_or_default();
-        Ok((robots, Self { robots: None, pace: Some(pace), turned_away, run, session }))
+        Ok((robots, Self { robots: None, pace: Some(pace), rejected_workers, run, session }))
     }
 }
 
@@ -102,16 +101,16 @@ mod tests {
     use crate::politeness::PolitenessRules;
 
     #[test]
-    fn notes_come_back_also_those_of_earlier_releases() {
+    fn host_state_decodes_with_and_without_optional_fields() {
         let pace = HostThrottle::new(PolitenessRules::default());
         let note = HostState::encode(None, &pace, &[3, 1 << 63], 0, &Session::default());
         let read = HostState::decode(&note);
-        assert_eq!((read.pace, read.turned_away), (Some(&pace.encode()[..]), vec![3, 1 << 63]));
+        assert_eq!((read.pace, read.rejected_workers), (Some(&pace.encode()[..]), vec![3, 1 << 63]));
         let mut earlier = Encoder::versioned(1);
         earlier.option(None::<&[u8]>, |out, robots| _ = out.bytes(robots)).bytes(&pace.encode());
         let earlier = earlier.finish();
         let read = HostState::decode(&earlier);
-        assert_eq!((read.pace, read.turned_away), (Some(&pace.encode()[..]), Vec::new()));
+        assert_eq!((read.pace, read.rejected_workers), (Some(&pace.encode()[..]), Vec::new()));
         assert_eq!(HostState::decode(b"garbage").pace, None);
     }
 }

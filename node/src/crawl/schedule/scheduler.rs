@@ -1,9 +1,8 @@
-//! The crawl's local window on the frontier: which leased host may start its next request now, when more work should be
-//! claimed, what has to be renewed or given back. A core: `now` is handed in (milliseconds of a monotonic clock),
-//! requests to make come out of `poll_start`. It knows hosts, leases and pace, not HTTP.
+//! The host scheduler: decides which request may start, and which hosts to claim, renew or release. A pure core that
+//! knows nothing of HTTP; `now` is in milliseconds of a monotonic clock.
 //!
-//! Drain after each `handle_*`: [`HostScheduler::poll_return`], [`HostScheduler::poll_start`], then [`HostScheduler::claim_plan`] and
-//! [`HostScheduler::next_timeout`].
+//! After each `handle_*` call, drain [`HostScheduler::poll_return`] and [`HostScheduler::poll_start`], then call
+//! [`HostScheduler::claim_plan`] and [`HostScheduler::next_timeout`].
 
 mod claims;
 mod feedback;
@@ -34,39 +33,39 @@ use crate::{
     robots::RobotsVerdict,
 };
 
-/// Leases last so long unless told otherwise; renewed at half.
+/// Default lease TTL. Leases are renewed at half of it.
 pub const LEASE_TTL_MS: u64 = 60_000;
 /// No request is started under a lease with less than this left.
 const LEASE_MARGIN_MS: u64 = 5_000;
-/// A host that could be used so soon is kept although its messages here are used up, while there are more.
-const DRY_TIMEOUT_MS: u64 = 100;
+/// A host with an empty local queue is kept for a refill if its next request is due within this time.
+const REFILL_GRACE_MS: u64 = 100;
 
-/// What bounds the window.
+/// Settings of a [`HostScheduler`].
 #[derive(Clone, Debug)]
 pub struct SchedulerLimits {
-    /// Requests at once at most; fewer while node or network do not bear so many.
+    /// Maximum requests in flight. The actual limit is lower under congestion.
     pub concurrency: usize,
     /// Whether robots.txt is to be fetched and obeyed.
     pub robots: bool,
     /// Longest crawl delay that is obeyed, in milliseconds.
     pub max_crawl_delay_ms: u64,
-    /// How hosts are paced.
+    /// Politeness rules for each host.
     pub pace: PolitenessRules,
-    /// After so many failed probes a host is given up: its URLs are settled without requests while its breaker is open.
+    /// Failed probes after which a host is given up: its URLs fail without requests while its breaker is open.
     pub give_up_probes: u32,
-    /// After so many failed attempts in a row to reach its robots.txt, likewise.
+    /// Consecutive robots.txt failures after which a host is given up.
     pub give_up_robots: u32,
-    /// A URL that was leased at so many crashes is settled without a request: it may be what crashes the crawler.
+    /// Crashes with a URL leased after which it fails without a request, as their likely cause.
     pub max_lost: u32,
-    /// How long leases last, in milliseconds; renewed at half. So long a crashed crawler keeps others from its hosts.
+    /// Lease TTL in milliseconds, which is how long a crashed node blocks its hosts.
     pub lease_ms: u64,
-    /// Where others put and work, too: how often to look for work while there is none, in milliseconds.
+    /// In a cluster, the interval at which to poll an empty frontier, in milliseconds.
     pub poll_ms: Option<u64>,
-    /// This crawler's number, by which the next owner of a host knows whom it turned away.
+    /// This worker's id, recorded in the state of hosts that reject it.
     pub worker: u64,
 }
 
-/// See the module.
+/// Schedules the requests of one job on one node.
 #[derive(Debug)]
 pub struct HostScheduler {
     limits: SchedulerLimits,
@@ -81,28 +80,28 @@ pub struct HostScheduler {
     next_turn: u64,
     next_id: HostId,
     in_flight: usize,
-    /// Hosts whose messages are to be given back.
+    /// Hosts to release.
     leaving: Vec<HostId>,
-    /// The frontier may have something that is not here yet.
+    /// When the frontier may have new work.
     claim_at: Option<u64>,
     last_claim_at: u64,
     claiming: bool,
-    /// Leases that the running claim asks more for.
+    /// Leases that the running claim refills.
     asked_more: Vec<LeaseRef>,
     /// Whether the running claim asks for further hosts.
     asked_keys: bool,
-    /// Hosts that it has brought so far, to stay.
+    /// New hosts kept from the running claim.
     brought: usize,
-    /// It has brought hosts that turned this crawler away before, and nobody else: they go back, to the others.
+    /// The running claim brought hosts that reject only this worker, and which are left to others.
     passed_on: bool,
-    /// Hosts that went back so, the last first, until they come again.
+    /// Hosts left to others, newest first, until they are granted again.
     passed_on_before: VecDeque<Bytes>,
     stopping: bool,
-    /// What node and network bear.
+    /// Adaptive concurrency.
     limit: ConcurrencyLimit,
-    /// Which hosts fall to this crawler, where others work, too.
+    /// In a cluster, this node's share of the hosts.
     share: Option<Share>,
-    news: Option<WeightChange>,
+    change: Option<WeightChange>,
     /// Present if hosts share politeness limits.
     groups: Option<Groups>,
     run: u64,
@@ -110,7 +109,7 @@ pub struct HostScheduler {
 }
 
 impl HostScheduler {
-    /// An empty window that wants to claim.
+    /// An empty scheduler, ready to claim.
     pub fn new(limits: SchedulerLimits) -> Self {
         Self {
             hosts: HashMap::new(),
@@ -133,7 +132,7 @@ impl HostScheduler {
             stopping: false,
             limit: ConcurrencyLimit::new(limits.concurrency),
             share: limits.poll_ms.map(Share::new),
-            news: None,
+            change: None,
             groups: None,
             run: 0,
             rejection_rules: RejectionRules::default(),
@@ -151,7 +150,7 @@ impl HostScheduler {
         self.hosts.get(&id)?.queue.front()
     }
 
-    /// How long the leases are that it asks for, in milliseconds.
+    /// The lease TTL to request, in milliseconds.
     pub fn lease_ms(&self) -> u64 {
         self.limits.lease_ms
     }
@@ -168,14 +167,14 @@ impl HostScheduler {
         self.share.as_ref().map_or(usize::MAX, part).clamp(1, self.limit.now())
     }
 
-    /// How much of its share this crawler takes, in hundredths.
+    /// This node's load-balancing weight, in percent.
     pub fn weight(&self) -> u32 {
         self.share.as_ref().map_or(100, Share::weight)
     }
 
-    /// What has become of the weight since the last call.
+    /// The weight change since the last call, if any.
     pub fn take_change(&mut self) -> Option<WeightChange> {
-        self.news.take()
+        self.change.take()
     }
 
     /// The former name of [`Self::take_change`].
@@ -194,7 +193,7 @@ impl HostScheduler {
         self.hosts.is_empty() && self.in_flight == 0
     }
 
-    /// Whether no message is held, waiting or in work, and no robots.txt on its way.
+    /// Whether no URL is queued and no request is in flight.
     pub fn holds_nothing(&self) -> bool {
         self.hosts.values().all(|host| host.queue.is_empty() && host.in_flight == 0)
     }
@@ -218,7 +217,7 @@ impl HostScheduler {
         self.refills.remove(&id);
     }
 
-    /// Puts a host where it belongs among those that are due, or off the list.
+    /// Updates a host's entry in `due`.
     fn reschedule(&mut self, id: HostId, now: u64) {
         self.check_refill(id, now);
         let Some(host) = self.hosts.get_mut(&id) else { return };
@@ -330,7 +329,7 @@ impl HostScheduler {
         }
     }
 
-    /// Takes in that the last request of a host that was started goes out now: its connection is open.
+    /// Records that the host's latest request was written to its connection.
     pub fn handle_sent(&mut self, id: HostId, now: u64) {
         if let Some(host) = self.hosts.get_mut(&id) {
             host.pace.on_sent(now);
@@ -339,7 +338,7 @@ impl HostScheduler {
         }
     }
 
-    /// Takes in what robots.txt of a host says. `redirected`: it took more than one request, the last of them just now.
+    /// Records a robots.txt result. `redirected` means that it took several requests, so the delay starts again now.
     pub fn handle_robots(
         &mut self,
         id: HostId,
@@ -362,8 +361,8 @@ impl HostScheduler {
         let crawl_delay = self.crawl_delay(&verdict);
         let Some(host) = self.hosts.get_mut(&id) else { return };
         host.in_flight = host.in_flight.saturating_sub(1);
-        host.note_changed = true;
-        let sign = host.sign(result, self.limits.worker, now);
+        host.state_changed = true;
+        let signal = host.signal(result, self.limits.worker, now);
         // A probe that could not be sent has failed, or it would be repeated without end.
         let unsent_probe =
             result == FetchResult::Abandoned && host.pace.breaker(now) == BreakerState::HalfOpen;
@@ -374,11 +373,11 @@ impl HostScheduler {
         }
         host.robots_bytes = verdict.heap_bytes();
         host.robots = Robots::Known(verdict);
-        self.take_signal(id, sign, now);
+        self.take_signal(id, signal, now);
         self.after_robots(id, now);
     }
 
-    /// Takes in that robots.txt of a host was not fetched to its end, because the crawl stops.
+    /// Records that a robots.txt request was cancelled at shutdown.
     pub fn handle_robots_given_up(&mut self, id: HostId, now: u64) {
         self.update_group(id, GroupEvent::Ended, now);
         self.in_flight = self.in_flight.saturating_sub(1);
@@ -392,7 +391,7 @@ impl HostScheduler {
         self.after_robots(id, now);
     }
 
-    /// The host goes on, or back if it was only waited for.
+    /// Resumes the host, or releases it if only this request kept it.
     fn after_robots(&mut self, id: HostId, now: u64) {
         self.reschedule(id, now);
         let goes = |host: &Host| (self.stopping || host.leaving) && host.is_done();
@@ -401,24 +400,24 @@ impl HostScheduler {
         }
     }
 
-    /// Lets what a request showed of this node count.
-    fn take_signal(&mut self, id: HostId, sign: Option<HealthSignal>, now: u64) {
-        let Some(sign) = sign else { return };
-        self.limit.on_signal(id, sign);
+    /// Feeds a health signal to the concurrency limit and the weight.
+    fn take_signal(&mut self, id: HostId, signal: Option<HealthSignal>, now: u64) {
+        let Some(signal) = signal else { return };
+        self.limit.on_signal(id, signal);
         let Some(share) = &mut self.share else { return };
         let before = share.weight();
-        self.news = share.on_signal(id, sign, now).or(self.news);
-        let gives_way = sign != HealthSignal::Answer && share.gives_way();
+        self.change = share.on_signal(id, signal, now).or(self.change);
+        let yields_hosts = signal != HealthSignal::Answer && share.yields_hosts();
         if share.weight() < before {
             self.shed(now);
         }
-        if let Some(host) = self.hosts.get_mut(&id).filter(|_| gives_way) {
+        if let Some(host) = self.hosts.get_mut(&id).filter(|_| yields_hosts) {
             // Further tries would only make its block longer, for others as well.
             host.leaving = true;
         }
     }
 
-    /// Gives back what is beyond this crawler's share, first the hosts that leave it waiting: they may serve others.
+    /// Releases hosts beyond this node's share, blocked and failing ones first, since they may serve other nodes.
     fn shed(&mut self, now: u64) {
         let Some(share) = &self.share else { return };
         let surplus = self.hosts.len().saturating_sub(share.hosts());
@@ -436,7 +435,7 @@ impl HostScheduler {
         }
     }
 
-    /// To be called about twice a second, with the time by which the caller was late: adjusts what is done at once.
+    /// Adjusts concurrency and weight. Call it about twice a second, with the lag of the caller's timer.
     pub fn review(&mut self, lag_ms: u64, now: u64) {
         self.limit.review(lag_ms, self.in_flight);
         self.host_bytes = self.hosts.values().map(Host::bytes).sum();
@@ -444,34 +443,34 @@ impl HostScheduler {
             groups.expire(now);
         }
         if let Some(share) = &mut self.share {
-            self.news = share.rise(now).or(self.news);
+            self.change = share.rise(now).or(self.change);
         }
     }
 
-    /// Takes in how a request (or a settlement without one: `None`) of a host ended.
+    /// Records the end of a request, or with `None` of a URL that needed no request.
     pub fn handle_result(&mut self, id: HostId, result: Option<FetchResult>, now: u64) -> LeaseUpdate {
         self.in_flight = self.in_flight.saturating_sub(1);
         let within_share = self.share.as_ref().is_none_or(|share| self.hosts.len() <= share.hosts());
-        // Forgotten under a lost lease: the frontier will refuse the completion, whatever is said here.
+        // If the lease was lost, the frontier rejects the completion anyway.
         let lost = LeaseUpdate { pace: None, release: false };
         let Some(host) = self.hosts.get_mut(&id) else { return lost };
         host.in_flight = host.in_flight.saturating_sub(1);
         if let Some(result) = result {
-            let trouble = |pace: &HostThrottle| (pace.failures(), pace.blocked_until(now));
-            let before = trouble(&host.pace);
-            let sign = host.sign(result, self.limits.worker, now);
+            let penalty = |pace: &HostThrottle| (pace.failures(), pace.blocked_until(now));
+            let before = penalty(&host.pace);
+            let signal = host.signal(result, self.limits.worker, now);
             host.pace.on_result(now, result);
-            host.note_changed |= trouble(&host.pace) != before;
+            host.state_changed |= penalty(&host.pace) != before;
             self.update_group(id, GroupEvent::Ended, now);
-            self.take_signal(id, sign, now);
+            self.take_signal(id, signal, now);
         }
         let Some(host) = self.hosts.get_mut(&id) else { return lost };
         // What is left of a host that was given up is settled here, not a few URLs at each of its probes.
         let settling = host.ready_left > 0 && !host.leaving && host.given_up(&self.limits, now).is_some();
-        // A host that only ran dry here stays: it would go to and fro between nodes that are all at its pace.
+        // Keep a host that only needs a refill, or it would bounce between nodes.
         let ran_dry = within_share
             && host.wants_more(&self.limits, now)
-            && host.pace.next_at(now).is_some_and(|at| at <= now + DRY_TIMEOUT_MS);
+            && host.pace.next_at(now).is_some_and(|at| at <= now + REFILL_GRACE_MS);
         let release = host.is_done() && (self.stopping || !settling && !ran_dry);
         let pace = host.outgoing_pace(&self.limits, now, release);
         if release {
@@ -486,7 +485,7 @@ impl HostScheduler {
         LeaseUpdate { pace: Some(pace), release }
     }
 
-    /// Tells how many hosts there are with something to do, here and elsewhere, and how many crawlers work on them.
+    /// Sets the job's number of hosts with work, and of nodes that crawl them.
     pub fn set_share(&mut self, hosts: u64, crawlers: usize) {
         if let Some(share) = &mut self.share {
             share.set(hosts, crawlers);
@@ -502,14 +501,14 @@ impl HostScheduler {
         }
     }
 
-    /// Starts nothing any more and gives everything back that has not been started.
+    /// Starts no further request and releases all unstarted URLs.
     pub fn stop(&mut self) {
         self.stopping = true;
         self.leaving.extend(self.hosts.keys().copied());
         self.leaving.sort_unstable();
     }
 
-    /// When to look again without any event, if ever.
+    /// When to poll again if no event arrives.
     pub fn next_timeout(&self) -> Option<u64> {
         if self.stopping {
             return None;
@@ -518,7 +517,7 @@ impl HostScheduler {
         start.into_iter().chain(self.next_claim_at()).min()
     }
 
-    /// A line per host for people, the fullest first.
+    /// Status lines for the `limit` hosts with the largest backlog.
     pub fn describe(&self, now: u64, limit: usize) -> Vec<String> {
         let mut hosts: Vec<&Host> = self.hosts.values().collect();
         let load = |host: &Host| host.ready_left + host.queue.len() as u64 + u64::from(host.in_flight);

@@ -1,22 +1,22 @@
-//! How many of a job's hosts a crawler asks for where others work on the job, too. Its share it takes at once, by its
-//! [`Weight`]. What lies there beyond that belongs to somebody who does not take it: who is dead, or does badly. Of that it
-//! takes one host, and as long as there is more, twice as many each time: so it is not taken from who is only slower, and
-//! the hosts of a dead node are in work again soon, however many. A core.
+//! Load balancing: how many of a job's hosts a node claims. A pure core.
+//!
+//! A node claims its [`Weight`]ed share at once. It then takes unclaimed hosts in steps of one, two, four and so on, so
+//! that a slightly slower node keeps its share while a dead node's hosts are soon taken over.
 
 use super::{
     scheduler::HostId,
     weight::{HealthSignal, Weight, WeightChange},
 };
 
-/// Hosts asked for beyond the share at once, at most.
+/// Maximum step beyond the share.
 const MAX_BEYOND: usize = 256;
 
-/// See the module.
+/// One node's share of a job's hosts.
 #[derive(Debug)]
 pub(crate) struct Share {
     /// Time between two claims beyond the share, at full weight; longer at a lower one, so that others go first.
     every_ms: u64,
-    /// Hosts with something to do, here and elsewhere.
+    /// The job's hosts with work.
     hosts: u64,
     crawlers: u64,
     /// Whether these numbers have been set.
@@ -45,7 +45,7 @@ impl Share {
         }
     }
 
-    /// Tells how many hosts there are with something to do, here and elsewhere, and how many crawlers work on them.
+    /// Sets the job's number of hosts with work, and of nodes that crawl them.
     pub(crate) fn set(&mut self, hosts: u64, crawlers: usize) {
         (self.hosts, self.crawlers) = (hosts.max(1), crawlers.max(1) as u64);
         self.known = true;
@@ -56,7 +56,7 @@ impl Share {
         self.known && crawlers as u64 > self.crawlers
     }
 
-    /// Hosts that fall to this crawler. Who is alone has them all, whatever its weight.
+    /// This node's share. A sole node has all hosts, whatever its weight.
     pub(crate) fn hosts(&self) -> usize {
         let whole = self.hosts.div_ceil(self.crawlers);
         usize::try_from(self.part_of(whole)).unwrap_or(usize::MAX)
@@ -67,9 +67,9 @@ impl Share {
         if self.crawlers > 1 { self.weight.of(amount) } else { amount }
     }
 
-    /// The weight in hundredths.
+    /// The weight in percent.
     pub(crate) fn weight(&self) -> u32 {
-        self.weight.hundredths()
+        self.weight.percent()
     }
 
     /// When hosts beyond the share may be asked for.
@@ -83,12 +83,12 @@ impl Share {
         if left > 0 || now < self.beyond_at {
             return wanted.min(left);
         }
-        self.put_off(now);
+        self.defer(now);
         self.asked = wanted.min(self.beyond);
         self.asked
     }
 
-    /// Takes in how many hosts a claim brought.
+    /// Records how many hosts a claim granted.
     pub(crate) fn on_claimed(&mut self, hosts: usize) {
         let asked = std::mem::take(&mut self.asked);
         if asked > 0 {
@@ -96,20 +96,20 @@ impl Share {
         }
     }
 
-    /// Whether hosts that turn this crawler away are left to others.
-    pub(crate) fn gives_way(&self) -> bool {
+    /// Whether hosts that reject this node are left to others.
+    pub(crate) fn yields_hosts(&self) -> bool {
         self.crawlers > 1 && self.weight.is_low()
     }
 
-    /// Takes in how a request to a host ended.
-    pub(crate) fn on_signal(&mut self, host: HostId, sign: HealthSignal, now: u64) -> Option<WeightChange> {
-        let news = self.weight.on_signal(host, sign, now);
-        if sign != HealthSignal::Answer && self.gives_way() {
-            // What is given back now is for others.
+    /// Counts the result of a request.
+    pub(crate) fn on_signal(&mut self, host: HostId, signal: HealthSignal, now: u64) -> Option<WeightChange> {
+        let change = self.weight.on_signal(host, signal, now);
+        if signal != HealthSignal::Answer && self.yields_hosts() {
+            // Let other nodes claim the released hosts first.
             self.beyond = 1;
-            self.put_off(now);
+            self.defer(now);
         }
-        news
+        change
     }
 
     /// Lets the weight rise with time.
@@ -117,11 +117,11 @@ impl Share {
         self.weight.rise(now)
     }
 
-    fn put_off(&mut self, now: u64) {
-        // Half as long again at a low weight: it is 7.5 s at first then, so that the blocks of hosts, of 5, 10, 20 s …, do not
-        // end just when this crawler asks, but when the others do.
+    fn defer(&mut self, now: u64) {
+        // The factor 1.5 gives 7.5 s at the lowest weight, so that this node's claims do not coincide with the end of
+        // host backoffs (5, 10, 20 s).
         let longer =
-            if self.gives_way() { 150 * self.every_ms / u64::from(self.weight()) } else { self.every_ms };
+            if self.yields_hosts() { 150 * self.every_ms / u64::from(self.weight()) } else { self.every_ms };
         self.beyond_at = now + longer;
     }
 }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_badly_leaves_hosts_to_others_if_there_are_any() {
+    fn a_node_with_low_weight_yields_hosts_unless_it_is_alone() {
         for (crawlers, hosts, requests, next) in [(3, 3, 6, 8_500), (1, 100, 64, 0)] {
             let mut share = Share::new(500);
             share.set(100, crawlers);

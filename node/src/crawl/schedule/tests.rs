@@ -1,4 +1,4 @@
-//! The window's behaviour that whole crawls cannot show in reasonable time.
+//! Scheduler behaviour that whole crawls cannot show in reasonable time.
 
 use bytes::Bytes;
 use dolomedes_raft::command::{Grant, LeaseRef, Message, MessageId};
@@ -117,7 +117,7 @@ fn a_late_link_to_a_dead_host_does_not_hold_up_the_end() {
     assert_eq!((after.release, after.pace.unwrap().hold_ms), (true, 120_000));
 }
 
-/// It is granted once its hold is over. Waits in the note are told by a clock that may be hours ahead.
+/// A host is granted once its hold is over. Times in its state come from a clock that may be hours ahead.
 #[test]
 fn the_last_owners_clock_does_not_keep_others_waiting() {
     let rules = PolitenessRules { breaker_failures: 1, ..PolitenessRules::default() };
@@ -135,7 +135,7 @@ fn the_last_owners_clock_does_not_keep_others_waiting() {
     assert!(matches!(scheduler.poll_start(now), Some(Start::Robots { .. })));
 }
 
-/// A window among three crawlers that holds its share: four URLs of each of `hosts` hosts, with more behind them.
+/// One of three nodes, holding its share: four URLs each of `hosts` hosts, with more in the frontier.
 fn among_others(hosts: u64) -> HostScheduler {
     let mut scheduler =
         HostScheduler::new(SchedulerLimits { concurrency: 64, poll_ms: Some(500), ..limits() });
@@ -152,7 +152,7 @@ fn among_others(hosts: u64) -> HostScheduler {
     scheduler
 }
 
-/// Starts a request and ends it so.
+/// Starts a request and ends it with `result`.
 fn fetch(scheduler: &mut HostScheduler, result: FetchResult, now: u64) -> LeaseUpdate {
     match scheduler.poll_start(now) {
         Some(Start::Fetch { host, .. }) => scheduler.handle_result(host, Some(result), now),
@@ -161,7 +161,7 @@ fn fetch(scheduler: &mut HostScheduler, result: FetchResult, now: u64) -> LeaseU
 }
 
 #[test]
-fn who_is_refused_three_times_in_a_row_gives_most_hosts_back() {
+fn three_consecutive_rejections_release_most_hosts() {
     let refused = FetchResult::Response { status: 503, retry_after_ms: None };
     let mut scheduler = among_others(20);
     assert_eq!((scheduler.hosts(), scheduler.slots(), scheduler.weight()), (20, 64, 100));
@@ -202,7 +202,7 @@ fn a_host_that_goes_to_others_is_let_go_once_its_requests_have_ended() {
 }
 
 #[test]
-fn what_turns_others_away_as_well_costs_no_weight() {
+fn a_host_that_rejects_other_nodes_too_costs_no_weight() {
     let refused = FetchResult::Response { status: 503, retry_after_ms: Some(0) };
     for (others, weight) in [(&[][..], 10), (&[1], 10), (&[7], 100), (&[1, 7], 100)] {
         let mut scheduler = among_others(1);
@@ -217,10 +217,10 @@ fn what_turns_others_away_as_well_costs_no_weight() {
 }
 
 #[test]
-fn who_does_badly_passes_on_what_turned_it_away_before() {
+fn a_node_with_low_weight_skips_hosts_that_rejected_it() {
     let refused = FetchResult::Response { status: 503, retry_after_ms: None };
-    // Whom the host turned away, and whether it stays here: nobody else would do better with the last one.
-    for (turned_away, stays) in [(&[][..], true), (&[1], false), (&[7], true), (&[1, 7], true)] {
+    // The workers that the host rejected, and whether this one keeps it.
+    for (rejected_workers, stays) in [(&[][..], true), (&[1], false), (&[7], true), (&[1, 7], true)] {
         let mut scheduler = among_others(20);
         (0..3).for_each(|_| _ = fetch(&mut scheduler, refused, 1_000));
         while scheduler.poll_return(1_000).is_some() {}
@@ -230,7 +230,7 @@ fn who_does_badly_passes_on_what_turned_it_away_before() {
             HostState::encode(
                 None,
                 &HostThrottle::new(PolitenessRules::default()),
-                turned_away,
+                rejected_workers,
                 0,
                 &Default::default(),
             )
@@ -251,7 +251,7 @@ fn who_does_badly_passes_on_what_turned_it_away_before() {
 }
 
 #[test]
-fn a_crawler_alone_goes_on_as_it_would() {
+fn a_sole_node_keeps_its_concurrency() {
     let refused = FetchResult::Response { status: 503, retry_after_ms: None };
     for poll_ms in [None, Some(500)] {
         let mut scheduler = HostScheduler::new(SchedulerLimits { poll_ms, ..limits() });

@@ -111,8 +111,7 @@ impl HostScheduler {
         wanted.min(self.max_hosts().saturating_sub(held)).min(MAX_CLAIM_KEYS)
     }
 
-    /// Ends the running claim. `next_due_ms`: when the frontier has something next, if it said so; `got`: whether
-    /// anything was granted.
+    /// Ends the running claim. `got` says whether it granted anything, and `next_due_ms` when the frontier has more.
     pub fn handle_claimed(&mut self, got: bool, next_due_ms: Option<u64>, now: u64) {
         self.claiming = false;
         for lease in std::mem::take(&mut self.asked_more) {
@@ -120,7 +119,7 @@ impl HostScheduler {
             let Some(host) = self.hosts.get_mut(&id).filter(|host| host.lease.fence == lease.fence) else {
                 continue;
             };
-            // What was asked for and not granted is not to be had now; the next verdict says if that changes.
+            // A refill that was not granted is unavailable until a completion reports otherwise.
             if std::mem::take(&mut host.more_asked) {
                 host.ready_left = 0;
             }
@@ -131,21 +130,21 @@ impl HostScheduler {
         if let Some(share) = &mut self.share {
             share.on_claimed(self.brought);
         }
-        // What went back is for others first, so that no claim follows at once.
+        // If hosts were left to other nodes, let those claim first.
         if got && !std::mem::take(&mut self.passed_on) {
-            // Above its share it is not in a hurry.
+            // Claims beyond the share are delayed.
             let above = self.share.as_ref().filter(|share| self.hosts.len() >= share.hosts());
             self.want_claim(above.map_or(now, |share| share.beyond_at().max(now)));
-        } else if let Some(after) = self.look_again(next_due_ms) {
+        } else if let Some(after) = self.poll_delay(next_due_ms) {
             let at = now + after;
             self.claim_at = Some(self.claim_at.map_or(at, |other| other.min(at)));
         }
     }
 
     /// How long to wait after a claim that got nothing.
-    fn look_again(&self, next_due_ms: Option<u64>) -> Option<u64> {
+    fn poll_delay(&self, next_due_ms: Option<u64>) -> Option<u64> {
         let due = next_due_ms.filter(|_| self.asked_keys).map(|after| after.max(1));
-        // What somebody else puts, and when somebody else is done, is not said.
+        // The frontier does not announce other nodes' puts and releases.
         due.into_iter().chain(self.limits.poll_ms).min()
     }
 

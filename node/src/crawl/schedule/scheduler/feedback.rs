@@ -29,7 +29,7 @@ impl HostScheduler {
         host.pace.set_extra_delay(feedback.extra_delay_ms);
         if !feedback.cookies.is_empty() && feedback.cookies != host.session.cookies {
             host.session.cookies = feedback.cookies;
-            host.note_changed = true;
+            host.state_changed = true;
         }
     }
 
@@ -58,7 +58,7 @@ impl HostScheduler {
             return None;
         }
         let transition = host.session.breaker.on_result(rules, url, result, is_probe, now)?;
-        host.note_changed = true;
+        host.state_changed = true;
         if transition == Transition::Opened {
             host.pace.hold(now, rules.cooldown_ms);
             host.leaving = true;

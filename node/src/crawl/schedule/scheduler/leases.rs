@@ -1,4 +1,4 @@
-//! The window's dealings with the frontier: what it claims, takes in, renews and gives back.
+//! The lifecycle of host leases: grant, renewal and release.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -30,7 +30,8 @@ const MAX_RENEWALS: usize = 4_096;
 const MAX_PASSED_ON: usize = 1_024;
 
 impl HostScheduler {
-    /// Takes a grant in. `asked_at` is when the claim was sent: the lease is counted from then, to be safe.
+    /// Accepts a grant and returns its unreadable messages. To be safe, the TTL counts from `asked_at`, when the claim
+    /// was sent.
     pub fn handle_grant(&mut self, grant: Grant, asked_at: u64, now: u64) -> Vec<MessageId> {
         let mut unreadable = Vec::new();
         let until = asked_at + grant.ttl_ms;
@@ -85,8 +86,8 @@ impl HostScheduler {
             .and_then(|note| HostThrottle::restore(rules(), note, now).ok())
             .unwrap_or_else(|| HostThrottle::new(rules()));
         if self.share.is_some() {
-            // Told by another clock, and not needed: the host comes when its hold is over. A node that is alone measures holds by its
-            // own clock, which may have been wrong for a while; then what the note says counts as well.
+            // These times come from another node's clock, and the frontier has already enforced the hold. An embedded
+            // node keeps them, because its frontier uses the same clock, which may have jumped.
             pace.forget_waits();
             note.robots.iter_mut().for_each(|verdict| verdict.forget_times(now));
         }
@@ -105,7 +106,7 @@ impl HostScheduler {
             }
         }
         pace.hold(now, grant.hold_ms);
-        // Where robots.txt is not asked for, there is no telling.
+        // Unknown, so false, if robots.txt is ignored.
         let answered = note.robots.as_ref().is_some_and(|verdict| verdict.kind() != VerdictKind::Unreachable);
         let robots_bytes = note.robots.as_ref().map_or(0, RobotsVerdict::heap_bytes);
         let robots = match note.robots.filter(|_| self.limits.robots) {
@@ -115,7 +116,7 @@ impl HostScheduler {
             }
             None => Robots::Unknown,
         };
-        let passes_on = self.passes_on(&grant.lease.key, &note.turned_away);
+        let passes_on = self.passes_on(&grant.lease.key, &note.rejected_workers);
         let host = Host {
             lease: grant.lease.clone(),
             lease_until: until,
@@ -128,11 +129,11 @@ impl HostScheduler {
             revisits: BTreeMap::new(),
             in_flight: 0,
             ready_left: grant.ready_left,
-            note_changed: false,
+            state_changed: false,
             more_asked: false,
             answered,
             leaving: passes_on,
-            turned_away: note.turned_away,
+            rejected_workers: note.rejected_workers,
             run: self.run,
             due: None,
         };
@@ -149,15 +150,15 @@ impl HostScheduler {
         id
     }
 
-    /// Whether a host that comes is for others: it turned nobody away but this crawler, which does badly. If it comes again,
-    /// nobody else has taken it.
-    fn passes_on(&mut self, key: &Bytes, turned_away: &[u64]) -> bool {
+    /// Whether to leave a host to other nodes: it rejected only this one, whose weight is low. If it is granted again,
+    /// no other node wanted it.
+    fn passes_on(&mut self, key: &Bytes, rejected_workers: &[u64]) -> bool {
         if let Some(at) = self.passed_on_before.iter().position(|passed| passed == key) {
             self.passed_on_before.remove(at);
             return false;
         }
         let passes_on =
-            self.share.as_ref().is_some_and(Share::gives_way) && turned_away == [self.limits.worker];
+            self.share.as_ref().is_some_and(Share::yields_hosts) && rejected_workers == [self.limits.worker];
         if passes_on {
             self.passed_on_before.truncate(MAX_PASSED_ON - 1);
             self.passed_on_before.push_front(key.clone());
@@ -165,7 +166,7 @@ impl HostScheduler {
         passes_on
     }
 
-    /// Messages to give back: their host may not be used for long, its lease is running out, or the crawl stops.
+    /// The next URLs to release: their host is blocked for long, their lease is expiring, or the crawl is stopping.
     pub fn poll_return(&mut self, now: u64) -> Option<Returned> {
         while let Some(id) = self.leaving.pop() {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
@@ -184,7 +185,7 @@ impl HostScheduler {
         None
     }
 
-    /// Takes in what a completion said about a lease.
+    /// Records what a completion's reply said about a lease.
     pub fn handle_verdict(&mut self, lease: &LeaseRef, stands: bool, ready_left: u64, now: u64) {
         let Some(&id) = self.by_key.get(&lease.key) else { return };
         let Some(host) = self.hosts.get_mut(&id) else { return };
@@ -214,7 +215,7 @@ impl HostScheduler {
         due.iter().take(MAX_RENEWALS).map(|host| host.lease.clone()).collect()
     }
 
-    /// Takes in the answer to a renewal sent at `asked_at`.
+    /// Records the reply to a renewal sent at `asked_at`.
     pub fn handle_renewed(&mut self, lease: &LeaseRef, stands: bool, asked_at: u64, now: u64) {
         if !stands {
             return self.handle_verdict(lease, false, 0, now);

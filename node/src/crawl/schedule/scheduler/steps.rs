@@ -1,4 +1,4 @@
-//! What the window tells its driver to do.
+//! The scheduler's outputs.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use url::Url;
 
 use crate::{crawl::task::Task, robots::RobotsVerdict};
 
-/// A host in the window. Numbers are never reused, so that late events cannot hit another host.
+/// A leased host. Ids are never reused, so a late event cannot affect another host.
 pub type HostId = u64;
 
-/// A leased message, read.
+/// A decoded frontier message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeasedTask {
     /// Its identity in the frontier.
@@ -20,7 +20,7 @@ pub struct LeasedTask {
     pub attempt: u32,
     /// How many attempts have failed before.
     pub failures: u32,
-    /// How many ended with a crash of their crawler, whether the URL had a part in it or not.
+    /// How many attempts ended in a crash, whatever its cause.
     pub lost: u32,
     /// What to do.
     pub task: Task,
@@ -52,7 +52,7 @@ pub enum Start {
         lease: LeaseRef,
         /// The URL.
         work: LeasedTask,
-        /// The host has a delay, which counts from when the request goes out: [`HostScheduler::handle_sent`] wants to know.
+        /// The host has a politeness delay, so [`HostScheduler::handle_sent`] must be called.
         paced: bool,
     },
     /// Settle a URL without a request: robots.txt forbids it, or its host is dead. Answer with
@@ -72,13 +72,13 @@ pub enum Start {
 /// What to send along with a result of a host.
 #[derive(Debug, PartialEq, Eq)]
 pub struct LeaseUpdate {
-    /// The host's pace for the frontier; `None` if the lease is lost, and others know better.
+    /// The host's delay, hold and state; `None` if the lease is lost.
     pub pace: Option<Pace>,
-    /// Whether this was the last of the lease here.
+    /// Whether to release the lease.
     pub release: bool,
 }
 
-/// Messages to give back unused.
+/// Unstarted messages to return to the frontier.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Returned {
     /// Their lease.
@@ -87,7 +87,7 @@ pub struct Returned {
     pub messages: Vec<(MessageId, u32)>,
     /// How to hold the key.
     pub pace: Pace,
-    /// Whether the lease goes back, too: no request of the host is under way any more.
+    /// Whether to release the lease too, since no request is in flight.
     pub release: bool,
 }
 
@@ -98,6 +98,6 @@ pub struct ClaimPlan {
     pub keys: u32,
     /// Messages of each.
     pub per_key: u32,
-    /// More messages of hosts here.
+    /// Refills for leased hosts.
     pub more: Vec<LeaseRefill>,
 }
