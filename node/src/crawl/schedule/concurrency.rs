@@ -21,7 +21,7 @@ const STEP: usize = 16;
 /// The current limit and the signals of this round.
 #[derive(Debug)]
 pub(crate) struct ConcurrencyLimit {
-    most: usize,
+    max: usize,
     now: usize,
     /// Whether the limit delayed a request in this round.
     reached: bool,
@@ -37,11 +37,11 @@ pub(crate) struct ConcurrencyLimit {
 
 impl ConcurrencyLimit {
     /// Starts at `max`, which it never exceeds.
-    pub(crate) fn new(most: usize) -> Self {
-        let most = most.max(1);
+    pub(crate) fn new(max: usize) -> Self {
+        let max = max.max(1);
         Self {
-            most,
-            now: most,
+            max,
+            now: max,
             reached: false,
             ended: 0,
             silent: 0,
@@ -79,13 +79,13 @@ impl ConcurrencyLimit {
     pub(crate) fn review(&mut self, lag_ms: u64, in_flight: usize) {
         let silence =
             self.silent_hosts.len() >= SILENT_HOSTS && self.silent.saturating_mul(SILENT_PART) >= self.ended;
-        let step = (self.most / STEP).max(1);
+        let step = (self.max / STEP).max(1);
         // Lag is current, so it counts in every round.
         if lag_ms >= LAG_MS || silence {
             self.now = (self.now * DECREASE.0 / DECREASE.1).max(step);
             self.old = in_flight;
         } else if self.reached {
-            self.now = (self.now + step).min(self.most);
+            self.now = (self.now + step).min(self.max);
         }
         self.reached = false;
         (self.ended, self.silent) = (0, 0);
@@ -156,15 +156,15 @@ mod tests {
 
     #[test]
     fn something_is_always_allowed() {
-        for (most, least) in [(1, 1), (2, 1), (64, 4), (1_000, 62)] {
-            let mut limit = ConcurrencyLimit::new(most);
+        for (max, least) in [(1, 1), (2, 1), (64, 4), (1_000, 62)] {
+            let mut limit = ConcurrencyLimit::new(max);
             (0..100).for_each(|_| limit.review(10_000, 0));
             assert_eq!(limit.now(), least);
             (0..100).for_each(|_| {
                 limit.on_reached();
                 limit.review(0, 0);
             });
-            assert_eq!(limit.now(), most);
+            assert_eq!(limit.now(), max);
         }
     }
 }
