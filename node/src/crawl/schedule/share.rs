@@ -3,6 +3,8 @@
 //! A node claims its [`Weight`]ed share at once. It then takes unclaimed hosts in steps of one, two, four and so on, so
 //! that a slightly slower node keeps its share while a dead node's hosts are soon taken over.
 
+use dolomedes_raft::machine::limits::LEASES_PER_QUEUE;
+
 use super::{
     scheduler::HostId,
     weight::{HealthSignal, Weight, WeightChange},
@@ -16,7 +18,7 @@ const MAX_BEYOND: usize = 256;
 pub(crate) struct Share {
     /// Time between two claims beyond the share, at full weight; longer at a lower one, so that others go first.
     every_ms: u64,
-    /// The job's hosts with work.
+    /// The job's hosts with work, up to the number that can be leased at once.
     hosts: u64,
     crawlers: u64,
     /// Whether these numbers have been set.
@@ -47,7 +49,7 @@ impl Share {
 
     /// Sets the job's number of hosts with work, and of nodes that crawl them.
     pub(crate) fn set(&mut self, hosts: u64, crawlers: usize) {
-        (self.hosts, self.crawlers) = (hosts.max(1), crawlers.max(1) as u64);
+        (self.hosts, self.crawlers) = (hosts.clamp(1, LEASES_PER_QUEUE), crawlers.max(1) as u64);
         self.known = true;
     }
 
@@ -129,6 +131,13 @@ impl Share {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shares_divide_the_leases_that_a_queue_allows() {
+        let mut share = Share::new(500);
+        share.set(1_000_000, 8);
+        assert_eq!(8 * share.hosts() as u64, LEASES_PER_QUEUE);
+    }
 
     #[test]
     fn the_share_is_taken_at_once_and_what_nobody_takes_in_growing_steps() {

@@ -384,3 +384,18 @@ fn hosts_with_large_state_stop_further_leases() {
     let (.., hosts) = broad_crawl(1_000, 1, Some(state.into()));
     assert!((1_024..6_000).contains(&hosts), "{hosts}");
 }
+
+#[test]
+fn slow_group_lookups_stop_further_leases() {
+    let (mut scheduler, mut fences) = (HostScheduler::new(limits()), 1_u64..);
+    scheduler.enable_groups();
+    for now in 0..5_000 {
+        let Some(plan) = scheduler.claim_plan(now) else { continue };
+        for fence in fences.by_ref().take(plan.keys as usize) {
+            let lease = LeaseRef { key: format!("http://h{fence}.test").into(), fence };
+            scheduler.handle_grant(Grant { lease, ..grant(&[("http://a.test/", 0)]) }, now, now);
+        }
+        scheduler.handle_claimed(true, None, now);
+    }
+    assert_eq!(scheduler.hosts(), 16 * limits().concurrency);
+}

@@ -99,7 +99,10 @@ impl HostScheduler {
 
     /// How many new hosts this node could use, regardless of its share.
     fn wanted_hosts(&self, now: u64) -> usize {
-        let mut idle = self.slots().saturating_sub(self.in_flight);
+        // A pending group lookup takes a slot, or a slow resolver would be flooded.
+        let lookups =
+            self.groups.as_ref().map_or(0, |groups| self.hosts.len().saturating_sub(groups.members()));
+        let mut idle = self.slots().saturating_sub(self.in_flight + lookups);
         for (.., id) in self.due.iter().take_while(|(at, ..)| *at <= now).take(idle) {
             let Some(host) = self.hosts.get(id) else { continue };
             let slots = self.limits.pace.per_host.saturating_sub(host.in_flight) as usize;

@@ -43,6 +43,11 @@ pub(super) enum GroupEvent {
 }
 
 impl Groups {
+    /// Hosts whose group is known.
+    pub(super) fn members(&self) -> usize {
+        self.group_of.len()
+    }
+
     /// When the host's group allows the next request; `None` while the group is busy or unknown.
     pub(super) fn next_at(&self, id: HostId, now: u64) -> Option<u64> {
         self.groups.get(self.group_of.get(&id)?)?.pace.next_at(now)
