@@ -295,7 +295,7 @@ impl Crawler {
                     forbidden_disallows: false,
                     retry_min_ms: RETRY_DELAY * context.environment.web.second_ms(),
                 };
-                let verdict = RobotsVerdict::judge(robots, &policy, previous.as_deref(), now);
+                let verdict = RobotsVerdict::from_answer(robots, &policy, previous.as_deref(), now);
                 if verdict.crawl_delay().is_some() {
                     let delay_ms = context.environment.web.crawl_delay_ms(&name);
                     context.environment.politeness.crawl_delay(&name, delay_ms, context.at.run);

@@ -307,7 +307,7 @@ async fn attach(
         bail!("cannot attach to the job: {reply:?}");
     };
     tracing::info!(epoch = receipt.consumer.epoch, leases_ended = receipt.leases_ended, "attached");
-    outputs.judge(recovery::verdicts(&receipt, outputs.progress.released(), last_seq))?;
+    outputs.decide(recovery::verdicts(&receipt, outputs.progress.released(), last_seq))?;
     Ok(receipt.consumer)
 }
 

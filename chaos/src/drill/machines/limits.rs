@@ -9,7 +9,7 @@ use super::{Machines, Stop, unsupported};
 /// Lets a process run for 5 ms in every 100, until it exits.
 const STARVE: &str = "while kill -STOP $0; do sleep 0.095; kill -CONT $0; sleep 0.005; done 2>/dev/null";
 /// The log message for an installed snapshot, and the filter that enables it.
-const SNAPSHOT: &str = "goes on behind a snapshot";
+const SNAPSHOT: &str = "installed a snapshot";
 const SNAPSHOT_FILTER: &str = "dolomedes_raft::group::state=info";
 /// Headroom under a memory limit, so that the node fails under load instead of at once.
 const MEMORY_HEADROOM: u64 = 16 << 20;

@@ -169,7 +169,7 @@ impl Run<'_> {
                 self.in_flight.push(Box::pin(finisher.spool(spool, records)));
             }
             Effect::Complete(command) => self.in_flight.push(Box::pin(finisher.complete(command))),
-            Effect::Deliver(verdicts) => finisher.delivery.judge(verdicts).context(DELIVERY_FAILED)?,
+            Effect::Deliver(verdicts) => finisher.delivery.decide(verdicts).context(DELIVERY_FAILED)?,
             Effect::Committed(batch) => self.report(Ok(batch)),
         }
         Ok(())

@@ -6,6 +6,8 @@ mod completions;
 pub(super) mod deliver;
 mod finished;
 pub(super) mod finisher;
+#[cfg(test)]
+mod finisher_tests;
 pub(super) mod known;
 mod outbox;
 mod pipeline;
