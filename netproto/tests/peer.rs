@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
 use crate::peer_support::{
-    AMPLE, CLUSTER, Cable, MARK, Node, ask, cable, client, client_to, member, next, open, soon,
+    CLUSTER, Fault, LONG_DEADLINE, MARK, Node, ask, client, client_to, member, next, open, proxy, soon,
 };
 
 fn refusal<T: std::fmt::Debug>(result: Result<T, PeerError>) -> String {
@@ -31,10 +31,10 @@ async fn calls_of_all_sizes_are_answered_on_both_lanes() {
     for lane in [Lane::Control, Lane::Snapshot] {
         for size in [0, 1, 200, 16 << 10, 1 << 20, MAX_FRAME] {
             let request = Bytes::from(vec![7; size]);
-            let answer = soon("a call", client.call(2, lane, request.clone(), AMPLE)).await.unwrap();
+            let answer = soon("a call", client.call(2, lane, request.clone(), LONG_DEADLINE)).await.unwrap();
             assert!(answer == request, "{lane:?} {size}");
         }
-        let who = soon("a call", client.call(2, lane, Bytes::from_static(b"who"), AMPLE)).await;
+        let who = soon("a call", client.call(2, lane, Bytes::from_static(b"who"), LONG_DEADLINE)).await;
         assert_eq!(who.unwrap(), format!("1 {lane:?}"));
     }
 }
@@ -45,7 +45,7 @@ async fn many_calls_at_once_are_all_answered() {
     let client = client_to(node.address);
     let calls = (0..1000_u32).map(|number| {
         let request = Bytes::copy_from_slice(&number.to_be_bytes());
-        let call = client.call(2, Lane::Control, request.clone(), AMPLE);
+        let call = client.call(2, Lane::Control, request.clone(), LONG_DEADLINE);
         async move { (call.await, request) }
     });
     for (answer, request) in soon("all calls", futures_util::future::join_all(calls)).await {
@@ -66,7 +66,7 @@ async fn a_frame_over_the_limit_is_not_sent() {
     let mut node = Node::start(member(2), Security::Insecure).await;
     let client = client_to(node.address);
     let over = Bytes::from(vec![0; MAX_FRAME + 1]);
-    let error = soon("a call", client.call(2, Lane::Snapshot, over.clone(), AMPLE)).await;
+    let error = soon("a call", client.call(2, Lane::Snapshot, over.clone(), LONG_DEADLINE)).await;
     assert!(refusal(error).contains("over the limit"));
 
     let mut near = open(&client, 2, "x").await.unwrap();
@@ -321,11 +321,11 @@ async fn a_call_to_a_silent_peer_is_lost_at_its_deadline() {
 #[tokio::test]
 async fn a_peer_that_falls_silent_is_noticed_on_an_open_stream_by_both() {
     let mut node = Node::start(member(2), Security::Insecure).await;
-    let (address, state) = cable(node.address).await;
+    let (address, state) = proxy(node.address).await;
     let client = client_to(address);
     let mut near = open(&client, 2, "x").await.unwrap();
     let (_, _, mut far) = node.accepted().await;
-    state.store(Cable::Cut as u8, Ordering::SeqCst);
+    state.store(Fault::Cut as u8, Ordering::SeqCst);
     let error = next(&mut near).await;
     assert!(matches!(error, Some(Err(PeerError::Lost { node: 2, .. }))), "{error:?}");
     let error = next(&mut far).await;
@@ -396,7 +396,7 @@ async fn a_peer_that_has_started_again_is_found_at_the_old_and_at_a_new_address(
 async fn a_call_that_is_given_up_is_given_up_at_the_peer_too() {
     let node = Node::start(member(2), Security::Insecure).await;
     let client = client_to(node.address);
-    let call = client.call(2, Lane::Control, Bytes::from_static(b"hang"), AMPLE);
+    let call = client.call(2, Lane::Control, Bytes::from_static(b"hang"), LONG_DEADLINE);
     tokio::select! {
         result = call => panic!("{result:?}"),
         () = soon("the call has begun", node.handler.begun.notified()) => {}
@@ -430,9 +430,9 @@ async fn the_snapshot_lane_keeps_to_its_rate_and_holds_up_no_other() {
     let client = PeerClient::new(member(1), Security::Insecure, Handle::current(), 1);
     client.set_address(2, node.address.to_string());
     let piece = || Bytes::from(vec![0; 1000]);
-    soon("the first piece", client.call(2, Lane::Snapshot, piece(), AMPLE)).await.unwrap();
+    soon("the first piece", client.call(2, Lane::Snapshot, piece(), LONG_DEADLINE)).await.unwrap();
     // The next would have to wait for a thousand seconds.
-    let error = soon("a second piece", client.call(2, Lane::Snapshot, piece(), AMPLE)).await;
+    let error = soon("a second piece", client.call(2, Lane::Snapshot, piece(), LONG_DEADLINE)).await;
     assert!(matches!(&error, Err(PeerError::Unreachable { .. })), "{error:?}");
     assert!(error.unwrap_err().to_string().contains("at its rate"));
     assert_eq!(ask(&client, 2, "x").await.unwrap(), "x");
@@ -441,12 +441,12 @@ async fn the_snapshot_lane_keeps_to_its_rate_and_holds_up_no_other() {
 #[tokio::test]
 async fn garbled_payloads_are_noticed_in_either_direction() {
     let mut node = Node::start(member(2), Security::Insecure).await;
-    let (address, state) = cable(node.address).await;
+    let (address, state) = proxy(node.address).await;
     let client = client_to(address);
     let marked = Bytes::from(vec![MARK; 200]);
-    for garbles in [Cable::GarblesRequests, Cable::GarblesAnswers] {
+    for garbles in [Fault::GarblesRequests, Fault::GarblesAnswers] {
         state.store(garbles as u8, Ordering::SeqCst);
-        let error = soon("a call", client.call(2, Lane::Control, marked.clone(), AMPLE)).await;
+        let error = soon("a call", client.call(2, Lane::Control, marked.clone(), LONG_DEADLINE)).await;
         assert!(
             matches!(&error, Err(PeerError::Lost { detail, .. }) if detail.contains("damaged")),
             "{error:?}"
@@ -455,7 +455,7 @@ async fn garbled_payloads_are_noticed_in_either_direction() {
         let mut near = open(&client, 2, "x").await.unwrap();
         let (_, _, mut far) = node.accepted().await;
         let (sender, receiver) = match garbles {
-            Cable::GarblesRequests => (near.sender.clone(), &mut far),
+            Fault::GarblesRequests => (near.sender.clone(), &mut far),
             _ => (far.sender.clone(), &mut near),
         };
         sender.send(marked.clone()).await.unwrap();
@@ -467,8 +467,11 @@ async fn garbled_payloads_are_noticed_in_either_direction() {
         assert_eq!(next(receiver).await, None);
         soon("the sender is told", sender.closed()).await;
     }
-    state.store(Cable::Whole as u8, Ordering::SeqCst);
-    assert_eq!(soon("a call", client.call(2, Lane::Control, marked.clone(), AMPLE)).await, Ok(marked));
+    state.store(Fault::Whole as u8, Ordering::SeqCst);
+    assert_eq!(
+        soon("a call", client.call(2, Lane::Control, marked.clone(), LONG_DEADLINE)).await,
+        Ok(marked)
+    );
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ pub(crate) const CLUSTER: u128 = 0xC1;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A deadline that should never expire.
-pub(crate) const AMPLE: Duration = Duration::from_secs(60);
+pub(crate) const LONG_DEADLINE: Duration = Duration::from_secs(60);
 
 pub(crate) fn member(node: NodeNumber) -> Member {
     Member { cluster: CLUSTER, node }
@@ -39,7 +39,7 @@ pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
 }
 
 /// Acts on the request: `refuse`, `hang` until cancelled, `wait` until released, or echo.
-pub(crate) struct Obedient {
+pub(crate) struct ScriptedHandler {
     streams: mpsc::Sender<(NodeNumber, Bytes, PeerStream)>,
     /// A call that hangs or waits has begun.
     pub(crate) begun: Arc<Notify>,
@@ -57,7 +57,7 @@ impl Drop for Tell {
     }
 }
 
-impl Handler for Obedient {
+impl Handler for ScriptedHandler {
     fn call(&self, from: NodeNumber, lane: Lane, request: Bytes) -> Pending<Result<Bytes, String>> {
         let (begun, dropped, release) =
             (Arc::clone(&self.begun), Arc::clone(&self.dropped), Arc::clone(&self.release));
@@ -90,7 +90,7 @@ impl Handler for Obedient {
 
 pub(crate) struct Node {
     pub(crate) address: SocketAddr,
-    pub(crate) handler: Arc<Obedient>,
+    pub(crate) handler: Arc<ScriptedHandler>,
     streams: mpsc::Receiver<(NodeNumber, Bytes, PeerStream)>,
     shutdown: Option<oneshot::Sender<()>>,
     serving: JoinHandle<()>,
@@ -110,7 +110,7 @@ impl Node {
     ) -> Self {
         let address = listener.local_addr().unwrap();
         let (sender, streams) = mpsc::channel(100);
-        let handler = Arc::new(Obedient {
+        let handler = Arc::new(ScriptedHandler {
             streams: sender,
             begun: Arc::default(),
             dropped: Arc::default(),
@@ -163,7 +163,7 @@ pub(crate) async fn ask(
     request: &'static str,
 ) -> Result<Bytes, PeerError> {
     let request = Bytes::from_static(request.as_bytes());
-    soon("a call ends", client.call(to, Lane::Control, request, AMPLE)).await
+    soon("a call ends", client.call(to, Lane::Control, request, LONG_DEADLINE)).await
 }
 
 pub(crate) async fn open(
@@ -181,7 +181,7 @@ pub(crate) async fn next(stream: &mut PeerStream) -> Option<Result<Bytes, PeerEr
 /// The fault that the proxy injects.
 #[derive(Clone, Copy)]
 #[repr(u8)]
-pub(crate) enum Cable {
+pub(crate) enum Fault {
     Whole,
     /// One bit of every run of [`MARK`] is flipped, from the client to the server.
     GarblesRequests,
@@ -194,27 +194,27 @@ pub(crate) enum Cable {
 pub(crate) const MARK: u8 = 0xA5;
 
 /// Starts a fault-injecting proxy to `to`.
-pub(crate) async fn cable(to: SocketAddr) -> (SocketAddr, Arc<AtomicU8>) {
+pub(crate) async fn proxy(to: SocketAddr) -> (SocketAddr, Arc<AtomicU8>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let state = Arc::new(AtomicU8::new(Cable::Whole as u8));
+    let state = Arc::new(AtomicU8::new(Fault::Whole as u8));
     let states = Arc::clone(&state);
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
             let Ok(far) = TcpStream::connect(to).await else { continue };
             let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-            tokio::spawn(carry(near_in, far_out, Arc::clone(&states), Cable::GarblesRequests));
-            tokio::spawn(carry(far_in, near_out, Arc::clone(&states), Cable::GarblesAnswers));
+            tokio::spawn(carry(near_in, far_out, Arc::clone(&states), Fault::GarblesRequests));
+            tokio::spawn(carry(far_in, near_out, Arc::clone(&states), Fault::GarblesAnswers));
         }
     });
     (address, state)
 }
 
-async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, state: Arc<AtomicU8>, garbles: Cable) {
+async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, state: Arc<AtomicU8>, garbles: Fault) {
     let mut buffer = vec![0; 64 << 10];
     while let Ok(read @ 1..) = from.read(&mut buffer).await {
         let state = state.load(Ordering::SeqCst);
-        if state == Cable::Cut as u8 {
+        if state == Fault::Cut as u8 {
             std::future::pending::<()>().await;
         }
         if state == garbles as u8

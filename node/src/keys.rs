@@ -84,7 +84,7 @@ impl Keys {
         let ca = ClusterCa::generate(cluster)?;
         let certificate = ca.certify(first, key.public())?;
         let token = Token::draw(TokenKind::Access, fingerprint_of(ca.certificate())?)
-            .context("cannot draw a random number")?;
+            .context("cannot generate a random number")?;
         file::replace_private(&self.ca_key(), ca.key().as_bytes())?;
         file::replace_private(&self.ca_certificate(), ca.certificate().as_bytes())?;
         file::replace_private(&self.node_certificate(), certificate.as_bytes())?;
@@ -97,7 +97,7 @@ impl Keys {
         // Detects a mismatch now instead of at the next start.
         let key = self.key()?.pem().to_owned();
         Security::mutual(ca, &NodeIdentity { certificate: certificate.to_owned(), key })
-            .context("the certificate that the cluster has issued is not good for this node")?;
+            .context("the cluster issued a certificate that is invalid for this node")?;
         // Left over from an interrupted bootstrap.
         for left in [self.ca_key(), self.operator_token()] {
             match fs::remove_file(&left) {
@@ -166,14 +166,18 @@ pub(crate) fn random() -> anyhow::Result<u128> {
     let mut bytes = [0; 16];
     std::fs::File::open("/dev/urandom")
         .and_then(|mut file| std::io::Read::read_exact(&mut file, &mut bytes))
-        .context("cannot draw a random number from /dev/urandom")?;
+        .context("cannot generate a random number from /dev/urandom")?;
     Ok(u128::from_be_bytes(bytes))
 }
 
 fn read(path: &Path) -> anyhow::Result<Option<String>> {
     match fs::metadata(path) {
         Ok(found) => {
-            ensure!(found.len() <= MAX_BYTES, "`{}` is too long to be what it should be", path.display());
+            ensure!(
+                found.len() <= MAX_BYTES,
+                "`{}` is too large for a key, certificate or token",
+                path.display()
+            );
         }
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error).with_context(|| format!("cannot read `{}`", path.display())),

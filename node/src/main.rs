@@ -16,7 +16,7 @@ fn main() -> ExitCode {
             return;
         }
         eprintln!(
-            "dolomedes: internal error, stopping; nothing acknowledged is lost, run the same command to go on"
+            "dolomedes: internal error, stopping; nothing acknowledged is lost, run the same command to resume"
         );
         std::process::abort();
     }));

@@ -65,7 +65,7 @@ impl Embedded {
             .thread_name("raft")
             .enable_time()
             .build()
-            .map_err(|error| Error::Engine(format!("cannot start the threads of consensus: {error}")))?;
+            .map_err(|error| Error::Engine(format!("cannot start the consensus threads: {error}")))?;
         let opening = runtime.spawn(async move {
             let EmbeddedOptions { clock, group: options, engine: bounds } = options;
             let (dir, floor, engine) = tokio::task::spawn_blocking(move || open_storage(dir, bounds))
@@ -86,7 +86,7 @@ impl Embedded {
             Ok::<_, GroupError>((dir, Group::open(start).await?))
         });
         let opened = opening.await.unwrap_or_else(|error| {
-            Err(GroupError::Consensus { group: GROUP, detail: format!("its start failed: {error}") })
+            Err(GroupError::Consensus { group: GROUP, detail: format!("startup failed: {error}") })
         });
         match opened {
             Ok((dir, group)) => Ok(Self { group, dir: Arc::new(dir), runtime: Some(runtime) }),

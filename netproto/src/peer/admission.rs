@@ -13,7 +13,7 @@ use super::bounds::{
     CONNECTIONS_PER_PEER, CONTROL_CALLS, PROTOCOL_VERSION, SERVER_SLACK, SNAPSHOT_CALLS, STREAMS_PER_PEER,
 };
 use super::hello::{Hello, Line, Member};
-use super::{NodeNumber, Security, security, verdict, version};
+use super::{NodeNumber, Security, security, status, version};
 
 /// Decides which nodes belong to the cluster. Called for every request and new stream, so it must not block.
 pub trait Membership: Send + Sync + 'static {
@@ -65,7 +65,7 @@ impl PeerConnection {
         if self.0.shown.get() == Some(&member) {
             return Ok(());
         }
-        let certificate = self.0.certificate.as_ref().ok_or("the client has shown no certificate")?;
+        let certificate = self.0.certificate.as_ref().ok_or("the client presented no certificate")?;
         security::names(certificate, member)?;
         // A certificate names one member only.
         let _ = self.0.shown.set(member);
@@ -78,7 +78,7 @@ impl PeerConnection {
 pub(super) struct Admitted {
     pub(super) from: NodeNumber,
     pub(super) line: Line,
-    _seat: Arc<Permit>,
+    _permit: Arc<Permit>,
 }
 
 /// Checks every request before it is read.
@@ -106,12 +106,12 @@ impl Gate {
     }
 
     fn admit(&self, request: &Request<()>) -> Result<Admitted, Status> {
-        let refused = |reason: String| verdict::refused(&reason);
+        let refused = |reason: String| status::refused(&reason);
         let hello = Hello::read(request.metadata()).map_err(refused)?;
         hello.check(self.local).map_err(refused)?;
         let connection = request.extensions().get::<PeerConnection>();
-        let connection =
-            connection.ok_or_else(|| verdict::refused("this server does not know its connections"))?;
+        let connection = connection
+            .ok_or_else(|| status::refused("the server attached no connection info to the request"))?;
         let mut owner = connection.0.owner.lock().unwrap_or_else(PoisonError::into_inner);
         match &*owner {
             Some((node, _)) if *node == hello.from => {}
@@ -129,8 +129,8 @@ impl Gate {
             *owner = Some((hello.from, self.table.take(hello.from, Counted::Connection)?));
         }
         drop(owner);
-        let seat = self.table.take(hello.from, Counted::On(hello.line))?;
-        Ok(Admitted { from: hello.from, line: hello.line, _seat: Arc::new(seat) })
+        let permit = self.table.take(hello.from, Counted::On(hello.line))?;
+        Ok(Admitted { from: hello.from, line: hello.line, _permit: Arc::new(permit) })
     }
 
     /// Whether the connection's certificate is that of `from`.
@@ -139,12 +139,12 @@ impl Gate {
             return Ok(());
         }
         let Some(certificate) = &connection.0.certificate else {
-            return Err(verdict::refused(
-                "the client has shown no certificate; nodes need one of the cluster's CA",
+            return Err(status::refused(
+                "the client presented no certificate; nodes need one from the cluster's CA",
             ));
         };
         let member = Member { cluster: self.local.cluster, node: from };
-        security::names(certificate, member).map_err(|reason| verdict::refused(&reason))
+        security::names(certificate, member).map_err(|reason| status::refused(&reason))
     }
 }
 
@@ -206,7 +206,7 @@ impl Table {
         let row = rows.entry(node).or_default();
         if row[what.slot()] >= what.limit() {
             let reason = format!("node {node} has {} {} here already", what.limit(), what.name());
-            return Err(verdict::busy(&reason));
+            return Err(status::busy(&reason));
         }
         row[what.slot()] += 1;
         Ok(Permit { node, what, table: self.clone() })

@@ -21,14 +21,14 @@ use super::stream::{self, End, Outgoing, Requests, StreamEnd};
 use super::wire::Frame;
 use super::wire::peer_client::PeerClient as Stub;
 use super::{
-    Lane, NodeNumber, PeerError, PeerStream, Pending, STREAM_DEPTH, Security, Transport, frame, verdict,
+    Lane, NodeNumber, PeerError, PeerStream, Pending, STREAM_DEPTH, Security, Transport, frame, status,
 };
 
 /// Time for a peer to accept a stream.
 const OPEN_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Timeout for probing whether a port is open.
-const LOOK_DEADLINE: Duration = Duration::from_millis(250);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Default rate limit of the snapshot lane, in bytes per second: a fifth of a 1 Gbit/s link.
 pub const SNAPSHOT_RATE: u64 = 25 << 20;
@@ -44,7 +44,7 @@ struct Inner {
     local: Member,
     security: Security,
     runtime: Handle,
-    born: Instant,
+    created: Instant,
     /// One entry per member. The caller removes those of former members.
     book: Mutex<HashMap<NodeNumber, Entry>>,
     snapshot_rate: Mutex<Bucket>,
@@ -81,7 +81,7 @@ impl PeerClient {
             local,
             security,
             runtime,
-            born: Instant::now(),
+            created: Instant::now(),
             book: Mutex::default(),
             cluster_version: AtomicU32::new(PROTOCOL_VERSION),
             snapshot_rate: Mutex::new(Bucket::new(snapshot_rate, Duration::ZERO)),
@@ -169,7 +169,7 @@ impl Transport for PeerClient {
         let address = self.inner.book().get(&node).map(|entry| entry.address.clone());
         let looking = async move {
             let Some(address) = address else { return false };
-            let tried = tokio::time::timeout(LOOK_DEADLINE, TcpStream::connect(address)).await;
+            let tried = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await;
             matches!(tried, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
         };
         let looking = self.inner.runtime.spawn(looking);
@@ -198,11 +198,11 @@ impl Inner {
         let frame = seal(to, request)?;
         let mut sent = false;
         let exchange = async {
-            let mut charge = Charge { rate: &self.snapshot_rate, born: self.born, bytes: 0 };
+            let mut charge = Charge { rate: &self.snapshot_rate, created: self.created, bytes: 0 };
             if lane == Lane::Snapshot {
                 let wait = charge.take(frame.payload.len());
                 if wait > deadline {
-                    let detail = format!("the snapshot lane is at its rate for another {wait:?}");
+                    let detail = format!("the snapshot lane is rate-limited for another {wait:?}");
                     return Err(PeerError::Unreachable { node: to, detail });
                 }
                 tokio::time::sleep(wait).await;
@@ -214,7 +214,7 @@ impl Inner {
             charge.spent();
             let metadata = line.metadata(since.max(self.cluster_version.load(SeqCst)));
             let request = Request::from_parts(metadata, tonic::Extensions::new(), frame);
-            let answer = stub(link).call(request).await.map_err(|status| verdict::peer_error(to, &status))?;
+            let answer = stub(link).call(request).await.map_err(|status| status::peer_error(to, &status))?;
             line.answered();
             let answer = frame::open(answer.into_inner())
                 .map_err(|error| PeerError::Lost { node: to, detail: error.to_string() })?;
@@ -228,7 +228,7 @@ impl Inner {
         match tokio::time::timeout(deadline, exchange).await {
             Ok(result) => result,
             Err(_) if sent => {
-                Err(PeerError::Lost { node: to, detail: format!("there was no answer within {deadline:?}") })
+                Err(PeerError::Lost { node: to, detail: format!("no answer within {deadline:?}") })
             }
             Err(_) => {
                 let detail = format!("the request could not be sent within {deadline:?}");
@@ -248,26 +248,26 @@ impl Inner {
         let exchange = async {
             let link = line.link().await.map_err(|error| unreachable(to, &error))?;
             sent = true;
-            let fate = StreamEnd::default();
-            let (sender, outgoing) = Outgoing::new(to, Some(opening), &fate);
+            let closure = StreamEnd::default();
+            let (sender, outgoing) = Outgoing::new(to, Some(opening), &closure);
             let (inbox, frames) = mpsc::channel(STREAM_DEPTH);
             let metadata = line.metadata(self.cluster_version.load(SeqCst));
             let request = Request::from_parts(metadata, tonic::Extensions::new(), Requests(outgoing));
             let response =
-                stub(link).stream(request).await.map_err(|status| verdict::peer_error(to, &status))?;
+                stub(link).stream(request).await.map_err(|status| status::peer_error(to, &status))?;
             line.answered();
             let incoming = response.into_inner();
-            self.runtime.spawn(stream::pump(incoming, inbox, to, fate, End::Opener, permit));
+            self.runtime.spawn(stream::pump(incoming, inbox, to, closure, End::Opener, permit));
             Ok(PeerStream { sender, frames })
         };
         match tokio::time::timeout(OPEN_DEADLINE, exchange).await {
             Ok(result) => result,
             Err(_) if sent => Err(PeerError::Lost {
                 node: to,
-                detail: format!("it took no stream within {OPEN_DEADLINE:?}"),
+                detail: format!("it did not accept the stream within {OPEN_DEADLINE:?}"),
             }),
             Err(_) => {
-                let detail = format!("there was no connection within {OPEN_DEADLINE:?}");
+                let detail = format!("no connection within {OPEN_DEADLINE:?}");
                 Err(PeerError::Unreachable { node: to, detail })
             }
         }
@@ -286,14 +286,14 @@ impl Inner {
 /// Bytes reserved under the snapshot rate limit. They are refunded unless sent.
 struct Charge<'a> {
     rate: &'a Mutex<Bucket>,
-    born: Instant,
+    created: Instant,
     bytes: usize,
 }
 
 impl Charge<'_> {
     fn take(&mut self, bytes: usize) -> Duration {
         self.bytes = bytes;
-        self.rate.lock().unwrap_or_else(PoisonError::into_inner).take(self.born.elapsed(), bytes)
+        self.rate.lock().unwrap_or_else(PoisonError::into_inner).take(self.created.elapsed(), bytes)
     }
 
     fn spent(&mut self) {
@@ -305,7 +305,7 @@ impl Drop for Charge<'_> {
     fn drop(&mut self) {
         if self.bytes > 0 {
             let mut rate = self.rate.lock().unwrap_or_else(PoisonError::into_inner);
-            rate.refund(self.born.elapsed(), self.bytes);
+            rate.refund(self.created.elapsed(), self.bytes);
         }
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct Line {
     address: String,
     security: Security,
     runtime: Handle,
-    born: Instant,
+    created: Instant,
     /// The metadata of every request.
     hello: Hello,
     /// Calls or streams in flight.
@@ -63,13 +63,13 @@ impl Line {
             address: address.to_owned(),
             security: security.clone(),
             runtime: runtime.clone(),
-            born: Instant::now(),
+            created: Instant::now(),
             hello: Hello::new(local, to.node, line),
             room: Arc::new(Semaphore::new(room)),
             inner: Mutex::new(Inner {
                 state: State::Idle,
                 backoff: ReconnectTimer::default(),
-                failure: SendError::Unsent("it was not tried yet".to_owned()),
+                failure: SendError::Unsent("no connection has been attempted".to_owned()),
             }),
         }
     }
@@ -101,7 +101,7 @@ impl Line {
                     && attempt.has_changed().is_err()
                 {
                     // The runtime dropped the attempt. A completed attempt would have changed the state.
-                    inner.failure = SendError::Unsent("the runtime of the connections has ended".to_owned());
+                    inner.failure = SendError::Unsent("the runtime has shut down".to_owned());
                     inner.state = State::Idle;
                     attempted = true;
                 }
@@ -157,7 +157,7 @@ impl Line {
     }
 
     fn now(&self) -> Duration {
-        self.born.elapsed()
+        self.created.elapsed()
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {

@@ -9,7 +9,7 @@ use super::wire::Frame;
 /// Why a payload cannot be sent or accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
-    #[error("a frame of {0} bytes is over the limit of {MAX_FRAME}; send it in pieces")]
+    #[error("a frame of {0} bytes is over the limit of {MAX_FRAME}; split it into chunks")]
     TooLarge(usize),
     #[error(
         "a frame of {length} bytes arrived damaged: its checksum is {found:08x} and should be {stated:08x}"

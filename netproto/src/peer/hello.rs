@@ -109,7 +109,7 @@ impl Hello {
     pub(super) fn check(&self, local: Member) -> Result<(), String> {
         if self.cluster != local.cluster {
             return Err(format!(
-                "this is a node of cluster {:032x}, the sender is of cluster {:032x}",
+                "this node is in cluster {:032x}, but the sender is in cluster {:032x}",
                 local.cluster, self.cluster
             ));
         }
@@ -130,7 +130,9 @@ impl Hello {
 }
 
 fn text<'a>(metadata: &'a MetadataMap, key: &str) -> Result<&'a str, String> {
-    let value = metadata.get(key).ok_or_else(|| format!("the request has no {key}; it is not of a node"))?;
+    let value = metadata
+        .get(key)
+        .ok_or_else(|| format!("the request has no {key}; only cluster nodes may call this service"))?;
     value.to_str().map_err(|_| format!("{key} is not ASCII"))
 }
 

@@ -23,7 +23,7 @@ use super::hello::Member;
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// Generating a key or certificate failed.
-    #[error("cannot make {what}: {detail}")]
+    #[error("cannot generate {what}: {detail}")]
     Making {
         /// The item being generated.
         what: &'static str,
@@ -39,10 +39,10 @@ pub enum IdentityError {
         detail: String,
     },
     /// Certificate, key and cluster do not belong together.
-    #[error("the CA's certificate and key are not a pair of this cluster; take both from the same cluster")]
+    #[error("the CA's certificate and key do not match this cluster; copy both from the same cluster")]
     Mismatch,
     /// The node's proof of key possession is invalid.
-    #[error("the node has not proved that it has the key for which it wants a certificate")]
+    #[error("the node has not proved possession of its private key")]
     Unproved,
 }
 

@@ -21,7 +21,7 @@ use tonic::body::Body;
 
 use super::bounds::{CONNECTION_WINDOW, HTTP2_FRAME, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW};
 use super::hello::Member;
-use super::{Security, security, verdict};
+use super::{Security, security, status};
 
 /// Time for name look-up, TCP and TLS together.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
@@ -108,7 +108,7 @@ impl Link {
             .keep_alive_while_idle(true)
             .handshake(TokioIo::new(stream))
             .await
-            .map_err(|error| SendError::Unsent(verdict::chain(&error)))?;
+            .map_err(|error| SendError::Unsent(status::chain(&error)))?;
         // Connection errors are reported through the requests that they fail.
         hyper::rt::Executor::execute(&spawner, connection);
         Ok(Self { sending, refusal, answered: Arc::default(), cut: spawner.cut })
@@ -154,10 +154,10 @@ impl tower::Service<hyper::Request<Body>> for Link {
                 Err(failed) => {
                     let unsent = failed.message().is_some();
                     let error = failed.into_error();
-                    let text = verdict::chain(&error);
+                    let text = status::chain(&error);
                     Err(match refusal.0.get() {
                         Some(reason) => SendError::Refused(reason.clone()),
-                        None if unsent || never_looked_at(&error) => SendError::Unsent(text),
+                        None if unsent || is_unprocessed(&error) => SendError::Unsent(text),
                         None => SendError::Broken(text),
                     })
                 }
@@ -190,7 +190,7 @@ where
 }
 
 /// Whether the peer reports that it did not process the request.
-fn never_looked_at(error: &hyper::Error) -> bool {
+fn is_unprocessed(error: &hyper::Error) -> bool {
     let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<h2::Error>());
     cause.is_some_and(|cause| cause.is_remote() && cause.reason() == Some(h2::Reason::REFUSED_STREAM))
 }
@@ -252,14 +252,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AlertWatcher<S> {
 
 fn tls_error(address: &str, error: &io::Error) -> SendError {
     match tls_cause(error) {
-        Some(rustls::Error::InvalidCertificate(cause)) => {
-            SendError::Refused(format!("the certificate of {address} is not the one of this node: {cause}"))
-        }
+        Some(rustls::Error::InvalidCertificate(cause)) => SendError::Refused(format!(
+            "the certificate of {address} does not match the expected node: {cause}"
+        )),
         Some(rustls::Error::AlertReceived(alert)) if is_about_identity(*alert) => {
             SendError::Refused(format!("{address} does not accept this node's certificate ({alert:?})"))
         }
         Some(rustls::Error::InvalidMessage(_)) => SendError::Refused(format!(
-            "{address} does not speak TLS; nodes with TLS and nodes without do not talk to each other"
+            "{address} does not speak TLS; use --insecure on all nodes or on none"
         )),
         _ => SendError::Unsent(format!("TLS with {address}: {error}")),
     }

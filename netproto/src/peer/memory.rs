@@ -17,13 +17,13 @@ use tokio::{
 use super::{Handler, Lane, NodeNumber, PeerError, PeerStream, Pending, STREAM_DEPTH, Transport};
 
 /// Timeout of an unresponsive connection, like the keepalive of the real transport.
-const SILENCE: Duration = Duration::from_secs(6);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
 #[derive(Default)]
 struct State {
     nodes: BTreeMap<u64, Arc<dyn Handler>>,
     /// The incarnation of each node. Traffic from earlier incarnations is dropped.
-    lives: BTreeMap<u64, u64>,
+    incarnations: BTreeMap<u64, u64>,
     /// Partitioned directions.
     cut: BTreeSet<(u64, u64)>,
     delay: Duration,
@@ -73,7 +73,7 @@ impl Net {
     /// Disconnects `node` and invalidates its existing [`transport`](Self::transport) handles.
     pub fn leave(&self, node: u64) {
         self.change(|state| {
-            *state.lives.entry(node).or_default() += 1;
+            *state.incarnations.entry(node).or_default() += 1;
             state.nodes.remove(&node)
         });
     }
@@ -135,8 +135,8 @@ impl Net {
 
     /// The network as `node` sees it, until it leaves.
     pub fn transport(&self, node: u64) -> Arc<dyn Transport> {
-        let life = self.lock().lives.get(&node).copied().unwrap_or_default();
-        Arc::new(NodeTransport { net: self.clone(), node, life })
+        let incarnation = self.lock().incarnations.get(&node).copied().unwrap_or_default();
+        Arc::new(NodeTransport { net: self.clone(), node, incarnation })
     }
 
     fn passes(&self, from: u64, to: u64) -> bool {
@@ -154,13 +154,13 @@ impl Net {
     /// Relays frames in one direction until a partition, a disconnect or a close.
     async fn carry(self, from: u64, to: u64, mut sent: mpsc::Receiver<Bytes>, out: Frames) {
         let mut changes = self.changes.subscribe();
-        let lives =
-            |state: &State| [from, to].map(|node| state.lives.get(&node).copied().unwrap_or_default());
-        let begun = lives(&self.lock());
+        let incarnations =
+            |state: &State| [from, to].map(|node| state.incarnations.get(&node).copied().unwrap_or_default());
+        let begun = incarnations(&self.lock());
         loop {
             let delay = {
                 let state = self.lock();
-                if lives(&state) != begun {
+                if incarnations(&state) != begun {
                     return;
                 }
                 state.delay
@@ -172,7 +172,7 @@ impl Net {
                     return;
                 }
                 if !self.lock().cut.contains(&(from, to)) {
-                    let lost = PeerError::Lost { node: to, detail: "the way was cut".to_owned() };
+                    let lost = PeerError::Lost { node: to, detail: "the network is partitioned".to_owned() };
                     let _ = out.send(Err(lost)).await;
                     return;
                 }
@@ -202,14 +202,14 @@ type Frames = mpsc::Sender<Result<Bytes, PeerError>>;
 struct NodeTransport {
     net: Net,
     node: u64,
-    life: u64,
+    incarnation: u64,
 }
 
 impl NodeTransport {
     /// Checks that this incarnation of the node is still connected.
-    fn is_there(&self) -> Result<(), PeerError> {
+    fn check_connected(&self) -> Result<(), PeerError> {
         let state = self.net.lock();
-        if state.lives.get(&self.node).copied().unwrap_or_default() == self.life
+        if state.incarnations.get(&self.node).copied().unwrap_or_default() == self.incarnation
             && state.nodes.contains_key(&self.node)
         {
             return Ok(());
@@ -237,7 +237,7 @@ impl Transport for NodeTransport {
             let lost = || PeerError::Lost { node: to, detail: "no answer in time".to_owned() };
             let exchange = async {
                 let handler = net.there(to)?;
-                side.is_there()?;
+                side.check_connected()?;
                 if lane == Lane::Snapshot {
                     let mut state = net.lock();
                     match &mut state.snapshot_calls {
@@ -248,12 +248,12 @@ impl Transport for NodeTransport {
                     state.snapshot_bytes += request.len();
                 }
                 if !net.pass(node, to).await {
-                    sleep(SILENCE).await;
+                    sleep(IDLE_TIMEOUT).await;
                     return Err(lost());
                 }
                 let answer = handler.call(node, lane, request).await;
                 if !net.pass(to, node).await {
-                    sleep(SILENCE).await;
+                    sleep(IDLE_TIMEOUT).await;
                     return Err(lost());
                 }
                 answer.map_err(|detail| PeerError::Refused { node: to, detail })
@@ -272,7 +272,7 @@ impl Transport for NodeTransport {
         Box::pin(async move {
             net.lock().openings += 1;
             let handler = net.there(to)?;
-            side.is_there()?;
+            side.check_connected()?;
             if net.lock().cut.contains(&(node, to)) || net.lock().cut.contains(&(to, node)) {
                 std::future::pending::<()>().await;
             }

@@ -19,8 +19,8 @@ mod reconnect;
 pub(crate) mod security;
 mod server;
 mod service;
+mod status;
 mod stream;
-mod verdict;
 mod version;
 
 /// The messages and the service, as generated.
@@ -95,7 +95,7 @@ pub enum PeerError {
         detail: String,
     },
     /// The peer has the wrong identity, or rejected this node or its request.
-    #[error("node {node} refuses: {detail}")]
+    #[error("node {node} refused the request: {detail}")]
     Refused {
         /// The peer.
         node: NodeNumber,

@@ -18,7 +18,7 @@ use super::identity::{Fingerprint, NodeIdentity, fingerprint_of_der};
 
 /// The server's certificate belongs to another cluster.
 #[derive(Debug, thiserror::Error)]
-#[error("it belongs to another cluster than the token: its CA has another fingerprint")]
+#[error("it belongs to another cluster: its CA fingerprint does not match the token")]
 pub(crate) struct OtherCluster;
 
 /// A TLS 1.3 client config that trusts the CA with this fingerprint. `identity` is the optional client certificate.

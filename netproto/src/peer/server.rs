@@ -47,7 +47,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The error for a plaintext client.
 const WITHOUT_TLS: &str =
-    "this node speaks TLS only: connect with TLS and a token of its cluster, not insecurely";
+    "this node speaks TLS only: connect with a token from its cluster, without --insecure";
 
 /// Maximum size of a header list, in bytes.
 const MAX_HEADERS: u32 = 16 << 10;
@@ -87,7 +87,7 @@ pub async fn serve(
         let (routes, security, stopping) = (routes.clone(), security.clone(), stopping.clone());
         connections.spawn(async move {
             let _permit = permit;
-            converse(tcp, routes, security, stopping).await;
+            serve_connection(tcp, routes, security, stopping).await;
         });
     }
     drop(listener);
@@ -112,16 +112,16 @@ async fn accept(
     }
 }
 
-async fn converse(tcp: TcpStream, routes: Routes, security: Security, stopping: CancellationToken) {
+async fn serve_connection(tcp: TcpStream, routes: Routes, security: Security, stopping: CancellationToken) {
     // The connection also works without TCP_NODELAY.
     let _ = tcp.set_nodelay(true);
     let Security::Mutual(tls) = security else {
-        return speak(tcp, routes, PeerConnection::new(None), stopping).await;
+        return serve_http2(tcp, routes, PeerConnection::new(None), stopping).await;
     };
     match tokio::time::timeout(HANDSHAKE_DEADLINE, speaks_tls(&tcp)).await {
         Ok(Ok(true)) => {}
         Ok(Ok(false)) => {
-            let _ = tokio::time::timeout(HANDSHAKE_DEADLINE, decline(tcp, stopping)).await;
+            let _ = tokio::time::timeout(HANDSHAKE_DEADLINE, reject_plaintext(tcp, stopping)).await;
             return;
         }
         Ok(Err(_)) | Err(_) => return,
@@ -131,7 +131,7 @@ async fn converse(tcp: TcpStream, routes: Routes, security: Security, stopping: 
         Ok(Ok(stream)) => {
             let certificates = stream.get_ref().1.peer_certificates();
             let shown = certificates.and_then(|chain| chain.first()).map(|first| first.clone().into_owned());
-            speak(stream, routes, PeerConnection::new(shown), stopping).await;
+            serve_http2(stream, routes, PeerConnection::new(shown), stopping).await;
         }
         Ok(Err((_, tcp))) => {
             // Best effort: the connection closes either way.
@@ -151,7 +151,7 @@ async fn speaks_tls(tcp: &TcpStream) -> io::Result<bool> {
 }
 
 /// Rejects a plaintext client with a gRPC status, which any client can display.
-async fn decline(tcp: TcpStream, stopping: CancellationToken) {
+async fn reject_plaintext(tcp: TcpStream, stopping: CancellationToken) {
     let answer = service_fn(|_: hyper::Request<Incoming>| async {
         let refusal = tonic::Status::unauthenticated(WITHOUT_TLS);
         Ok::<_, std::convert::Infallible>(refusal.into_http::<tonic::body::Body>())
@@ -183,7 +183,7 @@ async fn linger(mut tcp: TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-async fn speak<S>(stream: S, routes: Routes, connection: PeerConnection, stopping: CancellationToken)
+async fn serve_http2<S>(stream: S, routes: Routes, connection: PeerConnection, stopping: CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {

@@ -17,7 +17,7 @@ use super::hello::{Line, Member};
 use super::stream::{self, End, Outgoing, StreamEnd};
 use super::wire::Frame;
 use super::wire::peer_server::{Peer, PeerServer};
-use super::{Handler, Lane, PeerStream, STREAM_DEPTH, Security, frame, verdict};
+use super::{Handler, Lane, PeerStream, STREAM_DEPTH, Security, frame, status};
 
 /// Timeout for a stream's first frame, which states its purpose.
 const OPENING_DEADLINE: Duration = Duration::from_secs(5);
@@ -47,7 +47,7 @@ pub struct PeerEndpoint {
 
 impl fmt::Debug for PeerEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Answering").finish_non_exhaustive()
+        f.debug_struct("PeerEndpoint").finish_non_exhaustive()
     }
 }
 
@@ -60,11 +60,11 @@ impl Peer for PeerEndpoint {
         let lane = match admitted.line {
             Line::Control => Lane::Control,
             Line::Snapshot => Lane::Snapshot,
-            Line::Append => return Err(verdict::refused("the append lane is for streams, not for calls")),
+            Line::Append => return Err(status::refused("the append lane is for streams, not for calls")),
         };
-        let payload = frame::open(request.into_inner()).map_err(verdict::unusable)?;
+        let payload = frame::open(request.into_inner()).map_err(status::unusable)?;
         let answer = self.handler.call(admitted.from, lane, payload).await;
-        let answer = answer.map_err(|reason| verdict::refused(&reason))?;
+        let answer = answer.map_err(|reason| status::refused(&reason))?;
         // Not a refusal: the request was handled.
         let answer = frame::seal(answer).map_err(|error| Status::internal(format!("the answer: {error}")))?;
         Ok(Response::new(answer))
@@ -73,23 +73,23 @@ impl Peer for PeerEndpoint {
     async fn stream(&self, request: Request<Streaming<Frame>>) -> Result<Response<ResponseStream>, Status> {
         let admitted = admitted(&request)?;
         if admitted.line != Line::Append {
-            return Err(verdict::refused("streams are for the append lane only"));
+            return Err(status::refused("streams are for the append lane only"));
         }
         let mut incoming = request.into_inner();
         let opening = tokio::time::timeout(OPENING_DEADLINE, incoming.message()).await;
         let opening =
-            opening.map_err(|_| verdict::refused("the stream was not opened by a first frame"))??;
+            opening.map_err(|_| status::refused("timed out waiting for the stream's first frame"))??;
         let opening =
-            opening.ok_or_else(|| verdict::refused("the stream has ended before its first frame"))?;
-        let opening = frame::open(opening).map_err(verdict::unusable)?;
+            opening.ok_or_else(|| status::refused("the stream has ended before its first frame"))?;
+        let opening = frame::open(opening).map_err(status::unusable)?;
 
-        let fate = StreamEnd::default();
-        let (sender, outgoing) = Outgoing::new(admitted.from, None, &fate);
+        let closure = StreamEnd::default();
+        let (sender, outgoing) = Outgoing::new(admitted.from, None, &closure);
         let (inbox, frames) = mpsc::channel(STREAM_DEPTH);
         let stream = PeerStream { sender, frames };
-        self.handler.accept(admitted.from, opening, stream).map_err(|reason| verdict::refused(&reason))?;
+        self.handler.accept(admitted.from, opening, stream).map_err(|reason| status::refused(&reason))?;
         let held = admitted.clone();
-        tokio::spawn(stream::pump(incoming, inbox, admitted.from, fate, End::Accepter, held));
+        tokio::spawn(stream::pump(incoming, inbox, admitted.from, closure, End::Accepter, held));
         Ok(Response::new(ResponseStream { outgoing, _admitted: admitted }))
     }
 }
@@ -102,7 +102,7 @@ pub struct ResponseStream {
 
 impl fmt::Debug for ResponseStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Answers").finish_non_exhaustive()
+        f.debug_struct("ResponseStream").finish_non_exhaustive()
     }
 }
 
@@ -116,5 +116,5 @@ impl Stream for ResponseStream {
 
 fn admitted<T>(request: &Request<T>) -> Result<Admitted, Status> {
     let admitted = request.extensions().get::<Admitted>();
-    admitted.cloned().ok_or_else(|| verdict::refused("the request has not come through the gate"))
+    admitted.cloned().ok_or_else(|| status::refused("the request skipped the admission check"))
 }

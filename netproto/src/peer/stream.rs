@@ -12,10 +12,10 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Status, Streaming};
 
 use super::wire::Frame;
-use super::{NodeNumber, PeerError, STREAM_DEPTH, frame, verdict};
+use super::{NodeNumber, PeerError, STREAM_DEPTH, frame, status};
 
 /// How long to wait for the peer to close its direction before resetting the stream.
-const FAREWELL: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Propagates the end of one direction to the other.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +41,7 @@ pub(super) struct Outgoing {
     first: Option<Frame>,
     over: bool,
     queue: mpsc::Receiver<Bytes>,
-    fate: StreamEnd,
+    closure: StreamEnd,
     ended: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
@@ -50,11 +50,11 @@ impl Outgoing {
     pub(super) fn new(
         peer: NodeNumber,
         first: Option<Frame>,
-        fate: &StreamEnd,
+        closure: &StreamEnd,
     ) -> (mpsc::Sender<Bytes>, Self) {
         let (sender, queue) = mpsc::channel(STREAM_DEPTH);
-        let ended = Box::pin(fate.ended.clone().cancelled_owned());
-        (sender, Self { peer, first, over: false, queue, fate: fate.clone(), ended })
+        let ended = Box::pin(closure.ended.clone().cancelled_owned());
+        (sender, Self { peer, first, over: false, queue, closure: closure.clone(), ended })
     }
 }
 
@@ -72,7 +72,7 @@ impl Stream for Outgoing {
             self.queue.close();
             // Discards queued frames, so that blocked senders fail at once.
             while self.queue.try_recv().is_ok() {}
-            let reason = self.fate.reason.get().cloned();
+            let reason = self.closure.reason.get().cloned();
             self.over = true;
             return match reason {
                 None => Poll::Ready(Some(Ok(frame::last(true)))),
@@ -89,9 +89,9 @@ impl Stream for Outgoing {
                 Ok(frame) => Poll::Ready(Some(Ok(frame))),
                 Err(error) => {
                     let reason = PeerError::Refused { node: self.peer, detail: error.to_string() };
-                    self.fate.end(Some(reason));
+                    self.closure.end(Some(reason));
                     self.over = true;
-                    Poll::Ready(Some(Err(verdict::unusable(error))))
+                    Poll::Ready(Some(Err(status::unusable(error))))
                 }
             },
         }
@@ -123,14 +123,14 @@ pub(super) async fn pump<H: Send>(
     mut incoming: Streaming<Frame>,
     inbox: mpsc::Sender<Result<Bytes, PeerError>>,
     peer: NodeNumber,
-    fate: StreamEnd,
+    closure: StreamEnd,
     end: End,
     held: H,
 ) {
     let error = loop {
         let next = tokio::select! {
             biased;
-            () = fate.ended.cancelled() => break fate.reason.get().cloned(),
+            () = closure.ended.cancelled() => break closure.reason.get().cloned(),
             () = inbox.closed() => break None,
             next = incoming.message() => next,
         };
@@ -148,13 +148,13 @@ pub(super) async fn pump<H: Send>(
             },
             // Only the final frame distinguishes a clean close from an abandoned connection.
             Ok(None) => {
-                let detail = "the stream was broken off".to_owned();
+                let detail = "the stream closed unexpectedly".to_owned();
                 break Some(PeerError::Lost { node: peer, detail });
             }
-            Err(status) => break Some(verdict::peer_error(peer, &status)),
+            Err(status) => break Some(status::peer_error(peer, &status)),
         }
     };
-    fate.end(error.clone());
+    closure.end(error.clone());
     if let Some(error) = error {
         drop(incoming);
         drop(held);
@@ -165,6 +165,6 @@ pub(super) async fn pump<H: Send>(
     drop(inbox);
     // Dropping `incoming` now would reset the stream before the final frame is sent.
     let rest = async { while let Ok(Some(_)) = incoming.message().await {} };
-    let _ = tokio::time::timeout(FAREWELL, rest).await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, rest).await;
     drop(held);
 }

@@ -38,7 +38,7 @@ pub(crate) const CALLER_REMOVED: &str = "the calling node was removed from the c
 /// How long a cached token is accepted without revalidation.
 const FRESH: Duration = Duration::from_secs(1);
 /// How long a call waits for the revalidation of a cached token. A later result applies to later calls.
-const KNOWN_TIMEOUT: Duration = Duration::from_secs(1);
+const REVALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a cached token is accepted while the leader is unreachable: about long enough to notice a lost quorum.
 const STALE: Duration = Duration::from_secs(60);
 /// The cache can hold all of a cluster's tokens.
@@ -50,13 +50,13 @@ const MAX_FORWARDED_REQUESTS: usize = 16;
 pub(super) struct Authenticator {
     node: Arc<ClusterNode>,
     ca: Fingerprint,
-    known: Mutex<HashMap<[u8; 32], Known>>,
-    questions: Semaphore,
+    known: Mutex<HashMap<[u8; 32], CachedToken>>,
+    lookups: Semaphore,
     confirmations: Arc<Semaphore>,
 }
 
 #[derive(Clone, Copy)]
-struct Known {
+struct CachedToken {
     role: Role,
     confirmed: Instant,
     /// When the last lookup started.
@@ -68,9 +68,9 @@ struct Known {
 /// The state of a token in the cache.
 #[derive(PartialEq, Eq)]
 enum TokenLookup {
-    JustNow(Role),
-    Before(Role),
-    Never,
+    Fresh(Role),
+    Stale(Role),
+    Missing,
 }
 
 /// The path and credentials of a call.
@@ -88,7 +88,7 @@ impl Authenticator {
             node,
             ca,
             known: Mutex::default(),
-            questions: Semaphore::new(MAX_FORWARDED_REQUESTS),
+            lookups: Semaphore::new(MAX_FORWARDED_REQUESTS),
             confirmations: Arc::new(Semaphore::new(MAX_FORWARDED_REQUESTS)),
         }
     }
@@ -103,7 +103,7 @@ impl Authenticator {
         }
         let authorization = caller.authorization.ok_or_else(|| {
             Status::unauthenticated(
-                "this call needs an access token (`authorization: Bearer …`); `dolomedes cluster token create` makes one",
+                "this call needs an access token (`authorization: Bearer …`); `dolomedes cluster token create` creates one",
             )
         })?;
         let role = self.admit_token(&token(&authorization, &self.ca)?).await?;
@@ -120,11 +120,11 @@ impl Authenticator {
     }
 
     fn admit_node(&self, node: &str, caller: &Caller) -> Result<(), Status> {
-        let number = node.parse().map_err(|_| Status::unauthenticated("the node's number is none"))?;
-        let connection = caller
-            .connection
-            .as_ref()
-            .ok_or_else(|| Status::unauthenticated("this server does not know its connections"))?;
+        let number =
+            node.parse().map_err(|_| Status::unauthenticated("the calling node's number is invalid"))?;
+        let connection = caller.connection.as_ref().ok_or_else(|| {
+            Status::unauthenticated("the server attached no connection info to the request")
+        })?;
         let member = Member { cluster: self.node.cluster(), node: number };
         connection.is_of(member).map_err(Status::unauthenticated)?;
         self.node.admits(number).map_err(|reason| {
@@ -138,21 +138,20 @@ impl Authenticator {
 
     async fn admit_token(self: &Arc<Self>, token: &Token) -> Result<Role, Status> {
         let hash = token.hash();
-        match self.look(hash) {
-            TokenLookup::JustNow(role) => return Ok(role),
-            TokenLookup::Before(role) => return self.confirm(hash, role).await,
-            TokenLookup::Never => {}
+        match self.check_cache(hash) {
+            TokenLookup::Fresh(role) => return Ok(role),
+            TokenLookup::Stale(role) => return self.confirm(hash, role).await,
+            TokenLookup::Missing => {}
         }
         // Limited, so that invalid tokens cannot overload the leader.
-        let turn = tokio::time::timeout(LEADER_TIMEOUT, self.questions.acquire()).await;
-        let _turn = turn.map_err(|_| {
-            Status::resource_exhausted("too many unknown tokens are being looked for; try again")
-        })?;
+        let turn = tokio::time::timeout(LEADER_TIMEOUT, self.lookups.acquire()).await;
+        let _turn = turn
+            .map_err(|_| Status::resource_exhausted("too many token lookups are in progress; try again"))?;
         // Another call may have looked it up meanwhile.
-        if let TokenLookup::JustNow(role) = self.look(hash) {
+        if let TokenLookup::Fresh(role) = self.check_cache(hash) {
             return Ok(role);
         }
-        self.judge(hash, false).await
+        self.validate(hash, false).await
     }
 
     /// Revalidates a cached token, which stays valid unless the leader rejects it.
@@ -161,12 +160,12 @@ impl Authenticator {
         self.known().entry(hash).and_modify(|known| known.asking = true);
         let gate = self.clone();
         let asking = tokio::spawn(async move {
-            let judged = gate.judge(hash, true).await;
+            let result = gate.validate(hash, true).await;
             gate.known().entry(hash).and_modify(|known| known.asking = false);
             drop(turn);
-            judged
+            result
         });
-        match tokio::time::timeout(KNOWN_TIMEOUT, asking).await {
+        match tokio::time::timeout(REVALIDATION_TIMEOUT, asking).await {
             Ok(Ok(Err(status))) if status.code() == tonic::Code::Unauthenticated => Err(status),
             Ok(Ok(Ok(current))) => Ok(current),
             // The leader is unreachable or slow.
@@ -176,10 +175,10 @@ impl Authenticator {
 
     /// Looks a token up and caches the result. A `known` token that was evicted meanwhile is not added again, because
     /// that rejection is newer.
-    async fn judge(&self, hash: [u8; 32], known: bool) -> Result<Role, Status> {
-        if let Some(role) = self.ask(hash).await? {
+    async fn validate(&self, hash: [u8; 32], known: bool) -> Result<Role, Status> {
+        if let Some(role) = self.fetch_role(hash).await? {
             if !known || self.known().contains_key(&hash) {
-                self.note(hash, role);
+                self.cache(hash, role);
             }
             return Ok(role);
         }
@@ -188,24 +187,24 @@ impl Authenticator {
     }
 
     /// Checks the cache. Only one caller per [`FRESH`] period is asked to revalidate.
-    fn look(&self, hash: [u8; 32]) -> TokenLookup {
+    fn check_cache(&self, hash: [u8; 32]) -> TokenLookup {
         let now = Instant::now();
         let mut known = self.known();
         let Some(found) = known.get_mut(&hash).filter(|found| now - found.confirmed < STALE) else {
-            return TokenLookup::Never;
+            return TokenLookup::Missing;
         };
         if found.asking || now - found.asked < FRESH {
-            return TokenLookup::JustNow(found.role);
+            return TokenLookup::Fresh(found.role);
         }
         found.asked = now;
-        TokenLookup::Before(found.role)
+        TokenLookup::Stale(found.role)
     }
 
     /// The role of the token, if it is a valid access token.
-    async fn ask(&self, hash: [u8; 32]) -> Result<Option<Role>, Status> {
+    async fn fetch_role(&self, hash: [u8; 32]) -> Result<Option<Role>, Status> {
         tokio::time::timeout(LEADER_TIMEOUT, self.node.known_leader(META))
             .await
-            .map_err(|_| Status::unavailable("group 0, which knows the tokens, has no leader at present"))?;
+            .map_err(|_| Status::unavailable("cannot verify the token: group 0 has no leader"))?;
         let lookups = Role::ALL.map(|role| self.node.token(role.key(hash)));
         let found =
             futures_util::future::try_join_all(lookups).await.map_err(|error| match failed(error) {
@@ -217,18 +216,18 @@ impl Authenticator {
         Ok(access.map(|found| Role::of_key(found.hash)))
     }
 
-    fn note(&self, hash: [u8; 32], role: Role) {
+    fn cache(&self, hash: [u8; 32], role: Role) {
         let now = Instant::now();
         let mut known = self.known();
         if known.len() >= MAX_KNOWN {
             known.retain(|_, known| now - known.confirmed < FRESH);
         }
         if known.len() < MAX_KNOWN {
-            known.insert(hash, Known { role, confirmed: now, asked: now, asking: false });
+            known.insert(hash, CachedToken { role, confirmed: now, asked: now, asking: false });
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, HashMap<[u8; 32], Known>> {
+    fn known(&self) -> MutexGuard<'_, HashMap<[u8; 32], CachedToken>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -238,14 +237,16 @@ fn is_open(path: &str) -> bool {
 }
 
 fn refused() -> Status {
-    Status::unauthenticated("the access token is not known: it was revoked or has expired; make a new one")
+    Status::unauthenticated(
+        "the access token is unknown, was revoked or has expired; create one with `dolomedes cluster token create`",
+    )
 }
 
 /// Parses an `authorization` header into an access token for this cluster.
 fn token(authorization: &str, ca: &Fingerprint) -> Result<Token, Status> {
     let (scheme, text) = authorization.split_once(' ').unwrap_or((authorization, ""));
     if !scheme.eq_ignore_ascii_case("bearer") {
-        return Err(Status::unauthenticated("`authorization` has to be `Bearer` and an access token"));
+        return Err(Status::unauthenticated("`authorization` must be `Bearer` and an access token"));
     }
     let token: Token = text
         .parse()
@@ -254,7 +255,7 @@ fn token(authorization: &str, ca: &Fingerprint) -> Result<Token, Status> {
         return Err(Status::unauthenticated("this is a join token; calls need an access token"));
     }
     if token.ca() != ca {
-        return Err(Status::unauthenticated("the access token is of another cluster"));
+        return Err(Status::unauthenticated("the access token belongs to another cluster"));
     }
     Ok(token)
 }

@@ -31,7 +31,7 @@ impl ClusterService {
     fn require_secure(&self) -> Result<(), Status> {
         match self.api.authority {
             Some(_) => Ok(()),
-            None => Err(Status::failed_precondition("this cluster is insecure: it asks for no tokens")),
+            None => Err(Status::failed_precondition("this cluster is insecure: it does not use tokens")),
         }
     }
 }
@@ -73,14 +73,17 @@ impl Cluster for ClusterService {
         let (node, authority) = (self.api.node.clone(), self.api.authority.clone());
         let here = |group: Group, request: v1::EnrolRequest| async move {
             let uuid = <[u8; 16]>::try_from(request.uuid.as_ref())
-                .map_err(|_| Status::invalid_argument("uuid has to be 16 bytes"))?;
+                .map_err(|_| Status::invalid_argument("uuid must be 16 bytes"))?;
             let uuid = u128::from_be_bytes(uuid);
             let (mut token, mut ca) = (None, None);
             if let Some(authority) = &authority {
                 token = Some(tokens::check_enrolment(&group, authority, &request, uuid).await?);
                 // Checked before a use of the token is consumed.
                 ca = Some(authority.ca().ok_or_else(|| {
-                    Status::unavailable(format!("node {} has not got the CA's key yet", node.number()))
+                    Status::unavailable(format!(
+                        "node {} has not received the CA's key yet; try again",
+                        node.number()
+                    ))
                 })?);
             }
             if is_worker(&request.version) {
@@ -158,7 +161,7 @@ impl Cluster for ClusterService {
             }
             let recalled = requeue(&jobs, request.node).await.map_err(|error| {
                 Status::unavailable(format!(
-                    "node {} is removed, but not all pages that it had are queued again; repeat the call: {error:#}",
+                    "node {} is removed, but some of its pages were not requeued; repeat the call: {error:#}",
                     request.node
                 ))
             })?;

@@ -18,7 +18,7 @@ use tonic::{
     codegen::{Body as HttpBody, StdError},
 };
 
-const HANGS: &str = "the disk of this node does not answer; ask another member";
+const HANGS: &str = "this node's disk is stalled; try another member";
 
 /// Wraps a service in a [`DiskGuard`].
 #[derive(Clone)]

@@ -15,7 +15,7 @@ use dolomedes_raft::{
 use tokio::sync::{oneshot, watch};
 
 /// Events per read.
-const AT_ONCE: usize = 1_024;
+const BATCH_SIZE: usize = 1_024;
 /// Delay after a failed read. The group itself reports storage failures.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of cached events.
@@ -173,7 +173,7 @@ impl Feeds {
                 applied.borrow_and_update();
                 let (read, on) = self.read_on(&group, next).await;
                 next = on;
-                if read == AT_ONCE {
+                if read == BATCH_SIZE {
                     continue;
                 }
                 tokio::select! {
@@ -181,7 +181,7 @@ impl Feeds {
                     led = status.wait_for(|status| !status.leads) => if led.is_err() { return },
                 }
             }
-            self.look_all();
+            self.wake_all();
         }
     }
 
@@ -189,11 +189,11 @@ impl Feeds {
     fn begin(&self, next: Revision) {
         *self.tail() = Tail { next, ..Tail::default() };
         self.newest.send_replace(next.saturating_sub(1));
-        self.look_all();
+        self.wake_all();
     }
 
     /// Creates all lock waiters read their lock again.
-    fn look_all(&self) {
+    fn wake_all(&self) {
         for (_, sender) in self.waiting().drain() {
             let _ = sender.send(None);
         }
@@ -202,7 +202,7 @@ impl Feeds {
     async fn read_on(&self, group: &Group, from: Revision) -> (usize, Revision) {
         // Not on the blocking pool: recent writes are in memory, so the thread switch would cost more than the read.
         let read = group.view(|reader, generation| {
-            State::new(reader, group.number(), generation).events(from, &Feed::All, AT_ONCE)
+            State::new(reader, group.number(), generation).events(from, &Feed::All, BATCH_SIZE)
         });
         match read {
             Ok(Events::Events { events, next, .. }) => {

@@ -60,7 +60,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long connecting to the leader may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for every node to learn of a new member.
-const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// State shared by the services.
 #[derive(Clone)]
@@ -88,7 +88,7 @@ pub(crate) async fn services(
 ) -> anyhow::Result<Routes> {
     let gate =
         authority.as_ref().map(|own| Arc::new(auth::Authenticator::new(node.clone(), *own.fingerprint())));
-    let answering = disk::DiskGuardLayer { hangs: node.disk_hangs() };
+    let disk_guard = disk::DiskGuardLayer { hangs: node.disk_hangs() };
     let peers = node.peer_service();
     let wakes = Arc::new(queues::Wakes::new(process));
     let api = Api { node, wakes, channels: Arc::default(), security, authority };
@@ -151,8 +151,8 @@ pub(crate) async fn services(
         (routes.into_axum_router(), axum::middleware::from_fn(crate::telemetry::trace_call));
     // One call to `layer`, because each one boxes and clones the service on every request.
     let router = match gate {
-        Some(gate) => router.layer((answering, explaining, auth::AuthLayer(gate), tracing)),
-        None => router.layer((answering, explaining, tracing)),
+        Some(gate) => router.layer((disk_guard, explaining, auth::AuthLayer(gate), tracing)),
+        None => router.layer((disk_guard, explaining, tracing)),
     };
     // Outside the layers: the peer service authenticates its own callers, and must respond while the disk is stalled.
     Ok(Routes::from(router).add_service(peers))
@@ -181,7 +181,7 @@ impl Api {
     {
         let leader = tokio::time::timeout(LEADER_TIMEOUT, self.node.known_leader(group))
             .await
-            .map_err(|_| Status::unavailable(format!("group {group} has no leader at present")))?;
+            .map_err(|_| Status::unavailable(format!("group {group} has no leader; try again")))?;
         if leader == self.node.number() {
             let own = self.node.group(group).ok_or_else(|| Status::unavailable("this node is stopping"))?;
             return here(own, request.into_inner()).await.map(Response::new);
@@ -203,10 +203,10 @@ impl Api {
         let answer = tokio::select! {
             answer = there(self.channel(leader, &address)?, passed_on) => answer,
             () = self.node.succeeded(group, leader) => {
-                Err(Status::unknown(format!("node {leader} does not answer, and leads group {group} no more")))
+                Err(Status::unknown(format!("node {leader} did not respond and no longer leads group {group}")))
             }
         };
-        let mut answer = answer.map_err(|status| as_told(status, leader))?;
+        let mut answer = answer.map_err(|status| forwarding_error(status, leader))?;
         // Lets the client call the leader directly next time.
         if let Ok(address) = address.parse() {
             answer.metadata_mut().insert(LEADER, address);
@@ -238,18 +238,18 @@ impl Api {
         self.vouch(&mut metadata);
         let answer =
             there(self.channel(node, &address)?, Request::from_parts(metadata, extensions, message)).await;
-        answer.map_err(|status| as_told(status, node))
+        answer.map_err(|status| forwarding_error(status, node))
     }
 
     /// A node's address. Waits briefly, because the leader learns of a new member first.
     async fn address_of(&self, node: u64) -> Option<String> {
-        let deadline = Instant::now() + NEWS_TIMEOUT;
+        let deadline = Instant::now() + DISCOVERY_TIMEOUT;
         loop {
             let address = self.node.address(node);
             if address.is_some() || Instant::now() > deadline {
                 return address;
             }
-            tokio::time::sleep(NEWS_TIMEOUT / 20).await;
+            tokio::time::sleep(DISCOVERY_TIMEOUT / 20).await;
         }
     }
 
@@ -275,7 +275,7 @@ impl Api {
 }
 
 /// Maps the error of a call forwarded to `node` to the status for the client.
-fn as_told(status: Status, node: u64) -> Status {
+fn forwarding_error(status: Status, node: u64) -> Status {
     // A transport error. The client must know that the call may have taken effect.
     if status.source().is_some() && may_have_happened(&status) {
         return Status::unknown(format!("the connection to node {node} broke"));
@@ -300,7 +300,7 @@ fn pass_stream_on<T: Send + 'static>(
                 Ok(Some(message)) => Ok(message),
                 // A transport error.
                 Err(status) if status.source().is_some() => Err(Status::unavailable(
-                    "the node that the stream came from is gone; go on at any member",
+                    "lost the connection to the node serving this stream; resume on any member",
                 )),
                 Err(status) => Err(status),
             };
@@ -324,7 +324,7 @@ async fn submit(
         None => command,
         Some(operation) => {
             let client = <[u8; 16]>::try_from(operation.client.as_ref())
-                .map_err(|_| Status::invalid_argument("operation.client has to be 16 bytes"))?;
+                .map_err(|_| Status::invalid_argument("operation.client must be 16 bytes"))?;
             let client = u128::from_be_bytes(client);
             Command::Once { client, sequence: operation.sequence, command: Box::new(command) }
         }
@@ -393,5 +393,5 @@ pub(crate) async fn read<T: Send + 'static>(
 }
 
 fn unexpected(reply: &Reply) -> Status {
-    Status::internal(format!("unexpected answer of the state machine: {reply:?}"))
+    Status::internal(format!("unexpected reply from the state machine: {reply:?}"))
 }

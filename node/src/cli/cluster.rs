@@ -25,12 +25,12 @@ use super::{
 };
 
 /// How long `remove` waits until groups have changed their members.
-const CHANGE: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for replacing a live node. Its successor may need a full snapshot.
-const HAND_OVER: Duration = Duration::from_secs(600);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// A node that has been silent this long is removed without draining.
 const GONE_MS: u64 = 5_000;
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
 pub(super) struct ClusterArgs {
@@ -119,7 +119,7 @@ async fn execute(command: ClusterCommand) -> anyhow::Result<Exit> {
         ClusterCommand::Remove { to, exported, node } => {
             let client = to.client()?;
             let node = node.id(&client).await?;
-            let others = give_away(&client, node).await?;
+            let others = drain_for_removal(&client, node).await?;
             let recalled = client.remove_node(node, exported).await?;
             let again = match recalled {
                 0 => String::new(),
@@ -159,7 +159,7 @@ async fn execute(command: ClusterCommand) -> anyhow::Result<Exit> {
 }
 
 /// Drains a node before its removal, so that no group loses its leader. Returns the addresses of the other nodes.
-async fn give_away(client: &Client, node: u64) -> anyhow::Result<Vec<String>> {
+async fn drain_for_removal(client: &Client, node: u64) -> anyhow::Result<Vec<String>> {
     let nodes = client.status().await?.nodes;
     let others: Vec<String> =
         nodes.iter().filter(|known| known.id != node).map(|known| known.address.clone()).collect();
@@ -181,10 +181,10 @@ async fn give_away(client: &Client, node: u64) -> anyhow::Result<Vec<String>> {
     let lives = |status: &v1::StatusReply| {
         status.nodes.iter().any(|known| known.id == node && known.silent_ms < GONE_MS)
     };
-    let mut status = until(client, CHANGE, |status| has_left(status) || !lives(status)).await?;
+    let mut status = until(client, CHANGE_TIMEOUT, |status| has_left(status) || !lives(status)).await?;
     if lives(&status) && !has_left(&status) {
         eprintln!("waiting for other nodes to catch up and replace node {node}");
-        status = until(client, HAND_OVER, |status| has_left(status) || !lives(status)).await?;
+        status = until(client, DRAIN_TIMEOUT, |status| has_left(status) || !lives(status)).await?;
     }
     if lives(&status) && !has_left(&status) {
         bail!(
@@ -194,7 +194,7 @@ async fn give_away(client: &Client, node: u64) -> anyhow::Result<Vec<String>> {
     }
     if lives(&status) {
         // Removal fences the node, and a batch that it delivers after that would also be fetched again.
-        let _ = tokio::time::timeout(HAND_OVER, crawls_stopped(client, node)).await;
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, crawls_stopped(client, node)).await;
     }
     Ok(others)
 }
@@ -203,7 +203,7 @@ async fn give_away(client: &Client, node: u64) -> anyhow::Result<Vec<String>> {
 async fn crawls_stopped(client: &Client, node: u64) -> anyhow::Result<()> {
     for job in client.list_jobs().await? {
         while client.job_on_node(&job.name, node, 0).await?.working {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
@@ -217,7 +217,7 @@ async fn changing(client: &Client, others: &[String]) -> Option<Vec<u32>> {
     };
     // The current client may be connected to the removed node.
     for client in [Ok(client.clone()), client.with_other_members(others)].into_iter().flatten() {
-        if let Ok(status) = until(&client, CHANGE, |status| changing(status).is_empty()).await {
+        if let Ok(status) = until(&client, CHANGE_TIMEOUT, |status| changing(status).is_empty()).await {
             return Some(changing(&status));
         }
     }
@@ -227,15 +227,15 @@ async fn changing(client: &Client, others: &[String]) -> Option<Vec<u32>> {
 /// Polls the status until the condition holds or the timeout expires, and returns the last status.
 async fn until(
     client: &Client,
-    patience: Duration,
+    timeout: Duration,
     is_so: impl Fn(&v1::StatusReply) -> bool,
 ) -> anyhow::Result<v1::StatusReply> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     loop {
         let status = client.status().await?;
         if (is_so(&status) && !status.groups.is_empty()) || Instant::now() > deadline {
             return Ok(status);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -36,7 +36,7 @@ use crate::{
 /// Maximum number of queue groups. Each costs timers and CPU time on every node.
 const MAX_GROUPS: u32 = 64;
 /// The `nice` value of all threads outside consensus. On a saturated machine, all other work waits for consensus.
-const STAND_BACK: i32 = 10;
+const NICENESS: i32 = 10;
 /// A healthy worker can be silent for a few seconds during an election.
 const MIN_EVICTION_MS: u64 = 5_000;
 
@@ -126,7 +126,7 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
         .thread_name("node")
         // On Linux, a thread inherits its creator's priority. The main thread keeps its own and creates the consensus
         // threads.
-        .on_thread_start(|| _ = rustix::process::setpriority_process(None, STAND_BACK))
+        .on_thread_start(|| _ = rustix::process::setpriority_process(None, NICENESS))
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
@@ -156,7 +156,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
         clock: Arc::new(move || clock.now_ms()),
         group: GroupOptions::default(),
         engine: RocksOptions {
-            niceness: STAND_BACK,
+            niceness: NICENESS,
             cache_bytes: args.cache_size.unwrap_or(engine.cache_bytes),
             ..engine
         },
@@ -170,12 +170,12 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let threads = args.raft_threads.map(usize::from);
     let node = Arc::new(ClusterNode::open_with_threads(dir, config, start, options, threads).await?);
     let jobs = Jobs::new(node.clone(), clock);
-    let taker = Snapshotter::new(node.clone());
+    let snapshotter = Snapshotter::new(node.clone());
     let monitor = Monitor::start(node.clone(), security.clone());
     let observers = crate::telemetry::observe_node(&node, monitor.clone());
     let routes = api::services(
         node.clone(),
-        (jobs.clone(), taker.clone(), monitor.clone()),
+        (jobs.clone(), snapshotter.clone(), monitor.clone()),
         random()?,
         security.clone(),
         authority,
@@ -195,7 +195,8 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     );
     let working = tokio::spawn(jobs.clone().run());
     let every = Duration::from_millis(args.snapshot_every);
-    let saving = place.map(|place| tokio::spawn(schedule::run(taker, place, every, args.keep_snapshots)));
+    let saving =
+        place.map(|place| tokio::spawn(schedule::run(snapshotter, place, every, args.keep_snapshots)));
     let evicting = args.evict_workers_after.map(|ms| {
         tokio::spawn(scaling::evict_workers(node.clone(), jobs.clone(), Duration::from_millis(ms)))
     });
@@ -222,7 +223,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     // Leases are released first, because that needs leaders. A removed node has already lost them.
     match ending {
         Ok(_) => jobs.stop().await,
-        Err(_) => jobs.break_off(),
+        Err(_) => jobs.abort(),
     }
     working.abort();
     drop(observers);

@@ -47,7 +47,7 @@ impl Jobs {
         let name = info.name.trim_start_matches(PREFIX);
         let frontier = self.frontier(id.0, info.name.clone());
         let undelivered = match self.table().get(&id) {
-            Some(entry) if entry.rested => None,
+            Some(entry) if entry.ended_cleanly => None,
             Some(entry) if !entry.trouble.is_empty() => Some(entry.trouble.clone()),
             _ => Some("the node has not opened it since it started".to_owned()),
         };

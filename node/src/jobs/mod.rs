@@ -39,15 +39,15 @@ use crate::{
 };
 
 /// How often jobs are looked up.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Jobs that a node works on at once; further ones wait for one of them to end.
-const MAX_AT_ONCE: usize = 64;
+const MAX_RUNNING: usize = 64;
 /// Jobs whose log and statistics stay in memory.
 const MAX_REMEMBERED: usize = 1_024;
 /// Delay before a failed run is retried.
-const REST: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Consecutive failures, while no node completes a URL, after which a job counts as stuck here.
-const STUCK: u32 = 3;
+const STUCK_AFTER_FAILURES: u32 = 3;
 /// How long an export waits for a node's last records.
 const WRITING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long shutdown waits for crawls to release their leases.
@@ -77,7 +77,7 @@ struct Entry {
     watch: Arc<Watch>,
     working: Option<RunningJob>,
     /// The last run ended cleanly, so nothing is left to do unless the job is running.
-    rested: bool,
+    ended_cleanly: bool,
     trouble: String,
     /// Consecutive failures while no node made progress.
     failures: u32,
@@ -128,7 +128,7 @@ impl Jobs {
     /// Looks jobs up and works on them until [`stop`](Self::stop).
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::spawn(cleanup::run(self.clone()));
-        let mut every = dolomedes_raft::timer::interval(EVERY);
+        let mut every = dolomedes_raft::timer::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
                 _ = every.tick() => {}
@@ -139,7 +139,7 @@ impl Jobs {
                 if let Ok(found) = self.poll_listing(group).await {
                     self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
                     for info in found.iter() {
-                        self.attend(group, info);
+                        self.reconcile(group, info);
                     }
                 }
             }
@@ -147,25 +147,25 @@ impl Jobs {
     }
 
     /// Starts or stops the local crawl to match the job's state.
-    fn attend(self: &Arc<Self>, group: u32, info: &QueueInfo) {
+    fn reconcile(self: &Arc<Self>, group: u32, info: &QueueInfo) {
         let Some(name) = info.name.strip_prefix(spec::PREFIX) else { return };
         let id = (group, info.id);
         let mut table = self.table();
         if info.state != QueueState::Running
-            && table.get(&id).is_some_and(|entry| entry.rested && entry.working.is_none())
+            && table.get(&id).is_some_and(|entry| entry.ended_cleanly && entry.working.is_none())
         {
             return;
         }
         let at_work = table.values().filter(|entry| entry.working.is_some()).count();
         if !table.contains_key(&id) && table.len() >= MAX_REMEMBERED {
-            table.retain(|_, entry| entry.working.is_some() || !entry.rested);
+            table.retain(|_, entry| entry.working.is_some() || !entry.ended_cleanly);
         }
         let entry = table.entry(id).or_insert_with(|| Entry {
             name: name.to_owned(),
             log: Arc::default(),
             watch: Arc::default(),
             working: None,
-            rested: !self.place(name, id).exists(),
+            ended_cleanly: !self.place(name, id).exists(),
             trouble: String::new(),
             failures: 0,
             settled: 0,
@@ -190,8 +190,8 @@ impl Jobs {
             return;
         }
         let draining = self.node.is_draining();
-        let wanted = info.state == QueueState::Running && !draining || !entry.rested;
-        let may = at_work < MAX_AT_ONCE && !self.stopping.is_cancelled();
+        let wanted = info.state == QueueState::Running && !draining || !entry.ended_cleanly;
+        let may = at_work < MAX_RUNNING && !self.stopping.is_cancelled();
         if !wanted || !may || Instant::now() < entry.not_before {
             return;
         }
@@ -221,23 +221,23 @@ impl Jobs {
         use futures_util::FutureExt as _;
         let ended = match working.task.now_or_never() {
             Some(Ok(ended)) => ended,
-            Some(Err(panicked)) => Err(anyhow::anyhow!("the crawl broke off: {panicked}")),
+            Some(Err(panicked)) => Err(anyhow::anyhow!("the crawl task failed: {panicked}")),
             None => return,
         };
         match ended {
             Ok(()) => {
-                entry.rested = true;
+                entry.ended_cleanly = true;
                 entry.trouble.clear();
                 entry.failures = 0;
             }
             Err(error) => {
                 let text = format!("{error:#}");
-                tracing::warn!(job = entry.name, error = text, "cannot work on the job; trying again");
-                entry.log.say(self.clock.now_ms(), format!("trouble: {text}"));
+                tracing::warn!(job = entry.name, error = text, "the job failed on this node; retrying");
+                entry.log.say(self.clock.now_ms(), format!("error: {text}"));
                 entry.trouble = text;
                 entry.failures = entry.failures.saturating_add(1);
-                entry.rested = false;
-                entry.not_before = Instant::now() + REST;
+                entry.ended_cleanly = false;
+                entry.not_before = Instant::now() + RETRY_DELAY;
             }
         }
     }
@@ -264,9 +264,9 @@ impl Jobs {
             hosts: if working { Stats::get(&stats.hosts) } else { 0 },
             pages: Stats::get(&stats.pages),
             trouble: entry.trouble.clone(),
-            stuck: entry.failures >= STUCK,
+            stuck: entry.failures >= STUCK_AFTER_FAILURES,
             sinks: entry.watch.sinks(),
-            delivered: entry.working.is_none() && entry.rested,
+            delivered: entry.working.is_none() && entry.ended_cleanly,
             log: entry.log.newest(lines),
         }
     }
@@ -279,7 +279,7 @@ impl Jobs {
         let deadline = Instant::now() + WRITING_TIMEOUT;
         loop {
             let left = match self.table().get(&id) {
-                Some(entry) if entry.working.is_none() && entry.rested => return Ok(()),
+                Some(entry) if entry.working.is_none() && entry.ended_cleanly => return Ok(()),
                 Some(entry) if entry.watch.files_complete() => return Ok(()),
                 Some(entry) if !entry.trouble.is_empty() => entry.trouble.clone(),
                 None if !self.place(name, id).exists() => return Ok(()),
@@ -288,7 +288,7 @@ impl Jobs {
             if Instant::now() > deadline {
                 return Err(left);
             }
-            tokio::time::sleep(EVERY / 10).await;
+            tokio::time::sleep(POLL_INTERVAL / 10).await;
         }
     }
 
@@ -299,13 +299,15 @@ impl Jobs {
             self.table().values_mut().filter_map(|entry| entry.working.take()).collect();
         let mut ending = futures_util::future::join_all(working.into_iter().map(|working| working.task));
         if tokio::time::timeout(CLOSE_TIMEOUT, &mut ending).await.is_err() {
-            tracing::info!("crawls are broken off: what they hold is free once their leases run out");
+            tracing::info!(
+                "aborting the remaining crawls; their hosts become available when the leases expire"
+            );
         }
         self.closing.cancel();
     }
 
     /// Aborts all crawls, for a node that can no longer use the cluster.
-    pub(crate) fn break_off(&self) {
+    pub(crate) fn abort(&self) {
         self.stopping.cancel();
         for working in self.table().values_mut().filter_map(|entry| entry.working.take()) {
             working.task.abort();

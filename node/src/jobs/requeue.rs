@@ -9,21 +9,21 @@ use dolomedes_raft::{
 use super::{Jobs, spec, worker};
 
 /// Maximum number of messages requeued per command.
-const AT_ONCE: u32 = 4_096;
+const BATCH_SIZE: u32 = 4_096;
 
 /// Makes every page ready again that `node` completed and did not deliver to remote sinks, in all jobs. Returns how many.
 /// May be repeated.
 pub(crate) async fn requeue(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
-    let mut recalled = 0;
+    let mut requeued = 0;
     for group in jobs.node.queue_groups() {
         let found = jobs.node.queues(group, spec::PREFIX).await;
-        let found = found.with_context(|| format!("the jobs of group {group} cannot be listed"))?;
+        let found = found.with_context(|| format!("cannot list the jobs of group {group}"))?;
         // A cancelled job fetches nothing more. Its counters stay, so that an export can tell what is missing.
         for info in found.iter().filter(|info| info.state != QueueState::Cancelled) {
-            recalled += requeue_job(jobs, group, &info.name, info.id, node).await?;
+            requeued += requeue_job(jobs, group, &info.name, info.id, node).await?;
         }
     }
-    Ok(recalled)
+    Ok(requeued)
 }
 
 async fn requeue_job(jobs: &Jobs, group: u32, name: &str, queue: QueueId, node: u64) -> anyhow::Result<u64> {
@@ -35,28 +35,28 @@ async fn requeue_job(jobs: &Jobs, group: u32, name: &str, queue: QueueId, node: 
     // Fences out any later completion from the node, even its first.
     let attached = match frontier.submit(Command::Attach { node: worker }).await? {
         Reply::Attached(attached) => attached,
-        other => bail!("`{name}` cannot be taken from node {node}: {other:?}"),
+        other => bail!("cannot fence node {node} out of `{name}`: {other:?}"),
     };
     if attached.judged_upto == 0 {
         return Ok(0);
     }
-    let (mut recalled, mut next) = (0, Some(RequeueFrom::default()));
+    let (mut requeued, mut next) = (0, Some(RequeueFrom::default()));
     while let Some(from) = next {
-        match frontier.submit(Command::Recall { queue, worker, from, limit: AT_ONCE }).await? {
+        match frontier.submit(Command::Recall { queue, worker, from, limit: BATCH_SIZE }).await? {
             Reply::Recalled { moved, next: on } => {
-                recalled += moved;
+                requeued += moved;
                 next = on;
             }
-            other => bail!("`{name}` cannot be recalled from node {node}: {other:?}"),
+            other => bail!("cannot requeue the pages of `{name}` from node {node}: {other:?}"),
         }
     }
-    Ok(recalled)
+    Ok(requeued)
 }
 
 /// Requeues the pages of all nodes in a snapshot being restored, because it does not contain their records.
 pub(crate) fn requeue_restored(restored: &mut Restore) -> anyhow::Result<u64> {
     let nodes = restored.old_nodes()?;
-    let mut recalled = 0;
+    let mut requeued = 0;
     for group in restored.queue_groups() {
         for info in restored.read(group, |state| state.queues_named(spec::PREFIX, usize::MAX))? {
             for &node in nodes.iter().filter(|_| info.state != QueueState::Cancelled) {
@@ -67,17 +67,19 @@ pub(crate) fn requeue_restored(restored: &mut Restore) -> anyhow::Result<u64> {
                 }
                 let mut next = Some(RequeueFrom::default());
                 while let Some(from) = next {
-                    let recall = Command::Recall { queue: info.id, worker, from, limit: AT_ONCE };
+                    let recall = Command::Recall { queue: info.id, worker, from, limit: BATCH_SIZE };
                     match restored.apply(group, recall)? {
                         Reply::Recalled { moved, next: on } => {
-                            recalled += moved;
+                            requeued += moved;
                             next = on;
                         }
-                        other => bail!("`{}` cannot be recalled from node {node}: {other:?}", info.name),
+                        other => {
+                            bail!("cannot requeue the pages of `{}` from node {node}: {other:?}", info.name)
+                        }
                     }
                 }
             }
         }
     }
-    Ok(recalled)
+    Ok(requeued)
 }

@@ -53,7 +53,7 @@ impl Run {
             ..crawl::limits(&config)
         };
         let taken = AttachedJob { queue, spec: config.job.clone(), before: Some(info.state) };
-        self.say(format!("begins: {} URLs known, {} done", info.counters.accepted, info.counters.done));
+        self.say(format!("started: {} URLs known, {} done", info.counters.accepted, info.counters.done));
         let (watch, stop) = (self.watch.clone(), self.stop.clone());
         let worked =
             crawl::work(&self.frontier, &place, taken, &config, limits, requester, watch, self.clock, stop);
@@ -63,7 +63,7 @@ impl Run {
             End::BudgetReached => "a budget of the job is used up",
             End::Stopped => "stopped",
         };
-        self.say(format!("ends: {why}; {} records are on this node", totals.all()));
+        self.say(format!("ended: {why}; {} records are on this node", totals.all()));
         Ok(())
     }
 

@@ -50,21 +50,21 @@ impl Spec {
     pub(crate) fn new(seeds: &[String], options: JobOptions, ca: String) -> anyhow::Result<Self> {
         ensure!(
             options.network.ca_file.is_none(),
-            "ca-file names a file of the submitting machine; pass the certificates themselves as `ca`"
+            "ca-file names a file on the submitting machine; pass the certificates themselves as `ca`"
         );
         ensure!(
             ca.len() <= MAX_CA_BYTES,
-            "the certificates have {} bytes; at most {MAX_CA_BYTES} are taken",
+            "the certificates have {} bytes; the limit is {MAX_CA_BYTES}",
             ca.len()
         );
         ensure!(
             options.rules.is_none(),
-            "rules names a file of the submitting machine; pass its text as `rules-text`"
+            "rules names a file on the submitting machine; pass its text as `rules-text`"
         );
         crate::middleware::spec::refuse_files(&options.network.middleware)?;
         ensure!(
             options.network.client_cert.is_none() && options.network.client_key.is_none(),
-            "client-cert and client-key name files of the submitting machine; pass their text as `client-pem`"
+            "client-cert and client-key name files on the submitting machine; pass their text as `client-pem`"
         );
         let seeds = resolve::seeds(seeds)?;
         let config = resolve::job(seeds.clone(), &options, "/".into(), "/".into())?;

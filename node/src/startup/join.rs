@@ -26,7 +26,7 @@ pub(super) fn check_same_cluster(options: &Options, dir: &DataDir, keys: &Keys) 
         let own = keys.access(member)?;
         if fingerprint_of(&own.ca)? != *token.ca() {
             return Err(usage(anyhow!(
-                "`{place}` belongs to another cluster than the one that --token is for; to join that one, begin with an empty \
+                "`{place}` belongs to another cluster than the one that --token is for; to join that one, start with an empty \
                  --data-dir"
             )));
         }
@@ -62,7 +62,7 @@ pub(super) async fn join(
         (false, Some(text)) => Some(parse_token(text)?),
         (false, None) => {
             return Err(usage(anyhow!(
-                "joining {} takes a token: pass --token; `dolomedes cluster token create --join` makes one",
+                "joining {} requires a token: pass --token; `dolomedes cluster token create --join` creates one",
                 members.join(", ")
             )));
         }
@@ -92,7 +92,7 @@ fn parse_token(text: &str) -> anyhow::Result<Token> {
     match token.kind() {
         TokenKind::Join => Ok(token),
         TokenKind::Access => Err(usage(anyhow!(
-            "--token: this is an access token; `dolomedes cluster token create --join` makes one to join with"
+            "--token: this is an access token; `dolomedes cluster token create --join` creates a join token"
         ))),
     }
 }
@@ -133,10 +133,10 @@ async fn enrol(
     let cluster = <[u8; 16]>::try_from(reply.cluster.as_ref())
         .map(u128::from_be_bytes)
         .ok()
-        .context("the cluster's answer makes no sense: its id has not 16 bytes")?;
+        .context("invalid enrolment reply: the cluster id is not 16 bytes")?;
     if let Some((token, _)) = &credentials {
-        let issued_by = fingerprint_of(&reply.ca).context("the cluster's answer makes no sense")?;
-        ensure!(issued_by == *token.ca(), "the cluster has sent another CA's certificate than its own");
+        let issued_by = fingerprint_of(&reply.ca).context("invalid enrolment reply")?;
+        ensure!(issued_by == *token.ca(), "the cluster's CA certificate does not match --token");
         keys.enrolled(&reply.ca, &reply.certificate)?;
     }
     config.groups = reply.groups;

@@ -20,7 +20,7 @@ pub(super) async fn bind(
     });
     let listen = listen.ok_or_else(|| usage(anyhow!("--listen is needed for a new --data-dir")))?;
     let listener = TcpListener::bind(&listen).await.with_context(|| format!("cannot listen on {listen}"))?;
-    let bound: SocketAddr = listener.local_addr().context("cannot tell the address that is listened on")?;
+    let bound: SocketAddr = listener.local_addr().context("cannot read the listen address")?;
     ensure!(
         !options.insecure || bound.ip().is_loopback(),
         Usage(anyhow!("--insecure is for loopback addresses, and {bound} is not one"))

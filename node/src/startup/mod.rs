@@ -74,7 +74,7 @@ pub(crate) async fn prepare(options: &Options, dir: &DataDir) -> anyhow::Result<
     match (options.insecure, keys.are_there()) {
         (true, true) => {
             return Err(usage(anyhow!(
-                "`{place}` belongs to a secure cluster, which requires TLS: leave --insecure away, or use another --data-dir"
+                "`{place}` belongs to a secure cluster, which requires TLS: omit --insecure, or use another --data-dir"
             )));
         }
         (false, false) if dir.identity().is_some() => {
@@ -122,7 +122,7 @@ fn member(dir: &DataDir, start: ClusterStart) -> anyhow::Result<Member> {
         ClusterStart::Bootstrap { cluster } => Member { cluster, node: FIRST_NODE },
         ClusterStart::Enrolled { cluster, node } => Member { cluster, node },
         ClusterStart::Again => {
-            let identity = dir.identity().context("the directory has no identity any more")?;
+            let identity = dir.identity().context("the data directory has no IDENTITY file")?;
             Member { cluster: identity.cluster, node: identity.node_id }
         }
     })

@@ -111,7 +111,7 @@ impl Requests {
         self.job = Some(metrics::job_label(job));
     }
 
-    /// [`Fetcher::fetch_telling`], observed.
+    /// [`Fetcher::fetch_notifying`], observed.
     pub(crate) async fn fetch(
         &self,
         fetcher: &Fetcher,
@@ -140,7 +140,7 @@ impl Requests {
             status: "cancelled".into(),
             protocol: "none",
         };
-        let exchange = fetcher.fetch_telling(request, sent).await;
+        let exchange = fetcher.fetch_notifying(request, sent).await;
         match &exchange {
             Ok(response) => {
                 measurement.status = response.status.as_str().to_owned().into();

@@ -17,23 +17,23 @@ use super::{
 use crate::{command::DesiredState, group::Group, machine::read::NodeInfo};
 
 /// Time between two rounds.
-const EVERY: Duration = Duration::from_millis(200);
+const INTERVAL: Duration = Duration::from_millis(200);
 /// Rounds that are skipped in a row while the cluster is stable and no log changes.
 const IDLE_ROUNDS: u32 = 4;
 /// A node that has been silent for longer may need a step soon.
 const MAX_STABLE_SILENCE_MS: u64 = 1_000;
 /// Timeout of the liveness check before a leadership transfer.
-const STILL_THERE: Duration = Duration::from_millis(500);
+const LIVENESS_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(shared: Arc<Shared>) {
-    let mut every = crate::timer::interval(EVERY);
+    let mut every = crate::timer::interval(INTERVAL);
     let mut led = false;
     let (mut last_indexes, mut skippable) = (None, 0);
     loop {
         every.tick().await;
         let leads = shared.leader(META) == Some(shared.number);
         if leads && !led {
-            shared.heard.begin();
+            shared.heartbeats.begin();
         }
         if led && !leads {
             shared.picture.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -52,7 +52,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let nodes = match tokio::task::spawn_blocking(move || reading.refresh_from_rows()).await {
             Ok(Ok(nodes)) => nodes,
             Ok(Err(error)) => {
-                tracing::warn!(%error, "the nodes cannot be read");
+                tracing::warn!(%error, "cannot read the member list");
                 continue;
             }
             Err(_) => return,
@@ -60,19 +60,19 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let advertise = shared.advertise();
         let own = nodes.iter().find(|node| node.node == shared.number);
         if own.is_some_and(|own| own.address != advertise || own.life != shared.life)
-            && let Err(reason) = heartbeat::introduce_self(&shared, advertise).await
+            && let Err(reason) = heartbeat::register_self(&shared, advertise).await
         {
-            tracing::info!(reason, "this start of the node is not noted yet");
+            tracing::info!(reason, "cannot record this node's incarnation yet");
         }
-        shared.heard.keep(&shared.directory());
+        shared.heartbeats.keep(&shared.directory());
         let groups = picture(&shared, &nodes).await;
         let states = states(&shared, &nodes, &groups);
         *shared.picture.lock().unwrap_or_else(PoisonError::into_inner) = groups.clone();
         if let Some(step) = plan::next_step(&states, &groups, &shared.options.plan) {
             tracing::info!(?step, "changing a membership");
-            if let Err(reason) = carry(&shared, step.clone()).await {
+            if let Err(reason) = execute(&shared, step.clone()).await {
                 // The next round plans again.
-                tracing::info!(?step, reason, "a step was not carried out");
+                tracing::info!(?step, reason, "a membership step failed");
             }
         } else if is_stable(&states, &groups) {
             skippable = IDLE_ROUNDS;
@@ -146,10 +146,10 @@ async fn picture(shared: &Arc<Shared>, nodes: &[NodeInfo]) -> BTreeMap<u32, Grou
     let mut groups = own_groups(shared);
     if groups.len() < shared.groups.len() {
         let others = nodes.iter().filter(|node| node.node != shared.number && !is_worker(&node.version));
-        let asked =
-            others.map(|node| async move { heartbeat::ask(shared, node.node, NodeRequest::Picture).await });
+        let asked = others
+            .map(|node| async move { heartbeat::ask(shared, node.node, NodeRequest::GroupStates).await });
         for answer in futures_util::future::join_all(asked).await {
-            let Ok(NodeResponse::Picture(theirs)) = answer else { continue };
+            let Ok(NodeResponse::GroupStates(theirs)) = answer else { continue };
             for (number, state) in theirs {
                 // A deposed leader may not know it yet.
                 let newer = groups.get(&number).is_none_or(|known: &GroupState| known.term < state.term);
@@ -180,8 +180,8 @@ fn states(
         .map(|node| {
             // Both Raft responses and node heartbeats show liveness.
             let answered = groups.values().filter_map(|group| group.silent_ms.get(&node.node)).min().copied();
-            let told = millis(shared.silent(node.node));
-            let silent_ms = answered.map_or(told, |answered| answered.min(told));
+            let reported = millis(shared.silent(node.node));
+            let silent_ms = answered.map_or(reported, |answered| answered.min(reported));
             (node.node, NodeState { silent_ms, wish: node.wish })
         })
         .collect();
@@ -193,7 +193,7 @@ fn states(
 }
 
 /// Sends a step to the leader of its group.
-pub(super) async fn carry(shared: &Arc<Shared>, step: Step) -> Result<(), String> {
+pub(super) async fn execute(shared: &Arc<Shared>, step: Step) -> Result<(), String> {
     let group = group_of(&step);
     match shared.leader(group) {
         Some(leader) if leader == shared.number => execute_locally(shared, step).await,
@@ -201,7 +201,7 @@ pub(super) async fn carry(shared: &Arc<Shared>, step: Step) -> Result<(), String
             Ok(_) => Ok(()),
             Err(error) => Err(error.to_string()),
         },
-        None => Err(format!("group {group} has no leader that is known here")),
+        None => Err(format!("group {group} has no known leader")),
     }
 }
 
@@ -214,7 +214,7 @@ pub(super) async fn execute_locally(shared: &Shared, step: Step) -> Result<(), S
     {
         // A leader rejects writes once a transfer starts, so a dead target would block the group until the next
         // election.
-        let answer = heartbeat::ask_within(shared, to, NodeRequest::Picture, STILL_THERE).await;
+        let answer = heartbeat::ask_within(shared, to, NodeRequest::GroupStates, LIVENESS_TIMEOUT).await;
         answer.map_err(|error| format!("node {to} cannot lead now: {error}"))?;
     }
     let done = match step {

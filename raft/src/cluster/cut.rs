@@ -84,9 +84,9 @@ impl ClusterNode {
                 // No retry, because each attempt would block writers again.
                 Err(CutError::Behind(why)) => return Err(why),
             }
-            tracing::debug!(reason, "no cut yet");
+            tracing::debug!(reason, "retrying the snapshot cut");
         }
-        Err(format!("the groups cannot be stopped at one moment: {reason}"))
+        Err(format!("cannot take a consistent cut of all groups: {reason}"))
     }
 
     /// Copies this node's replica without a quorum. It may lack recent writes, and the groups are not cut at one moment.
@@ -103,7 +103,7 @@ impl ClusterNode {
                 empty.group
             ));
         }
-        good.send(()).map_err(|()| "the engine cannot be read")?;
+        good.send(()).map_err(|()| "cannot read the database")?;
         upgrade::sync_local(self.shared()).await.map(|_| cut)
     }
 
@@ -112,7 +112,7 @@ impl ClusterNode {
         for (number, group) in groups {
             let metrics = group.metrics();
             if !metrics.voters.contains(&self.number()) && !metrics.learners.contains(&self.number()) {
-                return Err(format!("node {} is no member of group {number}", self.number()).into());
+                return Err(format!("node {} is not a member of group {number}", self.number()).into());
             }
         }
         // Group 0 goes first and acts as a lock, so that two cuts cannot deadlock.
@@ -133,9 +133,9 @@ impl ClusterNode {
         let stood = join_all(held.iter().map(|(group, hold)| self.let_go(*group, *hold))).await;
         let (cut, good) = taken?;
         if let Some(((group, _), _)) = held.iter().zip(stood).find(|(_, stood)| !matches!(stood, Ok(true))) {
-            return Err(format!("group {group} did not stand still").into());
+            return Err(format!("the write barrier of group {group} did not hold").into());
         }
-        good.send(()).map_err(|()| "the engine cannot be read")?;
+        good.send(()).map_err(|()| "cannot read the database")?;
         Ok(cut)
     }
 
@@ -171,7 +171,7 @@ impl ClusterNode {
                 let _ = sender.blocking_send(Err(error));
             }
         });
-        let groups: Vec<GroupCut> = groups.await.map_err(|_| "the engine cannot be read")?;
+        let groups: Vec<GroupCut> = groups.await.map_err(|_| "cannot read the database")?;
         Ok((Cut { groups, pieces }, good))
     }
 }
@@ -199,8 +199,8 @@ fn read(
     }
     for (group, prefix) in prefixes {
         let mut after: Option<ChunkCursor> = None;
-        while let Some((piece, place)) = chunks::next_piece(&*view, &prefix, after.as_ref())? {
-            if to.blocking_send(Ok(Some((group, piece)))).is_err() {
+        while let Some((chunk, place)) = chunks::next_chunk(&*view, &prefix, after.as_ref())? {
+            if to.blocking_send(Ok(Some((group, chunk)))).is_err() {
                 return Ok(());
             }
             after = Some(place);

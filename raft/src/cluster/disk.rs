@@ -32,7 +32,7 @@ impl Disk {
 
 /// Monitors the disk until all receivers are dropped. It has its own thread, because runtime threads may be blocked on
 /// the disk.
-pub(super) fn watch_over(
+pub(super) fn monitor(
     work: Weak<WriteStats>,
     groups: Vec<LeadershipSwitch>,
 ) -> std::io::Result<watch::Receiver<bool>> {
@@ -43,13 +43,13 @@ pub(super) fn watch_over(
         while let Some(work) = work.upgrade().filter(|_| !tell.is_closed()) {
             let hangs = disk.hangs(work.look()) && groups.iter().any(LeadershipSwitch::others_vote);
             drop(work);
-            if tell.send_if_modified(|told| mem::replace(told, hangs) != hangs) {
+            if tell.send_if_modified(|reported| mem::replace(reported, hangs) != hangs) {
                 groups.iter().for_each(|group| group.allow(!hangs));
                 match hangs {
                     true => tracing::error!(
-                        "the disk does not answer; until it does, others lead, and calls are refused"
+                        "the disk is stalled; giving up leadership and rejecting calls until it recovers"
                     ),
-                    false => tracing::info!("the disk answers again"),
+                    false => tracing::info!("the disk has recovered"),
                 }
             }
             std::thread::sleep(CHECK_INTERVAL);

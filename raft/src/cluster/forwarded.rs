@@ -103,18 +103,18 @@ impl ForwardedRequest {
         };
         // A storage error ends the node, so the caller sees a closed group.
         match tokio::task::spawn_blocking(read).await {
-            Ok(Ok(Some(told))) => Ok(told),
+            Ok(Ok(Some(response))) => Ok(response),
             Ok(Ok(None)) | Err(_) => Err(SubmitError::Closed),
             Ok(Err(error)) => {
-                tracing::error!(%error, group = number, "the group cannot be read");
+                tracing::error!(%error, group = number, "cannot read the group's state");
                 Err(SubmitError::Closed)
             }
         }
     }
 }
 
-pub(super) fn put_request(to: &mut Encoder, question: &ForwardedRequest) {
-    match question {
+pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
+    match request {
         ForwardedRequest::Submit(command) => {
             let entry = Entry { stamp: 0, commands: vec![(**command).clone()] };
             to.u8(1).bytes(&encode_entry(&entry))
@@ -124,12 +124,12 @@ pub(super) fn put_request(to: &mut Encoder, question: &ForwardedRequest) {
         ForwardedRequest::Consumer(worker) => to.u8(4).uint(*worker),
         ForwardedRequest::Token(hash) => to.u8(5).raw(hash),
         ForwardedRequest::WriteBarrier => to.u8(6),
-        ForwardedRequest::LiftBarrier(hold) => put_hold(to.u8(7), hold),
+        ForwardedRequest::LiftBarrier(hold) => put_barrier(to.u8(7), hold),
         ForwardedRequest::Checkpoint(name) => to.u8(8).str(name),
     };
 }
 
-pub(super) fn question(from: &mut Decoder<'_>) -> Result<ForwardedRequest, DecodeError> {
+pub(super) fn request(from: &mut Decoder<'_>) -> Result<ForwardedRequest, DecodeError> {
     Ok(match from.u8()? {
         1 => {
             let entry = decode_entry(Bytes::copy_from_slice(from.bytes()?))?;
@@ -146,11 +146,11 @@ pub(super) fn question(from: &mut Decoder<'_>) -> Result<ForwardedRequest, Decod
         6 => ForwardedRequest::WriteBarrier,
         7 => ForwardedRequest::LiftBarrier(hold(from)?),
         8 => ForwardedRequest::Checkpoint(from.str()?.to_owned()),
-        _ => return Err(from.error("there is no such question about a group")),
+        _ => return Err(from.error("unknown forwarded request type")),
     })
 }
 
-fn put_hold<'a>(to: &'a mut Encoder, hold: &WriteBarrier) -> &'a mut Encoder {
+fn put_barrier<'a>(to: &'a mut Encoder, hold: &WriteBarrier) -> &'a mut Encoder {
     to.uint(hold.term).uint(hold.number).uint(hold.applied)
 }
 
@@ -158,8 +158,8 @@ fn hold(from: &mut Decoder<'_>) -> Result<WriteBarrier, DecodeError> {
     Ok(WriteBarrier { term: from.uint()?, number: from.uint()?, applied: from.uint()? })
 }
 
-pub(super) fn put_response(to: &mut Encoder, told: &Result<ForwardedResponse, SubmitError>) {
-    match told {
+pub(super) fn put_response(to: &mut Encoder, response: &Result<ForwardedResponse, SubmitError>) {
+    match response {
         Ok(ForwardedResponse::Reply(reply)) => _ = to.u8(1).bytes(&encode_reply(reply)),
         Ok(ForwardedResponse::Queues(queues)) => _ = to.u8(2).list(queues, put_info),
         Ok(ForwardedResponse::Queue(found)) => {
@@ -182,7 +182,7 @@ pub(super) fn put_response(to: &mut Encoder, told: &Result<ForwardedResponse, Su
                 to.option(found.uses_left, |to, uses| _ = to.uint(uses.into()));
             });
         }
-        Ok(ForwardedResponse::Held(hold)) => _ = put_hold(to.u8(6), hold),
+        Ok(ForwardedResponse::Held(hold)) => _ = put_barrier(to.u8(6), hold),
         Ok(ForwardedResponse::LiftBarrier(stood)) => _ = to.u8(7).bool(*stood),
         Ok(ForwardedResponse::Checkpoint(value)) => {
             _ = to.u8(8).option(value.as_ref(), |to, value| _ = to.bytes(value))
@@ -197,7 +197,9 @@ pub(super) fn put_response(to: &mut Encoder, told: &Result<ForwardedResponse, Su
     }
 }
 
-pub(super) fn told(from: &mut Decoder<'_>) -> Result<Result<ForwardedResponse, SubmitError>, DecodeError> {
+pub(super) fn response(
+    from: &mut Decoder<'_>,
+) -> Result<Result<ForwardedResponse, SubmitError>, DecodeError> {
     Ok(Ok(match from.u8()? {
         1 => ForwardedResponse::Reply(Box::new(decode_reply(Bytes::copy_from_slice(from.bytes()?))?)),
         2 => ForwardedResponse::Queues(from.list(info)?),
@@ -234,13 +236,13 @@ pub(super) fn told(from: &mut Decoder<'_>) -> Result<Result<ForwardedResponse, S
             let bytes = usize::try_from(from.uint()?).unwrap_or(usize::MAX);
             return Ok(Err(SubmitError::TooLarge { bytes }));
         }
-        _ => return Err(from.error("there is no such answer about a group")),
+        _ => return Err(from.error("unknown forwarded response type")),
     }))
 }
 
 fn hash(from: &mut Decoder<'_>) -> Result<TokenHash, DecodeError> {
     let bytes = from.raw(size_of::<TokenHash>())?;
-    bytes.try_into().map_err(|_| from.error("a hash has another length"))
+    bytes.try_into().map_err(|_| from.error("invalid hash length"))
 }
 
 fn put_info(to: &mut Encoder, info: &QueueInfo) {
@@ -364,7 +366,7 @@ mod tests {
                 let mut to = Encoder::with_capacity(0);
                 put_request(&mut to, &one);
                 let bytes = to.finish();
-                prop_assert_eq!(question(&mut Decoder::new("test", &bytes)).unwrap(), one);
+                prop_assert_eq!(request(&mut Decoder::new("test", &bytes)).unwrap(), one);
             }
             let consumer = ConsumerInfo {
                 consumer: Consumer { node: worker, epoch },
@@ -400,14 +402,14 @@ mod tests {
                 let mut to = Encoder::with_capacity(0);
                 put_response(&mut to, &one);
                 let bytes = to.finish();
-                prop_assert_eq!(told(&mut Decoder::new("test", &bytes)).unwrap(), one);
+                prop_assert_eq!(response(&mut Decoder::new("test", &bytes)).unwrap(), one);
             }
         }
 
         #[test]
         fn garbage_is_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
-            let _ = question(&mut Decoder::new("test", &bytes));
-            let _ = told(&mut Decoder::new("test", &bytes));
+            let _ = request(&mut Decoder::new("test", &bytes));
+            let _ = response(&mut Decoder::new("test", &bytes));
         }
     }
 }

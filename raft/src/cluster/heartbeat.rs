@@ -22,12 +22,12 @@ use crate::{
     group::Group,
 };
 
-const EVERY: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(500);
 /// Default timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Total and per-request timeouts of the incarnation check at startup.
-const WELCOME: Duration = Duration::from_secs(2);
-const WELCOME_ANSWER: Duration = Duration::from_millis(300);
+const STARTUP_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+const STARTUP_REQUEST_TIMEOUT: Duration = Duration::from_millis(300);
 /// Delay between two rounds of that check.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Members contacted per round. Any of them knows the leader.
@@ -75,8 +75,8 @@ impl Heartbeats {
 }
 
 /// Sends heartbeats to the leader of group 0.
-pub(super) async fn tell(shared: Arc<Shared>) {
-    let mut every = crate::timer::interval(EVERY);
+pub(super) async fn run(shared: Arc<Shared>) {
+    let mut every = crate::timer::interval(INTERVAL);
     // Members are tried in turn while the leader is unknown or in doubt.
     let (mut turn, mut doubted) = (0_usize, false);
     // The leader that a follower has just named.
@@ -91,7 +91,7 @@ pub(super) async fn tell(shared: Arc<Shared>) {
         if applied != refreshed_at {
             match refresh(&shared).await {
                 Ok(()) => refreshed_at = applied,
-                Err(error) => tracing::warn!(%error, "the nodes cannot be read"),
+                Err(error) => tracing::warn!(%error, "cannot read the member list"),
             }
         }
         let (leader, hinted) = (shared.leader(META), hint.take());
@@ -106,7 +106,7 @@ pub(super) async fn tell(shared: Arc<Shared>) {
         };
         let next = || members.get(turn % members.len().max(1)).copied();
         let Some(to) = hinted.or(leader.filter(|_| !doubted)).or_else(next) else { continue };
-        match ask(&shared, to, shared.presence()).await {
+        match ask(&shared, to, shared.heartbeat()).await {
             Ok(NodeResponse::Known { leader, nodes, leaders: all, outside, draining }) => {
                 doubted = nodes.is_empty();
                 let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
@@ -133,22 +133,22 @@ pub(super) async fn tell(shared: Arc<Shared>) {
             }
             Err(PeerError::Refused { detail, .. }) if detail.contains(REMOVED) => {
                 let reason = format!(
-                    "node {} was removed from the cluster; to join again, begin with an empty data directory",
+                    "node {} was removed from the cluster; to join again, start with an empty data directory",
                     shared.number
                 );
-                shared.dismissed.send_replace(Some(reason));
+                shared.stop_reason.send_replace(Some(reason));
                 return;
             }
             Err(PeerError::Refused { detail, .. }) if detail.contains(&older(shared.number)) => {
-                shared.dismissed.send_replace(Some(older(shared.number)));
+                shared.stop_reason.send_replace(Some(older(shared.number)));
                 return;
             }
             Err(error) if VersionMismatch::of(&error) == Some(VersionMismatch::SenderTooOld) => {
-                shared.dismissed.send_replace(Some(error.to_string()));
+                shared.stop_reason.send_replace(Some(error.to_string()));
                 return;
             }
             Err(error) => {
-                tracing::debug!(%error, "no answer to a sign of life");
+                tracing::debug!(%error, "node heartbeat failed");
                 shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).remove(&META);
                 (turn, doubted) = (turn + 1, true);
             }
@@ -163,7 +163,7 @@ pub(super) async fn warn(shared: Arc<Shared>) {
         async move {
             while outdated.changed().await.is_ok() {
                 let node = outdated.borrow_and_update().node;
-                tracing::warn!(node, "the node has lost what it had acknowledged");
+                tracing::warn!(node, "a follower has lost acknowledged entries");
                 // No retry: the loss is detected again while the node keeps running.
                 let _ = ask(&shared, node, NodeRequest::Outdated).await;
             }
@@ -188,27 +188,27 @@ fn older(node: u64) -> String {
 ///
 /// # Errors
 /// Why the node must not start.
-pub(super) async fn is_welcome(
+pub(super) async fn check_incarnation(
     peers: &PeerClient,
     own: u64,
-    seat: &NodeConfig,
+    config: &NodeConfig,
     version: &str,
     life: Incarnation,
 ) -> Result<(), String> {
-    let presence =
-        NodeRequest::Presence { address: seat.advertise.clone(), version: version.to_owned(), life };
-    let presence = wire::encode_ask(&presence);
-    let until = Instant::now() + WELCOME;
+    let heartbeat =
+        NodeRequest::Heartbeat { address: config.advertise.clone(), version: version.to_owned(), life };
+    let heartbeat = wire::encode_request(&heartbeat);
+    let until = Instant::now() + STARTUP_CHECK_TIMEOUT;
     loop {
         let mut follow_this_one = false;
         let mut asked = BTreeSet::from([own]);
-        let mut next: Vec<u64> = seat.members.keys().copied().collect();
+        let mut next: Vec<u64> = config.members.keys().copied().collect();
         while let Some(to) = next.pop() {
             if !asked.insert(to) || asked.len() > MAX_ASKED {
                 continue;
             }
-            match peers.call(to, Lane::Control, presence.clone(), WELCOME_ANSWER).await {
-                Ok(answer) => match wire::decode_answer(&answer) {
+            match peers.call(to, Lane::Control, heartbeat.clone(), STARTUP_REQUEST_TIMEOUT).await {
+                Ok(answer) => match wire::decode_response(&answer) {
                     Ok(NodeResponse::Known { nodes, .. }) if !nodes.is_empty() => return Ok(()),
                     Ok(NodeResponse::Known { leader: Some(leader), .. }) if leader == own => {
                         follow_this_one = true
@@ -234,7 +234,7 @@ pub(super) async fn is_welcome(
 }
 
 /// Records a node's address, release and incarnation in group 0.
-pub(super) async fn introduce(
+pub(super) async fn register(
     shared: &Shared,
     node: u64,
     address: String,
@@ -257,8 +257,8 @@ pub(super) async fn introduce(
 }
 
 /// Records the same for this node, which leads group 0.
-pub(super) async fn introduce_self(shared: &Shared, address: String) -> Result<(), String> {
-    introduce(shared, shared.number, address, shared.options.version.clone(), shared.life).await
+pub(super) async fn register_self(shared: &Shared, address: String) -> Result<(), String> {
+    register(shared, shared.number, address, shared.options.version.clone(), shared.life).await
 }
 
 /// Asks a node.
@@ -271,10 +271,10 @@ pub(super) async fn ask_within(
     shared: &Shared,
     to: u64,
     ask: NodeRequest,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<NodeResponse, PeerError> {
-    let answer = shared.peers.call(to, Lane::Control, wire::encode_ask(&ask), patience).await?;
-    wire::decode_answer(&answer).map_err(|error| PeerError::Lost { node: to, detail: error.to_string() })
+    let answer = shared.peers.call(to, Lane::Control, wire::encode_request(&ask), timeout).await?;
+    wire::decode_response(&answer).map_err(|error| PeerError::Lost { node: to, detail: error.to_string() })
 }
 
 /// Handles a request from another node.
@@ -284,8 +284,8 @@ pub(super) async fn answer(
     ask: NodeRequest,
 ) -> Result<NodeResponse, String> {
     match ask {
-        NodeRequest::Presence { address, version, life } => {
-            shared.heard.note(from);
+        NodeRequest::Heartbeat { address, version, life } => {
+            shared.heartbeats.note(from);
             let leader = shared.leader(META);
             let leads = leader == Some(shared.number);
             let nodes = if leads { shared.directory().clone() } else { BTreeMap::new() };
@@ -293,7 +293,7 @@ pub(super) async fn answer(
                 return Err(format!("node {from} is not known to the cluster"));
             }
             if leads && (nodes.get(&from) != Some(&address) || !shared.knows_incarnation(from, life)) {
-                introduce(shared, from, address, version, life).await?;
+                register(shared, from, address, version, life).await?;
             }
             let leaders = if leads {
                 shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -305,24 +305,24 @@ pub(super) async fn answer(
             Ok(NodeResponse::Known { leader, nodes, leaders, outside, draining })
         }
         // This request is also the liveness check before a leadership transfer.
-        NodeRequest::Picture if shared.closing.load(Relaxed) => Err("it is stopping".to_owned()),
-        NodeRequest::Picture if *shared.disk_hangs.borrow() => Err("its disk does not answer".to_owned()),
-        NodeRequest::Picture => Ok(NodeResponse::Picture(controller::own_groups(shared))),
-        NodeRequest::Group { group, question } => {
-            let told = match shared.groups.get(&group) {
-                Some(group) => question.answer(group).await,
+        NodeRequest::GroupStates if shared.closing.load(Relaxed) => Err("it is stopping".to_owned()),
+        NodeRequest::GroupStates if *shared.disk_hangs.borrow() => Err("its disk is stalled".to_owned()),
+        NodeRequest::GroupStates => Ok(NodeResponse::GroupStates(controller::own_groups(shared))),
+        NodeRequest::Group { group, request } => {
+            let response = match shared.groups.get(&group) {
+                Some(group) => request.answer(group).await,
                 None => return Err(format!("there is no group {group} here")),
             };
-            Ok(NodeResponse::Group(told))
+            Ok(NodeResponse::Group(response))
         }
         NodeRequest::Versions => upgrade::sync_local(shared).await.map(NodeResponse::Versions),
         NodeRequest::Secret => secret::hand_over(shared, from).map(NodeResponse::Secret),
         NodeRequest::Outdated => {
-            shared.dismissed.send_replace(Some(older(shared.number)));
-            Ok(NodeResponse::Carried)
+            shared.stop_reason.send_replace(Some(older(shared.number)));
+            Ok(NodeResponse::Executed)
         }
         NodeRequest::Execute(step) => {
-            controller::execute_locally(shared, step).await.map(|()| NodeResponse::Carried)
+            controller::execute_locally(shared, step).await.map(|()| NodeResponse::Executed)
         }
     }
 }

@@ -131,7 +131,7 @@ pub(super) struct Shared {
     pub(super) groups: BTreeMap<u32, Group>,
     pub(super) peers: PeerClient,
     pub(super) options: ClusterOptions,
-    pub(super) heard: Heartbeats,
+    pub(super) heartbeats: Heartbeats,
     pub(super) life: Incarnation,
     /// Each node's incarnation and desired state, from the local replica.
     infos: Mutex<BTreeMap<u64, (Incarnation, DesiredState)>>,
@@ -153,11 +153,11 @@ pub(super) struct Shared {
     /// Whether its disk is stalled.
     pub(super) disk_hangs: watch::Receiver<bool>,
     /// Why this node has to stop.
-    pub(super) dismissed: watch::Sender<Option<String>>,
+    pub(super) stop_reason: watch::Sender<Option<String>>,
     pub(super) rocks: Arc<RocksEngine>,
     /// Records the cluster version on disk.
     pub(super) floor: Arc<Mutex<Watermark>>,
-    seat: Mutex<NodeConfig>,
+    config: Mutex<NodeConfig>,
     path: std::path::PathBuf,
 }
 
@@ -169,11 +169,11 @@ impl ClusterNode {
     /// If the storage fails or is damaged, or the directory is another node's.
     pub async fn open(
         dir: DataDir,
-        seat: NodeConfig,
+        config: NodeConfig,
         start: ClusterStart,
         options: ClusterOptions,
     ) -> std::result::Result<Self, ClusterError> {
-        Self::open_with_threads(dir, seat, start, options, None).await
+        Self::open_with_threads(dir, config, start, options, None).await
     }
 
     /// As [`Self::open`], with this many consensus threads instead of a number that suits the state machine.
@@ -182,7 +182,7 @@ impl ClusterNode {
     /// As [`Self::open`].
     pub async fn open_with_threads(
         dir: DataDir,
-        seat: NodeConfig,
+        config: NodeConfig,
         start: ClusterStart,
         options: ClusterOptions,
         threads: Option<usize>,
@@ -195,8 +195,8 @@ impl ClusterNode {
             .thread_name("raft")
             .enable_all()
             .build()
-            .map_err(|error| Error::Engine(format!("cannot start the threads of consensus: {error}")))?;
-        let opening = runtime.spawn(open::open(dir, seat, start, options));
+            .map_err(|error| Error::Engine(format!("cannot start the consensus threads: {error}")))?;
+        let opening = runtime.spawn(open::open(dir, config, start, options));
         let opened = opening
             .await
             .unwrap_or_else(|error| Err(ClusterError::Start(format!("opening the node failed: {error}"))));
@@ -321,16 +321,16 @@ impl ClusterNode {
     /// # Errors
     /// Why the transfer failed.
     pub async fn move_leader(&self, group: u32, to: u64) -> std::result::Result<(), String> {
-        controller::carry(&self.shared, super::plan::Step::MoveLeader { group, to }).await
+        controller::execute(&self.shared, super::plan::Step::MoveLeader { group, to }).await
     }
 
     /// Returns, with the reason, once the node has to stop: a group has failed, or the node was removed from the cluster.
     pub fn failed(&self) -> impl Future<Output = String> + Send + use<> {
         let failures: Vec<_> = self.shared.groups.values().map(|group| Box::pin(group.failed())).collect();
-        let mut dismissed = self.shared.dismissed.subscribe();
+        let mut stop_reason = self.shared.stop_reason.subscribe();
         async move {
-            let dismissed = async {
-                if let Ok(reason) = dismissed.wait_for(Option::is_some).await
+            let stop_reason = async {
+                if let Ok(reason) = stop_reason.wait_for(Option::is_some).await
                     && let Some(reason) = reason.clone()
                 {
                     return reason;
@@ -339,7 +339,7 @@ impl ClusterNode {
             };
             tokio::select! {
                 (reason, ..) = futures_util::future::select_all(failures) => reason,
-                reason = dismissed => reason,
+                reason = stop_reason => reason,
             }
         }
     }
@@ -389,7 +389,7 @@ impl Shared {
 
     /// The advertised address.
     pub(super) fn advertise(&self) -> String {
-        self.seat.lock().unwrap_or_else(PoisonError::into_inner).advertise.clone()
+        self.config.lock().unwrap_or_else(PoisonError::into_inner).advertise.clone()
     }
 
     fn handler(&self) -> GroupHandler {
@@ -417,7 +417,7 @@ impl Shared {
     }
 
     pub(super) fn silent(&self, node: u64) -> Duration {
-        if node == self.number { Duration::ZERO } else { self.heard.silent(node) }
+        if node == self.number { Duration::ZERO } else { self.heartbeats.silent(node) }
     }
 
     /// The members, according to the local replica of group 0. Blocks.
@@ -447,8 +447,8 @@ impl Shared {
     }
 
     /// This node's heartbeat.
-    pub(super) fn presence(&self) -> wire::NodeRequest {
-        wire::NodeRequest::Presence {
+    pub(super) fn heartbeat(&self) -> wire::NodeRequest {
+        wire::NodeRequest::Heartbeat {
             address: self.advertise(),
             version: self.options.version.clone(),
             life: self.life,
@@ -483,11 +483,11 @@ impl Shared {
         }
         directory.clone_from(&members);
         drop(directory);
-        let mut seat = self.seat.lock().unwrap_or_else(PoisonError::into_inner);
-        seat.members = members;
-        if let Err(error) = seat.save(&self.path) {
+        let mut config = self.config.lock().unwrap_or_else(PoisonError::into_inner);
+        config.members = members;
+        if let Err(error) = config.save(&self.path) {
             // Not fatal: the next start just knows fewer members.
-            tracing::warn!(%error, "the members cannot be noted for the next start");
+            tracing::warn!(%error, "cannot save the member list");
         }
     }
 }
@@ -524,8 +524,8 @@ impl Handler for PeerHandler {
         }
         let shared = self.shared.clone();
         Box::pin(async move {
-            let ask = wire::decode_ask(&request).map_err(|error| error.to_string())?;
-            heartbeat::answer(&shared, from, ask).await.map(|answer| wire::encode_answer(&answer))
+            let ask = wire::decode_request(&request).map_err(|error| error.to_string())?;
+            heartbeat::answer(&shared, from, ask).await.map(|answer| wire::encode_response(&answer))
         })
     }
 

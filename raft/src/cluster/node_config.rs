@@ -96,20 +96,20 @@ impl NodeConfig {
         let mut voters = PlanRules::default().voters;
         let (mut joining, mut members) = (Vec::new(), BTreeMap::new());
         for line in lines {
-            let nonsense = || format!("`{line}` makes no sense");
-            match line.split_once(' ').ok_or_else(nonsense)? {
-                ("uuid", digits) => uuid = Some(u128::from_str_radix(digits, 16).map_err(|_| nonsense())?),
+            let invalid = || format!("`{line}` is invalid");
+            match line.split_once(' ').ok_or_else(invalid)? {
+                ("uuid", digits) => uuid = Some(u128::from_str_radix(digits, 16).map_err(|_| invalid())?),
                 ("listen", address) => listen = Some(address.to_owned()),
                 ("advertise", address) => advertise = Some(address.to_owned()),
-                ("starts", number) => starts = Some(number.parse().map_err(|_| nonsense())?),
-                ("groups", number) => groups = Some(number.parse().map_err(|_| nonsense())?),
-                ("voters", number) => voters = number.parse().map_err(|_| nonsense())?,
+                ("starts", number) => starts = Some(number.parse().map_err(|_| invalid())?),
+                ("groups", number) => groups = Some(number.parse().map_err(|_| invalid())?),
+                ("voters", number) => voters = number.parse().map_err(|_| invalid())?,
                 ("joining", address) => joining.push(address.to_owned()),
                 ("member", rest) => {
-                    let (node, address) = rest.split_once(' ').ok_or_else(nonsense)?;
-                    members.insert(node.parse().map_err(|_| nonsense())?, address.to_owned());
+                    let (node, address) = rest.split_once(' ').ok_or_else(invalid)?;
+                    members.insert(node.parse().map_err(|_| invalid())?, address.to_owned());
                 }
-                _ => return Err(nonsense()),
+                _ => return Err(invalid()),
             }
         }
         let missing = |what| move || format!("the line `{what} …` is missing");
@@ -138,7 +138,7 @@ mod tests {
     fn what_was_kept_is_found_again_and_nonsense_is_named() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(NodeConfig::load(dir.path()).unwrap(), None);
-        let seat = NodeConfig {
+        let config = NodeConfig {
             uuid: 0xabc,
             listen: "0.0.0.0:7001".into(),
             advertise: "crawl-1.example:7001".into(),
@@ -148,13 +148,13 @@ mod tests {
             joining: vec!["c:1".into(), "d:1".into()],
             members: BTreeMap::from([(1, "a:1".into()), (17, "b:2".into())]),
         };
-        seat.save(dir.path()).unwrap();
-        assert_eq!(NodeConfig::load(dir.path()).unwrap(), Some(seat.clone()));
+        config.save(dir.path()).unwrap();
+        assert_eq!(NodeConfig::load(dir.path()).unwrap(), Some(config.clone()));
         for (text, says) in [
             ("", "empty"),
             ("dolomedes node 2\n", "begins with"),
             ("dolomedes node 1\nuuid 1\nlisten a:1\n", "advertise"),
-            ("dolomedes node 1\nmember x y\n", "makes no sense"),
+            ("dolomedes node 1\nmember x y\n", "is invalid"),
         ] {
             fs::write(place(dir.path()), text).unwrap();
             let error = NodeConfig::load(dir.path()).unwrap_err().to_string();

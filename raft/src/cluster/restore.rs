@@ -36,7 +36,7 @@ const SESSIONS_AT_ONCE: usize = 64;
 /// Leases scanned per step.
 const LEASES_AT_ONCE: usize = 1_024;
 /// Placeholder address, replaced at the node's first start.
-const NOWHERE: &str = "unknown:0";
+const NO_ADDRESS: &str = "unknown:0";
 
 /// The identity of the restored cluster.
 #[derive(Clone, Debug)]
@@ -94,7 +94,7 @@ impl Restore {
     /// Applies a command to a group.
     pub fn apply(&mut self, group: u32, command: Command) -> Result<Reply> {
         let mut replies = self.group(group)?.apply(vec![command])?;
-        replies.pop().ok_or_else(|| Error::Engine("a command was not answered".to_owned()))
+        replies.pop().ok_or_else(|| Error::Engine("a command returned no reply".to_owned()))
     }
 
     /// Reads a group.
@@ -148,7 +148,7 @@ impl Restore {
     pub fn finish(mut self, node: u64, new: NewCluster) -> Result<()> {
         let NewCluster { cluster, uuid, version, access, now_ms } = new;
         let version = label(&version, MAX_CLUSTER_VERSION);
-        let first = FirstNode { node, uuid, address: NOWHERE.to_owned(), version };
+        let first = FirstNode { node, uuid, address: NO_ADDRESS.to_owned(), version };
         let fence = now_ms.saturating_mul(1_000);
         let founded = self.group(META)?.step(|machine, rows, index| {
             machine.refound(rows, index, cluster, (&first, access.as_ref()), fence)
@@ -159,7 +159,7 @@ impl Restore {
         if self.groups.keys().copied().ne(META..=founded.groups) {
             return Err(Error::corrupt(
                 "the snapshot",
-                format!("it has not all of {} groups", founded.groups),
+                format!("some of its {} groups are missing", founded.groups),
             ));
         }
         let sync = LogSync::start(self.engine.clone())?;
@@ -167,7 +167,7 @@ impl Restore {
             group.finish(&sync, node)?;
         }
         self.engine.sync()?;
-        let seat = NodeConfig {
+        let config = NodeConfig {
             uuid,
             listen: String::new(),
             advertise: String::new(),
@@ -177,7 +177,7 @@ impl Restore {
             joining: Vec::new(),
             members: BTreeMap::new(),
         };
-        seat.save(self.dir.path())?;
+        config.save(self.dir.path())?;
         Watermark::create(self.dir.floor(), node)?;
         Watermark::open(self.dir.floor(), node)?.raise_cluster_version(MAX_CLUSTER_VERSION)?;
         self.dir.complete(Identity::new(cluster, uuid, node))

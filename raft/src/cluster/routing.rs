@@ -20,7 +20,7 @@ use crate::{
 /// Timeout of a forwarded request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Remaining timeout after a leader change. A live former leader responds at once.
-const LATE: Duration = Duration::from_secs(1);
+const DEPOSED_TIMEOUT: Duration = Duration::from_secs(1);
 /// Poll interval for leader changes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -87,9 +87,9 @@ impl ClusterNode {
     pub(super) async fn hold(&self, group: u32) -> Result<WriteBarrier, String> {
         match self.ask_leader(group, ForwardedRequest::WriteBarrier).await {
             Ok(ForwardedResponse::Held(hold)) => Ok(hold),
-            Ok(_) => Err(format!("another answer from group {group} than was asked for")),
+            Ok(_) => Err(format!("unexpected response from group {group}")),
             Err(SubmitError::Overloaded) => {
-                Err(format!("what was on its way in group {group} took too long"))
+                Err(format!("timed out waiting for the writes in flight in group {group}"))
             }
             Err(error) => Err(format!("group {group}: {error}")),
         }
@@ -108,29 +108,29 @@ impl ClusterNode {
         while self.shared().leader(group).is_none_or(|now| now == leader) {
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
-        tokio::time::sleep(LATE).await;
+        tokio::time::sleep(DEPOSED_TIMEOUT).await;
     }
 
     async fn ask_leader(
         &self,
         number: u32,
-        question: ForwardedRequest,
+        request: ForwardedRequest,
     ) -> Result<ForwardedResponse, SubmitError> {
         let shared = self.shared();
         let leader = shared.leader(number).ok_or(SubmitError::NotLeader { leader: None })?;
         if leader == shared.number {
             let group = shared.groups.get(&number).ok_or(SubmitError::Closed)?;
-            return question.answer(group).await;
+            return request.answer(group).await;
         }
         let ask =
-            heartbeat::ask_within(shared, leader, NodeRequest::Group { group: number, question }, TIMEOUT);
+            heartbeat::ask_within(shared, leader, NodeRequest::Group { group: number, request }, TIMEOUT);
         let asked = tokio::select! {
             asked = ask => asked,
             () = self.succeeded(number, leader) => return Err(SubmitError::Unknown),
         };
         match asked {
-            Ok(NodeResponse::Group(told)) => {
-                if let Err(SubmitError::NotLeader { leader }) = told {
+            Ok(NodeResponse::Group(response)) => {
+                if let Err(SubmitError::NotLeader { leader }) = response {
                     // Corrects the stale leader hint.
                     let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
                     match leader {
@@ -139,18 +139,18 @@ impl ClusterNode {
                     };
                 }
                 // Only that node's replica is closed, not the whole group.
-                told.map_err(|error| match error {
+                response.map_err(|error| match error {
                     SubmitError::Closed => SubmitError::NotLeader { leader: None },
                     error => error,
                 })
             }
             Ok(_) => Err(SubmitError::Unknown),
             Err(error @ PeerError::Lost { .. }) => {
-                tracing::debug!(%error, group = number, "no answer of a leader");
+                tracing::debug!(%error, group = number, "the leader did not respond");
                 Err(SubmitError::Unknown)
             }
             Err(error) => {
-                tracing::debug!(%error, group = number, "a leader cannot be asked");
+                tracing::debug!(%error, group = number, "cannot reach the leader");
                 Err(SubmitError::NotLeader { leader: None })
             }
         }

@@ -12,7 +12,7 @@ use super::{
 };
 
 /// Retry interval while the secret is missing.
-const EVERY: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Keeps the secret of a cluster on a node's disk.
 pub trait SecretStore: Send + Sync + 'static {
@@ -41,7 +41,7 @@ pub(super) fn hand_over(shared: &Shared, to: u64) -> Result<Secret, String> {
     let keeper = shared.options.secret.as_ref().ok_or("this cluster has no secret")?;
     if !is_member(shared, to) {
         return Err(format!(
-            "node {to} is no member of group {META}, as far as node {} knows",
+            "node {to} is not a member of group {META}, as far as node {} knows",
             shared.number
         ));
     }
@@ -51,7 +51,7 @@ pub(super) fn hand_over(shared: &Shared, to: u64) -> Result<Secret, String> {
 /// Fetches the secret from another member once this node has joined group 0.
 pub(super) async fn fetch(shared: Arc<Shared>) {
     let Some(keeper) = shared.options.secret.clone() else { return };
-    let mut every = tokio::time::interval(EVERY);
+    let mut every = tokio::time::interval(INTERVAL);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut turn = 0_usize;
     loop {
@@ -74,13 +74,13 @@ pub(super) async fn fetch(shared: Arc<Shared>) {
                 match tokio::task::spawn_blocking(move || keeper.keep(&secret)).await {
                     Ok(Ok(())) => return,
                     Ok(Err(reason)) => {
-                        tracing::error!(from, reason, "the cluster's secret cannot be kept");
+                        tracing::error!(from, reason, "cannot store the cluster secret");
                     }
                     Err(_) => return,
                 }
             }
-            Ok(_) => tracing::warn!(from, "another answer than the cluster's secret"),
-            Err(error) => tracing::debug!(%error, "no secret yet"),
+            Ok(_) => tracing::warn!(from, "unexpected response to a request for the cluster secret"),
+            Err(error) => tracing::debug!(%error, "cannot fetch the cluster secret yet"),
         }
     }
 }

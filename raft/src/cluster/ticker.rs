@@ -12,11 +12,11 @@ use crate::{
 };
 
 /// Check interval for sessions.
-const LOOK: Duration = Duration::from_millis(500);
+const SESSION_INTERVAL: Duration = Duration::from_millis(500);
 /// Check interval for retained messages.
-const LOOK_AT_QUEUES: Duration = Duration::from_secs(5);
+const RETENTION_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum time between two ticks.
-const LEAST: Duration = Duration::from_millis(100);
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum age of the newest entry.
 const OLDEST_MS: u64 = 60_000;
 /// Grace period after an election.
@@ -28,7 +28,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 async fn tick(number: u32, group: &Group) {
-    let look = if number == META { LOOK } else { LOOK_AT_QUEUES };
+    let look = if number == META { SESSION_INTERVAL } else { RETENTION_INTERVAL };
     let mut status = group.watch();
     loop {
         if status.wait_for(|status| status.leads).await.is_err() {
@@ -38,20 +38,23 @@ async fn tick(number: u32, group: &Group) {
         while status.borrow_and_update().leads {
             let (reading, now) = (group.clone(), group.now());
             let any = tokio::task::spawn_blocking(move || {
-                reading
-                    .view(|reader, generation| can_end(&State::new(reader, number, generation), number, now))
+                reading.view(|reader, generation| {
+                    needs_tick(&State::new(reader, number, generation), number, now)
+                })
             });
             // A storage error ends the node elsewhere.
             if !matches!(any.await, Ok(Ok(true))) {
                 crate::timer::next_tick(look).await;
                 if number == META {
                     // Only a log entry can open a session.
-                    let _ = tokio::time::timeout(LOOK_AT_QUEUES, status.changed()).await;
+                    let _ = tokio::time::timeout(RETENTION_INTERVAL, status.changed()).await;
                 }
                 continue;
             }
             let pause = match group.submit(Command::Tick).await {
-                Ok(Reply::Ticked { next_due_ms: Some(due) }) => Duration::from_millis(due).clamp(LEAST, look),
+                Ok(Reply::Ticked { next_due_ms: Some(due) }) => {
+                    Duration::from_millis(due).clamp(MIN_INTERVAL, look)
+                }
                 _ => look,
             };
             tokio::time::sleep(pause).await;
@@ -59,7 +62,7 @@ async fn tick(number: u32, group: &Group) {
     }
 }
 
-fn can_end(state: &State<'_>, group: u32, now: LogTime) -> dolomedes_storage::Result<bool> {
+fn needs_tick(state: &State<'_>, group: u32, now: LogTime) -> dolomedes_storage::Result<bool> {
     if now.saturating_sub(state.log_time()?) >= OLDEST_MS {
         return Ok(true);
     }

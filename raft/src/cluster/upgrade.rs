@@ -136,9 +136,9 @@ async fn sync(shared: &Arc<Shared>) -> Result<MemberVersions, String> {
     if leader == shared.number {
         return sync_local(shared).await;
     }
-    let request = wire::encode_ask(&NodeRequest::Versions);
+    let request = wire::encode_request(&NodeRequest::Versions);
     match shared.peers.call_since(VERSIONS_SINCE, leader, request, REQUEST_TIMEOUT).await {
-        Ok(answer) => match wire::decode_answer(&answer).map_err(|error| error.to_string())? {
+        Ok(answer) => match wire::decode_response(&answer).map_err(|error| error.to_string())? {
             NodeResponse::Versions(members) if !members.by_node.is_empty() => adopt(shared, members).await,
             _ => Err(format!("node {leader} did not list the members")),
         },

@@ -22,7 +22,7 @@ const VERSION: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NodeRequest {
     /// A node heartbeat.
-    Presence {
+    Heartbeat {
         /// The sender's advertised address.
         address: String,
         /// Its release.
@@ -31,7 +31,7 @@ pub(super) enum NodeRequest {
         life: Incarnation,
     },
     /// Asks for the state of the groups that the receiver leads.
-    Picture,
+    GroupStates,
     /// Executes a step on the leader of its group.
     Execute(Step),
     /// A forwarded request for a group that the receiver leads.
@@ -39,7 +39,7 @@ pub(super) enum NodeRequest {
         /// The group.
         group: u32,
         /// What.
-        question: ForwardedRequest,
+        request: ForwardedRequest,
     },
     /// The secret that the members of group 0 share.
     Secret,
@@ -66,9 +66,9 @@ pub(super) enum NodeResponse {
         draining: bool,
     },
     /// The groups that the receiver leads.
-    Picture(BTreeMap<u32, GroupState>),
+    GroupStates(BTreeMap<u32, GroupState>),
     /// The request was executed.
-    Carried,
+    Executed,
     /// The secret.
     Secret(Secret),
     /// The result of a forwarded request.
@@ -77,22 +77,22 @@ pub(super) enum NodeResponse {
     Versions(MemberVersions),
 }
 
-pub(super) fn encode_ask(ask: &NodeRequest) -> Bytes {
+pub(super) fn encode_request(ask: &NodeRequest) -> Bytes {
     let mut to = Encoder::versioned(TAG);
     to.u8(VERSION);
     match ask {
-        NodeRequest::Presence { address, version, life } => {
+        NodeRequest::Heartbeat { address, version, life } => {
             to.u8(1).str(address).str(version).uint(life.starts).uint(life.mark)
         }
-        NodeRequest::Picture => to.u8(2),
+        NodeRequest::GroupStates => to.u8(2),
         NodeRequest::Execute(step) => {
             to.u8(3);
             put_step(&mut to, step);
             &mut to
         }
-        NodeRequest::Group { group, question } => {
+        NodeRequest::Group { group, request } => {
             to.u8(4).uint((*group).into());
-            forwarded::put_request(&mut to, question);
+            forwarded::put_request(&mut to, request);
             &mut to
         }
         NodeRequest::Secret => to.u8(5),
@@ -102,27 +102,27 @@ pub(super) fn encode_ask(ask: &NodeRequest) -> Bytes {
     to.finish().into()
 }
 
-pub(super) fn decode_ask(bytes: &[u8]) -> Result<NodeRequest, DecodeError> {
-    let mut from = begin("a question between nodes", bytes)?;
+pub(super) fn decode_request(bytes: &[u8]) -> Result<NodeRequest, DecodeError> {
+    let mut from = begin("a node request", bytes)?;
     let ask = match from.u8()? {
-        1 => NodeRequest::Presence {
+        1 => NodeRequest::Heartbeat {
             address: from.str()?.to_owned(),
             version: from.str()?.to_owned(),
             life: Incarnation { starts: from.uint()?, mark: from.uint()? },
         },
-        2 => NodeRequest::Picture,
+        2 => NodeRequest::GroupStates,
         3 => NodeRequest::Execute(step(&mut from)?),
-        4 => NodeRequest::Group { group: from.uint32()?, question: forwarded::question(&mut from)? },
+        4 => NodeRequest::Group { group: from.uint32()?, request: forwarded::request(&mut from)? },
         5 => NodeRequest::Secret,
         6 => NodeRequest::Outdated,
         7 => NodeRequest::Versions,
-        _ => return Err(from.error("there is no such question")),
+        _ => return Err(from.error("unknown request type")),
     };
     from.finish()?;
     Ok(ask)
 }
 
-pub(super) fn encode_answer(answer: &NodeResponse) -> Bytes {
+pub(super) fn encode_response(answer: &NodeResponse) -> Bytes {
     let mut to = Encoder::versioned(TAG);
     to.u8(VERSION);
     match answer {
@@ -145,7 +145,7 @@ pub(super) fn encode_answer(answer: &NodeResponse) -> Bytes {
             });
             to.bool(*draining);
         }
-        NodeResponse::Picture(groups) => {
+        NodeResponse::GroupStates(groups) => {
             to.u8(2);
             let groups: Vec<(&u32, &GroupState)> = groups.iter().collect();
             to.list(&groups, |to, (group, state)| {
@@ -153,12 +153,12 @@ pub(super) fn encode_answer(answer: &NodeResponse) -> Bytes {
                 put_state(to, state);
             });
         }
-        NodeResponse::Carried => {
+        NodeResponse::Executed => {
             to.u8(3);
         }
-        NodeResponse::Group(told) => {
+        NodeResponse::Group(response) => {
             to.u8(4);
-            forwarded::put_response(&mut to, told);
+            forwarded::put_response(&mut to, response);
         }
         NodeResponse::Secret(secret) => {
             to.u8(5).bytes(&secret.0);
@@ -170,8 +170,8 @@ pub(super) fn encode_answer(answer: &NodeResponse) -> Bytes {
     to.finish().into()
 }
 
-pub(super) fn decode_answer(bytes: &[u8]) -> Result<NodeResponse, DecodeError> {
-    let mut from = begin("an answer between nodes", bytes)?;
+pub(super) fn decode_response(bytes: &[u8]) -> Result<NodeResponse, DecodeError> {
+    let mut from = begin("a node response", bytes)?;
     let answer = match from.u8()? {
         1 => {
             let leader = from.option(|from| from.uint())?;
@@ -187,15 +187,15 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<NodeResponse, DecodeError> {
         }
         2 => {
             let groups = from.list(|from| Ok((from.uint32()?, state(from)?)))?;
-            NodeResponse::Picture(groups.into_iter().collect())
+            NodeResponse::GroupStates(groups.into_iter().collect())
         }
-        3 => NodeResponse::Carried,
-        4 => NodeResponse::Group(forwarded::told(&mut from)?),
+        3 => NodeResponse::Executed,
+        4 => NodeResponse::Group(forwarded::response(&mut from)?),
         5 => NodeResponse::Secret(Secret(Bytes::copy_from_slice(from.bytes()?))),
         6 => NodeResponse::Versions(
             MemberVersions::decode(from.bytes()?).map_err(|_| from.error("malformed member versions"))?,
         ),
-        _ => return Err(from.error("there is no such answer")),
+        _ => return Err(from.error("unknown response type")),
     };
     from.finish()?;
     Ok(answer)
@@ -204,7 +204,7 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<NodeResponse, DecodeError> {
 fn begin<'a>(what: &'static str, bytes: &'a [u8]) -> Result<Decoder<'a>, DecodeError> {
     let mut from = Decoder::new(what, bytes);
     if from.u8()? != TAG || from.u8()? != VERSION {
-        return Err(from.error("it is of another kind or version"));
+        return Err(from.error("unknown message type or version"));
     }
     Ok(from)
 }
@@ -283,7 +283,7 @@ fn step(from: &mut Decoder<'_>) -> Result<Step, DecodeError> {
         3 => Step::ChangeVoters { group, voters: nodes(from)? },
         4 => Step::RemoveLearner { group, node: from.uint()? },
         5 => Step::MoveLeader { group, to: from.uint()? },
-        _ => return Err(from.error("there is no such step")),
+        _ => return Err(from.error("unknown membership step")),
     })
 }
 
@@ -337,27 +337,27 @@ mod tests {
             nodes in prop::collection::btree_map(any::<u64>(), ".*", 0..5),
             leaders in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..5),
         ) {
-            let presence = NodeRequest::Presence { address: "a:1".to_owned(), version: "1.2.3".to_owned(), life: Incarnation { starts: 7, mark: u64::MAX } };
-            for ask in [presence, NodeRequest::Picture, NodeRequest::Execute(step), NodeRequest::Secret, NodeRequest::Outdated, NodeRequest::Versions] {
-                prop_assert_eq!(&decode_ask(&encode_ask(&ask)).unwrap(), &ask);
+            let heartbeat = NodeRequest::Heartbeat { address: "a:1".to_owned(), version: "1.2.3".to_owned(), life: Incarnation { starts: 7, mark: u64::MAX } };
+            for ask in [heartbeat, NodeRequest::GroupStates, NodeRequest::Execute(step), NodeRequest::Secret, NodeRequest::Outdated, NodeRequest::Versions] {
+                prop_assert_eq!(&decode_request(&encode_request(&ask)).unwrap(), &ask);
             }
             let secret = NodeResponse::Secret(Secret(Bytes::from_static(b"key")));
             let by_node = leaders.iter().map(|(version, node)| (*node, *version)).collect();
             let versions = NodeResponse::Versions(MemberVersions { by_node });
             let outside = leaders.keys().copied().skip(1).collect();
             let known = NodeResponse::Known { leader, nodes, leaders, outside, draining: leader.is_some() };
-            for answer in [known, NodeResponse::Picture(groups), NodeResponse::Carried, secret, versions] {
-                prop_assert_eq!(&decode_answer(&encode_answer(&answer)).unwrap(), &answer);
+            for answer in [known, NodeResponse::GroupStates(groups), NodeResponse::Executed, secret, versions] {
+                prop_assert_eq!(&decode_response(&encode_response(&answer)).unwrap(), &answer);
             }
         }
 
         #[test]
         fn garbage_is_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = decode_ask(&bytes);
-            let _ = decode_answer(&bytes);
+            let _ = decode_request(&bytes);
+            let _ = decode_response(&bytes);
             let tagged = [&[TAG, VERSION][..], &bytes].concat();
-            let _ = decode_ask(&tagged);
-            let _ = decode_answer(&tagged);
+            let _ = decode_request(&tagged);
+            let _ = decode_response(&tagged);
         }
     }
 }

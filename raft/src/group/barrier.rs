@@ -57,10 +57,10 @@ impl Group {
         })?;
         let (release, mut released) = oneshot::channel();
         let number = {
-            let mut standing = self.inner.standing.lock().unwrap_or_else(PoisonError::into_inner);
-            standing.last += 1;
-            standing.release = Some(release);
-            standing.last
+            let mut active_barrier = self.inner.active_barrier.lock().unwrap_or_else(PoisonError::into_inner);
+            active_barrier.last += 1;
+            active_barrier.release = Some(release);
+            active_barrier.last
         };
         self.inner.runtime.spawn(async move {
             let _ = timeout_at(until, &mut released).await;
@@ -81,8 +81,8 @@ impl Group {
         let leads = self.linearizable().await;
         let unchanged = *self.inner.shared.applied.borrow() == hold.applied;
         let release = {
-            let mut standing = self.inner.standing.lock().unwrap_or_else(PoisonError::into_inner);
-            if standing.last == hold.number { standing.release.take() } else { None }
+            let mut active_barrier = self.inner.active_barrier.lock().unwrap_or_else(PoisonError::into_inner);
+            if active_barrier.last == hold.number { active_barrier.release.take() } else { None }
         };
         let stood = release.is_some_and(|release| release.send(()).is_ok());
         leads?;

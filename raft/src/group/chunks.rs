@@ -49,7 +49,7 @@ pub(super) fn page(reader: &dyn Reader, family: Family, prefix: &[u8], after: Op
 }
 
 /// The chunk after the cursor `after`, and the next cursor; `None` at the end.
-pub(crate) fn next_piece(
+pub(crate) fn next_chunk(
     reader: &dyn Reader,
     prefix: &[u8],
     after: Option<&ChunkCursor>,
@@ -76,17 +76,17 @@ fn encode(family: u8, rows: &Rows) -> Bytes {
 
 /// Reads a chunk: the position of its family, and its rows, at least one, in ascending order.
 pub fn decode(bytes: &[u8]) -> std::result::Result<(u8, Rows), DecodeError> {
-    let mut decoder = Decoder::new("a piece of a snapshot", bytes);
+    let mut decoder = Decoder::new("a snapshot chunk", bytes);
     if decoder.u8()? != VERSION {
-        return Err(decoder.error("its version is not known to this program"));
+        return Err(decoder.error("its version is not supported by this release"));
     }
     let family = decoder.u8()?;
     if usize::from(family) >= FAMILIES.len() {
-        return Err(decoder.error("its family is not known to this program"));
+        return Err(decoder.error("its family is not supported by this release"));
     }
     let rows = decoder.list(|decoder| Ok((decoder.bytes()?.to_vec(), decoder.bytes()?.to_vec())))?;
     if rows.is_empty() || rows.windows(2).any(|pair| pair[0].0 >= pair[1].0) {
-        return Err(decoder.error("its rows do not ascend"));
+        return Err(decoder.error("its rows are not sorted"));
     }
     decoder.finish()?;
     Ok((family, rows))

@@ -17,7 +17,7 @@ use dolomedes_storage::{
 use super::{
     chunks::{self, FAMILIES, prefix},
     format::Position,
-    rpc::read_piece,
+    rpc::read_chunk,
     snapshot::read_position,
     state::position_key,
     types::SnapshotMeta,
@@ -28,7 +28,7 @@ pub(super) enum Source {
     /// A checkpoint of a whole engine.
     Checkpoint(Box<dyn Reader>),
     /// A directory with this many chunks.
-    Pieces(PathBuf, u64),
+    Chunks(PathBuf, u64),
 }
 
 /// Replaces the rows and applied position of `group` with those in `from`, which must match `meta`. Returns the new
@@ -42,7 +42,7 @@ pub(super) fn install(
 ) -> Result<Position> {
     let source = match from {
         Source::Checkpoint(reader) => read_position(&**reader, group)?,
-        Source::Pieces(..) => {
+        Source::Chunks(..) => {
             Position { generation: 0, applied: meta.last_log_id, membership: meta.last_membership.clone() }
         }
     };
@@ -57,7 +57,7 @@ pub(super) fn install(
         remove(engine, family, &target)?;
         let pages: Pages<'_> = match from {
             Source::Checkpoint(reader) => scanned(&**reader, family, prefix(group, source.generation)),
-            Source::Pieces(dir, count) => received(dir, *count, family),
+            Source::Chunks(dir, count) => received(dir, *count, family),
         };
         put(engine, family, target, pages)?;
     }
@@ -78,17 +78,15 @@ pub(super) fn fill(
     generation: u64,
     pieces: &mut dyn Iterator<Item = Result<Bytes>>,
 ) -> Result<()> {
-    let mut pieces = pieces.map(|piece| Ok(chunks::decode(&piece?)?)).peekable();
+    let mut pieces = pieces.map(|chunk| Ok(chunks::decode(&chunk?)?)).peekable();
     for (number, family) in (0..).zip(FAMILIES) {
         let of_family =
-            |piece: &Result<(u8, chunks::Rows)>| piece.as_ref().map_or(true, |piece| piece.0 == number);
+            |chunk: &Result<(u8, chunks::Rows)>| chunk.as_ref().map_or(true, |chunk| chunk.0 == number);
         let pages = std::iter::from_fn(|| Some(pieces.next_if(of_family)?.map(|(_, rows)| rows)));
         put(engine, family, prefix(group, generation), Box::new(pages))?;
     }
     match pieces.next() {
-        Some(_) => {
-            Err(Error::corrupt(format!("a snapshot of group {group}"), "its pieces are not in their order"))
-        }
+        Some(_) => Err(Error::corrupt(format!("a snapshot of group {group}"), "its chunks are out of order")),
         None => Ok(()),
     }
 }
@@ -158,7 +156,7 @@ fn scanned<'a>(reader: &'a dyn Reader, family: Family, prefix: Vec<u8>) -> Pages
 /// The rows of a family among chunks.
 fn received(dir: &Path, count: u64, family: Family) -> Pages<'_> {
     Box::new((0..count).filter_map(move |number| {
-        let read = read_piece(dir, number).and_then(|piece| Ok(chunks::decode(&piece)?));
+        let read = read_chunk(dir, number).and_then(|chunk| Ok(chunks::decode(&chunk)?));
         match read {
             Ok((found, rows)) => (FAMILIES[usize::from(found)] == family).then_some(Ok(rows)),
             Err(error) => Some(Err(error)),

@@ -34,7 +34,7 @@ pub enum ChangeError {
         leader: Option<u64>,
     },
     /// The membership differs from the expected one, or another change is in progress; nothing was changed.
-    #[error("the membership has changed meanwhile, look at it again: {detail}")]
+    #[error("the membership changed concurrently, so check it and retry: {detail}")]
     Changed {
         /// The actual state.
         detail: String,
@@ -49,7 +49,7 @@ pub enum ChangeError {
     #[error("the outcome is unknown: the leader changed meanwhile")]
     Unknown,
     /// The leadership transfer timed out.
-    #[error("node {to} did not take the leadership in time")]
+    #[error("node {to} did not become leader in time")]
     NotTaken {
         /// The target node.
         to: u64,

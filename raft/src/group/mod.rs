@@ -166,7 +166,7 @@ struct Inner {
     log: LogStore,
     queue: Queue,
     initiative: LeadershipSwitch,
-    standing: Mutex<ActiveBarrier>,
+    active_barrier: Mutex<ActiveBarrier>,
     stopping: watch::Sender<bool>,
     failure: watch::Receiver<Option<String>>,
     proposer: Mutex<Option<JoinHandle<()>>>,
@@ -240,7 +240,7 @@ impl Group {
             shared: shared.clone(),
             stamper: stamper.clone(),
             status: telling,
-            patience: times.election_max * QUORUM_TIMEOUT,
+            timeout: times.election_max * QUORUM_TIMEOUT,
             begun,
         };
         // One task, because both wake on every heartbeat, and a second task would wake a second thread.
@@ -275,7 +275,7 @@ impl Group {
             log,
             queue,
             initiative,
-            standing: Mutex::default(),
+            active_barrier: Mutex::default(),
             stopping,
             failure,
             proposer: Mutex::new(Some(proposer)),
@@ -480,7 +480,7 @@ async fn begin(
         .map_err(|error| error.to_string())?;
     match voters.iter().find(|voter| **voter != node) {
         Some(other) if !reaches_others => {
-            return Err(format!("node {other} votes in it too, and this node runs alone"));
+            return Err(format!("node {other} is also a voter, but this node runs standalone"));
         }
         None if !voters.is_empty() => {}
         Some(_) | None => return Ok(None),

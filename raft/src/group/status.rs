@@ -138,7 +138,7 @@ pub(super) struct MetricsWatcher {
     pub(super) stamper: Arc<Stamper>,
     pub(super) status: watch::Sender<GroupStatus>,
     /// Time without a quorum acknowledgement after which contact counts as lost.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     pub(super) begun: Option<LeaderReadiness>,
 }
 
@@ -160,7 +160,7 @@ impl MetricsWatcher {
             }
             self.status.send_if_modified(|present| std::mem::replace(present, status) != status);
             let changed = if status.leads {
-                let remaining = self.patience.saturating_sub(silence).max(MIN_CHECK_INTERVAL);
+                let remaining = self.timeout.saturating_sub(silence).max(MIN_CHECK_INTERVAL);
                 tokio::select! {
                     biased;
                     changed = watched.changed() => changed,
@@ -178,7 +178,7 @@ impl MetricsWatcher {
     fn status_of(&self, seen: &RaftMetrics<Types>) -> GroupStatus {
         let leads = seen.state == ServerState::Leader;
         let alone = seen.membership_config.membership().voter_ids().count() == 1;
-        let recent = |age: Duration| age <= self.patience;
+        let recent = |age: Duration| age <= self.timeout;
         let heard = leads && (alone || seen.last_quorum_acked.as_ref().is_none_or(|at| recent(at.elapsed())));
         GroupStatus {
             term: seen.current_term,

@@ -15,12 +15,12 @@ use dolomedes_storage::{
 use super::{format, runtime::blocking};
 
 /// Each update syncs a small file. The loss of writes newer than this is not detected.
-const EVERY: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(10);
 
 /// One group's part of the watermark.
 #[derive(Clone)]
 pub(super) struct GroupWatermark {
-    floor: Option<Arc<Mutex<Watermark>>>,
+    watermark: Option<Arc<Mutex<Watermark>>>,
     log: LogStore,
     group: u32,
 }
@@ -30,10 +30,10 @@ impl GroupWatermark {
     ///
     /// # Errors
     /// If the log has lost durable entries.
-    pub(super) fn open(floor: Option<Arc<Mutex<Watermark>>>, log: LogStore, group: u32) -> Result<Self> {
-        let mark = Self { floor, log, group };
-        if let Some(floor) = &mark.floor {
-            floor.lock().unwrap_or_else(PoisonError::into_inner).check(group, mark.position()?)?;
+    pub(super) fn open(watermark: Option<Arc<Mutex<Watermark>>>, log: LogStore, group: u32) -> Result<Self> {
+        let mark = Self { watermark, log, group };
+        if let Some(watermark) = &mark.watermark {
+            watermark.lock().unwrap_or_else(PoisonError::into_inner).check(group, mark.position()?)?;
         }
         Ok(mark)
     }
@@ -49,11 +49,15 @@ impl GroupWatermark {
 
     /// Syncs the log and records its position. Blocks.
     pub(super) fn raise(&self) -> Result<()> {
-        let Some(floor) = &self.floor else { return Ok(()) };
+        let Some(watermark) = &self.watermark else { return Ok(()) };
         let position = self.position()?;
         self.log.sync().wait()?;
-        let mut floor = floor.lock().unwrap_or_else(PoisonError::into_inner);
-        if floor.get(self.group) == Some(position) { Ok(()) } else { floor.record([(self.group, position)]) }
+        let mut watermark = watermark.lock().unwrap_or_else(PoisonError::into_inner);
+        if watermark.get(self.group) == Some(position) {
+            Ok(())
+        } else {
+            watermark.record([(self.group, position)])
+        }
     }
 
     /// Advances the watermark periodically.
@@ -63,10 +67,10 @@ impl GroupWatermark {
             match blocking(move || mark.raise()).await {
                 Ok(Ok(())) => {}
                 // Not fatal for the group: the watermark only stays lower than it could be.
-                Ok(Err(error)) => tracing::warn!(%error, "cannot raise the floor"),
+                Ok(Err(error)) => tracing::warn!(%error, "cannot advance the durable watermark"),
                 Err(_) => return,
             }
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 }

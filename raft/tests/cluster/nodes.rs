@@ -164,7 +164,7 @@ impl Cluster {
             }
             if Instant::now() > deadline {
                 let metrics: Vec<_> = self.ids().iter().map(|node| (*node, self.metrics(*node))).collect();
-                panic!("waited in vain until {what}: {metrics:#?}");
+                panic!("timed out waiting until {what}: {metrics:#?}");
             }
             sleep(Duration::from_millis(1)).await;
         }

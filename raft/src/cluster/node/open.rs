@@ -38,14 +38,14 @@ pub(super) type Opened = (Arc<Shared>, Arc<DataDir>, Vec<JoinHandle<()>>);
 /// Opens storage and groups, and starts the background tasks.
 pub(super) async fn open(
     mut dir: DataDir,
-    mut seat: NodeConfig,
+    mut config: NodeConfig,
     start: ClusterStart,
     mut options: ClusterOptions,
 ) -> std::result::Result<Opened, ClusterError> {
     options.version = version::label(&options.version, MAX_CLUSTER_VERSION);
-    seat.starts += 1;
-    let life = Incarnation { starts: seat.starts, mark: fastrand::u64(..) };
-    let identity = identity(&mut dir, &seat, start)?;
+    config.starts += 1;
+    let life = Incarnation { starts: config.starts, mark: fastrand::u64(..) };
+    let identity = identity(&mut dir, &config, start)?;
     let bounds = options.engine;
     let (watermark_path, db) = (dir.floor(), dir.db());
     let storage = tokio::task::spawn_blocking(move || {
@@ -56,7 +56,7 @@ pub(super) async fn open(
         .await
         .map_err(|error| Error::Engine(format!("opening the data directory failed: {error}")))??;
     // Only now: a directory that this binary cannot open stays unchanged.
-    seat.save(dir.path())?;
+    config.save(dir.path())?;
     let cluster_version = floor.cluster_version();
     let (floor, work) = (Arc::new(Mutex::new(floor)), engine.work());
     let rocks = Arc::new(engine);
@@ -65,13 +65,13 @@ pub(super) async fn open(
     let local = Member { cluster: identity.cluster, node: identity.node_id };
     let peers = PeerClient::new(local, options.security.clone(), Handle::current(), SNAPSHOT_RATE);
     peers.raise_cluster_version(cluster_version);
-    for (node, address) in seat.members.iter().filter(|(node, _)| **node != identity.node_id) {
+    for (node, address) in config.members.iter().filter(|(node, _)| **node != identity.node_id) {
         peers.set_address(*node, address.clone());
     }
-    let welcome = heartbeat::is_welcome(&peers, identity.node_id, &seat, &options.version, life);
+    let welcome = heartbeat::check_incarnation(&peers, identity.node_id, &config, &options.version, life);
     welcome.await.map_err(ClusterError::Start)?;
     let mut groups = BTreeMap::new();
-    for group in META..=seat.groups {
+    for group in META..=config.groups {
         let start = GroupStart {
             group,
             node: identity.node_id,
@@ -86,38 +86,37 @@ pub(super) async fn open(
         };
         groups.insert(group, Group::open(start).await?);
     }
-    let (dismissed, _) = watch::channel(None);
+    let (stop_reason, _) = watch::channel(None);
     let disk_hangs =
-        disk::watch_over(Arc::downgrade(&work), groups.values().map(Group::initiative).collect()).map_err(
-            |error| Error::Engine(format!("cannot start a thread that watches the disk: {error}")),
-        )?;
+        disk::monitor(Arc::downgrade(&work), groups.values().map(Group::initiative).collect())
+            .map_err(|error| Error::Engine(format!("cannot start the disk monitor thread: {error}")))?;
     let shared = Arc::new(Shared {
         number: identity.node_id,
         cluster: identity.cluster,
         groups,
         peers,
         options,
-        heard: Heartbeats::default(),
+        heartbeats: Heartbeats::default(),
         life,
         infos: Mutex::default(),
         draining: AtomicBool::new(false),
         closing: AtomicBool::new(false),
-        directory: Mutex::new(seat.members.clone()),
+        directory: Mutex::new(config.members.clone()),
         removed: Mutex::default(),
         picture: Mutex::default(),
         leaders: Mutex::default(),
         outside: Mutex::default(),
         disk_hangs,
-        dismissed,
+        stop_reason,
         rocks,
         floor,
         path: dir.path().to_owned(),
-        seat: Mutex::new(seat),
+        config: Mutex::new(config),
     });
-    found(&shared).await?;
+    bootstrap(&shared).await?;
     shared.refresh_from_rows()?;
     let background = vec![
-        tokio::spawn(heartbeat::tell(shared.clone())),
+        tokio::spawn(heartbeat::run(shared.clone())),
         tokio::spawn(heartbeat::warn(shared.clone())),
         tokio::spawn(controller::run(shared.clone())),
         tokio::spawn(ticker::run(shared.clone())),
@@ -132,7 +131,7 @@ pub(super) async fn open(
 /// Loads the directory's identity, or creates it.
 fn identity(
     dir: &mut DataDir,
-    seat: &NodeConfig,
+    config: &NodeConfig,
     start: ClusterStart,
 ) -> std::result::Result<Identity, ClusterError> {
     let wanted = match (dir.identity(), start) {
@@ -140,10 +139,10 @@ fn identity(
         (None, ClusterStart::Again) => {
             return Err(ClusterError::Start(format!("`{}` holds no node yet", dir.path().display())));
         }
-        (_, ClusterStart::Bootstrap { cluster }) => Identity::new(cluster, seat.uuid, FIRST_NODE),
-        (_, ClusterStart::Enrolled { cluster, node }) => Identity::new(cluster, seat.uuid, node),
+        (_, ClusterStart::Bootstrap { cluster }) => Identity::new(cluster, config.uuid, FIRST_NODE),
+        (_, ClusterStart::Enrolled { cluster, node }) => Identity::new(cluster, config.uuid, node),
     };
-    seat.save(dir.path())?;
+    config.save(dir.path())?;
     if dir.identity().is_none() {
         Watermark::create(dir.floor(), wanted.node_id)?;
     }
@@ -153,7 +152,7 @@ fn identity(
 
 /// Writes the cluster's initial state if it is missing, and records this node's address before it serves requests. Only
 /// a sole voter does this: the first node, new or restored.
-async fn found(shared: &Arc<Shared>) -> std::result::Result<(), ClusterError> {
+async fn bootstrap(shared: &Arc<Shared>) -> std::result::Result<(), ClusterError> {
     let Some(meta) = shared.meta() else { return Ok(()) };
     let metrics = meta.metrics();
     let alone = metrics.voters.len() == 1 && metrics.leads;
@@ -161,8 +160,8 @@ async fn found(shared: &Arc<Shared>) -> std::result::Result<(), ClusterError> {
         return Ok(());
     }
     let (advertise, groups, uuid) = {
-        let seat = shared.seat.lock().unwrap_or_else(PoisonError::into_inner);
-        (seat.advertise.clone(), seat.groups, seat.uuid)
+        let config = shared.config.lock().unwrap_or_else(PoisonError::into_inner);
+        (config.advertise.clone(), config.groups, config.uuid)
     };
     let first = FirstNode {
         node: shared.number,
@@ -175,13 +174,13 @@ async fn found(shared: &Arc<Shared>) -> std::result::Result<(), ClusterError> {
     match meta.submit(bootstrap).await {
         Ok(Reply::Bootstrapped(Bootstrapped { created: true, .. })) => Ok(()),
         Ok(Reply::Bootstrapped(_)) => {
-            heartbeat::introduce_self(shared, advertise).await.map_err(ClusterError::Start)
+            heartbeat::register_self(shared, advertise).await.map_err(ClusterError::Start)
         }
-        Ok(other) => Err(ClusterError::Start(format!("the cluster cannot be founded: {other:?}"))),
+        Ok(other) => Err(ClusterError::Start(format!("cannot bootstrap the cluster: {other:?}"))),
         Err(error @ SubmitError::NotLeader { .. }) => {
-            tracing::debug!(%error, "somebody else leads");
+            tracing::debug!(%error, "another node is the leader");
             Ok(())
         }
-        Err(error) => Err(ClusterError::Start(format!("the cluster cannot be founded: {error}"))),
+        Err(error) => Err(ClusterError::Start(format!("cannot bootstrap the cluster: {error}"))),
     }
 }

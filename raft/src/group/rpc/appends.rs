@@ -173,7 +173,7 @@ where
         match timeout(DEADLINE, pipe.sender.send(frame)).await {
             Ok(Ok(())) => {}
             Ok(Err(mpsc::error::SendError(_))) => return Err(self.home.broken("the stream has ended")),
-            Err(_) => return Err(self.home.broken("the stream takes nothing")),
+            Err(_) => return Err(self.home.broken("sending timed out")),
         }
         self.flights.push_back((Instant::now() + DEADLINE, bytes));
         self.bytes += bytes;
@@ -196,7 +196,7 @@ where
             Err(StreamAppendError::Conflict(at)) if Some(at.index) <= self.home.acknowledged => {
                 let node = self.home.target;
                 self.home.outdated.send_modify(|last| *last = Outdated { node, noticed: last.noticed + 1 });
-                let detail = format!("its log went back to before entry {}", at.index);
+                let detail = format!("its log was rolled back to before entry {}", at.index);
                 return Err(failed(PeerError::Unreachable { node, detail }));
             }
             _ => {}

@@ -23,12 +23,12 @@ use super::{
 };
 
 /// An exiting process closes its sockets one by one, so its port is probed several times.
-const LOOKS: u32 = 10;
+const PROBES: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(15);
 /// Timeout for asking another voter for its last log id.
-const ANSWER: Duration = Duration::from_millis(50);
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Delay between candidates, longest log first, to avoid split votes.
-const TURN: Duration = Duration::from_millis(100);
+const CANDIDATE_DELAY: Duration = Duration::from_millis(100);
 
 /// Runs the failover of one group.
 #[derive(Clone)]
@@ -40,13 +40,13 @@ pub(super) struct Failover {
 
 impl Failover {
     /// Call this when the stream from `leader` closes. Does nothing unless that node is the current leader.
-    pub(super) async fn look_after(&self, leader: u64) {
-        for _ in 0..LOOKS {
+    pub(super) async fn on_stream_closed(&self, leader: u64) {
+        for _ in 0..PROBES {
             if !self.follows(leader) {
                 return;
             }
             if self.transport.is_gone(leader).await {
-                return self.stand(leader).await;
+                return self.campaign(leader).await;
             }
             sleep(PAUSE).await;
         }
@@ -56,7 +56,7 @@ impl Failover {
         self.raft.metrics().borrow_watched().current_leader == Some(leader)
     }
 
-    async fn stand(&self, dead: u64) {
+    async fn campaign(&self, dead: u64) {
         let (own, voters) = {
             let metrics = self.raft.metrics();
             let seen = metrics.borrow_watched();
@@ -74,9 +74,9 @@ impl Failover {
         let others = voters.iter().filter(|voter| **voter != own && **voter != dead);
         let longer = others.map(|voter| self.comes_before(*voter, own, &asked));
         let before = join_all(longer).await.into_iter().filter(|before| *before).count();
-        sleep(TURN * u32::try_from(before).unwrap_or(u32::MAX)).await;
+        sleep(CANDIDATE_DELAY * u32::try_from(before).unwrap_or(u32::MAX)).await;
         if self.follows(dead) {
-            tracing::info!(group = self.group, dead, "the leader's process has ended; standing for election");
+            tracing::info!(group = self.group, dead, "the leader's process has exited; starting an election");
             // Fails only if the group has failed.
             let _ = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, own, last)).await;
         }
@@ -86,7 +86,7 @@ impl Failover {
     /// without side effects.
     async fn comes_before(&self, voter: u64, own: u64, asked: &VoteRequest<Types>) -> bool {
         let request = wire::encode_request(self.group, &Request::PreVote(asked.clone()));
-        let Ok(answer) = self.transport.call(voter, Lane::Control, request, ANSWER).await else {
+        let Ok(answer) = self.transport.call(voter, Lane::Control, request, PRE_VOTE_TIMEOUT).await else {
             return false;
         };
         let theirs: Option<LogId> = match wire::decode_voted(&answer) {

@@ -84,7 +84,7 @@ impl Handler for GroupHandler {
             // The transport may run on another runtime than consensus.
             let runtime = endpoint.runtime.clone();
             let answering = runtime.spawn(async move { endpoint.answer(from, request).await });
-            answering.await.unwrap_or_else(|error| Err(format!("answering failed: {error}")))
+            answering.await.unwrap_or_else(|error| Err(format!("the request handler failed: {error}")))
         })
     }
 
@@ -123,7 +123,7 @@ pub(in crate::group) struct Endpoint {
     /// The snapshot that is being received; held while it is worked on.
     incoming: tokio::sync::Mutex<Option<Transfer>>,
     runtime: Handle,
-    succession: Failover,
+    failover: Failover,
     pub(in crate::group) contact: Arc<Contact>,
     stamper: Arc<Stamper>,
     /// Held for reading by every request with entries until it is answered.
@@ -143,7 +143,7 @@ impl Endpoint {
     ) -> Self {
         Self {
             group,
-            succession: Failover { group, raft: raft.clone(), transport },
+            failover: Failover { group, raft: raft.clone(), transport },
             raft,
             snapshots,
             stamper,
@@ -171,7 +171,7 @@ impl Endpoint {
             Request::Vote(request) | Request::PreVote(request) => &request.vote,
             Request::Transfer(request) => request.from_leader(),
             Request::Offer(offer) => &offer.vote,
-            Request::Piece(piece) => &piece.vote,
+            Request::Piece(chunk) => &chunk.vote,
             Request::Install(install) => &install.vote,
         };
         own(from, sender)?;
@@ -196,7 +196,7 @@ impl Endpoint {
                 response.map(|response| wire::encode_transferred(&response)).map_err(stopped)
             }
             Request::Offer(offer) => self.receive(offer.vote, Step::Offer(offer.meta)).await,
-            Request::Piece(piece) => self.receive(piece.vote, Step::Chunk(piece)).await,
+            Request::Piece(chunk) => self.receive(chunk.vote, Step::Chunk(chunk)).await,
             Request::Install(install) => self.receive(install.vote, Step::Install(install)).await,
         }
     }
@@ -225,11 +225,11 @@ impl Endpoint {
                     *incoming = Some(begun.await.map_err(stopped)?.map_err(stopped)?);
                 }
             }
-            Step::Chunk(piece) => {
-                let transfer = incoming.take().filter(|transfer| transfer.covers(piece.last));
+            Step::Chunk(chunk) => {
+                let transfer = incoming.take().filter(|transfer| transfer.covers(chunk.last));
                 let Some(mut transfer) = transfer else { return Err(UNKNOWN.to_owned()) };
                 let taken = blocking(move || {
-                    let taken = transfer.take(&piece);
+                    let taken = transfer.take(&chunk);
                     (transfer, taken)
                 });
                 let (transfer, taken) = taken.await.map_err(stopped)?;
@@ -287,10 +287,10 @@ impl Endpoint {
 
     fn accept(&self, from: NodeNumber, stream: PeerStream) {
         let (raft, gate) = (self.raft.clone(), self.gate.clone());
-        let (succession, stamper) = (self.succession.clone(), self.stamper.clone());
+        let (failover, stamper) = (self.failover.clone(), self.stamper.clone());
         let serving = self.runtime.spawn(async move {
             take_appends(raft, gate, &stamper, from, stream).await;
-            succession.look_after(from).await;
+            failover.on_stream_closed(from).await;
         });
         if let Some(before) = self.streams().insert(from, serving.abort_handle()) {
             before.abort();
@@ -307,7 +307,7 @@ fn own(from: NodeNumber, vote: &Vote) -> Result<(), String> {
     if vote.leader_id.voted_for == from {
         Ok(())
     } else {
-        Err(format!("node {from} speaks for node {}", vote.leader_id.voted_for))
+        Err(format!("node {from} sent the vote of node {}", vote.leader_id.voted_for))
     }
 }
 

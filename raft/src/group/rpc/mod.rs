@@ -11,4 +11,4 @@ mod send;
 pub mod wire;
 
 pub use self::{appends::Outdated, handler::GroupHandler};
-pub(super) use self::{handler::Endpoint, peer::Peers, receive::read_piece};
+pub(super) use self::{handler::Endpoint, peer::Peers, receive::read_chunk};

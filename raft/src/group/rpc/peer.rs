@@ -113,7 +113,9 @@ impl RaftNetworkV2<Types> for Peer {
         let answer = AppendEntriesResponse::from(answer);
         if beginning && answer.is_conflict() {
             // Nothing can conflict with the beginning of the log, and openraft relies on it.
-            return Err(NetworkError::from_string("a node disagrees with an empty log").into());
+            return Err(
+                NetworkError::from_string("a follower reported a conflict at the start of the log").into()
+            );
         }
         Ok(answer)
     }

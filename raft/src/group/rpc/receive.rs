@@ -68,11 +68,11 @@ impl Transfer {
     fn check(&self, rows: &[u8]) -> std::result::Result<ChunkCursor, String> {
         let (family, rows) = chunks::decode(rows).map_err(|error| error.to_string())?;
         let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else {
-            return Err("a piece is empty".to_owned());
+            return Err("a chunk is empty".to_owned());
         };
         let follows = self.after.as_ref().is_none_or(|(before, key)| (*before, &key[..]) < (family, first));
         if !follows {
-            return Err("a piece does not follow on the one before".to_owned());
+            return Err("a chunk is out of order".to_owned());
         }
         Ok((family, last.clone().into()))
     }
@@ -81,16 +81,16 @@ impl Transfer {
     ///
     /// # Errors
     /// If it is corrupt or cannot be written.
-    pub(super) fn take(&mut self, piece: &Chunk) -> std::result::Result<(), String> {
-        if piece.number != self.next {
+    pub(super) fn take(&mut self, chunk: &Chunk) -> std::result::Result<(), String> {
+        if chunk.number != self.next {
             return Ok(());
         }
-        if crc32fast::hash(&piece.rows) != piece.checksum {
-            return Err("the checksum of a piece does not match".to_owned());
+        if crc32fast::hash(&chunk.rows) != chunk.checksum {
+            return Err("the checksum of a chunk does not match".to_owned());
         }
-        let place = self.check(&piece.rows)?;
+        let place = self.check(&chunk.rows)?;
         let (aside, path) = (self.dir.join("new"), path(&self.dir, self.next));
-        let bytes = [&piece.checksum.to_le_bytes()[..], &piece.rows].concat();
+        let bytes = [&chunk.checksum.to_le_bytes()[..], &chunk.rows].concat();
         fs::write(&aside, bytes)
             .and_then(|()| fs::rename(&aside, &path))
             .map_err(|error| Error::io("write", &path, error).to_string())?;
@@ -125,6 +125,6 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// Reads chunk `number` from `dir`.
-pub(in crate::group) fn read_piece(dir: &Path, number: u64) -> Result<Vec<u8>> {
+pub(in crate::group) fn read_chunk(dir: &Path, number: u64) -> Result<Vec<u8>> {
     read(&path(dir, number))
 }

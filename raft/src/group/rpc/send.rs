@@ -67,9 +67,9 @@ impl SnapshotSender<'_> {
             let (number, after) = (received.next, received.after.take());
             let (reader, prefix) = (reader.clone(), prefix.clone());
             let read = blocking(move || {
-                let piece: Option<(Bytes, ChunkCursor)> =
-                    chunks::next_piece(&*reader, &prefix, after.as_ref())?;
-                Ok::<_, dolomedes_storage::Error>(piece)
+                let chunk: Option<(Bytes, ChunkCursor)> =
+                    chunks::next_chunk(&*reader, &prefix, after.as_ref())?;
+                Ok::<_, dolomedes_storage::Error>(chunk)
             });
             let Some((rows, _)) = read.await.map_err(broken)?.map_err(broken)? else {
                 let install = Install { vote, last, pieces: number };
@@ -78,13 +78,13 @@ impl SnapshotSender<'_> {
                 if received.vote > vote || received.done {
                     continue;
                 }
-                return Err(broken("what was received of a snapshot is not what was sent"));
+                return Err(broken("the receiver's snapshot progress does not match the chunks sent"));
             };
             let checksum = crc32fast::hash(&rows);
-            let piece = Chunk { vote, last, number, checksum, rows };
-            received = self.ask(Request::Piece(piece), CHUNK_TIMEOUT).await?;
+            let chunk = Chunk { vote, last, number, checksum, rows };
+            received = self.ask(Request::Piece(chunk), CHUNK_TIMEOUT).await?;
             if received.next <= number && received.vote <= vote && !received.done {
-                return Err(broken("a piece of a snapshot was not taken"));
+                return Err(broken("the receiver did not accept a snapshot chunk"));
             }
         }
     }

@@ -104,7 +104,7 @@ fn versioned<'a>(what: &'static str, bytes: &'a [u8]) -> Result<Decoder<'a>, Dec
     if decoder.u8()? == VERSION {
         Ok(decoder)
     } else {
-        Err(decoder.error("its version is not known to this program"))
+        Err(decoder.error("its version is not supported by this release"))
     }
 }
 
@@ -142,7 +142,7 @@ fn take_append(decoder: &mut Decoder<'_>, whole: &Bytes) -> Result<AppendEntries
     let mut next = prev_log_id.map_or(Some(0), |id| id.index.checked_add(1));
     for entry in &entries {
         if next != Some(entry.log_id.index) {
-            return Err(decoder.error("its entries do not follow on each other"));
+            return Err(decoder.error("its entries are not consecutive"));
         }
         next = entry.log_id.index.checked_add(1);
     }
@@ -192,9 +192,9 @@ pub fn encode_request(group: u32, request: &Request) -> Bytes {
             encoder.option(offer.meta.last_log_id.as_ref(), put_log_id);
             put_stored(&mut encoder, &offer.meta.last_membership);
         }
-        Request::Piece(piece) => {
-            put_vote(&mut encoder, &piece.vote);
-            encoder.uint(piece.last).uint(piece.number).uint(u64::from(piece.checksum)).bytes(&piece.rows);
+        Request::Piece(chunk) => {
+            put_vote(&mut encoder, &chunk.vote);
+            encoder.uint(chunk.last).uint(chunk.number).uint(u64::from(chunk.checksum)).bytes(&chunk.rows);
         }
         Request::Install(install) => {
             put_vote(&mut encoder, &install.vote);
@@ -206,7 +206,7 @@ pub fn encode_request(group: u32, request: &Request) -> Bytes {
 
 /// Decodes the output of [`encode_request`]: the group and the request.
 pub fn decode_request(bytes: &Bytes) -> Result<(u32, Request), DecodeError> {
-    let mut decoder = versioned("a request of a group", bytes)?;
+    let mut decoder = versioned("a Raft request", bytes)?;
     let (kind, group) = (decoder.u8()?, decoder.uint32()?);
     let request = match kind {
         APPEND => Request::Append(take_append(&mut decoder, bytes)?, decoder.option(Decoder::uint)?),
@@ -234,7 +234,7 @@ pub fn decode_request(bytes: &Bytes) -> Result<(u32, Request), DecodeError> {
             last: decoder.uint()?,
             pieces: decoder.uint()?,
         }),
-        _ => return Err(decoder.error("this kind of request is not known to this program")),
+        _ => return Err(decoder.error("this kind of request is not supported by this release")),
     };
     decoder.finish()?;
     Ok((group, request))
@@ -251,7 +251,7 @@ pub fn encode_opening(group: u32) -> Bytes {
 pub fn decode_opening(bytes: &[u8]) -> Result<u32, DecodeError> {
     let mut decoder = versioned("the opening of a stream", bytes)?;
     if decoder.u8()? != APPEND_STREAM {
-        return Err(decoder.error("this kind of stream is not known to this program"));
+        return Err(decoder.error("this kind of stream is not supported by this release"));
     }
     let group = decoder.uint32()?;
     decoder.finish()?;
@@ -294,7 +294,7 @@ pub fn decode_appended(bytes: &[u8]) -> Result<StreamAppendResult<Types>, Decode
         0 => Ok(decoder.option(take_log_id)?),
         1 => Err(StreamAppendError::Conflict(take_log_id(&mut decoder)?)),
         2 => Err(StreamAppendError::HigherVote(take_vote(&mut decoder)?)),
-        _ => return Err(decoder.error("this kind of answer is not known to this program")),
+        _ => return Err(decoder.error("this kind of answer is not supported by this release")),
     };
     decoder.finish()?;
     Ok(result)
@@ -348,7 +348,7 @@ pub fn decode_transferred(bytes: &[u8]) -> Result<TransferLeaderResponse<Types>,
             expected: decoder.option(take_log_id)?,
             actual: decoder.option(take_log_id)?,
         }),
-        _ => return Err(decoder.error("this kind of answer is not known to this program")),
+        _ => return Err(decoder.error("this kind of answer is not supported by this release")),
     };
     decoder.finish()?;
     Ok(response)

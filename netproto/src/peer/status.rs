@@ -43,9 +43,10 @@ pub(super) fn peer_error(node: NodeNumber, status: &Status) -> PeerError {
         Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated => {
             PeerError::Refused { node, detail }
         }
-        Code::Unimplemented => {
-            PeerError::Refused { node, detail: "what listens there does not speak as a node".to_owned() }
-        }
+        Code::Unimplemented => PeerError::Refused {
+            node,
+            detail: "the server at that address is not a Dolomedes node".to_owned(),
+        },
         Code::ResourceExhausted => PeerError::Unreachable { node, detail },
         _ => PeerError::Lost { node, detail },
     }
@@ -92,7 +93,7 @@ mod tests {
             (Status::data_loss("bits"), lost("bits")),
             (Status::internal("gone"), lost("gone")),
             (Status::cancelled("gone"), lost("gone")),
-            (Status::unimplemented(""), refusal("what listens there does not speak as a node")),
+            (Status::unimplemented(""), refusal("the server at that address is not a Dolomedes node")),
         ] {
             assert_eq!(peer_error(3, &status), expected);
         }
