@@ -202,7 +202,7 @@ async fn who_is_not_meant_or_not_a_member_is_refused_with_the_reason() {
         }
     });
     for (local, to, reason) in [
-        (Member { cluster: CLUSTER + 1, node: 1 }, 2, "this is a node of cluster"),
+        (Member { cluster: CLUSTER + 1, node: 1 }, 2, "this node is in cluster"),
         (member(1), 3, "this is node 2, not node 3"),
         (member(2), 2, "node 2 has reached itself"),
         (member(66), 2, "node 66 was removed; join again"),
@@ -243,7 +243,7 @@ async fn another_version_and_other_programs_are_refused_with_the_reason() {
     assert!(message.contains("protocol version 3 is not known here"), "{message}");
     let (status, message) = raw_status(&node, &[]).await;
     assert_eq!(status, "9");
-    assert!(message.contains("not of a node"), "{message}");
+    assert!(message.contains("only cluster nodes"), "{message}");
 }
 
 #[tokio::test]
@@ -261,7 +261,7 @@ async fn what_does_not_speak_as_a_node_is_told_from_one_that_is_gone() {
         address
     };
     let told = refusal(ask(&client_to(address), 2, "x").await);
-    assert!(told.contains("does not speak as a node"), "{told}");
+    assert!(told.contains("is not a Dolomedes node"), "{told}");
 }
 
 #[tokio::test]
@@ -434,7 +434,7 @@ async fn the_snapshot_lane_keeps_to_its_rate_and_holds_up_no_other() {
     // The next would have to wait for a thousand seconds.
     let error = soon("a second piece", client.call(2, Lane::Snapshot, piece(), LONG_DEADLINE)).await;
     assert!(matches!(&error, Err(PeerError::Unreachable { .. })), "{error:?}");
-    assert!(error.unwrap_err().to_string().contains("at its rate"));
+    assert!(error.unwrap_err().to_string().contains("rate-limited"));
     assert_eq!(ask(&client, 2, "x").await.unwrap(), "x");
 }
 

@@ -160,7 +160,7 @@ async fn what_comes_while_a_group_is_held_waits_until_it_is_let_go() {
     eventually("the first command is on its way", || group.metrics().last > before).await;
     let holding = tokio::spawn({
         let group = group.clone();
-        async move { group.hold().await }
+        async move { group.set_barrier().await }
     });
     disk.hold(false);
     let hold = holding.await.unwrap().unwrap();
@@ -169,21 +169,21 @@ async fn what_comes_while_a_group_is_held_waits_until_it_is_let_go() {
     group.linearizable().await.unwrap();
     let held = group.view(|reader, generation| State::new(reader, GROUP, generation).checkpoint("n"));
     assert_eq!(held.unwrap().unwrap().version, 1);
-    assert!(group.let_go(hold).await.unwrap());
+    assert!(group.lift_barrier(hold).await.unwrap());
     let versions: Vec<u64> =
         join_all(waiting).await.into_iter().map(|reply| version(reply.unwrap())).collect();
     assert_eq!(versions, (2..=51).collect::<Vec<_>>());
     // It is over.
-    assert!(!group.let_go(hold).await.unwrap());
+    assert!(!group.lift_barrier(hold).await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hold_that_nobody_ends_ends_by_itself_and_says_so() {
     let dir = TempDir::new().unwrap();
     let group = open(Arc::new(MemoryEngine::new()), dir.path(), GroupOptions::default()).await;
-    let hold = group.hold().await.unwrap();
+    let hold = group.set_barrier().await.unwrap();
     assert_eq!(version(group.submit(count("n", 10)).await.unwrap()), 1);
-    assert!(!group.let_go(hold).await.unwrap());
-    let next = group.hold().await.unwrap();
-    assert!(!group.let_go(hold).await.unwrap() && group.let_go(next).await.unwrap());
+    assert!(!group.lift_barrier(hold).await.unwrap());
+    let next = group.set_barrier().await.unwrap();
+    assert!(!group.lift_barrier(hold).await.unwrap() && group.lift_barrier(next).await.unwrap());
 }

@@ -190,7 +190,7 @@ mod tests {
     fn only_what_is_meant_for_this_node_passes() {
         for (cluster, from, to, complaint) in [
             (0xAB, 8, 7, None),
-            (0xAC, 8, 7, Some("the sender is of cluster")),
+            (0xAC, 8, 7, Some("the sender is in cluster")),
             (0xAB, 8, 9, Some("this is node 7, not node 9")),
             (0xAB, 7, 7, Some("has reached itself")),
             (0xAB, 7, 8, Some("has reached itself")),

@@ -238,7 +238,7 @@ fn is_open(path: &str) -> bool {
 
 fn refused() -> Status {
     Status::unauthenticated(
-        "the access token is unknown, was revoked or has expired; create one with `dolomedes cluster token create`",
+        "the access token is not known: it was revoked or has expired; create one with `dolomedes cluster token create`",
     )
 }
 

@@ -52,7 +52,7 @@ impl Cluster for ClusterService {
         }
         let here = |group: Group, _| async move {
             let nodes = read(&group, |state| state.nodes()).await?;
-            let picture = node.picture();
+            let picture = node.group_states();
             let silent = |number| u64::try_from(node.silent(number).as_millis()).unwrap_or(u64::MAX);
             let members = nodes.iter().map(|info| info.node).collect();
             Ok(v1::StatusReply {

@@ -202,7 +202,7 @@ impl Api {
         let passed_on = Request::from_parts(metadata, extensions, message);
         let answer = tokio::select! {
             answer = there(self.channel(leader, &address)?, passed_on) => answer,
-            () = self.node.succeeded(group, leader) => {
+            () = self.node.leader_replaced(group, leader) => {
                 Err(Status::unknown(format!("node {leader} did not respond and no longer leads group {group}")))
             }
         };

@@ -116,9 +116,10 @@ impl ClusterNode {
             }
         }
         // Group 0 goes first and acts as a lock, so that two cuts cannot deadlock.
-        let mut held = vec![(META, self.hold(META).await?)];
+        let mut held = vec![(META, self.set_barrier(META).await?)];
         let others = groups.keys().copied().filter(|group| *group != META);
-        let others = join_all(others.map(|group| async move { (group, self.hold(group).await) })).await;
+        let others =
+            join_all(others.map(|group| async move { (group, self.set_barrier(group).await) })).await;
         let mut trouble = None;
         for (group, hold) in others {
             match hold {
@@ -130,7 +131,7 @@ impl ClusterNode {
             Some(why) => Err(CutError::Moved(why)),
             None => self.take(&held).await,
         };
-        let stood = join_all(held.iter().map(|(group, hold)| self.let_go(*group, *hold))).await;
+        let stood = join_all(held.iter().map(|(group, hold)| self.lift_barrier(*group, *hold))).await;
         let (cut, good) = taken?;
         if let Some(((group, _), _)) = held.iter().zip(stood).find(|(_, stood)| !matches!(stood, Ok(true))) {
             return Err(format!("the write barrier of group {group} did not hold").into());

@@ -67,9 +67,9 @@ impl ForwardedRequest {
                 return group.submit(*command).await.map(|reply| ForwardedResponse::Reply(Box::new(reply)));
             }
             // Boxed to keep the callers' future types within the compiler's recursion limit.
-            Self::WriteBarrier => return group.hold().boxed().await.map(ForwardedResponse::Held),
+            Self::WriteBarrier => return group.set_barrier().boxed().await.map(ForwardedResponse::Held),
             Self::LiftBarrier(hold) => {
-                return group.let_go(hold).boxed().await.map(ForwardedResponse::LiftBarrier);
+                return group.lift_barrier(hold).boxed().await.map(ForwardedResponse::LiftBarrier);
             }
             _ => {}
         }

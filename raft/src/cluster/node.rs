@@ -272,8 +272,14 @@ impl ClusterNode {
     }
 
     /// The group states from the controller's last round; empty unless this node leads group 0.
-    pub fn picture(&self) -> BTreeMap<u32, GroupState> {
+    pub fn group_states(&self) -> BTreeMap<u32, GroupState> {
         self.shared.picture.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The former name of [`Self::group_states`].
+    #[deprecated(note = "renamed to `group_states`")]
+    pub fn picture(&self) -> BTreeMap<u32, GroupState> {
+        self.group_states()
     }
 
     /// The local view of the groups. It needs no leader, but is stale during a partition.

@@ -84,7 +84,7 @@ impl ClusterNode {
     }
 
     /// Sets a [`WriteBarrier`] on a group's leader.
-    pub(super) async fn hold(&self, group: u32) -> Result<WriteBarrier, String> {
+    pub(super) async fn set_barrier(&self, group: u32) -> Result<WriteBarrier, String> {
         match self.ask_leader(group, ForwardedRequest::WriteBarrier).await {
             Ok(ForwardedResponse::Held(hold)) => Ok(hold),
             Ok(_) => Err(format!("unexpected response from group {group}")),
@@ -96,7 +96,7 @@ impl ClusterNode {
     }
 
     /// Lifts a barrier and returns whether it held until now.
-    pub(super) async fn let_go(&self, group: u32, hold: WriteBarrier) -> Result<bool, SubmitError> {
+    pub(super) async fn lift_barrier(&self, group: u32, hold: WriteBarrier) -> Result<bool, SubmitError> {
         match self.ask_leader(group, ForwardedRequest::LiftBarrier(hold)).await? {
             ForwardedResponse::LiftBarrier(stood) => Ok(stood),
             _ => Err(SubmitError::Unknown),
@@ -104,11 +104,17 @@ impl ClusterNode {
     }
 
     /// Returns a second after another node has replaced `leader`, when a response from it is no longer expected.
-    pub async fn succeeded(&self, group: u32, leader: u64) {
+    pub async fn leader_replaced(&self, group: u32, leader: u64) {
         while self.shared().leader(group).is_none_or(|now| now == leader) {
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
         tokio::time::sleep(DEPOSED_TIMEOUT).await;
+    }
+
+    /// The former name of [`Self::leader_replaced`].
+    #[deprecated(note = "renamed to `leader_replaced`")]
+    pub async fn succeeded(&self, group: u32, leader: u64) {
+        self.leader_replaced(group, leader).await
     }
 
     async fn ask_leader(
@@ -126,7 +132,7 @@ impl ClusterNode {
             heartbeat::ask_within(shared, leader, NodeRequest::Group { group: number, request }, TIMEOUT);
         let asked = tokio::select! {
             asked = ask => asked,
-            () = self.succeeded(number, leader) => return Err(SubmitError::Unknown),
+            () = self.leader_replaced(number, leader) => return Err(SubmitError::Unknown),
         };
         match asked {
             Ok(NodeResponse::Group(response)) => {

@@ -38,12 +38,12 @@ pub(super) struct ActiveBarrier {
 }
 
 impl Group {
-    /// Sets a write barrier, which lasts until [`let_go`](Self::let_go) or for [`MAX_BARRIER_DURATION`]. Returns once
+    /// Sets a write barrier, which lasts until [`lift_barrier`](Self::lift_barrier) or for [`MAX_BARRIER_DURATION`]. Returns once
     /// all commands in flight have completed. Concurrent barriers wait in turn.
     ///
     /// # Errors
     /// If this node does not lead, or the commands in flight take too long.
-    pub async fn hold(&self) -> Result<WriteBarrier, SubmitError> {
+    pub async fn set_barrier(&self) -> Result<WriteBarrier, SubmitError> {
         let until = Instant::now() + MAX_BARRIER_DURATION;
         let barrier = self.inner.queue.barrier().write_owned();
         let closed = timeout_at(until, barrier).await.map_err(|_| SubmitError::Overloaded)?;
@@ -71,11 +71,17 @@ impl Group {
         Ok(WriteBarrier { term, number, applied: position.applied.map_or(0, |applied| applied.index) })
     }
 
+    /// The former name of [`Self::set_barrier`].
+    #[deprecated(note = "renamed to `set_barrier`")]
+    pub async fn hold(&self) -> Result<WriteBarrier, SubmitError> {
+        self.set_barrier().await
+    }
+
     /// Lifts a barrier. Returns whether it held until now: the leader is unchanged and the log has no new entry.
     ///
     /// # Errors
     /// If this node does not lead any more.
-    pub async fn let_go(&self, hold: WriteBarrier) -> Result<bool, SubmitError> {
+    pub async fn lift_barrier(&self, hold: WriteBarrier) -> Result<bool, SubmitError> {
         // Only a quorum can confirm the leadership. Also, an earlier command with an unknown outcome may have committed
         // since.
         let leads = self.linearizable().await;
@@ -87,6 +93,12 @@ impl Group {
         let stood = release.is_some_and(|release| release.send(()).is_ok());
         leads?;
         Ok(stood && unchanged && self.term().await? == hold.term)
+    }
+
+    /// The former name of [`Self::lift_barrier`].
+    #[deprecated(note = "renamed to `lift_barrier`")]
+    pub async fn let_go(&self, barrier: WriteBarrier) -> Result<bool, SubmitError> {
+        self.lift_barrier(barrier).await
     }
 
     async fn term(&self) -> Result<u64, SubmitError> {

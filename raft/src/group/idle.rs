@@ -64,7 +64,7 @@ impl Group {
     /// linearizable: the replica may learn of a write one heartbeat later.
     pub fn idle_index(&self) -> Option<u64> {
         let index = self.inner.endpoint.contact.idle_index(&self.inner.raft.metrics().borrow_watched());
-        index.filter(|_| self.inner.initiative.is_allowed())
+        index.filter(|_| self.inner.leadership_switch.is_allowed())
     }
 }
 

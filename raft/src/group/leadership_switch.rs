@@ -18,8 +18,14 @@ pub struct LeadershipSwitch {
 
 impl Group {
     /// The group's [`LeadershipSwitch`].
+    pub fn leadership_switch(&self) -> LeadershipSwitch {
+        self.inner.leadership_switch.clone()
+    }
+
+    /// The former name of [`Self::leadership_switch`].
+    #[deprecated(note = "renamed to `leadership_switch`")]
     pub fn initiative(&self) -> LeadershipSwitch {
-        self.inner.initiative.clone()
+        self.leadership_switch()
     }
 }
 

@@ -202,7 +202,7 @@ impl Group {
         retain: bool,
         expected: Option<MembershipId>,
     ) -> Result<(), ChangeError> {
-        if !self.inner.initiative.is_allowed() {
+        if !self.inner.leadership_switch.is_allowed() {
             return Err(ChangeError::NotLeader { leader: None });
         }
         let precondition = expected.map(|id| Precondition::LastMembershipLogId {

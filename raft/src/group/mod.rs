@@ -165,7 +165,7 @@ struct Inner {
     shared: Arc<Shared>,
     log: LogStore,
     queue: Queue,
-    initiative: LeadershipSwitch,
+    leadership_switch: LeadershipSwitch,
     active_barrier: Mutex<ActiveBarrier>,
     stopping: watch::Sender<bool>,
     failure: watch::Receiver<Option<String>>,
@@ -251,15 +251,15 @@ impl Group {
         let raising = tokio::spawn(mark.clone().keep_raised());
         let stamping = stamper.clone();
         let clock: Clock = Arc::new(move || stamping.stamp());
-        let initiative = LeadershipSwitch::new(raft.clone());
+        let leadership_switch = LeadershipSwitch::new(raft.clone());
         let (queue, proposer) =
-            queue::queue(raft.clone(), clock, status.clone(), (options.in_flight, initiative.clone()));
+            queue::queue(raft.clone(), clock, status.clone(), (options.in_flight, leadership_switch.clone()));
         let proposer = tokio::spawn(proposer.run(async move {
             let mut stopped = stopped;
             let _ = stopped.wait_for(|stopping| *stopping).await;
         }));
         let contact = Arc::new(idle::Contact::new(times));
-        let idling = tokio::spawn(idle::run(raft.clone(), contact.clone(), initiative.clone()));
+        let idling = tokio::spawn(idle::run(raft.clone(), contact.clone(), leadership_switch.clone()));
         let inner = Inner {
             endpoint: Arc::new(Endpoint::new(
                 group,
@@ -274,7 +274,7 @@ impl Group {
             shared,
             log,
             queue,
-            initiative,
+            leadership_switch,
             active_barrier: Mutex::default(),
             stopping,
             failure,
@@ -318,7 +318,7 @@ impl Group {
     /// If this node does not lead, or the group has stopped.
     pub async fn linearizable(&self) -> Result<(), SubmitError> {
         // ReadIndex heartbeats would renew the leader's lease.
-        if !self.inner.initiative.is_allowed() {
+        if !self.inner.leadership_switch.is_allowed() {
             return Err(SubmitError::NotLeader { leader: None });
         }
         let raft = self.inner.raft.clone();

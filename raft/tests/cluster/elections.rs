@@ -42,9 +42,9 @@ async fn a_leader_that_is_not_heard_any_more_leaves_nobody_waiting() {
 async fn a_leader_that_gives_its_place_away_is_replaced_though_nobody_writes() {
     let cluster = Cluster::new(3, GroupOptions::default()).await;
     assert_eq!(cluster.leader().await, 1);
-    let initiative = cluster.group(1).initiative();
-    assert!(initiative.others_vote());
-    initiative.allow(false);
+    let leadership_switch = cluster.group(1).leadership_switch();
+    assert!(leadership_switch.others_vote());
+    leadership_switch.allow(false);
     // These requests would renew its lease if it served them.
     let old = cluster.group(1);
     let asking = tokio::spawn(async move {
@@ -58,7 +58,7 @@ async fn a_leader_that_gives_its_place_away_is_replaced_though_nobody_writes() {
     asking.abort();
     assert!(asking.await.unwrap_err().is_cancelled());
     assert_eq!(cluster.count_somehow("n", &[leader]).await, (1, 1));
-    initiative.allow(true);
+    leadership_switch.allow(true);
     cluster.agree().await;
 }
 

@@ -32,8 +32,10 @@ async fn an_idle_group_keeps_its_leader_and_a_write_changes_its_index() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_leader_is_replaced_after_a_partition_or_a_disk_stall() {
-    let faults: [fn(&Cluster); 2] =
-        [|cluster| cluster.net.isolate(1, 1..=3), |cluster| cluster.group(1).initiative().allow(false)];
+    let faults: [fn(&Cluster); 2] = [
+        |cluster| cluster.net.isolate(1, 1..=3),
+        |cluster| cluster.group(1).leadership_switch().allow(false),
+    ];
     for fault in faults {
         let cluster = Cluster::new(3, GroupOptions::default()).await;
         idle_for(&cluster, GroupTimeouts::default().election_max).await;

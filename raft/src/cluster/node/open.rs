@@ -88,7 +88,7 @@ pub(super) async fn open(
     }
     let (stop_reason, _) = watch::channel(None);
     let disk_hangs =
-        disk::monitor(Arc::downgrade(&work), groups.values().map(Group::initiative).collect())
+        disk::monitor(Arc::downgrade(&work), groups.values().map(Group::leadership_switch).collect())
             .map_err(|error| Error::Engine(format!("cannot start the disk monitor thread: {error}")))?;
     let shared = Arc::new(Shared {
         number: identity.node_id,
