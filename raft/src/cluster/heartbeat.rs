@@ -139,7 +139,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 shared.stop_reason.send_replace(Some(reason));
                 return;
             }
-            Err(PeerError::Refused { detail, .. }) if detail.contains(&older(shared.number)) => {
+            Err(PeerError::Refused { detail, .. }) if detail.contains(&older_on_wire(shared.number)) => {
                 shared.stop_reason.send_replace(Some(older(shared.number)));
                 return;
             }
@@ -183,6 +183,14 @@ fn older(node: u64) -> String {
     Refusal::OlderDisk(node).to_string()
 }
 
+/// The same error between nodes. The first release matches this whole text, so it must not change.
+fn older_on_wire(node: u64) -> String {
+    format!(
+        "node {node} has an older disk than it had: what it acknowledged since is missing, so it must not take part. Remove it \
+         (`dolomedes cluster remove {node}`), and begin with an empty data directory"
+    )
+}
+
 /// Checks with the leader that this node's disk was not rolled back, before it joins consensus. If no leader is
 /// reachable, the election may need this node, so it starts and a later heartbeat repeats the check.
 ///
@@ -216,7 +224,7 @@ pub(super) async fn check_incarnation(
                     Ok(NodeResponse::Known { leader: Some(leader), .. }) => next.push(leader),
                     _ => {}
                 },
-                Err(PeerError::Refused { detail, .. }) if detail.contains(&older(own)) => {
+                Err(PeerError::Refused { detail, .. }) if detail.contains(&older_on_wire(own)) => {
                     return Err(older(own));
                 }
                 Err(error) if VersionMismatch::of(&error) == Some(VersionMismatch::SenderTooOld) => {
@@ -250,6 +258,7 @@ pub(super) async fn register(
         life: Some(life),
     };
     match meta.submit(moved).await {
+        Ok(Reply::Refused(Refusal::OlderDisk(node))) if node != shared.number => Err(older_on_wire(node)),
         Ok(Reply::Refused(refusal)) => Err(refusal.to_string()),
         Ok(_) => Ok(()),
         Err(error) => Err(error.to_string()),
