@@ -28,7 +28,7 @@ pub(super) enum Source {
     /// A checkpoint of a whole engine.
     Checkpoint(Box<dyn Reader>),
     /// A directory with this many chunks.
-    Chunks(PathBuf, u64),
+    Pieces(PathBuf, u64),
 }
 
 /// Replaces the rows and applied position of `group` with those in `from`, which must match `meta`. Returns the new
@@ -42,7 +42,7 @@ pub(super) fn install(
 ) -> Result<Position> {
     let source = match from {
         Source::Checkpoint(reader) => read_position(&**reader, group)?,
-        Source::Chunks(..) => {
+        Source::Pieces(..) => {
             Position { generation: 0, applied: meta.last_log_id, membership: meta.last_membership.clone() }
         }
     };
@@ -57,7 +57,7 @@ pub(super) fn install(
         remove(engine, family, &target)?;
         let pages: Pages<'_> = match from {
             Source::Checkpoint(reader) => scanned(&**reader, family, prefix(group, source.generation)),
-            Source::Chunks(dir, count) => received(dir, *count, family),
+            Source::Pieces(dir, count) => received(dir, *count, family),
         };
         put(engine, family, target, pages)?;
     }
