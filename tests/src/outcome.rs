@@ -135,7 +135,7 @@ impl Records {
                 complain(format!("has no {}", missing.join(", ")));
             }
             if url::Url::parse(record.url()).is_err() {
-                complain("is no URL".to_owned());
+                complain("is not a URL".to_owned());
             }
             if record.0["attempt"].as_u64().is_none_or(|attempt| attempt == 0) {
                 complain(format!("attempt is {}", record.0["attempt"]));
