@@ -71,7 +71,7 @@ impl Finished {
         Self::new(lease, id, ANY_ATTEMPT, outcome, LeaseUpdate { pace: None, release: false })
     }
 
-    pub(super) fn of(completion: Completion) -> Self {
+    fn of(completion: Completion) -> Self {
         Self { completion, outlinks: Vec::new(), record: None }
     }
 

@@ -13,9 +13,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use super::{CommittedBatch, Recorded};
+pub(crate) use super::Recorded;
 use super::{
-    Effect, Pipeline, SpoolRecord,
+    CommittedBatch, Effect, Finished, Pipeline, SpoolRecord,
     outbox::{FULL_RETRY_MS, Outbox},
     pipeline::MIN_LINGER_MS,
 };
@@ -52,11 +52,11 @@ enum Event {
 impl Finisher {
     /// Starts the task. The sender buffers `depth` results, and the receiver yields each committed batch or error. After an
     /// error, or once the sender is dropped, the task finishes what it can, closes the spool and then ends the receiver.
-    pub(crate) fn start<T: Into<super::Finished> + Send + 'static>(
+    pub(crate) fn start(
         mut self,
         spool: Spool,
         depth: usize,
-    ) -> (mpsc::Sender<T>, mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>) {
+    ) -> (mpsc::Sender<Finished>, mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>) {
         let (sender, results) = mpsc::channel(depth);
         // Bounded in effect: there is at most one report for each result that the receiver's owner has sent.
         let (reports, receiver) = mpsc::unbounded_channel();
@@ -117,7 +117,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    async fn until_drained<T: Into<super::Finished>>(mut self, mut results: mpsc::Receiver<T>) {
+    async fn until_drained(mut self, mut results: mpsc::Receiver<Finished>) {
         let (mut closed, mut failed) = (false, false);
         loop {
             let now = self.now();
@@ -125,7 +125,7 @@ impl Run<'_> {
                 && self.pipeline.has_room()
                 && let Ok(result) = results.try_recv()
             {
-                self.pipeline.push(result.into(), now);
+                self.pipeline.push(result, now);
             }
             let step =
                 if let Some(effect) = self.pipeline.poll(now, self.finisher.delivery.progress.released()) {
@@ -140,7 +140,7 @@ impl Run<'_> {
                         () = sleep_until(self.started + wake), if timeout.is_some() => Ok(()),
                         result = results.recv(), if awaits_result => {
                             match result {
-                                Some(result) => self.pipeline.push(result.into(), self.now()),
+                                Some(result) => self.pipeline.push(result, self.now()),
                                 None => closed = true,
                             }
                             Ok(())
@@ -226,54 +226,4 @@ async fn put(frontier: &Frontier, queue: QueueId, messages: Vec<NewMessage>) -> 
         spans.end(statuses);
     }
     Ok(reply)
-}
-
-// Transitional: delete from here once the driver uses `commit::Finished`.
-use dolomedes_raft::command::{Completion, LeaseRef, MessageId, MessageResult, Outcome, Pace};
-
-pub(crate) struct Finished {
-    pub lease: LeaseRef,
-    pub id: Option<MessageId>,
-    pub attempt: u32,
-    pub outcome: Outcome,
-    pub outlinks: Vec<NewMessage>,
-    pub record: Option<Recorded>,
-    pub pace: Option<Pace>,
-    pub release: bool,
-    pub bytes: usize,
-}
-
-impl From<Finished> for super::Finished {
-    fn from(Finished { lease, id, attempt, outcome, outlinks, record, pace, release, .. }: Finished) -> Self {
-        let results = Vec::from_iter(id.map(|id| MessageResult { id, attempt, outcome, sequence: 0 }));
-        Self::of(Completion { lease, results, pace, release }).with_outlinks(outlinks).with_record(record)
-    }
-}
-
-impl Finished {
-    /// Notes what it takes in memory, once it is complete.
-    pub(crate) fn weigh(&mut self) {
-        let outlinks: usize = self.outlinks.iter().map(crate::crawl::parse::page::message_bytes).sum();
-        let record = self.record.as_ref().map_or(0, |record| {
-            record.line.len()
-                + record.items.len()
-                + record.exchange.as_ref().map_or(0, |exchange| exchange.body.len())
-        });
-        self.bytes = outlinks + record;
-    }
-
-    /// A message given up without a record.
-    pub(crate) fn dead(lease: LeaseRef, id: Option<MessageId>, reason: &str) -> Self {
-        Self {
-            lease,
-            id,
-            attempt: 0,
-            outcome: Outcome::Dead { reason: reason.to_owned(), units: 0, bytes: 0 },
-            outlinks: Vec::new(),
-            record: None,
-            pace: None,
-            release: false,
-            bytes: 0,
-        }
-    }
 }
