@@ -147,7 +147,7 @@ impl Net {
     }
 
     fn there(&self, node: u64) -> Result<Arc<dyn Handler>, PeerError> {
-        let unreachable = || PeerError::Unreachable { node, detail: "nobody listens".to_owned() };
+        let unreachable = || PeerError::Unreachable { node, detail: "connection refused".to_owned() };
         self.lock().nodes.get(&node).cloned().ok_or_else(unreachable)
     }
 

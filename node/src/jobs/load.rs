@@ -1,4 +1,4 @@
-//! What this node measures of its running crawls, for autoscaling.
+//! Load measurements of this node's running crawls, for autoscaling.
 
 use std::time::Duration;
 

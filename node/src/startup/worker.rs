@@ -102,13 +102,20 @@ async fn prepare_departure(node: &ClusterNode, jobs: &Jobs) -> anyhow::Result<()
 async fn remove_self(dir: &DataDir, more_members: &[String]) -> anyhow::Result<()> {
     let (path, worker) = (dir.path(), member(dir, ClusterStart::Again)?);
     let config = NodeConfig::load(path)?.context("the NODE file is missing")?;
-    let mut members: BTreeSet<String> = config.members.into_values().collect();
+    let mut members: BTreeSet<String> =
+        config.members.into_values().chain(more_members.iter().cloned()).collect();
     let keys = Keys::of(path);
     let mut options = ClientOptions { deadline: REMOVAL_TIMEOUT, ..ClientOptions::default() };
     if keys.are_there() {
         options.access = Access::Node(Box::new(keys.access(worker)?));
-        // Without TLS, these could belong to another cluster that has a node with the same number.
-        members.extend(more_members.iter().cloned());
+    } else {
+        // Without TLS, the addresses could now belong to another cluster that has a node with the same number.
+        let status = Client::new(&Vec::from_iter(members), options.clone())?.status().await?;
+        ensure!(
+            status.cluster == format!("{:032x}", worker.cluster),
+            "its members' addresses now belong to another cluster; to join that one, use an empty --data-dir"
+        );
+        members = status.nodes.into_iter().map(|node| node.address).collect();
     }
     members.remove(&config.advertise);
     // Everything is delivered, so the cluster need not search for pages to requeue.

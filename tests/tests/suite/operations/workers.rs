@@ -102,6 +102,20 @@ fn a_worker_completes_an_unconfirmed_departure_at_its_next_start() {
 }
 
 #[test]
+fn an_unconfirmed_departure_removes_no_node_of_another_cluster() {
+    let (mut old, mut new) = (Cluster::insecure(1), Cluster::insecure(1));
+    let dir = old.join_at(&WORKER).dir().clone();
+    new.join_at(&WORKER);
+    old.kill(1);
+    old.kill(0);
+    std::fs::write(dir.join("LEAVING"), "").unwrap();
+    let mut command = node_command(&dir);
+    command.args(["--insecure", "--join", &new.nodes[0].address]);
+    Process::start(command).wait(TIMEOUT).expect_code(1).says(&["another cluster", "empty --data-dir"]);
+    assert_eq!(new.status().unwrap()["nodes"].as_array().unwrap().len(), 2);
+}
+
+#[test]
 fn the_desired_workers_are_published_and_a_failed_command_is_retried() {
     let (mut cluster, dir) = (Cluster::empty(false), tempfile::tempdir().unwrap());
     cluster.join_at(&words("--listen 127.0.0.1:0 --http-listen 127.0.0.1:0 --min-workers 3"));
