@@ -127,12 +127,6 @@ impl Outputs {
         self.failure().map_or(Ok(()), Err)
     }
 
-    /// The former name of [`decide`](Self::decide).
-    #[deprecated(note = "renamed to `decide`")]
-    pub(crate) fn judge(&self, verdicts: Vec<(u64, bool)>) -> anyhow::Result<()> {
-        self.decide(verdicts)
-    }
-
     /// The error that has ended delivery, if any.
     pub(crate) fn failure(&self) -> Option<anyhow::Error> {
         let of_files = self.files.failure().filter(|failure| !matches!(**failure, super::SinkError::Stopped));

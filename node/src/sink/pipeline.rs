@@ -79,6 +79,8 @@ impl Pipeline {
         loop {
             let last = *batch.range.end();
             let mut next = tokio::spawn(reader.batch(last + 1, None, delivered.take()));
+            // Lets the reader start, since a local sink blocks this thread until its write is done.
+            tokio::task::yield_now().await;
             if self.offset.state.begun != last {
                 self.offset.state.begun = last;
                 self.offset.store()?;
