@@ -1,4 +1,4 @@
-//! What requests tell the scheduler about a host beyond its pace: cookies, extra delay, and rejections.
+//! Per-host feedback from requests to the scheduler: cookies, extra delay and rejections.
 
 use bytes::Bytes;
 use url::Url;
