@@ -75,7 +75,7 @@ fn a_seed_determines_the_trace() {
 #[test]
 fn planted_bugs_are_caught() {
     for (sabotage, promises) in [
-        (Sabotage::LyingDisks, &["1", "2", "5", "7", "8", "9", "10", "11"][..]),
+        (Sabotage::LyingDisks, &["1", "2", "4", "5", "7", "8", "9", "10", "11"][..]),
         (Sabotage::NumberReused, &["1", "2", "5", "7", "8", "9", "10", "11"]),
         // Registers are all that is read there.
         (Sabotage::StaleReads, &["1"]),
