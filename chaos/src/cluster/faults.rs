@@ -1,6 +1,9 @@
 //! Injects random, overlapping faults into the simulated cluster, and heals them at the end.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 use dolomedes_storage::{Error, memory::Fault};
 use fastrand::Rng;
@@ -14,6 +17,8 @@ use crate::invariant::Violation;
 
 /// The timeout of one membership change.
 const CHANGE: Duration = Duration::from_secs(5);
+/// How many milliseconds a targeted power cut waits for a spool write.
+const SPOOL_WAIT_MS: u32 = 1_000;
 
 /// Injects faults until the deadline.
 pub(super) async fn inject(world: &Arc<World>, until: Instant) -> Result<(), Violation> {
@@ -56,13 +61,13 @@ async fn inject_one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> 
     let up = world.up();
     let Some(node) = rng.choice(up.iter().copied()) else { return start_one(world, rng).await };
     match rng.u8(..100) {
-        0..15 => {
+        0..3 => {
+            let node = next_spool_writer(world).await.unwrap_or(node);
+            cut_power(world, node, rng);
+        }
+        3..15 => {
             let count = rng.usize(1..=up.len());
-            rng.choose_multiple(up, count).into_iter().for_each(|node| {
-                world.trace(format!("node {node} loses power"));
-                world.crash(node, |unsynced| rng.usize(..=unsynced));
-                world.count("power cuts", 1);
-            });
+            rng.choose_multiple(up, count).into_iter().for_each(|node| cut_power(world, node, rng));
         }
         15..25 => {
             world.trace(format!("node {node} is killed"));
@@ -145,6 +150,29 @@ async fn inject_one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> 
         }
     }
     Ok(())
+}
+
+fn cut_power(world: &World, node: u64, rng: &mut Rng) {
+    world.trace(format!("node {node} loses power"));
+    world.crash(node, |unsynced| rng.usize(..=unsynced));
+    world.count("power cuts", 1);
+}
+
+/// Waits for a node that has appended to its spool but not synced it. That state is too brief for a random cut to hit it.
+async fn next_spool_writer(world: &World) -> Option<u64> {
+    let is_writing = |node: &u64| {
+        let files = world.files(*node);
+        files.is_some_and(|(files, _)| {
+            files.lock().unwrap_or_else(PoisonError::into_inner).unsynced_records() > 0
+        })
+    };
+    for _ in 0..SPOOL_WAIT_MS {
+        if let Some(node) = world.up().into_iter().find(is_writing) {
+            return Some(node);
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+    None
 }
 
 /// All ordered pairs of distinct nodes.

@@ -56,6 +56,11 @@ impl Files {
         Ok(())
     }
 
+    /// The number of spooled records that a power cut can lose.
+    pub(crate) fn unsynced_records(&self) -> usize {
+        self.spool.len() - self.spool_synced
+    }
+
     /// The number of the spool's last record; 0: there is none.
     pub(crate) fn last_sequence(&self) -> u64 {
         self.spool.len() as u64
@@ -120,7 +125,7 @@ impl Files {
     /// Simulates a crash. `keep` receives the number of unsynced spool records and returns how many survive. Returns the
     /// numbers of spooled and delivered records lost.
     pub(crate) fn crash(&mut self, keep: impl FnOnce(usize) -> usize) -> (u64, u64) {
-        let unsynced = self.spool.len() - self.spool_synced;
+        let unsynced = self.unsynced_records();
         let lost = unsynced - keep(unsynced).min(unsynced);
         self.spool.truncate(self.spool.len() - lost);
         self.spool_synced = self.spool.len();
