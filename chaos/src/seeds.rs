@@ -95,8 +95,8 @@ pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io
                 return Ok(false);
             }
             match run.covered {
-                Covered::Crawl(coverage) => crawls.add(&coverage),
-                Covered::Cluster(coverage) => clusters.add(&coverage),
+                SimCoverage::Crawl(coverage) => crawls.add(&coverage),
+                SimCoverage::Cluster(coverage) => clusters.add(&coverage),
             }
             passed += 1;
             progress.step();
@@ -130,7 +130,7 @@ struct Run {
     trace: Vec<String>,
     violation: Option<Violation>,
     faults: u32,
-    covered: Covered,
+    covered: SimCoverage,
 }
 
 impl Run {
@@ -139,7 +139,7 @@ impl Run {
         let run = catch_unwind(AssertUnwindSafe(|| Self::simulated(kind, seed, faults)));
         run.unwrap_or_else(|panic| {
             let violation = Violation { promise: "nothing panics", text: text_of_panic(&*panic) };
-            let covered = Covered::Crawl(sim::Coverage::default());
+            let covered = SimCoverage::Crawl(sim::Coverage::default());
             Ok(Self { trace: Vec::new(), violation: Some(violation), faults: 0, covered })
         })
     }
@@ -149,12 +149,12 @@ impl Run {
             Kind::Crawl => {
                 let sim::SimResult { story: trace, coverage, faults, violation } =
                     sim::run_with(seed, sim::Sabotage::None, faults);
-                Self { trace, violation, faults, covered: Covered::Crawl(coverage) }
+                Self { trace, violation, faults, covered: SimCoverage::Crawl(coverage) }
             }
             Kind::Cluster => {
                 let cluster::SimResult { story: trace, coverage, faults, violation } =
                     cluster::run_with(seed, cluster::Sabotage::None, faults)?;
-                Self { trace, violation, faults, covered: Covered::Cluster(coverage) }
+                Self { trace, violation, faults, covered: SimCoverage::Cluster(coverage) }
             }
         })
     }
@@ -166,7 +166,7 @@ impl Run {
     }
 }
 
-enum Covered {
+enum SimCoverage {
     Crawl(sim::Coverage),
     Cluster(cluster::Coverage),
 }

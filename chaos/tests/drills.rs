@@ -101,12 +101,12 @@ fn a_power_cut_loses_nothing_needs_root() {
 }
 
 #[test]
-fn a_disk_that_fails_ends_its_node_and_no_other_needs_root() {
+fn a_failed_disk_stops_only_its_own_node_needs_root() {
     is_kept(&["dead-disk"]);
 }
 
 #[test]
-fn a_disk_that_hangs_holds_up_no_cluster_needs_root() {
+fn a_stalled_disk_does_not_block_the_cluster_needs_root() {
     is_kept(&["hung-disk"]);
 }
 

@@ -1,4 +1,4 @@
-//! Dolomedes under the loads, by its own `dolomedes bench`.
+//! Runs the loads on three Dolomedes nodes, using `dolomedes bench`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use dolomedes_tests::{cluster::Cluster, failover, process::Process};
 use crate::{
     System,
     load::{
-        CONSUMERS, KILLS, LOCKERS, Load, Measured, PRODUCERS, QUEUES, SIZE, START, Seen, WATCHERS, WINDOW,
+        CONSUMERS, KILLS, LOCKERS, Load, Measured, PRODUCERS, QUEUES, SIZE, START, Samples, WATCHERS, WINDOW,
         WRITERS,
     },
 };
@@ -44,7 +44,7 @@ impl System for Dolomedes {
             Load::Contention => vec!["lock", &lockers, "--locks=1"],
             Load::Watches => vec!["watch", &watchers, &changers, &size],
             Load::Failover => {
-                let mut seen = Seen::new()?;
+                let mut seen = Samples::new()?;
                 failover::measure(&mut self.cluster, KILLS, failover::End::Killed)?
                     .gaps
                     .into_iter()

@@ -22,7 +22,7 @@ use self::{
 use crate::{
     System,
     load::{
-        Clients, KILLS, LOCKERS, Load, Measured, PRODUCERS, SIZE, START, Seen, WATCHERS, WINDOW, WRITERS,
+        Clients, KILLS, LOCKERS, Load, Measured, PRODUCERS, SIZE, START, Samples, WATCHERS, WINDOW, WRITERS,
         free_ports, sum,
     },
 };
@@ -57,7 +57,7 @@ pub(crate) struct Etcd {
 /// An etcd node.
 struct Node {
     args: Vec<String>,
-    /// Where clients reach it.
+    /// Its client address.
     url: String,
     process: Process,
 }
@@ -104,7 +104,7 @@ impl Etcd {
 
     /// From the death of each leader to the next acknowledged write.
     fn failover(&mut self) -> anyhow::Result<Measured> {
-        let mut seen = Seen::new()?;
+        let mut seen = Samples::new()?;
         for _ in 0..KILLS {
             let (victim, _) = leader(&self.runtime, &self.nodes);
             let survivors = self.nodes.iter().enumerate().filter(|(n, _)| *n != victim);
@@ -130,9 +130,9 @@ impl Etcd {
             seen.note(died);
             let node = &mut self.nodes[victim];
             node.process = start(&node.args);
-            eventually("a node is back", START, || {
+            eventually("the node has restarted", START, || {
                 let back = self.runtime.block_on(status(&self.nodes[victim].url)).ok();
-                back.filter(|status| status.leader != 0).ok_or("it does not follow")
+                back.filter(|status| status.leader != 0).ok_or("it is not a follower yet")
             });
         }
         self.leader = self.nodes[leader(&self.runtime, &self.nodes).0].url.clone();
@@ -186,7 +186,7 @@ impl System for Etcd {
 async fn connect(url: &str) -> anyhow::Result<Vec<Channel>> {
     let mut channels = Vec::new();
     for _ in 0..CONNECTIONS {
-        channels.push(Endpoint::from_shared(url.to_owned())?.connect().await.context("etcd is gone")?);
+        channels.push(Endpoint::from_shared(url.to_owned())?.connect().await.context("etcd is unreachable")?);
     }
     Ok(channels)
 }
@@ -198,13 +198,13 @@ async fn put(channels: &[Channel], clients: usize, during: Duration) -> anyhow::
     for (number, channel) in (0..clients).zip(channels.iter().cycle()) {
         let mut client = KvClient::new(channel.clone());
         running.spawn(async move {
-            let (mut seen, value) = (Seen::new()?, Bytes::from(vec![b'x'; SIZE]));
+            let (mut seen, value) = (Samples::new()?, Bytes::from(vec![b'x'; SIZE]));
             for sent in 0_u64.. {
                 if begun.elapsed() >= during {
                     break;
                 }
                 let since = Instant::now();
-                // As a message does, each takes a key of its own.
+                // Each put uses a new key, as a queued message would.
                 let key = format!("message/{number}/{sent}").into();
                 client.put(PutRequest { key, value: value.clone() }).await?;
                 seen.note(since);
@@ -233,7 +233,7 @@ async fn lock(
         let mut client = LockClient::new(channel.clone());
         let name = Bytes::from(format!("lock/{}", if shared { 0 } else { number }));
         running.spawn(async move {
-            let mut seen = Seen::new()?;
+            let mut seen = Samples::new()?;
             while begun.elapsed() < during {
                 let since = Instant::now();
                 let held = client.lock(LockRequest { name: name.clone(), lease }).await?.into_inner();
@@ -259,9 +259,9 @@ async fn watch(channels: &[Channel], during: Duration) -> anyhow::Result<Measure
         let created = stream.message().await?.is_some_and(|answer| answer.created);
         anyhow::ensure!(created, "etcd did not create the watch");
         watching.spawn(async move {
-            let (mut seen, mut open) = (Seen::new()?, WATCHERS);
+            let (mut seen, mut open) = (Samples::new()?, WATCHERS);
             while open > 0 {
-                let answer = stream.message().await?.context("a watch broke off")?;
+                let answer = stream.message().await?.context("a watch stream failed")?;
                 anyhow::ensure!(!answer.canceled, "a watch was ended");
                 for event in answer.events {
                     let value = event.kv.context("a change without a key")?.value;
@@ -279,7 +279,7 @@ async fn watch(channels: &[Channel], during: Duration) -> anyhow::Result<Measure
     for (writer, channel) in channels.iter().cycle().take(WATCHERS).enumerate() {
         let mut client = KvClient::new(channel.clone());
         writing.spawn(async move {
-            let mut seen = Seen::new()?;
+            let mut seen = Samples::new()?;
             for number in 0_u64.. {
                 let (since, last) = (Instant::now(), started.elapsed() >= during);
                 let at = u64::try_from((since - begun).as_micros())?;

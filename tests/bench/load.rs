@@ -1,4 +1,4 @@
-//! The loads, and what is measured of them.
+//! The benchmark loads and their measurements.
 
 use std::time::{Duration, Instant};
 
@@ -80,9 +80,9 @@ pub(crate) struct Measured {
 }
 
 /// One client's samples.
-pub(crate) struct Seen(Histogram<u32>);
+pub(crate) struct Samples(Histogram<u32>);
 
-impl Seen {
+impl Samples {
     pub(crate) fn new() -> anyhow::Result<Self> {
         Ok(Self(Histogram::new_with_bounds(1, 60_000_000, 3)?))
     }
@@ -108,12 +108,12 @@ impl Seen {
     }
 }
 
-/// Clients that run at once.
-pub(crate) type Clients = JoinSet<anyhow::Result<Seen>>;
+/// Concurrent clients.
+pub(crate) type Clients = JoinSet<anyhow::Result<Samples>>;
 
 /// Waits for all clients, which started at `begun`.
 pub(crate) async fn sum(mut clients: Clients, begun: Instant) -> anyhow::Result<Measured> {
-    let mut all = Seen::new()?;
+    let mut all = Samples::new()?;
     while let Some(seen) = clients.join_next().await {
         all.0.add(&seen.context("a client failed")??.0)?;
     }

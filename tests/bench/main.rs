@@ -1,5 +1,5 @@
 //! `dolomedes-peers`: puts the same loads on Dolomedes, etcd and Redis, one system after the other, and prints the rates and
-//! latencies side by side. `tests/bench/run` gets the other two and runs it.
+//! latencies side by side. `tests/bench/run` downloads etcd and Redis and runs it.
 //!
 //! Everything is durable before it is acknowledged: Dolomedes and etcd have three nodes and sync on a majority, Redis has one
 //! and `appendfsync always`. None of them encrypts.
@@ -43,7 +43,7 @@ enum Kind {
     Redis,
 }
 
-/// A system that runs. Dropping it stops it.
+/// A running system under test. Dropping it stops it.
 trait System {
     /// Its name and version, and how it runs.
     fn name(&self) -> String;

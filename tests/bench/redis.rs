@@ -18,17 +18,17 @@ use tokio::{runtime::Runtime, task::JoinSet};
 use crate::{
     System,
     load::{
-        CONSUMERS, Clients, LOCKERS, Load, Measured, PRODUCERS, QUEUES, SIZE, START, Seen, WINDOW, WRITERS,
-        free_ports, sum,
+        CONSUMERS, Clients, LOCKERS, Load, Measured, PRODUCERS, QUEUES, SIZE, START, Samples, WINDOW,
+        WRITERS, free_ports, sum,
     },
     resp::{Answer, Connection, command},
 };
 
 /// Messages that a consumer takes at once.
 const TAKEN: &[u8] = b"1024";
-/// Their group.
+/// The consumer group.
 const GROUP: &[u8] = b"group";
-/// Removes a lock if it is still one's own.
+/// Deletes a lock if the caller still holds it.
 const UNLOCK: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
@@ -111,9 +111,9 @@ async fn produce(
     window: usize,
     begun: Instant,
     during: Duration,
-) -> anyhow::Result<Seen> {
+) -> anyhow::Result<Samples> {
     let message = command(&[b"XADD", stream.as_bytes(), b"*", b"m", &[b'x'; SIZE]]);
-    let (mut seen, mut unanswered) = (Seen::new()?, VecDeque::new());
+    let (mut seen, mut unanswered) = (Samples::new()?, VecDeque::new());
     loop {
         if begun.elapsed() < during {
             while unanswered.len() < window {
@@ -224,7 +224,7 @@ async fn lock(port: u16, clients: usize, during: Duration) -> anyhow::Result<Mea
         let set = command(&[b"SET", name, own, b"NX", b"PX", b"10000"]);
         let unlock = command(&[b"EVAL", UNLOCK.as_bytes(), b"1", name, own]);
         running.spawn(async move {
-            let mut seen = Seen::new()?;
+            let mut seen = Samples::new()?;
             while begun.elapsed() < during {
                 let since = Instant::now();
                 let held = connection.call(&set).await?;

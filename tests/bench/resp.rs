@@ -7,35 +7,35 @@ use tokio::{
     net::TcpStream,
 };
 
-/// Room for what is read at once.
+/// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
 
-/// An answer.
+/// A RESP reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// Nothing.
+    /// A null reply.
     None,
-    /// A word or a value.
+    /// A simple or bulk string.
     Text(Bytes),
-    /// A number.
+    /// An integer.
     Number(i64),
-    /// Several answers.
+    /// An array.
     List(Vec<Answer>),
 }
 
 impl Answer {
-    /// The answers that it consists of.
+    /// The elements of an array.
     pub(crate) fn list(&self) -> Option<&[Self]> {
         if let Self::List(list) = self { Some(list) } else { None }
     }
 
-    /// The word or value that it is.
+    /// The bytes of a string.
     pub(crate) fn text(&self) -> Option<Bytes> {
         if let Self::Text(text) = self { Some(text.clone()) } else { None }
     }
 }
 
-/// A command as it is sent.
+/// Encodes a command.
 pub(crate) fn command(words: &[&[u8]]) -> Bytes {
     let mut sent = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
@@ -69,14 +69,14 @@ impl Connection {
         Ok(self.stream.write_all_buf(&mut self.out).await?)
     }
 
-    /// The next answer, if it has come already.
+    /// The next reply, if it is already buffered.
     pub(crate) fn received(&mut self) -> anyhow::Result<Option<Answer>> {
         let Some((answer, length)) = parse(&self.received)? else { return Ok(None) };
         self.received.advance(length);
         Ok(Some(answer))
     }
 
-    /// The next answer.
+    /// Waits for the next reply.
     pub(crate) async fn answer(&mut self) -> anyhow::Result<Answer> {
         loop {
             if let Some(answer) = self.received()? {
@@ -89,7 +89,7 @@ impl Connection {
         }
     }
 
-    /// Sends a command and waits for its answer.
+    /// Sends a command and waits for its reply.
     pub(crate) async fn call(&mut self, command: &[u8]) -> anyhow::Result<Answer> {
         self.push(command);
         self.flush().await?;
@@ -97,7 +97,7 @@ impl Connection {
     }
 }
 
-/// The answer that `bytes` begin with, and how many of them it takes; `None` if they end before it does.
+/// Parses the first reply in `bytes` and returns it with its length, or `None` if it is incomplete.
 fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Answer, usize)>> {
     let Some(end) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
     let (Some(kind), rest) = (bytes.first(), end + 2) else { return Ok(None) };
@@ -107,7 +107,7 @@ fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Answer, usize)>> {
     Ok(match kind {
         b'+' => Some((Answer::Text(Bytes::copy_from_slice(line.as_bytes())), rest)),
         b':' => Some((Answer::Number(number()?), rest)),
-        b'-' => bail!("Redis refuses: {line}"),
+        b'-' => bail!("error from Redis: {line}"),
         b'$' | b'*' if number()? < 0 => Some((Answer::None, rest)),
         b'$' => {
             let until = rest + usize::try_from(number()?)?;

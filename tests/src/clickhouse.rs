@@ -12,7 +12,7 @@ use crate::{cluster::TIMEOUT, process::Process, wait::eventually};
 /// The password of the user `crawler`. The user `default` has none.
 pub const PASSWORD: &str = "hunter2@/x";
 
-/// The server. It ends when dropped.
+/// The server. Dropping it kills it.
 pub struct ClickHouse {
     process: Option<Process>,
     dir: tempfile::TempDir,

@@ -183,14 +183,14 @@ pub fn run(plan: &Plan, server: &dyn Server, reference: &Job, job: &Job) -> anyh
     let kills = run_with_kills(plan, server, job, before, wanted.len(), &mut report)?;
     report.seconds = begun.elapsed().as_secs_f64();
 
-    // An access log may be a moment late.
+    // The access log may lag slightly.
     sleep(Duration::from_millis(200));
     check_requests(&server.seen(before), &kills, &mut report);
     check_output(plan, job, &wanted, &mut report);
     Ok(report)
 }
 
-/// A kill and the start after it.
+/// A kill and the following restart.
 struct Kill {
     at: Instant,
     restarted: Instant,

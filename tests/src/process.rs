@@ -445,7 +445,7 @@ pub fn connections(among: &[u32]) -> HashMap<[u16; 2], u32> {
     files.filter_map(|(to, process)| Some((*sockets.get(to.to_str()?)?, process))).collect()
 }
 
-/// A child that has ended.
+/// A child that has exited.
 #[derive(Clone, Debug)]
 pub struct Finished {
     /// Exit code; `None` if a signal ended it.
@@ -456,7 +456,7 @@ pub struct Finished {
     pub stdout: String,
     /// Standard error, up to 8 MiB.
     pub stderr: String,
-    /// From start to end.
+    /// How long it ran.
     pub took: Duration,
     /// Peak resident memory sampled, in bytes.
     pub peak_memory: u64,
@@ -530,7 +530,7 @@ impl Finished {
             .unwrap_or_else(|error| panic!("no summary ({error}); {}", self.diagnostics()))
     }
 
-    /// A number of the summary.
+    /// A numeric field of the summary.
     ///
     /// # Panics
     /// If it is not there.

@@ -15,7 +15,7 @@ use crate::outcome::Records;
 /// A record of a WARC file.
 #[derive(Clone, Debug)]
 pub struct WarcRecord {
-    /// The file it lies in.
+    /// The file that contains it.
     pub file: PathBuf,
     /// Where its gzip member begins.
     pub offset: u64,
@@ -36,7 +36,7 @@ impl WarcRecord {
         self.field("warc-type")
     }
 
-    /// The URL that it is about.
+    /// Its target URL.
     pub fn target(&self) -> &str {
         self.field("warc-target-uri")
     }
@@ -66,7 +66,7 @@ pub fn files(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
 /// Reads all records of all WARC files under a directory.
 ///
 /// # Errors
-/// If a file is cut, a member holds anything but one record, or a header is malformed.
+/// If a file is truncated, a member holds anything but one record, or a header is malformed.
 pub fn read(dir: &Path) -> anyhow::Result<Vec<WarcRecord>> {
     let mut records = Vec::new();
     for file in files(dir)? {
@@ -127,7 +127,7 @@ pub fn violations(warc: &[WarcRecord], pages: &Records) -> Vec<String> {
             }
         }
         if !ids.insert(record.field("warc-record-id")) {
-            complain("its id is there already");
+            complain("its id is a duplicate");
         }
         if let Some(claimed) = record.field("warc-block-digest").strip_prefix("sha1:") {
             let real = BASE32.encode(&Sha1::digest(&record.block));

@@ -28,7 +28,7 @@ pub(crate) struct Environment {
     pub(crate) moves: u64,
     /// The last worker to fetch from each host.
     owners: BTreeMap<String, u64>,
-    /// What happened, and when.
+    /// The trace of timestamped events.
     pub(crate) trace: Vec<(Moment, String)>,
 }
 
@@ -68,7 +68,7 @@ impl Environment {
 /// The time, files and environment passed to each call of a crawler.
 pub(crate) struct Context<'a> {
     pub(crate) at: Moment,
-    /// What the crawler's own clock shows.
+    /// The time on the crawler's own clock.
     pub(crate) now: u64,
     pub(crate) files: &'a mut Files,
     /// The maximum sync latency of `files`.

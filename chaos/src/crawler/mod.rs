@@ -35,9 +35,9 @@ pub(crate) use self::{
 };
 use crate::invariant::Violation;
 
-/// Attempts at a URL.
+/// The maximum attempts per URL.
 pub(crate) const MAX_ATTEMPTS: u32 = 3;
-/// The wait before the second attempt, in seconds of the web; the next is three times as long.
+/// The wait before the second attempt, in seconds of the simulated web; the next is three times as long.
 const RETRY_DELAY: u64 = 2;
 /// How often leases are checked for renewal.
 const HOUSEKEEPING_MS: u64 = 500;
@@ -103,7 +103,7 @@ pub(crate) enum Waiter {
 pub(crate) enum Event {
     /// The spool is synced, including the records with these sequence numbers.
     SpoolSynced(Vec<u64>),
-    /// The sink is to be synced.
+    /// The sink is due to be synced.
     Deliver,
     /// Leases are due to be checked.
     Housekeeping,

@@ -23,7 +23,7 @@ struct Page {
     kind: Kind,
     links: Vec<String>,
     bytes: u64,
-    /// What the first requests get instead.
+    /// The transient errors that the first requests get.
     transient_errors: VecDeque<Answer>,
 }
 
@@ -38,7 +38,7 @@ struct Site {
     latency_ms: u64,
 }
 
-/// What a server answers.
+/// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     /// Nothing: the connection fails.
@@ -49,7 +49,7 @@ pub(crate) enum Answer {
         status: u16,
         /// Its `Retry-After`, in milliseconds.
         retry_after_ms: Option<u64>,
-        /// Its body, where it is robots.txt.
+        /// Its body, for robots.txt only.
         body: String,
         /// The size of its body.
         bytes: u64,
@@ -148,7 +148,7 @@ impl Web {
         if rng.u8(..) < 64 { rng.u64(1..=3 * self.second_ms) } else { 0 }
     }
 
-    /// Where a crawl starts.
+    /// The seed URL.
     pub(crate) fn seed(&self) -> String {
         "http://h0.test/p/0".to_owned()
     }
@@ -158,7 +158,7 @@ impl Web {
         self.sites.get(host).map_or(0, |site| site.crawl_delay_ms)
     }
 
-    /// Answers the request for the robots.txt of a host, and says how long that takes.
+    /// Responds to a request for a host's robots.txt. Also returns the latency.
     pub(super) fn robots(&mut self, host: &str) -> (Answer, u64) {
         let Some(site) = self.sites.get_mut(host) else { return (Answer::NoResponse, 1) };
         let took_ms = 1 + self.rng.u64(..=site.latency_ms);

@@ -68,7 +68,7 @@ impl Rig {
         let peak = self.watch_job(&name, &site)?;
         self.note(
             EventKind::Healed,
-            format!("the job has finished; the largest node took {} MiB", peak >> 20),
+            format!("the job has finished; the largest node used {} MiB", peak >> 20),
         );
 
         let out = self.machines.cluster.next_dir().with_file_name(&name);

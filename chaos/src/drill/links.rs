@@ -89,7 +89,7 @@ pub(super) struct Links {
     runtime: Handle,
     link_faults: watch::Sender<LinkFaults>,
     shared: Shared,
-    /// Where each relay is reached.
+    /// The address of each relay.
     relays: Vec<SocketAddr>,
 }
 

@@ -73,7 +73,7 @@ pub(super) struct Shared {
 pub(super) enum Kind {
     /// A message.
     Message,
-    /// A key of the registry, which group 0 keeps.
+    /// A registry key, stored in group 0.
     Key,
     /// A checkpoint, written by the lock holder.
     Guarded,

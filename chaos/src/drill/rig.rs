@@ -73,7 +73,7 @@ pub(super) struct Rig {
     events: Events,
     /// Violations found before the final check.
     pub(super) found: Vec<Violation>,
-    /// When the load was told to end.
+    /// When the workload was asked to stop.
     ended: Option<Micros>,
     /// Runs the relays, and must be dropped before `machines`.
     pub(super) runtime: Runtime,

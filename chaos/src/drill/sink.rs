@@ -94,7 +94,7 @@ impl Rig {
         if let Some(server) = server {
             server.restart();
         }
-        self.note(EventKind::Healed, "everything runs again");
+        self.note(EventKind::Healed, "the killed processes are running again");
         Ok(())
     }
 }

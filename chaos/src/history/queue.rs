@@ -26,7 +26,7 @@ pub struct Delivery {
     pub number: u64,
     /// Its identity in the queue.
     pub id: (u64, u32),
-    /// Which delivery it is, as the cluster counts.
+    /// The attempt number that the cluster assigned.
     pub attempt: u32,
     /// The interval of the claim.
     pub span: Span,
@@ -36,7 +36,7 @@ pub struct Delivery {
     pub until: Option<Micros>,
 }
 
-/// A message whose work was reported as done.
+/// A consumer's report that a message is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Completion {
     /// Its number.

@@ -37,7 +37,7 @@ pub struct Op {
     pub answered: bool,
 }
 
-/// What the search found.
+/// The result of the search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
     /// The history is linearizable.
@@ -191,12 +191,12 @@ impl EventList {
     }
 }
 
-/// An operation that was placed.
+/// An operation that has been linearized.
 struct Placed {
     call: usize,
     /// The state before.
     before: Option<u64>,
-    /// The spare one that was placed just before it.
+    /// The spare operation that was linearized just before it.
     spare: Option<usize>,
 }
 
@@ -329,7 +329,7 @@ mod tests {
                 _ => Action::Read(state),
             };
             let answered = rng.u8(..50) > 0 || !matches!(action, Action::Write(_) | Action::Swap(..));
-            // Some of those without an answer never happened.
+            // Some unanswered operations never took effect.
             if answered || rng.bool() {
                 state = apply(state, action).unwrap_or(state);
             }

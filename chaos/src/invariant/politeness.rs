@@ -22,7 +22,7 @@ const PROMISE: &str = "4: politeness";
 pub struct Moment {
     /// True time in milliseconds.
     pub true_ms: u64,
-    /// What the crawler's clock shows.
+    /// The time on the crawler's clock.
     pub clock_ms: u64,
     /// Which run of the crawler.
     pub run: u32,
@@ -150,7 +150,7 @@ impl Politeness {
         self.hosts.values_mut().for_each(|host| (host.running, host.leased) = (0, 0));
     }
 
-    /// A run has learnt that `host` asks for a delay.
+    /// Records that a run has read the crawl delay of `host`.
     pub fn crawl_delay(&mut self, host: &str, delay_ms: u64, run: u32) {
         self.hosts.entry(host.to_owned()).or_default().crawl_delay = Some((delay_ms, run));
     }

@@ -23,7 +23,7 @@ use crate::{
     shrink::Faults,
 };
 
-/// Runs of the crawler in one simulation at most.
+/// The maximum runs of the crawler in one simulation.
 const MAX_RUNS: u32 = 64;
 
 /// How often each fault and rare path occurred.

@@ -7,7 +7,7 @@ use crate::crawler::{self, Crawler, End, Events, Waiter};
 
 /// The longest time that a sync of the log takes, unless the disk hangs.
 const SYNC_LOG_MS: u64 = 10;
-/// Simulated time in which every crawl must be over.
+/// The deadline of a crawl, in simulated time.
 const TIMEOUT_MS: u64 = 24 * 3_600_000;
 /// The maximum number of events in one run.
 const MAX_EVENTS: u64 = 2_000_000;

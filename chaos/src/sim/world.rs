@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// What clocks show at the start of the world: a day in 2027.
+/// The wall-clock time at which a simulation starts: a day in 2027.
 const EPOCH_MS: u64 = 1_800_000_000_000;
 /// The longest outage.
 const MAX_OUTAGE_MS: u64 = 20_000;
@@ -30,7 +30,7 @@ const BACKWARD_MS: u64 = 48 * 3_600_000;
 pub(super) struct World {
     /// True time in milliseconds.
     pub(super) now: u64,
-    /// What the node's clock shows at true time 0.
+    /// The time on the node's clock at true time 0.
     clock_base: u64,
     /// The source of entry timestamps in this run.
     stamps: Stamps,
@@ -50,7 +50,7 @@ impl World {
         let mut rng = Rng::with_seed(seed);
         let web = Web::new(rng.fork(), 1_000);
         let plan = Plan::new(rng.fork());
-        // Leases run out while the disk hangs.
+        // Leases expire while the disk is stalled.
         let per_host = if plan.stalls { u32::MAX } else { plan.per_host };
         let politeness = Politeness::new(plan.delay_ms, per_host, plan.per_host);
         let mut stamps = Stamps::default();
@@ -82,12 +82,12 @@ impl World {
         }
     }
 
-    /// What the node's clock shows.
+    /// The time on the node's clock.
     pub(super) fn clock(&self) -> u64 {
         self.clock_base + self.now
     }
 
-    /// The stamp of an entry that is proposed now.
+    /// The timestamp for an entry that is proposed now.
     pub(super) fn stamp(&self) -> u64 {
         let mut stamps = self.stamps;
         stamps.stamp(self.clock())

@@ -39,9 +39,9 @@ impl Random {
 pub struct WebShape {
     /// Hosts. They are named `h0.web.test`, `h1.web.test` … and `h0.far.test` for every fourth.
     pub hosts: usize,
-    /// Pages of each host, at least 1. The first is `/`; a third of the others lies under `/docs/`.
+    /// Pages of each host, at least 1. The first is `/`; a third of the others are under `/docs/`.
     pub pages_per_host: usize,
-    /// Links to pages of the same host, beside the one that makes a page reachable.
+    /// Links to pages of the same host, besides the one that makes a page reachable.
     pub links: usize,
     /// Links to pages of other hosts, for every page.
     pub cross_links: usize,
@@ -144,7 +144,7 @@ impl Web {
         &self.names
     }
 
-    /// All pages; those of one host lie together, its `/` first.
+    /// All pages; those of one host are contiguous, with its `/` first.
     pub fn pages(&self) -> &[WebPage] {
         &self.pages
     }

@@ -18,7 +18,7 @@ pub struct Seen {
     pub host: String,
     /// Path and query.
     pub path: String,
-    /// Full URL as asked for.
+    /// The full request URL.
     pub url: String,
     /// `HTTP/1.1` or `HTTP/2`.
     pub protocol: &'static str,
@@ -49,7 +49,7 @@ pub struct RequestLog {
 
 /// The index of a log entry, used to record the end of its response.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ticket(usize);
+pub(crate) struct LogIndex(usize);
 
 impl RequestLog {
     fn lock(&self) -> MutexGuard<'_, Entries> {
@@ -57,7 +57,7 @@ impl RequestLog {
     }
 
     /// Logs a request and counts the visit.
-    pub(crate) fn arrived(&self, request: &mut Request) -> Ticket {
+    pub(crate) fn arrived(&self, request: &mut Request) -> LogIndex {
         let mut entries = self.lock();
         let visits = entries.visits.entry((request.host.clone(), request.path.clone())).or_insert(0);
         *visits += 1;
@@ -72,11 +72,11 @@ impl RequestLog {
             user_agent: request.header("user-agent").unwrap_or_default().to_owned(),
             connection: request.connection,
         });
-        Ticket(entries.seen.len() - 1)
+        LogIndex(entries.seen.len() - 1)
     }
 
     /// Records the end of a response. Later calls are ignored.
-    pub(crate) fn answered(&self, ticket: Ticket) {
+    pub(crate) fn answered(&self, ticket: LogIndex) {
         let mut entries = self.lock();
         if let Some(seen) = entries.seen.get_mut(ticket.0) {
             seen.until.get_or_insert_with(Instant::now);
@@ -103,27 +103,27 @@ impl RequestLog {
         self.lock().seen.iter().filter(|seen| seen.host == host).cloned().collect()
     }
 
-    /// How often a path of a host was asked for.
+    /// How often a path of a host was requested.
     pub fn hits(&self, host: &str, path: &str) -> usize {
         self.lock().seen.iter().filter(|seen| seen.host == host && seen.path == path).count()
     }
 
-    /// Requests of a host, those for robots.txt left out.
+    /// Requests to a host, excluding robots.txt.
     pub fn pages(&self, host: &str) -> usize {
         self.lock().seen.iter().filter(|seen| seen.host == host && !seen.is_robots()).count()
     }
 
-    /// All paths of a host that were asked for, each once.
+    /// The distinct paths requested from a host.
     pub fn paths(&self, host: &str) -> BTreeSet<String> {
         self.lock().seen.iter().filter(|seen| seen.host == host).map(|seen| seen.path.clone()).collect()
     }
 
-    /// The least time between the arrivals of two requests of a host, robots.txt included; `None` with fewer than two.
+    /// The shortest gap between the arrivals of two requests to a host, robots.txt included; `None` with fewer than two.
     pub fn min_gap(&self, host: &str) -> Option<Duration> {
         self.closest(host).map(|[one, next]| next.at - one.at)
     }
 
-    /// The two requests of a host that arrived closest to each other.
+    /// The two requests to a host that arrived closest to each other.
     pub fn closest(&self, host: &str) -> Option<[Seen; 2]> {
         let mut seen = self.of(host);
         seen.sort_by_key(|seen| seen.at);
@@ -150,7 +150,7 @@ impl RequestLog {
         usize::try_from(most).unwrap_or(0)
     }
 
-    /// URLs that were asked for more than once and how often, robots.txt left out.
+    /// URLs that were requested more than once, with their counts, excluding robots.txt.
     pub fn repeats(&self) -> BTreeMap<String, usize> {
         let mut counts = BTreeMap::new();
         for seen in self.lock().seen.iter().filter(|seen| !seen.is_robots()) {
@@ -160,7 +160,7 @@ impl RequestLog {
         counts
     }
 
-    /// How many connections were used for requests of a host.
+    /// How many connections were used for requests to a host.
     pub fn connections(&self, host: &str) -> usize {
         self.of(host).iter().map(|seen| seen.connection).collect::<BTreeSet<_>>().len()
     }

@@ -62,7 +62,7 @@ impl Shared {
     }
 }
 
-/// A running site. It ends when it is dropped.
+/// A running site. Dropping it stops it.
 pub struct Site {
     shared: Arc<Shared>,
     authority: Arc<tls::Authority>,

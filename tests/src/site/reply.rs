@@ -10,9 +10,9 @@ use bytes::Bytes;
 pub struct Request {
     /// When its head had arrived at the machine; over HTTP/2, when it had been read.
     pub at: Instant,
-    /// Host name as asked for, in lower case, without the port.
+    /// The requested host name, in lower case, without the port.
     pub host: String,
-    /// The port of the listener that it came in by.
+    /// The port of the listener that received it.
     pub port: u16,
     /// Whether it came in over TLS.
     pub secure: bool,
@@ -24,7 +24,7 @@ pub struct Request {
     pub protocol: &'static str,
     /// Names in lower case, in the order sent.
     pub headers: Vec<(String, String)>,
-    /// Number of the connection that it came in by, counted over the whole site.
+    /// The number of its connection, unique within the site.
     pub connection: u64,
     /// The client's port. With the listener's port, it identifies the process in
     /// [`connections`](crate::process::connections).
@@ -85,7 +85,7 @@ impl Reply {
         Self::status(200).header("Content-Type", content_type).body(body)
     }
 
-    /// 200 with this HTML as it stands.
+    /// 200 with this HTML, verbatim.
     pub fn html(body: impl Into<String>) -> Self {
         Self::with("text/html; charset=utf-8", body.into())
     }

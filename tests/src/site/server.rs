@@ -21,7 +21,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::arrival::Stamped;
-use super::log::Ticket;
+use super::log::LogIndex;
 use super::reply::{Answer, Reply, Request, Script, Step};
 use super::{HANG, Shared};
 
@@ -203,7 +203,7 @@ async fn send_reply(
     stream: &mut impl Connection,
     request: &Request,
     reply: Reply,
-    ticket: Ticket,
+    ticket: LogIndex,
     shared: &Shared,
 ) -> bool {
     if !pause(stream, reply.delay).await {
@@ -214,7 +214,7 @@ async fn send_reply(
         shared.log.answered(ticket);
         return stream.write_all(&first).await.is_ok();
     }
-    // Head and a small body leave in one segment.
+    // Send the head and a small body in one segment.
     if reply.length() <= WRITE_CHUNK as u64 {
         for (piece, times) in &reply.body {
             for _ in 0..*times {
@@ -242,7 +242,7 @@ async fn write_repeated(
     stream: &mut impl Connection,
     piece: &Bytes,
     times: u64,
-    ended: Option<(&Shared, Ticket)>,
+    ended: Option<(&Shared, LogIndex)>,
 ) -> bool {
     let per_write = (WRITE_CHUNK / piece.len().max(1)).max(1) as u64;
     let many = piece.repeat(usize::try_from(per_write.min(times)).unwrap_or(1));
@@ -263,7 +263,7 @@ async fn write_repeated(
     true
 }
 
-async fn play(stream: &mut impl Connection, script: Script, ticket: Ticket, shared: &Shared) -> bool {
+async fn play(stream: &mut impl Connection, script: Script, ticket: LogIndex, shared: &Shared) -> bool {
     let last = script.steps.len().saturating_sub(1);
     for (n, step) in script.steps.into_iter().enumerate() {
         let ended = (n == last).then_some((shared, ticket));
@@ -361,7 +361,7 @@ async fn http2(stream: TlsStream<Stamped>, line: ConnectionInfo, shared: Arc<Sha
         .await;
 }
 
-fn response(reply: Reply, ticket: Ticket, shared: &Arc<Shared>) -> http::Response<ChunkedBody> {
+fn response(reply: Reply, ticket: LogIndex, shared: &Arc<Shared>) -> http::Response<ChunkedBody> {
     let length = reply.length();
     let mut builder = http::Response::builder().status(reply.status).header("content-length", length);
     for (name, value) in &reply.headers {
@@ -381,7 +381,7 @@ struct ChunkedBody {
     left: VecDeque<(Bytes, u64)>,
     /// Ends in an error, which resets the stream.
     broken: bool,
-    ticket: Ticket,
+    ticket: LogIndex,
     shared: Arc<Shared>,
 }
 

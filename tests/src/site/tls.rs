@@ -25,7 +25,7 @@ impl fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// A new authority that nobody trusts yet.
+    /// Creates an authority with a self-signed certificate.
     pub(crate) fn new() -> Self {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -56,7 +56,7 @@ impl Authority {
         leaf
     }
 
-    /// A server's side of TLS that offers HTTP/2 and HTTP/1.1.
+    /// A TLS server configuration that offers HTTP/2 and HTTP/1.1.
     pub(crate) fn config(self: &Arc<Self>) -> Arc<ServerConfig> {
         let resolver: Arc<dyn ResolvesServerCert> = Arc::<Self>::clone(self);
         let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))

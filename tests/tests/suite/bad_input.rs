@@ -17,7 +17,7 @@ use crate::mini::{self, DEADLINE};
 #[track_caller]
 fn assert_clear(finished: &Finished, codes: &[i32]) {
     assert!(finished.code.is_some_and(|code| codes.contains(&code)), "{}", finished.diagnostics());
-    assert!(!finished.stderr.trim().is_empty(), "it says nothing");
+    assert!(!finished.stderr.trim().is_empty(), "no error message");
     for word in ["panicked", "RUST_BACKTRACE", "internal error"] {
         assert!(!finished.stderr.contains(word), "{}", finished.diagnostics());
     }
@@ -102,7 +102,7 @@ fn an_invalid_ca_file_is_reported() {
     assert_clear(&job.run(DEADLINE).says(&["not-a-ca.pem"]), &[1, 2]);
 }
 
-/// A crawl that was killed in its middle.
+/// A crawl that was killed halfway.
 fn half_done(site: &Site, seed: u64) -> (Job, String) {
     let web = mini::one_host(site, seed, 80, Duration::from_millis(10));
     let host = web.hosts()[0].clone();
@@ -122,7 +122,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(status.success());
 }
 
-/// Files under a directory that have bytes, largest first.
+/// The non-empty files under a directory, largest first.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut todo = vec![dir.to_owned()];
@@ -265,7 +265,7 @@ fn an_unrelated_directory_is_not_modified() {
     assert_eq!(fs::read_to_string(job.data()).unwrap(), "a file, not a directory");
 }
 
-/// A file system of its own, unmounted at the end.
+/// A small file system, unmounted when dropped.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {

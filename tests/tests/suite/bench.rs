@@ -73,7 +73,7 @@ fn a_bench_that_is_stopped_removes_what_it_made() {
     for bench in ["queue", "frontier", "lock", "watch"] {
         let process = Process::start(cluster.prepared(&["bench", bench, "--seconds=600"]));
         let id = process.id();
-        eventually("the bench has begun", TIMEOUT, || {
+        eventually("the benchmark has started", TIMEOUT, || {
             if runtime.block_on(is_there(&client, bench, id)) { Ok(()) } else { Err(process.stderr()) }
         });
         process.signal("INT");

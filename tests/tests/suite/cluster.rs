@@ -221,7 +221,7 @@ fn a_removed_node_exits_permanently_and_a_spare_replaces_it() {
     cluster.wait_for_voters(3);
     let nodes = cluster.status().unwrap()["nodes"].as_array().cloned().unwrap();
     assert!(nodes.iter().all(|node| node["id"] != id && node["role"] == "voter"), "{nodes:#?}");
-    // Its directory is of no more use.
+    // It cannot restart from its data directory.
     Process::start(node_command(cluster.nodes[voter].dir())).wait(TIMEOUT).expect_code(1).says(&["removed"]);
 }
 

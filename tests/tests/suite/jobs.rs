@@ -13,7 +13,7 @@ use dolomedes_tests::wait::eventually;
 use dolomedes_tests::warc;
 use serde_json::Value;
 
-/// Longest time of a job.
+/// Timeout for a job.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 
 /// A cluster, a test site and a directory for exports.
@@ -125,7 +125,7 @@ fn nodes_crawl_a_job_together_and_every_page_comes_out_once() {
     lab.submit("docs", &web, &["--warc"]);
     let out = lab.assert_whole("docs", &web);
     let workers = lab.cluster.nodes.iter().filter(|node| has_records(node.dir())).count();
-    assert!(workers > 1, "one node did it all");
+    assert!(workers > 1, "one node fetched every page");
     assert!(lab.site.log().repeats().is_empty(), "{:?}", lab.site.log().repeats());
     let wrong = warc::violations(&warc::read(&out).unwrap(), &Records::read(&out).unwrap());
     assert!(wrong.is_empty(), "{wrong:#?}");

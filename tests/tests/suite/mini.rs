@@ -9,7 +9,7 @@ use dolomedes_tests::process::{Finished, Job};
 use dolomedes_tests::site::zoo::{self, Fixture};
 use dolomedes_tests::site::{Answer, Reply, Request, Site, Web, WebShape};
 
-/// Longest time of a crawl of a small site.
+/// Timeout for a crawl of a small site.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 
 /// A finished crawl and its output.
@@ -50,12 +50,12 @@ pub(crate) fn serve<S: Into<String>>(
     });
 }
 
-/// A page with a title, and a body as it stands.
+/// A page with a title and a verbatim body.
 pub(crate) fn page(title: &str, body: &str) -> String {
     format!("<!doctype html><html><head><title>{title}</title></head><body>{body}</body></html>")
 }
 
-/// A generated web of one host, served.
+/// Serves a generated web of one host.
 pub(crate) fn one_host(site: &Site, seed: u64, pages: usize, think: Duration) -> Arc<Web> {
     let shape = WebShape { pages_per_host: pages, delay: think, ..WebShape::default() };
     let web = Arc::new(Web::generate(seed, &shape));

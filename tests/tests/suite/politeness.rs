@@ -26,7 +26,7 @@ fn wait_for(site: &Site, host: &str, path: &str, times: usize, process: &Process
     });
 }
 
-/// When a path was asked for, in order.
+/// The times at which a path was requested, in order.
 fn times(site: &Site, host: &str, path: &str) -> Vec<Instant> {
     site.log().of(host).iter().filter(|seen| seen.path == path).map(|seen| seen.at).collect()
 }
@@ -150,10 +150,10 @@ fn both_forms_of_retry_after_hold_the_whole_host() {
     for host in ["seconds.test", "date.test"] {
         let refused = times(&site, host, "/1")[0];
         let next = site.log().of(host).iter().map(|seen| seen.at).filter(|at| *at > refused).min().unwrap();
-        // A date has whole seconds, so that up to one of them is lost.
+        // An HTTP date has whole seconds, so the wait can be up to a second shorter.
         assert!(
             next - refused >= Duration::from_millis(2500),
-            "{host} was asked again after {:?}",
+            "{host} was retried after {:?}",
             next - refused
         );
     }
@@ -172,7 +172,7 @@ fn retry_after_survives_a_kill() {
     let process = job.start();
     wait_for(&site, "busy.test", "/1", 1, &process);
     let refused = times(&site, "busy.test", "/1")[0];
-    // Until the answer has been recorded: it is in the spool before the completion that carries the hold is on its way.
+    // Wait until the response is recorded. It reaches the spool before the completion with the hold is submitted.
     eventually("the hold is durable", Duration::from_secs(2), || {
         if refused.elapsed() > Duration::from_secs(1) { Ok(()) } else { Err(refused.elapsed()) }
     });
@@ -180,7 +180,7 @@ fn retry_after_survives_a_kill() {
     job.complete(DEADLINE);
     let next =
         site.log().of("busy.test").iter().map(|seen| seen.at).filter(|at| *at > refused).min().unwrap();
-    assert!(next - refused >= Duration::from_millis(5000), "asked again after {:?}", next - refused);
+    assert!(next - refused >= Duration::from_millis(5000), "retried after {:?}", next - refused);
     assert_eq!(job.records().checked().at(&site.url("busy.test", "/1")).status(), Some(200));
 }
 

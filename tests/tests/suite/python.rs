@@ -37,7 +37,7 @@ fn a_python_client_loses_and_duplicates_nothing_across_leader_kills_needs_python
         .arg(cluster.token().unwrap())
         .args(cluster.nodes.iter().map(|node| node.address.as_str()));
     let mut program = Process::start(program);
-    eventually("the program is at work", TIMEOUT, || {
+    eventually("the client is running", TIMEOUT, || {
         if program.stdout().contains("ready") { Ok(()) } else { Err(program.stderr()) }
     });
     for group in 0..4 {

@@ -471,7 +471,7 @@ fn streams_lose_and_duplicate_nothing_across_leader_kills() {
         }
         seen
     });
-    // Until the producer is through.
+    // Until the producer has finished.
     while told.recv().is_ok() {
         let victim = leader_of(&cluster, &runtime, &client, "stream");
         cluster.kill(victim);

@@ -64,7 +64,7 @@ fn one_interrupt_stops_cleanly_and_explains_how_to_resume() {
     let finished = process.wait(Duration::from_secs(30)).expect_code(130);
     let said = format!("{}{}", finished.stdout, finished.stderr);
     assert!(said.contains("same command") || said.contains("\"stopped\""), "{}", finished.diagnostics());
-    // A clean stop leaves nothing in flight, so nothing is asked for twice.
+    // A clean stop leaves nothing in flight, so nothing is requested twice.
     job.complete(DEADLINE);
     assert_complete(&site, &job, &host, 150);
     assert!(site.log().repeats().is_empty(), "{:?}", site.log().repeats());

@@ -105,7 +105,7 @@ fn every_voter_can_admit_nodes_and_keys_are_private() {
             }
         }
     }
-    assert!(hashes > 0, "what is looked for cannot be found");
+    assert!(hashes > 0, "the search misses a value that is stored");
     // Read access to a node's data directory replaces a token on that machine.
     for node in &cluster.nodes {
         let dir = node.dir().display().to_string();

@@ -13,14 +13,14 @@ use serde_json::Value;
 
 use crate::jobs::{DEADLINE, Lab};
 
-/// What a job's `show` says of a node.
+/// A node's entry in the output of `job show`.
 fn on_node(shown: &Value, node: u64) -> &Value {
     let nodes = shown["nodes"].as_array().into_iter().flatten();
     nodes.into_iter().find(|found| found["node"] == node).unwrap_or(&Value::Null)
 }
 
 #[test]
-fn a_node_that_is_refused_leaves_its_hosts_to_the_others() {
+fn a_rate_limited_node_releases_its_hosts_to_the_others() {
     let mut lab = Lab::new(3);
     let processes: Vec<u32> = (0..3).map(|place| lab.cluster.process(place).id()).collect();
     let (refused, id) = (processes[1], lab.cluster.nodes[1].id);
@@ -137,7 +137,7 @@ fn a_drained_node_releases_its_hosts_until_it_is_resumed() {
         };
         wait_for_work("it crawls", true);
         lab.cluster.command(&["cluster", "drain", &node.to_string()]).expect_code(0);
-        wait_for_work("it has given everything back", false);
+        wait_for_work("it has released all its hosts", false);
         lab.cluster.command(&["cluster", "drain", "--undo", &node.to_string()]).expect_code(0);
         wait_for_work("it crawls again", true);
     }
@@ -166,7 +166,7 @@ fn a_job_that_no_node_can_work_on_is_failed_until_the_cause_is_gone() {
     std::fs::remove_file(&places[2]).unwrap();
     lab.wait_for_state("stuck", "finished");
     places[..2].iter().for_each(|place| std::fs::remove_file(place).unwrap());
-    eventually("no node is in trouble", TIMEOUT, || {
+    eventually("no node reports a failure", TIMEOUT, || {
         let shown = lab.show("stuck")?;
         let trouble = shown["nodes"].as_array().unwrap().iter().any(|node| !node["trouble"].is_null());
         if trouble { Err(format!("{shown:#}")) } else { Ok(()) }

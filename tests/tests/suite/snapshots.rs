@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::cluster::{client, runtime};
 use crate::mini;
 
-/// Queues that lie in more than one group; each message goes through them in this order.
+/// Queues spread over several groups; each message goes through them in this order.
 const CHAIN: [&str; 6] = ["one", "two", "three", "four", "five", "six"];
 /// Counts the messages that passed through the whole chain.
 const THROUGH: &str = "through";
@@ -49,7 +49,7 @@ async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) -> u64 {
     through
 }
 
-/// How many messages each queue of the chain had accepted, and how many were noted at its end.
+/// How many messages each queue of the chain had accepted, and how many were recorded at its end.
 async fn counts(client: &Client, writers: usize) -> Vec<u64> {
     let mut counts = Vec::new();
     for queue in CHAIN {
@@ -110,7 +110,7 @@ fn a_snapshot_is_consistent_across_groups_and_can_be_restored_repeatedly() {
     let stop = Arc::new(AtomicBool::new(false));
     let writing: Vec<_> =
         (0..WRITERS).map(|writer| runtime.spawn(write(client.clone(), writer, stop.clone()))).collect();
-    eventually("the writers are at work", TIMEOUT, || {
+    eventually("the writers are running", TIMEOUT, || {
         let counts = runtime.block_on(counts(&client, WRITERS));
         if counts.last() > Some(&20) { Ok(()) } else { Err(counts) }
     });
@@ -256,7 +256,7 @@ fn scheduled_snapshots_are_taken_and_pruned() {
     let node = Process::start(start);
     up(&node);
     let mut seen = std::collections::BTreeSet::new();
-    eventually("snapshots come and go", TIMEOUT, || {
+    eventually("snapshots are taken and pruned", TIMEOUT, || {
         let found = list(&place);
         seen.extend(found.iter().map(|found| found["name"].as_str().unwrap().to_owned()));
         if seen.len() >= 4 && found.len() <= 3 { Ok(()) } else { Err(format!("{seen:?}, now {found:?}")) }
@@ -274,7 +274,7 @@ fn snapshots_work_in_an_s3_bucket_needs_python() {
     let mut serve = Command::new(python);
     serve.args(["-c", SERVE]);
     let serving = Process::start(serve);
-    let url = eventually("the bucket is there", TIMEOUT, || {
+    let url = eventually("the bucket exists", TIMEOUT, || {
         let said = serving.stdout();
         said.split_once('\n').map(|(url, _)| url.to_owned()).ok_or_else(|| serving.stderr())
     });

@@ -45,7 +45,7 @@ struct Shutdown {
     stop: AtomicBool,
     /// Nothing is left in the queue.
     drained: AtomicBool,
-    /// The registry's last change; 0: there may be more.
+    /// The registry's final revision, or 0 while it may still change.
     last_change: AtomicU64,
 }
 

@@ -20,7 +20,7 @@ use crate::{
 };
 
 const KEYS: u64 = 20;
-/// How long a message is leased; now and then a consumer takes longer.
+/// The lease TTL, which consumers occasionally overrun.
 const LEASE: Duration = Duration::from_secs(2);
 const TOO_LONG: Duration = Duration::from_millis(2_500);
 

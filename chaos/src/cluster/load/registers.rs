@@ -22,10 +22,10 @@ use crate::{
     },
 };
 
-/// Registers.
+/// The number of registers.
 pub(super) const KEYS: usize = 2;
 const PREFIX: &str = "register/";
-/// Events that are read at once.
+/// The maximum events per read.
 const EVENTS: usize = 50;
 /// How long a watcher occasionally pauses.
 const LAZY: Duration = Duration::from_secs(4);

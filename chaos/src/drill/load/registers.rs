@@ -1,4 +1,4 @@
-//! Clients that read, write and swap keys of the registry, and one that watches them.
+//! Clients that read, write and compare-and-swap registry keys, and one that watches them.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::history::{
 
 /// The key that is written last, to tell the watcher to stop.
 const END: &str = "end";
-/// Registers.
+/// The number of registers.
 pub(super) const KEYS: usize = 3;
 
 /// One client's operations by register, and its acknowledged writes.

@@ -10,7 +10,7 @@ const MAX_REPEATS: u32 = 10_000;
 const MAX_PAGES: usize = 10_000;
 /// Maximum messages in a storm. The history of each is kept in memory.
 const MAX_MESSAGES: u32 = 1_000_000;
-/// Pages of a broad crawl at most: every request and record is kept in memory.
+/// Maximum pages in a broad crawl. Every request and record is kept in memory.
 const MAX_BROAD_PAGES: usize = 1_000_000;
 /// The lowest limit on open files that a plan may set.
 const MIN_OPEN_FILES: u32 = 256;

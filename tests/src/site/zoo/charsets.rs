@@ -53,13 +53,13 @@ pub(super) const FIXTURES: &[Fixture] = &[
     charset("utf-16le-bom", "UTF-16 with a BOM, declared as UTF-8", |_| {
         Reply::with("text/html; charset=utf-8", utf16("sixteen é", false)).into()
     }),
-    charset("utf-16be-bom", "big-endian UTF-16 with a mark", |_| {
+    charset("utf-16be-bom", "big-endian UTF-16 with a BOM", |_| {
         Reply::with("text/html", utf16("sixteen é", true)).into()
     }),
     charset("utf-8-bom", "UTF-8 with a BOM, declared as Latin-1", |_| {
         page("text/html; charset=iso-8859-1", &["\u{feff}<title>mark é</title>".as_bytes()])
     }),
-    charset("junk-label", "a label with junk behind it", |_| {
+    charset("junk-label", "a label with trailing junk", |_| {
         page("text/html; charset=\"utf8;\"", &["<title>junk é</title>".as_bytes()])
     }),
     charset("unknown-label", "a label that does not exist", |_| {
@@ -76,7 +76,7 @@ pub(super) const FIXTURES: &[Fixture] = &[
     charset("latin-1", "Latin-1, declared correctly", |_| {
         page("text/html; charset=iso-8859-1", &[b"<title>", LATIN_1, b"</title>"])
     }),
-    charset("latin-1-unsaid", "Latin-1, not said", |_| {
+    charset("latin-1-unsaid", "Latin-1, not declared", |_| {
         page("text/html", &[b"<title>", LATIN_1, b" au lait</title>"])
     }),
     charset("latin-1-as-utf-8", "Latin-1, declared as UTF-8", |_| {

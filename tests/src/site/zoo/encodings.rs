@@ -65,10 +65,10 @@ pub(super) const FIXTURES: &[Fixture] = &[
             .header("Content-Encoding", "gzip")
             .into()
     }),
-    coded("zlib-deflate", "deflate with zlib's frame, as the standard says", |_| {
+    coded("zlib-deflate", "deflate with a zlib wrapper, per the standard", |_| {
         sent_as("deflate", zlib(page("zlib-deflate").as_bytes()))
     }),
-    coded("raw-deflate", "deflate without a frame, as many servers do", |_| {
+    coded("raw-deflate", "raw deflate, as many servers send it", |_| {
         sent_as("deflate", deflate(page("raw-deflate").as_bytes()))
     }),
     coded("two-members", "two gzip members in a row", |_| {

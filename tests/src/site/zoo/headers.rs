@@ -67,7 +67,7 @@ pub(super) const FIXTURES: &[Fixture] = &[
     head("endless-continue", "100,000 times 100 Continue", |_| {
         Script::new().repeat("HTTP/1.1 100 Continue\r\n\r\n", 100_000).into()
     }),
-    head("switching", "101 without having been asked", |_| {
+    head("switching", "101 without an upgrade request", |_| {
         Script::new()
             .send("HTTP/1.1 101 Switching Protocols\r\nUpgrade: h2c\r\nConnection: Upgrade\r\n\r\n")
             .into()

@@ -19,7 +19,7 @@ pub(super) const FIXTURES: &[Fixture] = &[
     lie("too-long", "declares 500 bytes more than it sends", |_| {
         head(&format!("Content-Length: {}\r\n", BODY.len() + 500)).send(BODY).into()
     }),
-    lie("too-short", "declares fewer bytes than it sends, and goes on with the connection", |_| {
+    lie("too-short", "declares fewer bytes than it sends, and keeps the connection open", |_| {
         head("Content-Length: 40\r\n").send(BODY).keep().into()
     }),
     lie("smuggled", "the excess bytes look like the next answer", |_| {
@@ -51,7 +51,7 @@ pub(super) const FIXTURES: &[Fixture] = &[
     lie("no-content-with-body", "204 with a body", |_| {
         Script::new().send(format!("HTTP/1.1 204 No\r\nContent-Length: {}\r\n\r\n{BODY}", BODY.len())).into()
     }),
-    lie("not-modified-unasked", "304 without having been asked", |_| Reply::status(304).into()),
+    lie("not-modified-unasked", "304 to an unconditional request", |_| Reply::status(304).into()),
     lie("both", "length and chunked: chunked counts, and the connection is closed", |_| {
         head("Content-Length: 5\r\nTransfer-Encoding: chunked\r\n").chunk(BODY).send("0\r\n\r\n").into()
     }),

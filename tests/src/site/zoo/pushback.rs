@@ -23,12 +23,12 @@ pub fn always(site: &Site, host: &str, status: u16) {
     });
 }
 
-/// A refusal with Retry-After in seconds.
+/// A rejection with Retry-After in seconds.
 pub fn in_seconds(status: u16, seconds: &str) -> Reply {
     Reply::page("Later", [""; 0]).code(status).header("Retry-After", seconds)
 }
 
-/// A refusal with Retry-After as a date, so far from now.
+/// A rejection with Retry-After as a date this far in the future.
 pub fn at_date(status: u16, from_now: Duration) -> Reply {
     Reply::page("Later", [""; 0]).code(status).header("Retry-After", http_date(SystemTime::now() + from_now))
 }

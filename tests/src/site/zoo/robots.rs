@@ -173,7 +173,7 @@ pub const HOSTS: &[RobotsHost] = &[
     host("typos", |_| text("USERAGENT: *\nDissallow: /private\n"), OPEN, PRIVATE),
 ];
 
-/// Serves all of them, and the hosts that redirects lead over.
+/// Serves all of them, and the intermediate hosts of their redirects.
 pub fn install(site: &Site) {
     for kind in HOSTS {
         site.host(&kind.host(), move |request: &Request| match request.path.as_str() {
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_long_rules_have_their_cut_inside_a_rule() {
+    fn the_size_limit_falls_inside_a_rule() {
         let rules = long_rules();
         assert!(rules.len() > 600 * 1024 && rules.len() < 700 * 1024, "{}", rules.len());
         assert!(rules[..512_000].ends_with(b"\nDisallow: /o"));

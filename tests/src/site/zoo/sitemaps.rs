@@ -11,7 +11,7 @@ pub struct SitemapHost {
     pub name: &'static str,
     /// Where its sitemap is.
     pub path: &'static str,
-    /// Answers the sitemap, and the parts of it.
+    /// Serves the sitemap and its child sitemaps.
     pub answer: fn(&Request) -> Option<Answer>,
     /// Paths that a crawl that reads it has to fetch.
     pub reached: &'static [&'static str],
@@ -46,7 +46,7 @@ fn xml(body: impl Into<bytes::Bytes>) -> Option<Answer> {
     Some(Reply::with("application/xml", body).into())
 }
 
-/// A gzip file, not a coding.
+/// A gzip file, without Content-Encoding.
 fn gz(body: &str) -> Option<Answer> {
     Some(Reply::with("application/gzip", gzip(body.as_bytes())).into())
 }

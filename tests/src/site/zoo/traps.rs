@@ -61,7 +61,7 @@ pub(super) const FIXTURES: &[Fixture] = &[
             });
         Reply::page("Facets", links).into()
     }),
-    trap("soft-404", "whatever is asked for is there, and leads on", |request| {
+    trap("soft-404", "every path exists and links to further ones", |request| {
         let id = mixed(request);
         Reply::page("Sorry", (0..5).map(|n| format!("/traps/soft-404/{:x}", (id >> (n * 20)) & 0xf_ffff)))
             .into()

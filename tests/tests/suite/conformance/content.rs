@@ -37,7 +37,7 @@ fn e22_charsets_are_found_in_the_order_of_the_standards() {
         let record = done.records.at(&fixture(&site, place));
         assert_eq!(record.title(), title, "{place}: {}", record.0);
     }
-    assert_eq!(site.log().hits("utf-7.charsets.zoo.test", "/good/x"), 0, "UTF-7 is never spoken");
+    assert_eq!(site.log().hits("utf-7.charsets.zoo.test", "/good/x"), 0, "UTF-7 is never decoded");
 }
 
 #[test]
@@ -62,10 +62,10 @@ fn e23_retry_after_is_understood_in_all_its_forms() {
     let again = |name: &str| {
         let times: Vec<_> =
             site.log().of(&host(name)).iter().filter(|seen| !seen.is_robots()).map(|seen| seen.at).collect();
-        // The front page, the refusal, and what came after it.
+        // The front page, the rejected request, and the next one.
         times.get(2).map(|third| *third - times[1])
     };
-    eventually("all but one are asked again", DEADLINE, || {
+    eventually("all hosts but one are retried", DEADLINE, || {
         let waiting: Vec<&str> = ended.into_iter().filter(|name| again(name).is_none()).collect();
         let years = site.log().hits(&host("years"), "/1");
         if waiting.is_empty() && years == 1 { Ok(()) } else { Err((waiting, years, process.stderr())) }
@@ -84,7 +84,7 @@ fn e24_sitemaps_of_every_kind_are_read() {
     sitemaps::install(&site);
     let seeds: Vec<String> = sitemaps::HOSTS.iter().map(|kind| site.url(&kind.host(), "/")).collect();
     let done = crawl(&site, seeds.clone(), |job| {
-        // The largest has 60 MB; the cap on bodies must not make it worthless.
+        // The largest has 60 MB; the body size limit must not make it unusable.
         job.set("--total-timeout", "20000");
     });
     for kind in sitemaps::HOSTS {
@@ -93,7 +93,7 @@ fn e24_sitemaps_of_every_kind_are_read() {
             assert!(found.contains(*path), "{}: {path} was not fetched, but {found:?}", kind.name);
         }
     }
-    assert!(site.log().of("victim.sitemaps.test").is_empty(), "a sitemap speaks for its own host only");
+    assert!(site.log().of("victim.sitemaps.test").is_empty(), "a sitemap applies only to its own host");
     assert!(done.finished.peak_memory <= 400 << 20, "{} MiB", done.finished.peak_memory >> 20);
 
     let before = site.log().len();

@@ -58,7 +58,7 @@ fn e11_missing_robots_txt_allows_and_unreachable_disallows() {
     for name in silent {
         let host = kind(name).host();
         assert_obeyed(&site, kind(name));
-        assert!(site.log().hits(&host, "/robots.txt") >= 2, "{name} is asked again");
+        assert!(site.log().hits(&host, "/robots.txt") >= 2, "{name} is retried");
         let record = done.records.at(&site.url(&host, "/"));
         assert!(record.status().is_none() && !record.error().is_empty(), "{}", record.0);
     }

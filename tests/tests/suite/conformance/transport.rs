@@ -41,7 +41,7 @@ fn e16_invalid_redirects_are_errors() {
         let record = record(&site, &done.records, place);
         assert_eq!(record.status(), Some(302), "{place}: {}", record.0);
         assert!(!record.error().is_empty(), "{place}: {}", record.0);
-        assert_eq!(requests(&site, place), 1, "{place} is not worth another attempt");
+        assert_eq!(requests(&site, place), 1, "{place} must not be retried");
     }
     assert!(done.records.all.iter().all(|record| record.url().starts_with("http://")));
     assert_eq!(site.log().hits("raw-utf8.redirects.zoo.test", "/redirects/raw-utf8/%C3%A9"), 1);
@@ -70,7 +70,7 @@ fn e17_redirect_loops_and_long_chains_end() {
     let cookie = record(&site, &done.records, "redirects/self-with-cookie");
     assert_eq!((cookie.status(), cookie.title()), (Some(200), "self-with-cookie"));
     let end = done.records.at(&site.url("three-hops.redirects.zoo.test", "/redirects/three-hops/3"));
-    assert_eq!((end.status(), end.depth()), (Some(200), Some(0)), "a redirect is no link");
+    assert_eq!((end.status(), end.depth()), (Some(200), Some(0)), "a redirect adds no depth");
     let ends: Vec<&Record> = done
         .records
         .all

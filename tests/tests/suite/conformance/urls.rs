@@ -6,7 +6,7 @@ use dolomedes_tests::site::{Reply, Request, Site};
 
 use crate::mini::{as_is, crawl, page, serve};
 
-/// The paths of a host that were asked for, robots.txt left out.
+/// The paths requested from a host, excluding robots.txt.
 fn paths(site: &Site, host: &str) -> BTreeSet<String> {
     let mut paths = site.log().paths(host);
     paths.remove("/robots.txt");

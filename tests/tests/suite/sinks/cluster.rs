@@ -51,7 +51,7 @@ fn removing_a_lost_node_fetches_only_its_undelivered_pages_needs_servers() {
     assert!(delivered > 0 && lag > 0, "{before:?} {after:?}");
 
     lab.cluster.kill(victim);
-    until("the node is missed", || {
+    until("the node is reported as down", || {
         lab.cluster.status().is_ok_and(|status| status["nodes"][victim]["silent_ms"].as_u64() > Some(3_000))
     });
     let out = lab.dir.path().join("partial");

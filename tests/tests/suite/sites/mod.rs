@@ -1,4 +1,4 @@
-//! Ordinary sites and awkward servers: each is crawled whole, or the user is told why not.
+//! Ordinary sites and awkward servers: each is crawled completely, or the output gives the reason.
 
 mod breaker;
 mod credentials;

@@ -22,7 +22,7 @@ use crate::{
 /// The clocks that measure leases and holds run fast by at most one part in this many.
 const DRIFT: u64 = 1_000;
 
-/// What the cluster has answered.
+/// A response from the cluster.
 enum Answer {
     /// `reply` is `None` if the outcome is unknown.
     Replied { command: Command, waiter: Waiter, reply: Option<Reply> },
@@ -54,7 +54,7 @@ impl Node {
         self.incarnation
     }
 
-    /// Works on the job whenever there is something to do, until the node ends.
+    /// Crawls whenever the job has work, until the node stops.
     pub(super) async fn run(mut self) -> Result<(), Violation> {
         while !self.client.has_ended() {
             match self.work().await {
@@ -101,7 +101,7 @@ impl Node {
         })
     }
 
-    /// Works on the job until it is finished and every record of it delivered. `None`: the node has ended.
+    /// Crawls until the job is finished and all its records are delivered. Returns `None` if the node stops.
     async fn work(&mut self) -> Result<Option<End>, Stop> {
         let Some(mut crawler) = self.open().await? else { return Ok(None) };
         let mut events = Events::<Event>::default();
