@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_cluster_begins_with_is_private_and_found_again() {
+    fn bootstrap_credentials_are_private_and_can_be_reloaded() {
         let dir = tempfile::tempdir().unwrap();
         let keys = Keys::of(dir.path());
         assert!(!keys.are_there());

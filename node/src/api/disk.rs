@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_ends_with_a_status_that_lets_its_reader_go_on_elsewhere() {
+    async fn a_stalled_disk_ends_a_stream_with_a_retryable_status() {
         let (tell, hangs) = watch::channel(false);
         let mut answer = GuardedBody { body: silent(), hung: Some(Box::pin(hung(hangs))) };
         assert_eq!(answer.frame().await.unwrap().unwrap().into_data().unwrap(), "first");

@@ -70,7 +70,7 @@ pub(super) struct Feeds {
     /// One entry per waiting call, each bounded by its own timeout.
     waiting: Mutex<Waiting>,
     tail: Mutex<Tail>,
-    /// The newest revision that was read here.
+    /// The newest revision that this node has read.
     newest: watch::Sender<u64>,
 }
 
@@ -153,7 +153,7 @@ impl Feeds {
         self.newest.subscribe()
     }
 
-    /// Follows until the node closes.
+    /// Follows the feed until the node shuts down.
     pub(super) async fn run(self: Arc<Self>, node: Arc<ClusterNode>) {
         let Some(group) = node.group(META) else { return };
         let (mut status, mut applied) = (group.watch(), group.applied());
@@ -192,7 +192,7 @@ impl Feeds {
         self.wake_all();
     }
 
-    /// Creates all lock waiters read their lock again.
+    /// Makes all lock waiters read their lock again.
     fn wake_all(&self) {
         for (_, sender) in self.waiting().drain() {
             let _ = sender.send(None);

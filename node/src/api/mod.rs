@@ -375,7 +375,7 @@ fn refused(refusal: &Refusal) -> Status {
     }
 }
 
-/// Creates a linearizable read.
+/// Performs a linearizable read.
 pub(crate) async fn read<T: Send + 'static>(
     group: &Group,
     read: impl FnOnce(&State<'_>) -> dolomedes_storage::Result<T> + Send + 'static,

@@ -92,7 +92,7 @@ async fn control(args: &AutoscaleArgs, policy: Policy) -> anyhow::Result<Exit> {
                     return Err(ClientError::Refused(status).into());
                 }
                 Err(error) => {
-                    eprintln!("cannot measure the demand, so the workers stay as they are: {error}")
+                    eprintln!("cannot measure the demand, so the number of workers is unchanged: {error}")
                 }
             }
             stabilizer.hold(clock.now_ms());

@@ -26,7 +26,7 @@ pub(super) struct Supervised {
     noted: Running,
 }
 
-/// The process group of the command that runs, if any.
+/// The process group of the running command, if any.
 pub(super) type Running = Arc<Mutex<Option<Pid>>>;
 
 fn note(running: &Running, group: Option<Pid>) {

@@ -49,7 +49,7 @@ pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Exit> {
     let out = BufWriter::new(io::stdout().lock());
     let mut run = Run { version, health, out, pending: VecDeque::new(), pages: 0, reported: Instant::now() };
     let complete = match run.all(&args.files) {
-        // The reader has seen enough, as with `| head`.
+        // The reader closed the pipe, as with `| head`.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Exit::Done),
         other => other.context("cannot write to standard output")?,
     };

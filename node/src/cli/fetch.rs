@@ -25,7 +25,7 @@ pub(super) struct FetchArgs {
     url: String,
     #[command(flatten)]
     network: NetworkOptions,
-    /// Print the decoded body of the last hop instead of what is known about it
+    /// Print the decoded body of the last response instead of the report
     #[arg(long)]
     body: bool,
     /// Print one JSON object

@@ -42,7 +42,7 @@ use crate::{
 };
 
 const AFTER_HELP: &str = "\
-Exit codes: 0 done, 1 failed, 2 wrong usage, 130/143 stopped by SIGINT/SIGTERM (run the same command to resume).
+Exit codes: 0 success, 1 failure, 2 usage error, 130/143 stopped by SIGINT/SIGTERM (run the same command to resume).
 Logs: set DOLOMEDES_LOG, e.g. DOLOMEDES_LOG=info or DOLOMEDES_LOG=dolomedes=debug.";
 
 #[derive(Parser)]
@@ -100,11 +100,11 @@ enum Command {
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// As asked.
+    /// It succeeded.
     Done,
     /// It failed, and has already printed the reason.
     Failed,
-    /// With the exit code of a child process.
+    /// It ran a child process, which exited with this code.
     As(u8),
     /// Stopped by this signal; it can be resumed.
     Stopped(i32),

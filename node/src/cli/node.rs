@@ -189,7 +189,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let stopped = stopping.clone().cancelled_owned();
     let serving = tokio::spawn(peer::serve(listener, routes, security, stopped));
     crate::telemetry::notice!(
-        "node {} of cluster {:032x} is up, reached at {advertise}",
+        "node {} of cluster {:032x} is up, advertised at {advertise}",
         node.number(),
         node.cluster()
     );

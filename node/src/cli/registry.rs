@@ -105,7 +105,7 @@ enum CheckpointCommand {
         /// Only if the checkpoint has this version; 0 means that it must not exist
         #[arg(long, value_name = "VERSION")]
         expect: Option<u64>,
-        /// How many versions to keep
+        /// Number of versions to keep
         #[arg(long, value_name = "N", default_value_t = 1)]
         keep: u32,
         #[command(flatten)]
@@ -252,7 +252,7 @@ async fn registry(command: RegistryCommand) -> anyhow::Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Makes one change; returns its revision.
+/// Applies one change and returns its revision.
 async fn write(to: &To, guard: Guard, key: &str, operation: Op) -> anyhow::Result<u64> {
     let operation = v1::Operation { operation: Some(operation) };
     let held = guard.held.clone().map(|held| v1::Condition { condition: Some(Held(held)) });

@@ -15,10 +15,10 @@ pub(super) struct PolicyArgs {
     /// Upper bound of the desired number of workers
     #[arg(long, value_name = "N", default_value_t = 20, help_heading = HEADING)]
     max_workers: u32,
-    /// Ask for enough workers to fetch the backlog in this time, as far as politeness allows
+    /// Target time to fetch the backlog, as far as politeness allows; determines the desired number of workers
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "1m", help_heading = HEADING)]
     backlog_target: u64,
-    /// Scale down only after fewer workers were enough for this long
+    /// Stabilization window: scale down only after demand has stayed lower for this long
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "5m", help_heading = HEADING)]
     stabilization_window: u64,
 }

@@ -19,7 +19,7 @@ use crate::keys::Keys;
 
 #[derive(Args)]
 pub(super) struct To {
-    /// Comma-separated addresses of cluster members; the first that answers is used [env: DOLOMEDES_TO]
+    /// Comma-separated addresses of cluster members; the first that responds is used [env: DOLOMEDES_TO]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     to: Vec<String>,
     /// Access token; also verifies the cluster's identity

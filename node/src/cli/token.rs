@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_named_by_the_beginning_of_its_id() {
+    fn a_token_is_found_by_an_id_prefix() {
         let token = |first: u8| v1::TokenInfo { hash: vec![first; 32].into(), ..v1::TokenInfo::default() };
         let tokens = [token(0xab), token(0xac)];
         assert_eq!(find_by_prefix(&tokens, "ABAB").unwrap(), [0xab; 32]);

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_go_before_the_file() {
+    fn flags_override_the_file() {
         let (file, _) = parse("max-pages = 7\nper-host = 3\ninclude = ['a']").unwrap();
         let job = JobOptions { max_pages: Some(1), include: vec!["b".into()], ..Default::default() };
         let both = CrawlOptions { job, ..Default::default() }.or_else_from(file).job;

@@ -261,7 +261,7 @@ options! {
     #[arg(long, value_name = "SPEC", help_heading = "Files")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     sink: Vec<String>,
-    /// Disk space for records that a sink does not have yet; fetching waits when it is full [default: 1GiB]
+    /// Disk space for records not yet delivered to every sink; fetching pauses when it is full [default: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Files")]
     #[serde(deserialize_with = "units::de::bytes", skip_serializing_if = "Option::is_none")]
     spool_size: Option<u64>,
@@ -373,7 +373,7 @@ options! {
     #[serde(deserialize_with = "units::de::millis")]
     retry_delay: Option<u64>,
 
-    /// How to reach the network.
+    /// Network options.
     #[command(flatten)]
     #[serde(flatten)]
     network: NetworkOptions,

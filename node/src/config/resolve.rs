@@ -125,7 +125,7 @@ pub fn job(
     })
 }
 
-/// Budgets count every visit of a job's life, so they would end a recrawl in the middle of a round.
+/// Budgets count every visit since the job started, so they would end a recrawl in the middle of a round.
 fn refuse_budgets(flag: &str, options: &JobOptions) -> anyhow::Result<()> {
     let budgets =
         [options.max_pages, options.max_bytes, options.max_pages_per_host, options.max_bytes_per_host];
@@ -153,11 +153,11 @@ fn extraction(options: &JobOptions) -> anyhow::Result<ExtractConfig> {
 pub fn seeds(urls: &[String]) -> anyhow::Result<Vec<String>> {
     ensure!(
         !urls.is_empty(),
-        "no URL to start from; give one or more, e.g. `dolomedes crawl https://example.com/`, or --seeds FILE"
+        "no start URL; give one or more, e.g. `dolomedes crawl https://example.com/`, or --seeds FILE"
     );
     ensure!(
         urls.len() <= MAX_SEEDS,
-        "{} start URLs are too many; pass more than {MAX_SEEDS} with --seeds FILE",
+        "too many start URLs ({}); pass more than {MAX_SEEDS} with --seeds FILE",
         urls.len()
     );
     urls.iter().map(|text| Ok(seed(text)?.into())).collect()
@@ -301,7 +301,7 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         let cases: Vec<(CrawlOptions, &str)> = vec![
-            (with_urls(&[]), "no URL to start from"),
+            (with_urls(&[]), "no start URL"),
             (with_urls(&["ftp://a/"]), "scheme `ftp`"),
             (with_urls(&["http://"]), "is not a URL"),
             (with_urls(&["http://a:99999/"]), "is not a URL"),
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resumed_job_may_change_pace_but_not_scope() {
+    fn a_resumed_job_may_change_politeness_but_not_scope() {
         let one = resolve(with_urls(&["http://a/"])).unwrap().job;
         let mut other = one.clone();
         other.seeds.push("http://b/".into());

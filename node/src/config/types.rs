@@ -27,7 +27,7 @@ pub struct CrawlConfig {
     pub job: JobSpec,
     /// Settings for this run.
     pub run: RunConfig,
-    /// How to reach the network.
+    /// Network settings.
     pub network: NetworkConfig,
     /// What to extract from pages.
     pub extract: ExtractConfig,
@@ -45,9 +45,9 @@ pub struct JobSpec {
     pub seeds: Vec<String>,
     /// The scope, relative to the seeds.
     pub scope: ScopeKind,
-    /// Patterns of which one must match, if there are any.
+    /// Include patterns; if there are any, a URL must match one.
     pub include: Vec<String>,
-    /// Patterns of which none may match.
+    /// Exclude patterns; a URL must match none.
     pub exclude: Vec<String>,
     /// Maximum link depth from a seed. It is applied as each page is parsed, so it cannot change later.
     #[serde(default)]
@@ -91,7 +91,7 @@ impl JobSpec {
             changed.iter().filter(|(_, differs)| *differs).map(|(flag, _)| *flag).collect();
         ensure!(
             changed.is_empty(),
-            "the data directory holds a crawl that was started with another {}; repeat the original \
+            "the data directory holds a crawl that was started with a different {}; repeat the original \
              options, pass --fresh to start over, or choose another --data-dir",
             changed.join(", ")
         );
@@ -120,13 +120,13 @@ pub struct RunConfig {
     pub max_bytes_per_host: Option<u64>,
     /// Failed attempts before a URL is given up.
     pub max_attempts: u32,
-    /// First wait before another attempt, in milliseconds.
+    /// Initial retry delay, in milliseconds.
     pub retry_delay_ms: u64,
     /// The size in bytes at which WARC files rotate.
     pub warc_size: u64,
     /// Whether trap detection is enabled.
     pub traps: bool,
-    /// Time from a visit of a URL to its next, in milliseconds.
+    /// Revisit interval of a URL, in milliseconds.
     pub every_ms: Option<u64>,
     /// What shares the delay and the per-host limit.
     pub politeness_by: PolitenessBy,
@@ -134,18 +134,18 @@ pub struct RunConfig {
     pub breaker: RejectionRules,
 }
 
-/// How to reach the network.
+/// Network settings.
 #[derive(Clone, Debug)]
 pub struct NetworkConfig {
     /// User-Agent.
     pub user_agent: String,
     /// Private ranges that are allowed.
     pub allow_nets: Vec<IpNet>,
-    /// More trusted certificates.
+    /// Additional trusted certificates.
     pub ca_file: Option<PathBuf>,
     /// Proxy.
     pub proxy: Option<Url>,
-    /// Static names.
+    /// Static host mappings.
     pub resolve: Vec<(String, IpAddr)>,
     /// HTTP versions.
     pub http: HttpChoice,
@@ -158,19 +158,19 @@ pub struct NetworkConfig {
     pub credentials_hosts: Vec<String>,
     /// Whether requests for pages carry the trace context.
     pub send_traceparent: bool,
-    /// What every request passes through.
+    /// The middleware chain of every request.
     pub middleware: Chain,
-    /// Resolving a name.
+    /// DNS lookup timeout.
     pub dns_timeout: Duration,
-    /// Connecting.
+    /// Connection timeout.
     pub connect_timeout: Duration,
-    /// TLS handshake.
+    /// TLS handshake timeout.
     pub tls_timeout: Duration,
-    /// Until the response's head.
+    /// Timeout for the response headers.
     pub first_byte_timeout: Duration,
-    /// Between two reads of the body.
+    /// Timeout between two reads of the body.
     pub idle_timeout: Duration,
-    /// The whole exchange.
+    /// Timeout for the whole request.
     pub total_timeout: Duration,
     /// Minimum transfer rate of a body, in bytes per second.
     pub min_rate: u64,

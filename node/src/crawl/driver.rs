@@ -40,7 +40,7 @@ const STOP_TIMEOUT_MS: u64 = 3_000;
 const HOUSEKEEPING: Duration = Duration::from_millis(500);
 /// No request starts while uncommitted results take this much memory.
 const MAX_UNCOMMITTED_BYTES: usize = 32 << 20;
-/// Hosts described for watchers.
+/// Maximum number of hosts in the status output.
 const HOSTS_DESCRIBED: usize = 64;
 
 enum Event {
@@ -54,7 +54,7 @@ enum Event {
     Visited { host: HostId, lease: LeaseRef, work: TaskRef, visited: Box<Visited> },
 }
 
-/// What is left of a [`LeasedTask`] once it has been visited.
+/// The part of a [`LeasedTask`] that is kept after its visit.
 struct TaskRef {
     id: dolomedes_raft::command::MessageId,
     attempt: u32,
@@ -176,7 +176,7 @@ impl Run {
         self.robots.cancel();
     }
 
-    /// Does everything that can be done now without waiting.
+    /// Does all work that needs no waiting.
     fn advance(&mut self) -> anyhow::Result<()> {
         let now = self.driver.clock.now_ms();
         while let Some(result) = self.backlog.pop_front() {
@@ -202,7 +202,7 @@ impl Run {
             while let Some(start) = self.driver.scheduler.poll_start(now) {
                 self.start(start);
             }
-            // A start may have found that a lease is running out.
+            // Starting a request may have revealed that a lease is about to expire.
             while let Some(returned) = self.driver.scheduler.poll_return(now) {
                 self.finish(returned.into())?;
             }
@@ -254,7 +254,7 @@ impl Run {
         let (frontier, events) = (self.driver.frontier.clone(), self.events_in.clone());
         tokio::spawn(async move {
             let answer = frontier.submit(command).await;
-            // The loop has ended if nobody listens.
+            // The send fails only if the loop has ended.
             let _ = events.send(event(answer)).await;
         });
     }

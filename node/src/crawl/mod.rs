@@ -196,7 +196,7 @@ pub(crate) fn check(config: &CrawlConfig) -> anyhow::Result<()> {
 
 /// Runs a job until it ends or `stop` is cancelled, and delivers every accepted record. On return, all files in `dirs`
 /// are closed.
-#[expect(clippy::too_many_arguments, reason = "each is another part of the job's surroundings")]
+#[expect(clippy::too_many_arguments, reason = "each is a separate dependency of the run")]
 pub(crate) async fn work(
     frontier: &Frontier,
     dirs: &JobDirs,
@@ -304,7 +304,7 @@ struct Ended {
 /// Closes a node after an error. RocksDB's threads must end before the process does, but may hang after a storage
 /// failure, hence the timeout.
 async fn close_after_failure(node: Embedded) {
-    /// Longest wait.
+    /// Timeout for closing the node.
     const TIMEOUT: Duration = Duration::from_secs(5);
     match tokio::time::timeout(TIMEOUT, node.close()).await {
         Ok(Ok(())) => {}

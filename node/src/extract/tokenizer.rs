@@ -293,7 +293,7 @@ impl<'a> Tokenizer<'a> {
             self.attributes.clear();
         }
         loop {
-            // Before the attribute name. A solidus that does not close the tag is as good as a space.
+            // Before the attribute name. A solidus that does not close the tag is treated as white space.
             let mut solidus = false;
             loop {
                 match *bytes.get(at)? {

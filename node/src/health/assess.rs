@@ -184,7 +184,7 @@ mod tests {
             (&[], false, "no leader in group 0", 0),
             (&[1], false, "no leader in group 0: node 1 (n1:1) is down", 0),
             (&[2, 3], false, "no quorum: node 2 (n2:1) and node 3 (n3:1) are down", 0),
-            // Only this node has lost them.
+            // Only this node cannot reach them.
             (&[2, 3], true, "degraded: node 2 (n2:1) and node 3 (n3:1) are down", 1),
             (&[1, 2, 3], false, "no quorum: node 1 (n1:1), node 2 (n2:1) and node 3 (n3:1) are down", 0),
         ] {

@@ -8,7 +8,7 @@ use crate::rules::RuleCounts;
 const SAMPLE: u32 = 50;
 /// Pages after which rules without a result are reported, before the end of the run.
 const FIRST_REVIEW: u64 = 500;
-/// Rules remembered across reloads, from which on the removed ones are forgotten.
+/// The number of rules remembered across reloads. Beyond it, removed rules are forgotten.
 const MAX_RULES: usize = 4_096;
 
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ struct Rule {
     /// Pages of the current sample, and those of them with a complete item.
     sampled: u32,
     successes: u32,
-    /// Most successes of a sample since the last warning.
+    /// The highest number of successes in a sample since the last warning.
     best: u32,
 }
 

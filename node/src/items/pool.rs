@@ -33,7 +33,7 @@ static POOL: LazyLock<mpsc::Sender<Task>> = LazyLock::new(|| {
     sender
 });
 
-/// Queues `work`. The receiver fails if it could not run to its end.
+/// Queues `work`. The receiver fails if the work did not complete.
 pub(super) fn submit<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
     let (result, receiver) = oneshot::channel();
     let _ = POOL.send(Box::new(move || {

@@ -14,7 +14,7 @@ use crate::sink::{CommittedOffsets, finished_files};
 pub(crate) struct Deliverable {
     /// Its path below OUT, with `/`.
     pub name: String,
-    /// Where it is.
+    /// Its path on this node.
     pub path: PathBuf,
     /// Its committed length.
     pub bytes: u64,

@@ -38,7 +38,7 @@ use crate::{
     crawl::{Frontier, JobLog, Shared, Stats, Watch},
 };
 
-/// How often jobs are looked up.
+/// Polling interval of the job list.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Jobs that a node works on at once; further ones wait for one of them to end.
 const MAX_RUNNING: usize = 64;
@@ -125,7 +125,7 @@ impl Jobs {
         })
     }
 
-    /// Looks jobs up and works on them until [`stop`](Self::stop).
+    /// Polls the job list and runs the jobs until [`stop`](Self::stop).
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::spawn(cleanup::run(self.clone()));
         let mut every = dolomedes_raft::timer::interval(POLL_INTERVAL);

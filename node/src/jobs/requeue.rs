@@ -11,8 +11,8 @@ use super::{Jobs, spec, worker};
 /// Maximum number of messages requeued per command.
 const BATCH_SIZE: u32 = 4_096;
 
-/// Makes every page ready again that `node` completed and did not deliver to remote sinks, in all jobs. Returns how many.
-/// May be repeated.
+/// Requeues every page, in all jobs, that `node` completed but did not deliver to remote sinks. Returns their number.
+/// Safe to repeat.
 pub(crate) async fn requeue(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
     let mut requeued = 0;
     for group in jobs.node.queue_groups() {

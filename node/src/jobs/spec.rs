@@ -126,7 +126,7 @@ impl Spec {
 
     /// Decodes the output of [`bytes`](Self::bytes). Refuses a job with options that this release does not know.
     pub(crate) fn read(bytes: &[u8]) -> anyhow::Result<Self> {
-        const UNREADABLE: &str = "the job has a description that this release cannot read";
+        const UNREADABLE: &str = "this release cannot read the job's spec";
         let stored: Value = serde_json::from_slice(bytes).context(UNREADABLE)?;
         for option in stored["options"].as_object().into_iter().flat_map(Map::keys) {
             ensure!(
@@ -187,7 +187,7 @@ pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     ensure!(
         name.len() <= 64 && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(plain),
-        "`{name}` cannot be a job's name: 1 to 64 letters, digits, dots, dashes and underscores are allowed, the first a \
+        "`{name}` cannot be a job's name: use 1 to 64 letters, digits, dots, dashes and underscores, starting with a \
          letter or digit"
     );
     Ok(())
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spec_comes_back_and_is_the_same_job_under_another_seed() {
+    fn a_spec_round_trips_and_equality_ignores_the_hash_seed() {
         let make = || Spec::new(&["http://a/".into()], JobOptions::default(), String::new()).unwrap();
         let (one, other) = (make(), make());
         assert_eq!(Spec::read(&one.bytes().unwrap()).unwrap(), one);

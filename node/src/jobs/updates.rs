@@ -10,7 +10,7 @@ use crate::{config::JobOptions, crawl::Frontier};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Works on a job until it ends, is stopped or gets other options.
+/// Runs a job until it ends, is stopped or has its options changed.
 pub(super) async fn work_until_updated(run: Run, queue: QueueId) -> anyhow::Result<()> {
     let (frontier, stop) = (run.frontier.clone(), run.stop.clone());
     // Read before the crawl does, so that no update falls in between.

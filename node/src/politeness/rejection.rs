@@ -112,7 +112,7 @@ mod tests {
     use super::{Transition::*, *};
 
     #[test]
-    fn only_a_rejected_probe_opens_it() {
+    fn only_a_rejected_probe_opens_the_breaker() {
         let rules = RejectionRules { threshold: 2, cooldown_ms: 100, probes: 2 };
         for (statuses, expected) in [
             (&[403, 200, 403, 404, 429, 200][..], &[][..]),

@@ -63,7 +63,7 @@ pub enum FetchResult {
     Response {
         /// Its status.
         status: u16,
-        /// The wait that it asks for ([`super::retry_after`]).
+        /// The delay from its `Retry-After` header ([`super::retry_after`]).
         retry_after_ms: Option<u64>,
     },
     /// Without a response: a DNS, connection, TLS or timeout error.
@@ -246,7 +246,7 @@ impl HostThrottle {
         self.hold(now_ms, self.delay_ms().saturating_add(extra_ms));
     }
 
-    /// A request has ended.
+    /// Records the result of a request.
     pub fn on_result(&mut self, now_ms: u64, result: FetchResult) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.sending &= self.in_flight > 0;

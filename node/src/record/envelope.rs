@@ -61,7 +61,7 @@ pub struct Exchange {
     pub decoded_digest: Option<String>,
     /// URL of the page that led here.
     pub via: Option<String>,
-    /// Links between it and a seed.
+    /// Link depth from a seed.
     pub depth: u32,
 }
 

@@ -23,9 +23,9 @@ pub struct PageRecord {
     pub error: Option<Word>,
     /// The attempt number, from 1.
     pub attempt: u32,
-    /// Links between it and a seed.
+    /// Link depth from a seed.
     pub depth: u32,
-    /// Redirects between it and the link that led here.
+    /// The number of redirects that led to this URL.
     pub hops: u32,
     /// Text of the first title element, white space collapsed.
     pub title: Option<String>,

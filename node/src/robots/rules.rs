@@ -277,13 +277,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_file(bytes in prop::collection::vec(any::<u8>(), 0..256), truncated: bool) {
+        fn any_bytes_parse(bytes in prop::collection::vec(any::<u8>(), 0..256), truncated: bool) {
             let url = Url::parse("http://a.test/x?y").unwrap();
             let _ = RobotsRules::parse(&bytes, truncated, "bot").allows(&url);
         }
 
         #[test]
-        fn rules_survive_being_put_together_again(
+        fn rules_can_be_rebuilt_from_their_patterns(
             lines in prop::collection::vec(("(allow|disallow|user-agent|x)", "[a-z*$/%#? ü.]{0,8}"), 0..12),
             path in "/[a-z/%.]{0,8}",
         ) {

@@ -16,14 +16,14 @@ pub const MAX_REDIRECTS: usize = 5;
 /// How long a verdict is cached (RFC 9309 section 2.4).
 const TTL_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// How long rules may be used after their last successful fetch while the file cannot be reached, and how long an
-/// unreachable file forbids everything before it is taken for unavailable (RFC 9309 sections 2.4 and 2.3.1.4).
+/// How long rules may be used after their last successful fetch while the file is unreachable, and how long an
+/// unreachable file disallows everything before it is treated as unavailable (RFC 9309 sections 2.4 and 2.3.1.4).
 const STALE_MS: u64 = 30 * TTL_MS;
 
-/// Longest wait before an unreachable file is tried again.
+/// Maximum retry delay for an unreachable file.
 const RETRY_MAX_MS: u64 = 60 * 60 * 1000;
 
-/// Shortest time for which a file that was given up is not tried again: enough to settle the URLs that wait for it.
+/// Minimum retry delay for a file that was given up: long enough to fail the URLs that wait for it.
 const GIVEN_UP_MS: u64 = 10_000;
 
 /// Maximum size of an encoded verdict. It leaves space for the rest of the 64 KiB host state.
@@ -57,8 +57,8 @@ pub struct RobotsPolicy {
     /// Whether 401 and 403 forbid everything. RFC 9309 section 2.3.1.3 lets a crawler proceed; some site owners mean
     /// the contrary.
     pub forbidden_disallows: bool,
-    /// First wait before an unreachable file is tried again, in milliseconds; triples up to an hour, like the waits
-    /// between two attempts at a page.
+    /// Initial retry delay for an unreachable file, in milliseconds. It triples up to an hour, like the retry delay of
+    /// a page.
     pub retry_min_ms: u64,
 }
 
@@ -73,7 +73,7 @@ pub enum VerdictKind {
     Forbidden,
     /// The file cannot be reached: everything is disallowed.
     Unreachable,
-    /// The file cannot be reached, but an earlier copy is still good.
+    /// The file cannot be reached, but a cached copy is still valid.
     Stale,
 }
 
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_copy_serves_while_the_file_is_unreachable() {
+    fn a_cached_copy_is_used_while_the_file_is_unreachable() {
         let good = from_answer(response(200, "User-agent: *\nDisallow: /private"), None, NOW);
         let later = NOW + 25 * HOUR;
         let stale = from_answer(response(503, ""), Some(&good), later);

@@ -17,7 +17,7 @@ pub(crate) struct Policy {
     pub max_workers: u32,
     /// Time in which the backlog should be fetched, in milliseconds.
     pub backlog_target: u64,
-    /// How long fewer workers must have been enough before scaling down, in milliseconds.
+    /// The stabilization window: how long demand must stay lower before scaling down, in milliseconds.
     pub stabilization_window: u64,
 }
 

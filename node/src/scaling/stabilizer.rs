@@ -27,7 +27,7 @@ impl Stabilizer {
         self.step(demand.workers, workers_needed(demand, self.policy.backlog_target), now_ms)
     }
 
-    /// Notes that the demand is unknown. That time does not count towards scaling down.
+    /// Records that the demand is unknown. That time does not count towards scaling down.
     pub(crate) fn hold(&mut self, now_ms: u64) {
         self.needed_at.extend(self.desired.map(|desired| (desired, now_ms)));
     }
@@ -62,7 +62,7 @@ mod tests {
         Policy { min_workers: 2, max_workers: 8, backlog_target: 1, stabilization_window: 4 };
 
     #[test]
-    fn it_rises_when_confirmed_and_falls_after_the_window() {
+    fn the_desired_count_rises_when_confirmed_and_falls_after_the_window() {
         for (case, running, needed, desired) in [
             ("burst", 2, [50, 50, 50, 0, 0, 0, 0], [2, 2, 8, 8, 8, 8, 2]),
             ("spike", 0, [0, 9, 9, 0, 9, 0, 0], [2; 7]),

@@ -32,10 +32,10 @@ pub(super) struct State {
     /// The sink has every record up to this one.
     #[prost(uint64, tag = "3")]
     pub committed: u64,
-    /// The end of the last batch that was begun. After a crash, the same range is delivered again.
+    /// The end of the last batch that was started. After a crash, the same range is delivered again.
     #[prost(uint64, tag = "4")]
     pub begun: u64,
-    /// Lines that were set aside.
+    /// The number of rejected lines.
     #[prost(uint64, tag = "5")]
     pub rejected: u64,
     #[prost(message, repeated, tag = "6")]

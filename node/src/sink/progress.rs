@@ -17,7 +17,7 @@ pub struct SinkStatus {
     pub name: String,
     /// Committed page records that the sink does not have yet.
     pub lag: u64,
-    /// Page records and items that were set aside, over all runs.
+    /// Page records and items that the sink rejected, over all runs.
     pub rejected: u64,
     /// Why the last attempt failed, until one succeeds.
     pub error: Option<String>,
@@ -110,7 +110,7 @@ impl Progress {
         shared.files_closed && shared.sinks.iter().all(|sink| sink.remote || sink.committed >= shared.decided)
     }
 
-    /// Has the sinks deliver what is committed now, without waiting for full batches.
+    /// Makes the sinks deliver all committed records now, without waiting for full batches.
     pub(crate) fn flush(&self) {
         let mut shared = self.lock();
         shared.flush_upto = shared.decided;

@@ -25,7 +25,7 @@ pub struct SitemapLimits {
     pub max_bytes: u64,
     /// Maximum number of entries.
     pub max_entries: u32,
-    /// Longest URL of an entry, in bytes; a longer one makes the entry faulty.
+    /// Maximum URL length in bytes. An entry with a longer URL is invalid.
     pub max_loc_bytes: usize,
 }
 
@@ -71,7 +71,7 @@ pub enum SitemapCap {
     Bytes,
     /// [`SitemapLimits::max_entries`].
     Entries,
-    /// Too many faulty entries.
+    /// Too many invalid entries.
     Errors,
 }
 

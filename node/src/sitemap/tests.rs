@@ -75,7 +75,7 @@ fn fields() {
 }
 
 #[test]
-fn bytes_that_are_no_text_cost_their_entry_only() {
+fn invalid_bytes_affect_only_their_entry() {
     let file =
         b"<urlset><url><loc>http://a.test/\xff</loc></url><url><loc>http://a.test/2</loc></url></urlset>";
     let (entries, report) = collect(file, &SitemapLimits::default());
@@ -90,7 +90,7 @@ fn bytes_that_are_no_text_cost_their_entry_only() {
 }
 
 #[test]
-fn gzip_is_known_by_its_magic() {
+fn gzip_is_detected_by_its_magic_number() {
     let (found, report) = collect(&gzip(urlset(10).as_bytes()), &SitemapLimits::default());
     assert_eq!((found.len(), report.broken), (10, false));
     let two = [gzip(b"http://a.test/1\n"), gzip(b"http://a.test/2\n")].concat();

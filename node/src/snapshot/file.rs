@@ -40,7 +40,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_come_back_in_their_order(chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 0..9)) {
+        fn chunks_round_trip_in_order(chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 0..9)) {
             let mut file = Vec::new();
             for chunk in &chunks {
                 append(&mut file, &compress(chunk).unwrap()).unwrap();

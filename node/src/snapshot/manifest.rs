@@ -126,7 +126,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read_and_damage_is_noticed(manifest in a_manifest(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
+        fn a_manifest_round_trips_and_corruption_is_detected(manifest in a_manifest(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
             let text = manifest.text().unwrap().into_bytes();
             prop_assert_eq!(Manifest::parse(&text).unwrap(), manifest);
             let mut damaged = text.clone();
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn names_sort_by_time_and_are_told_from_others() {
+    fn names_sort_by_time_and_are_recognized() {
         assert_eq!(name_at(1_797_531_300_999), "20261217T181500Z");
         assert!(name_at(1_797_531_300_000) < name_at(1_797_531_301_000));
         assert!(is_name(&name_at(0)));

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_stay_and_others_are_left_alone() {
+    fn the_newest_snapshots_and_those_of_other_clusters_are_kept() {
         use Kind::{Damaged, Of, Unfinished};
         let found = [
             ("1", Of("a")),

@@ -188,7 +188,7 @@ mod tests {
     const NOW: u64 = 1_797_531_300_000;
 
     #[tokio::test]
-    async fn one_that_breaks_off_leaves_nothing_behind() {
+    async fn an_interrupted_snapshot_leaves_no_files() {
         let dir = tempfile::tempdir().unwrap();
         let store = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
         let broken = futures_util::stream::iter(parts("a", NOW, false));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clusters_that_save_in_the_same_second_do_not_meet() {
+    async fn clusters_that_save_in_the_same_second_do_not_collide() {
         let dir = tempfile::tempdir().unwrap();
         let store = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
         let (one, other) = tokio::join!(saved(&store, "a", NOW, 1), saved(&store, "b", NOW, 1));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_dated_ahead_by_a_wrong_clock_does_not_outlive_newer_ones() {
+    async fn a_snapshot_dated_in_the_future_does_not_outlive_newer_ones() {
         let dir = tempfile::tempdir().unwrap();
         let store = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
         saved(&store, "a", NOW + 30 * 86_400_000, 1).await;

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_one_is_due_so_long_after_the_newest() {
+    fn the_next_snapshot_is_due_one_interval_after_the_newest() {
         const AHEAD: u64 = 9_001 + MAX_CLOCK_SKEW_MS;
         for (at, now, due) in [
             (&[][..], 9_000, 0),

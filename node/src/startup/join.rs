@@ -26,7 +26,7 @@ pub(super) fn check_same_cluster(options: &Options, dir: &DataDir, keys: &Keys) 
         let own = keys.access(member)?;
         if fingerprint_of(&own.ca)? != *token.ca() {
             return Err(usage(anyhow!(
-                "`{place}` belongs to another cluster than the one that --token is for; to join that one, start with an empty \
+                "`{place}` and --token do not match: the token is for another cluster; to join it, start with an empty \
                  --data-dir"
             )));
         }
@@ -115,7 +115,7 @@ async fn enrol(
         request.token = token.reveal();
         request.public_key = key.public().to_vec().into();
         request.proof = key.prove(token.ca(), &config.advertise)?.into();
-        // The cluster is known by the token before the token is credentials to it.
+        // The token authenticates the cluster before it is sent as a credential.
         access = Access::Token(token.clone());
     }
     let client_options = ClientOptions { deadline: JOIN_TIMEOUT, access, ..ClientOptions::default() };

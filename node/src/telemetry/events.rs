@@ -69,7 +69,7 @@ impl ClusterEvents {
 /// The jobs of one group.
 #[derive(Default)]
 pub(super) struct JobEvents {
-    /// `None` before the first observation, whose jobs are not news.
+    /// `None` before the first observation, whose jobs are not logged.
     states: Option<BTreeMap<QueueId, QueueState>>,
 }
 

@@ -81,7 +81,7 @@ pub(super) fn transport(env: Env<'_>, signal: &str) -> anyhow::Result<Option<Tra
     }))
 }
 
-/// The SDK would answer a bad ratio by sampling everything.
+/// With an invalid ratio, the SDK would sample everything.
 fn check_ratio(env: Env<'_>) -> anyhow::Result<()> {
     let by_ratio = env("OTEL_TRACES_SAMPLER").is_some_and(|name| name.ends_with("traceidratio"));
     if let Some(ratio) = env("OTEL_TRACES_SAMPLER_ARG").filter(|_| by_ratio) {

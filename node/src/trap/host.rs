@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_farm_of_one_content_is_given_up() {
+    fn a_shape_with_only_duplicate_content_is_skipped() {
         let (rules, mut traps) = (small(), HostTraps::new());
         let url = |n: u64| Url::parse(&format!("http://a.test/soft/{n}")).unwrap();
         let mut passed = 0;

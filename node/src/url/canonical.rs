@@ -216,7 +216,7 @@ fn is_canonical(tail: &str, rules: &CanonicalRules) -> bool {
     true
 }
 
-/// The byte that the escape at the start of `bytes` stands for, and whether its digits are in upper case.
+/// The byte that the escape at the start of `bytes` encodes, and whether its digits are in upper case.
 fn escape(bytes: &[u8]) -> Option<(u8, bool)> {
     let [b'%', high, low, ..] = *bytes else { return None };
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|value| u8::try_from(value).ok());

@@ -69,7 +69,7 @@ pub enum ScopeError {
         why: String,
     },
     /// More patterns than [`MAX_PATTERNS`].
-    #[error("{count} {list} patterns are too many: at most {MAX_PATTERNS} can be given")]
+    #[error("too many {list} patterns ({count}); pass --{list} at most {MAX_PATTERNS} times")]
     TooMany {
         /// `include` or `exclude`.
         list: &'static str,

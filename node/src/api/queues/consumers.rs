@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_another_worker_in_each_queue_and_comes_back() {
+    fn consumer_ids_map_to_distinct_workers_per_queue_and_round_trip() {
         for number in [0, 1, u64::MAX] {
             assert_ne!(worker(1, number), worker(2, number));
             assert_eq!(worker(7, worker(7, number)), number);

@@ -64,8 +64,8 @@ pub(super) async fn claim(
     let wake = api.wakes.of(group.number(), queue).unwrap_or_default();
     loop {
         let mut woken = std::pin::pin!(wake.notified());
-        // Registered before the claim, so that nothing that comes between is missed. Use `enable` and not a manual poll:
-        // an early wake could complete the future, which must not be polled again.
+        // Registered before the claim, so that no notification is missed. Use `enable` and not a manual poll: an early
+        // wake could complete the future, which must not be polled again.
         woken.as_mut().enable();
         let reply = submit(group, command.clone(), None).await?;
         let Reply::Claimed(Claimed { grants, next_due_ms, .. }) = reply else {

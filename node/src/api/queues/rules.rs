@@ -22,7 +22,7 @@ const DEFAULT_CAPACITY: u64 = 1_000_000_000;
 
 const DEFAULT_RETRY_MS: u64 = 2_000;
 
-/// Crashes of consumers that a message survives.
+/// Consumer crashes that a message survives.
 const MAX_LOST: u32 = 100;
 
 /// The settings that the API stores in a queue's spec.

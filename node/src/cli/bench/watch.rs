@@ -55,11 +55,11 @@ pub(super) struct WatchBench {
 /// The header of each value.
 struct Stamp {
     writer: u32,
-    /// Counted by each writer, from 0.
+    /// The writer's sequence number, from 0.
     number: u64,
-    /// When the write was begun, in microseconds from the beginning.
+    /// When the write started, in microseconds since the start of the benchmark.
     at_us: u64,
-    /// Whether it is the writer's last.
+    /// Whether this is the writer's last write.
     last: bool,
 }
 
@@ -155,7 +155,7 @@ async fn measure(bench: &WatchBench, client: &Client, opened: &OnceCell<u64>) ->
     }))
 }
 
-/// One writer.
+/// Runs one writer.
 struct Write {
     client: Client,
     session: u64,
@@ -194,7 +194,7 @@ impl Write {
     }
 }
 
-/// Follows a watch until every writer's last change, and sees that none is missing, repeated or out of order.
+/// Reads a watch up to every writer's last change, and checks that none is missing, repeated or out of order.
 async fn follow(mut watch: Watch, writers: u32, begun: Instant) -> anyhow::Result<Samples> {
     let mut samples = Samples::new()?;
     let mut next = vec![0; writers as usize];

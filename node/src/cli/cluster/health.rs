@@ -43,13 +43,13 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
     Ok(if passed { Exit::Done } else { Exit::Failed })
 }
 
-/// The view of the first member that has one.
+/// The health report of the first member that returns one.
 pub(super) async fn fetch(client: &Client) -> Result<v1::HealthReply, ClientError> {
     let call = |connection| async move {
         match MonitorClient::new(connection).health(v1::HealthRequest {}).await {
             Ok(reply) if reply.get_ref().groups.is_empty() => Err(Status::unavailable(STARTING)),
             Ok(reply) => Ok(reply.into_inner()),
-            // Tokens cannot be verified without a quorum, and the refusal is the answer.
+            // Tokens cannot be verified without a quorum, so that error is itself the health report.
             Err(status) if status.message().starts_with(NO_QUORUM) => {
                 Ok(not_ready(status.message().to_owned()))
             }

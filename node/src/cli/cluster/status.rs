@@ -48,7 +48,7 @@ impl Report {
         self.probed(group).map(|probed| probed.quorum)
     }
 
-    /// A node that is cut off may still believe in its last leader.
+    /// A partitioned node may still report its last leader.
     fn leader(&self, group: &v1::Group) -> Option<u64> {
         let stale = self.local && self.has_quorum(group) == Some(false);
         (group.leader != 0 && !stale).then_some(group.leader)

@@ -147,7 +147,7 @@ pub(super) async fn resume(to: &To, name: &str) -> anyhow::Result<Exit> {
     say(&format!("job {name} {action}; {}", condition(&client.show_job(name).await?)))
 }
 
-/// Says whether a job is crawling, and if not, what would make it.
+/// Says whether a job is crawling and, if not, how to make it run.
 pub(super) fn condition(job: &v1::Job) -> String {
     let (state, remedy, command) = match job.state() {
         JobState::Running | JobState::Unspecified => return "it is running".to_owned(),

@@ -106,7 +106,7 @@ enum JobCommand {
         /// Overwrite an earlier export in the directory
         #[arg(long)]
         replace: bool,
-        /// Skip the nodes that are down, and name them
+        /// Skip nodes that are down, and list them
         #[arg(long)]
         partial: bool,
         /// Print one JSON object at the end

@@ -29,7 +29,7 @@ pub(super) struct SeedFile {
     pub scope: Vec<String>,
 }
 
-/// What happened to the seeds.
+/// The counts of added, known and skipped seeds.
 #[derive(Default, Serialize)]
 pub(super) struct Upload {
     #[serde(skip)]

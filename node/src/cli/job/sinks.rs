@@ -9,7 +9,7 @@ pub(super) fn has_sinks(job: &v1::Job) -> bool {
     serde_json::from_str::<Value>(&job.options).is_ok_and(|options| options["sink"].is_array())
 }
 
-/// What keeps the sinks of an ended job from being complete, if anything.
+/// Why the sinks of an ended job are still incomplete, if they are.
 pub(super) async fn pending(client: &Client, job: &v1::Job) -> anyhow::Result<Option<String>> {
     if !has_sinks(job) {
         return Ok(None);

@@ -356,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_of_messages_are_read() {
+    fn message_ids_are_parsed() {
         assert_eq!(message_id("12.3"), Ok(v1::MessageId { index: 12, ordinal: 3 }));
         for text in ["", "12", "12.", ".3", "a.b", "-1.0", "1.4294967296"] {
             assert!(message_id(text).is_err(), "{text}");

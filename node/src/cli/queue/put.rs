@@ -191,7 +191,7 @@ fn batch(waiting: &mut VecDeque<v1::NewMessage>) -> Vec<v1::NewMessage> {
 fn given(messages: &[OsString]) -> mpsc::Receiver<anyhow::Result<Vec<u8>>> {
     let (sender, receiver) = mpsc::channel(messages.len().max(1));
     for message in messages {
-        // There is room for all.
+        // The channel has room for every message.
         let _ = sender.try_send(Ok(message.clone().into_vec()));
     }
     receiver

@@ -40,7 +40,7 @@ const ONE_WAIT: Duration = Duration::from_secs(5);
 const MIN_LEASE_MS: u64 = 1_000;
 /// How many times a lease is renewed per TTL.
 const RENEWALS_PER_TTL: u32 = 3;
-/// How long the signal that ended a command may take to arrive here as well.
+/// How long to wait for the signal that ended a command to reach this process too.
 const SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
@@ -79,7 +79,7 @@ pub(super) struct TakeArgs {
 struct CliConsumer {
     args: TakeArgs,
     client: Client,
-    /// The consumer's number, and its present incarnation.
+    /// The consumer's number and current incarnation.
     number: u64,
     consumer: v1::Consumer,
     signals: Signals,
@@ -174,7 +174,7 @@ impl CliConsumer {
         Ok((stands == [true]).then_some(asked))
     }
 
-    /// Prints messages and completes them once that is done.
+    /// Prints messages, then completes them.
     async fn print(&mut self, grant: v1::Grant) -> anyhow::Result<()> {
         let lease = grant.lease.unwrap_or_default();
         let mut text = Vec::new();
@@ -197,7 +197,7 @@ impl CliConsumer {
         printed.context("cannot write to standard output")
     }
 
-    /// Runs the command for a message, whose lease counts from `since` on. Returns the signal that came meanwhile.
+    /// Runs the command for a message whose lease TTL started at `since`. Returns any signal received meanwhile.
     async fn work(&mut self, grant: v1::Grant, since: Instant) -> anyhow::Result<Option<i32>> {
         let lease = grant.lease.unwrap_or_default();
         let [message] = &grant.messages[..] else { return Ok(None) };
@@ -230,7 +230,7 @@ impl CliConsumer {
                 return Ok(Some(signal));
             }
         };
-        // A terminal's signal goes to the command too, which may have been faster.
+        // A terminal also signals the command, which may exit before this process sees the signal.
         if let Some(2 | 15) = ended.signal()
             && let Ok(signal) = timeout(SIGNAL_TIMEOUT, self.signals.next()).await
         {

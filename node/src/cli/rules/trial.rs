@@ -84,6 +84,7 @@ fn read(path: &Path, max_body: u64, fetched_at: String) -> anyhow::Result<Input>
         Some("xml" | "rss" | "atom") => ContentType::parse("application/xml"),
         _ => None,
     };
-    let url = Url::from_file_path(std::path::absolute(path)?).map_err(|()| anyhow!("its path has no URL"))?;
+    let url = Url::from_file_path(std::path::absolute(path)?)
+        .map_err(|()| anyhow!("its path cannot be converted to a file URL"))?;
     Ok(Input { url, content_type, body: body.into(), truncated: false, fetched_at })
 }

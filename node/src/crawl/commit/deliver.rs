@@ -70,7 +70,7 @@ impl Replica {
 impl Supervisor {
     /// Runs beside the crawl until dropped.
     pub(crate) async fn run(&mut self) -> Infallible {
-        // Whatever keeps the offset from being replicated also fails the crawl's own commands, which ends the run.
+        // A failure to replicate the offset also fails the crawl's own commands, which ends the run.
         while self.check().await.is_ok() {
             tokio::time::sleep(POLL).await;
         }

@@ -30,7 +30,7 @@ impl Sent {
     /// Notifies now if the channel was full or the request was never sent. The host is blocked until then.
     async fn end(self) {
         if !self.notified.load(Relaxed) {
-            // The loop has ended if nobody listens.
+            // The send fails only if the loop has ended.
             let _ = self.events.send(Event::Sent { host: self.host }).await;
         }
     }

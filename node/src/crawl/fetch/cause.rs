@@ -31,8 +31,8 @@ impl Cause {
         Self { kind: None, text }
     }
 
-    /// How many of `max_attempts` this failure deserves. `nothing_reached`: a user is waiting for a crawl that has not
-    /// reached any server, so a mistake in the command is more likely than an outage.
+    /// How many of `max_attempts` to use for this failure. `nothing_reached`: a user is waiting for a crawl that has
+    /// not reached any server, so a mistake in the command is more likely than an outage.
     pub(crate) fn attempts(&self, max_attempts: u32, nothing_reached: bool) -> u32 {
         use FailureKind as Kind;
         match self.kind {

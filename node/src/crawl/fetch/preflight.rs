@@ -1,5 +1,6 @@
-//! What precedes the pages of a host: its politeness group, its robots.txt with the sitemaps named there, and the probe
-//! of a host whose circuit breaker is open. Keeps the cause of each failure for the records of that host.
+//! The steps before a host's pages are fetched: looking up its politeness group, fetching its robots.txt with the
+//! sitemaps listed there, and probing it if its circuit breaker is open. Keeps the cause of each failure for the
+//! records of that host.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -61,7 +62,7 @@ impl Visitor {
         registrable_domain(&url).or(url.host_str()).unwrap_or(host).to_owned()
     }
 
-    /// Probes a host that rejects requests. The URL whose turn it was is requeued, and nothing is recorded.
+    /// Probes a host that rejects requests. The URL that was next is requeued, and nothing is recorded.
     pub(crate) async fn probe_page(&self, url: &Url, sent: &(dyn Fn() + Send + Sync)) -> Visited {
         let reply = self.requester.send(self.requester.call(url, Some(PROBE_BODY_BYTES)), sent).await;
         Visited {

@@ -14,7 +14,7 @@ use crate::{
 /// How often one chain may request the same URL.
 const MAX_VISITS: usize = 3;
 
-/// What becomes of a redirect.
+/// The decision about a redirect.
 #[derive(Debug)]
 pub(crate) enum Hop {
     Follow(NewMessage),
@@ -48,7 +48,8 @@ pub(crate) fn next_hop(
     literal.set_fragment(None);
     // Neither can fail on an http URL.
     let _ = (literal.set_username(""), literal.set_password(None));
-    // A server that redirects away from the canonical form insists on its own spelling, such as a session id.
+    // A server that redirects away from the canonical form requires its own form of the URL, such as one with a session
+    // id.
     let insists = visits(&canonical) > 0 && literal.as_str().len() <= 2 * rules.canonical.max_bytes;
     let url = if insists { literal } else { canonical };
 

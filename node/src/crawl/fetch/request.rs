@@ -199,7 +199,7 @@ impl Requester {
         self.chain.run(call, &Sender { requester: self, sent }).await
     }
 
-    /// What the scheduler must know after a request for `url`.
+    /// The scheduler's feedback after a request for `url`.
     pub(crate) fn feedback(&self, url: &Url, reply: &Reply) -> Feedback {
         Feedback {
             cookies: self.cookies.export(JOB, url).into(),
@@ -207,7 +207,7 @@ impl Requester {
         }
     }
 
-    /// Takes over the cookies in the state of a newly leased host.
+    /// Imports the cookies from the state of a newly leased host.
     pub(crate) fn restore_cookies(&self, note: &[u8]) {
         self.cookies.import(JOB, &HostState::session(note).cookies);
     }
@@ -291,8 +291,8 @@ impl Requester {
         fetched
     }
 
-    /// The response as a robots.txt, or why the file counts as unreachable. A part of a file may lack the very rule that
-    /// forbids a URL, so only our own size limit may cut it.
+    /// The response as a robots.txt, or why the file counts as unreachable. A partial file may lack the rule that
+    /// disallows a URL, so it is accepted only if our own size limit truncated it.
     fn robots_answer<'a>(&self, response: &'a Fetched) -> Result<RobotsAnswer<'a>, Cause> {
         let status = response.status.as_u16();
         match (status, response.truncated) {

@@ -20,7 +20,7 @@ const FORMAT: u8 = 2;
 /// Longer validators are not used.
 const MAX_VALIDATOR_BYTES: usize = 512;
 
-/// What a URL last served.
+/// The version of a page at its last visit.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Version {
     /// The body's digest or the redirect's target; `None` if the page did not exist or was never reached.

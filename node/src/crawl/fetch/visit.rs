@@ -190,7 +190,7 @@ impl Visitor {
         self.nothing_reached.store(false, Relaxed);
     }
 
-    /// The attempts that a failure deserves.
+    /// The number of attempts allowed for a failure.
     pub(crate) fn attempts(&self, cause: &Cause) -> u32 {
         cause.attempts(self.max_attempts, self.nothing_reached.load(Relaxed))
     }

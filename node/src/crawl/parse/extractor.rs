@@ -23,7 +23,7 @@ use crate::{
 /// How often the rules are read again. Reading by path also follows renames and symlink swaps, on any file system.
 const POLL: Duration = Duration::from_millis(250);
 
-/// Where new versions come from.
+/// The source of new versions.
 enum Origin {
     None,
     File(PathBuf),
@@ -133,7 +133,7 @@ impl Extractor {
         loop {
             tokio::time::sleep(POLL).await;
             let read = self.read().await.map_err(|error| format!("{error:#}"));
-            // Only what two reads agree on: an editor may be halfway through saving.
+            // Two reads must agree, because an editor may be halfway through saving.
             if read == previous && read != handled {
                 handled = read.clone();
                 self.update(read.clone());

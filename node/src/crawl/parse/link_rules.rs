@@ -30,7 +30,7 @@ const FOREIGN_BYTES: usize = 1 << 20;
 pub(crate) struct LinkRules {
     /// The canonicalization rules.
     pub canonical: CanonicalRules,
-    /// Which URLs are wanted.
+    /// The crawl's scope.
     scope: Scope,
     scope_kind: ScopeKind,
     /// `None` with `--traps off`.

@@ -37,14 +37,14 @@ pub(crate) fn message_bytes(message: &NewMessage) -> usize {
     size_of::<NewMessage>() + message.key.len() + message.payload.len()
 }
 
-/// What a response leads to.
+/// The links and other results of parsing a response.
 pub(crate) struct Parsed {
     pub outlinks: Vec<NewMessage>,
     /// One entry for each link that was skipped as part of a trap.
     pub skipped: Vec<SuspectedTrap>,
     /// False for a sitemap that robots.txt or an index named.
     pub is_page: bool,
-    /// The page asks to be loaded again at once.
+    /// The page requests an immediate reload.
     pub reloads: bool,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct RuleResults<'a> {
     /// Other links are not followed.
     pub only: bool,
     pub data_hash: Option<u64>,
-    /// A recrawl found the same body again, which is no sign of a trap.
+    /// A recrawl found the same body again, which does not indicate a trap.
     pub unchanged: bool,
 }
 
@@ -180,7 +180,7 @@ impl LinkCollector<'_> {
         let text = extract::decode(body, hints);
         self.record.charset = Some(text.encoding.name().to_ascii_lowercase());
         if text.replaced {
-            self.note(|| "bytes that are not in the page's charset were replaced".into());
+            self.note(|| "bytes that are invalid in the page's charset were replaced".into());
         }
         let options = ScanOptions {
             syntax: if is_xml { Syntax::Xml } else { Syntax::Html },
@@ -196,9 +196,9 @@ impl LinkCollector<'_> {
         self.record.canonical = page.canonical.as_deref().and_then(absolute).map(String::from);
         self.directives(robots.union(page.robots));
         for (hit, what) in [
-            (page.capped.links, "the page has more links than are read"),
-            (page.capped.attributes, "a tag has more attributes than are read"),
-            (page.capped.values, "an attribute longer than 64 KiB was passed over"),
+            (page.capped.links, "the page has too many links; the rest were ignored"),
+            (page.capped.attributes, "a tag has too many attributes; the rest were ignored"),
+            (page.capped.values, "an attribute longer than 64 KiB was ignored"),
         ] {
             if hit {
                 self.note(|| what.into());
@@ -239,7 +239,7 @@ impl LinkCollector<'_> {
         }
     }
 
-    /// Shows the page to the trap detector and removes the links that only prolong a trap.
+    /// Passes the page to the trap detector and removes the links that only lead further into a trap.
     fn skip_traps(&mut self, content: &str, is_html: bool) {
         if self.follow.unchanged {
             // The first visit has queued or skipped each of them.
@@ -291,7 +291,7 @@ impl LinkCollector<'_> {
             LinkVerdict::Known => self.record.links.followed += 1,
             LinkVerdict::New(message) => {
                 let bytes = message_bytes(&message);
-                // Short links on a page with a long base take far more than the page itself.
+                // Short links resolved against a long base URL can be far larger than the page itself.
                 if bytes > self.outlink_room {
                     return self.note(|| "the page's links are longer than are kept of one page".into());
                 }
@@ -340,7 +340,7 @@ impl LinkCollector<'_> {
                 self.outlinks.insert(0, message);
             }
             Hop::OutOfScope => self.record.links.out_of_scope += 1,
-            Hop::Loop => self.note(|| "the refresh is not followed: it closes a loop".into()),
+            Hop::Loop => self.note(|| "the refresh is not followed: redirect loop".into()),
             Hop::TooMany => self.note(|| "the refresh is not followed: too many redirects".into()),
         }
         self.record.redirect_to = Some(url.into());
@@ -379,10 +379,12 @@ impl LinkCollector<'_> {
             self.note(|| format!("{} entries of the sitemap cannot be read", report.errors));
         }
         if report.cap.is_some() {
-            self.note(|| "the sitemap is larger than what is read of one".into());
+            self.note(|| "the sitemap exceeds a parsing limit; the rest was ignored".into());
         }
         if report.broken {
-            self.note(|| "the sitemap's gzip stream is broken; what came before was read".into());
+            self.note(|| {
+                "the sitemap's gzip stream is corrupt; only the entries before the error were read".into()
+            });
         }
         let kind = match nested {
             true if nesting >= sitemap::MAX_DEPTH => {

@@ -9,7 +9,7 @@ use super::{scheduler::HostId, weight::HealthSignal};
 
 /// Timer lag that indicates overload. A busy node with 64 requests lags by about 30 ms.
 const LAG_MS: u64 = 500;
-/// Hosts that have to be silent in one round.
+/// Minimum number of unresponsive hosts in one round that indicates congestion.
 const SILENT_HOSTS: usize = 3;
 /// The failures must be at least one in this many of the round's requests.
 const SILENT_PART: u32 = 10;
@@ -75,7 +75,7 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Ends a round, of about half a second. `lag_ms`: how late the loop was; `in_flight`: requests under way.
+    /// Ends a round, of about half a second. `lag_ms`: the crawl loop's timer lag; `in_flight`: requests in flight.
     pub(crate) fn review(&mut self, lag_ms: u64, in_flight: usize) {
         let silence =
             self.silent_hosts.len() >= SILENT_HOSTS && self.silent.saturating_mul(SILENT_PART) >= self.ended;
@@ -111,17 +111,17 @@ mod tests {
     }
 
     #[test]
-    fn only_congestion_lowers_it() {
+    fn only_congestion_lowers_the_limit() {
         for (lag_ms, ends, now) in [
             (0, &[][..], 64),
             (100, &[(1_000, HealthSignal::Answer, 1)], 64),
             (500, &[(1_000, HealthSignal::Answer, 1)], 44),
-            // One host that is down; dead ones; a few of very many.
+            // Not congestion: one host is down, the hosts never responded, or few of many requests fail.
             (0, &[(50, LOST, 1)], 64),
             (0, &[(50, DEAD, 50)], 64),
             (0, &[(200, HealthSignal::Answer, 100), (5, LOST, 5)], 64),
             (0, &[(200, HealthSignal::Refusal, 100)], 64),
-            // Several that used to answer.
+            // Congestion: several hosts stop responding.
             (0, &[(3, LOST, 3)], 44),
             (0, &[(20, HealthSignal::Answer, 20), (5, LOST, 5)], 44),
         ] {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn it_falls_once_for_what_was_under_way_and_comes_back_in_steps() {
+    fn the_limit_drops_once_for_requests_in_flight_and_recovers_in_steps() {
         let mut limit = ConcurrencyLimit::new(64);
         let lose = |limit: &mut ConcurrencyLimit, times: u64| {
             (0..times).for_each(|host| limit.on_signal(host, LOST))
@@ -144,7 +144,7 @@ mod tests {
         lose(&mut limit, 10);
         limit.review(0, 0);
         assert_eq!(limit.now(), 30);
-        // It rises only where it holds something back.
+        // The limit rises only while it delays requests.
         limit.review(0, 0);
         assert_eq!(limit.now(), 30);
         for now in [34, 38, 42, 46, 50, 54, 58, 62, 64, 64] {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn something_is_always_allowed() {
+    fn the_limit_is_at_least_one() {
         for (max, least) in [(1, 1), (2, 1), (64, 4), (1_000, 62)] {
             let mut limit = ConcurrencyLimit::new(max);
             (0..100).for_each(|_| limit.review(10_000, 0));

@@ -27,11 +27,11 @@ const MAX_GIVEN_UP_MS: u64 = 120_000;
 /// Maximum local URLs of one host.
 const MAX_HOST_QUEUE: u64 = 512;
 
-/// What is known of a host's robots.txt.
+/// The state of a host's robots.txt.
 #[derive(Debug)]
 pub(crate) enum Robots {
     Unknown,
-    /// With what was known before.
+    /// Holds the previous verdict, if any.
     Fetching(Option<Arc<RobotsVerdict>>),
     Known(Arc<RobotsVerdict>),
 }
@@ -54,7 +54,7 @@ pub(crate) struct Host {
     pub(crate) state_changed: bool,
     /// A refill is in flight. The lease must be kept until its reply.
     pub(crate) more_asked: bool,
-    /// Whether it has ever answered, here or to an earlier owner.
+    /// Whether the host has ever responded, to this node or to an earlier owner.
     pub(crate) answered: bool,
     /// Up to two workers that got a rejection or no response since the host last responded. Two show that the fault is
     /// the host's.
@@ -124,7 +124,7 @@ impl Host {
         (!others && !repeats).then_some(signal)
     }
 
-    /// Why this host's URLs are settled without requests, if they are.
+    /// Why this host's URLs are completed without requests, if they are.
     pub(crate) fn given_up(&self, limits: &SchedulerLimits, now: u64) -> Option<&'static str> {
         if self.pace.failed_probes() >= limits.give_up_probes && self.pace.breaker(now) == BreakerState::Open
         {

@@ -31,7 +31,7 @@ impl std::fmt::Debug for Session {
 /// Decoded host state.
 #[derive(Debug, Default)]
 pub(crate) struct HostState<'a> {
-    /// What robots.txt says.
+    /// The robots.txt verdict.
     pub robots: Option<RobotsVerdict>,
     /// For [`HostThrottle::restore`].
     pub pace: Option<&'a [u8]>,

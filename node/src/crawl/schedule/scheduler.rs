@@ -71,7 +71,7 @@ pub struct HostScheduler {
     limits: SchedulerLimits,
     hosts: HashMap<HostId, Host>,
     by_key: HashMap<Bytes, HostId>,
-    /// Hosts with work and a free slot, by the time of their next request; the middle number rotates equals.
+    /// Hosts with work and a free slot, by the time of their next request. The middle number breaks ties round-robin.
     due: BTreeSet<(u64, u64, HostId)>,
     /// Hosts that may need more URLs.
     refills: BTreeSet<HostId>,
@@ -155,12 +155,12 @@ impl HostScheduler {
         self.limits.lease_ms
     }
 
-    /// Requests running.
+    /// The number of requests in flight.
     pub fn in_flight(&self) -> usize {
         self.in_flight
     }
 
-    /// Requests that may run at once now.
+    /// The current concurrency limit.
     pub fn slots(&self) -> usize {
         let part =
             |share: &Share| usize::try_from(share.part_of(self.limits.concurrency as u64)).unwrap_or(1);
@@ -183,12 +183,12 @@ impl HostScheduler {
         self.take_change()
     }
 
-    /// Hosts held.
+    /// The number of leased hosts.
     pub fn hosts(&self) -> usize {
         self.hosts.len()
     }
 
-    /// Whether nothing is held and nothing runs.
+    /// Whether no host is leased and nothing is in flight.
     pub fn is_empty(&self) -> bool {
         self.hosts.is_empty() && self.in_flight == 0
     }
@@ -291,7 +291,8 @@ impl HostScheduler {
                 Robots::Known(verdict) if verdict.is_fresh(now) && !probe => Some(verdict.clone()),
                 Robots::Fetching(_) => continue,
                 Robots::Known(_) | Robots::Unknown => {
-                    // Others of this host may be in flight under the old verdict; that is what its lifetime allows.
+                    // Other requests to this host may still be in flight under the old verdict, which its lifetime
+                    // allows.
                     let previous = match &host.robots {
                         Robots::Known(verdict) => Some(verdict.clone()),
                         Robots::Unknown | Robots::Fetching(_) => None,
@@ -350,7 +351,7 @@ impl HostScheduler {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.update_group(id, GroupEvent::Ended, now);
         let verdict = match self.hosts.get(&id).map(|host| &host.robots) {
-            // A failed probe does not shorten the life of the rules.
+            // A failed probe does not make the rules expire sooner.
             Some(Robots::Fetching(Some(known)))
                 if verdict.failures() > 0 && known.failures() == 0 && known.is_fresh(now) =>
             {
@@ -412,7 +413,7 @@ impl HostScheduler {
             self.shed(now);
         }
         if let Some(host) = self.hosts.get_mut(&id).filter(|_| yields_hosts) {
-            // Further tries would only make its block longer, for others as well.
+            // Further requests would only extend the host's block, for other nodes too.
             host.leaving = true;
         }
     }
@@ -465,7 +466,7 @@ impl HostScheduler {
             self.take_signal(id, signal, now);
         }
         let Some(host) = self.hosts.get_mut(&id) else { return lost };
-        // What is left of a host that was given up is settled here, not a few URLs at each of its probes.
+        // The remaining URLs of a host that was given up all fail now, instead of a few at each probe.
         let settling = host.ready_left > 0 && !host.leaving && host.given_up(&self.limits, now).is_some();
         // Keep a host that only needs a refill, or it would bounce between nodes.
         let ran_dry = within_share
@@ -531,7 +532,7 @@ impl HostScheduler {
     }
 }
 
-/// Whether robots.txt applies to a kind of task: a sitemap that robots.txt names was offered by it.
+/// Whether robots.txt applies to a kind of task. A sitemap listed in robots.txt is exempt.
 pub(crate) fn obeys_robots(kind: TaskKind) -> bool {
     matches!(kind, TaskKind::Page)
 }

@@ -16,24 +16,25 @@ const MAX_BEYOND: usize = 256;
 /// One node's share of a job's hosts.
 #[derive(Debug)]
 pub(crate) struct Share {
-    /// Time between two claims beyond the share, at full weight; longer at a lower one, so that others go first.
+    /// Interval between claims beyond the share, at full weight. It is longer at a lower weight, so that other nodes
+    /// claim first.
     every_ms: u64,
     /// The job's hosts with work, up to the number that can be leased at once.
     hosts: u64,
     crawlers: u64,
-    /// Whether these numbers have been set.
+    /// Whether `hosts` and `crawlers` have been set.
     known: bool,
     weight: Weight,
-    /// When more than the share may be asked for.
+    /// The earliest time of the next claim beyond the share.
     beyond_at: u64,
-    /// How many hosts then.
+    /// The number of hosts in that claim.
     beyond: usize,
-    /// How many the running claim asks for beyond the share.
+    /// The number of hosts beyond the share in the claim in flight.
     asked: usize,
 }
 
 impl Share {
-    /// The share before anything is known: one host.
+    /// Creates a share of one host, which applies until [`set`](Self::set) is called.
     pub(crate) fn new(every_ms: u64) -> Self {
         Self {
             every_ms,
@@ -53,7 +54,7 @@ impl Share {
         self.known = true;
     }
 
-    /// Whether `crawlers` are more than at the last [`set`](Self::set).
+    /// Whether `crawlers` has increased since the last [`set`](Self::set).
     pub(crate) fn has_grown_to(&self, crawlers: usize) -> bool {
         self.known && crawlers as u64 > self.crawlers
     }
@@ -64,7 +65,7 @@ impl Share {
         usize::try_from(self.part_of(whole)).unwrap_or(usize::MAX)
     }
 
-    /// The part of `amount` that the weight leaves, if there are others to take the rest.
+    /// Scales `amount` by the weight, unless this is the only node.
     pub(crate) fn part_of(&self, amount: u64) -> u64 {
         if self.crawlers > 1 { self.weight.of(amount) } else { amount }
     }
@@ -74,12 +75,12 @@ impl Share {
         self.weight.percent()
     }
 
-    /// When hosts beyond the share may be asked for.
+    /// The earliest time of the next claim beyond the share.
     pub(crate) fn beyond_at(&self) -> u64 {
         self.beyond_at
     }
 
-    /// How many of `wanted` further hosts to ask for now by a crawler that holds `held`.
+    /// How many of `wanted` new hosts to claim now, given that this node has leased `held`.
     pub(crate) fn ask(&mut self, wanted: usize, held: usize, now: u64) -> usize {
         let left = self.hosts().saturating_sub(held);
         if left > 0 || now < self.beyond_at {
@@ -114,7 +115,7 @@ impl Share {
         change
     }
 
-    /// Lets the weight rise with time.
+    /// Raises the weight over time.
     pub(crate) fn rise(&mut self, now: u64) -> Option<WeightChange> {
         self.weight.rise(now)
     }
@@ -140,13 +141,13 @@ mod tests {
     }
 
     #[test]
-    fn the_share_is_taken_at_once_and_what_nobody_takes_in_growing_steps() {
+    fn the_share_is_claimed_at_once_and_unclaimed_hosts_in_growing_steps() {
         let mut share = Share::new(500);
-        // Before anything is known, one host.
+        // The initial share is one host.
         assert_eq!(share.ask(64, 0, 1_000), 1);
         share.set(100, 3);
         assert_eq!((share.ask(64, 1, 1_000), share.ask(10, 1, 1_000), share.ask(64, 30, 1_000)), (33, 10, 4));
-        // Beyond it: one, two, four, as long as there is as much as was asked for.
+        // Beyond the share, the step doubles as long as each claim is granted in full.
         for (now, held, asked, brought) in [
             (1_000, 34, 1, 1),
             (1_499, 35, 0, 0),
@@ -170,7 +171,7 @@ mod tests {
             assert_eq!(share.weight(), 10);
             assert_eq!((share.hosts(), share.part_of(64), share.beyond_at()), (hosts, requests, next));
         }
-        // Of a single host nothing is left, but it is tried for now and then.
+        // The share of a single host rounds down to zero, but the node still claims it periodically.
         let mut share = Share::new(500);
         share.set(1, 3);
         (0..3).for_each(|host| _ = share.on_signal(host, HealthSignal::Refusal, 1_000));

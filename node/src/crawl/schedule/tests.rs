@@ -46,7 +46,7 @@ fn grant(urls: &[(&str, u32)]) -> Grant {
 }
 
 #[test]
-fn a_url_that_was_there_at_many_crashes_is_settled_without_a_request() {
+fn a_url_leased_during_many_crashes_fails_without_a_request() {
     let mut scheduler = HostScheduler::new(limits());
     let urls = [("http://a.test/new", 0), ("http://a.test/unlucky", 99), ("http://a.test/suspect", 100)];
     assert!(scheduler.handle_grant(grant(&urls), 0, 0).is_empty());
@@ -63,28 +63,28 @@ fn a_url_that_was_there_at_many_crashes_is_settled_without_a_request() {
 }
 
 #[test]
-fn a_host_that_was_kept_for_more_leaves_when_there_is_none() {
+fn a_host_kept_for_a_refill_is_released_when_it_has_no_urls() {
     let mut scheduler = HostScheduler::new(limits());
     let urls =
         ["http://a.test/1", "http://a.test/2", "http://a.test/3", "http://a.test/4"].map(|url| (url, 0));
     let granted = Grant { ready_left: 5, ..grant(&urls) };
     let lease = granted.lease.clone();
     scheduler.handle_grant(granted, 0, 0);
-    // It has enough for now, so that this claim is for other hosts.
+    // The host has enough local URLs, so this claim is for other hosts.
     assert_eq!(scheduler.claim_plan(0).unwrap().more, []);
     let ok = FetchResult::Response { status: 200, retry_after_ms: None };
     let released: Vec<bool> = (0..4).map(|_| fetch(&mut scheduler, ok, 0).release).collect();
     assert_eq!(released, [false; 4]);
-    // Others of its URLs turn out to be none: known already, or beyond a budget.
+    // The frontier turns out to have no more URLs for it: they were duplicates, or over a budget.
     scheduler.handle_verdict(&lease, true, 0, 0);
     scheduler.handle_claimed(false, None, 0);
     assert_eq!(scheduler.poll_return(0).map(|returned| returned.lease), Some(lease));
     assert!(scheduler.is_empty());
 }
 
-/// Else another node asks the host at once, beside the request that is still under way.
+/// Otherwise another node could send a request to the host while this one is still in flight.
 #[test]
-fn a_host_is_not_given_back_while_its_robots_txt_is_under_way() {
+fn a_host_is_not_released_while_its_robots_txt_is_in_flight() {
     let pace = PolitenessRules { delay_ms: 200, ..PolitenessRules::default() };
     let mut scheduler = HostScheduler::new(SchedulerLimits { robots: true, pace, ..limits() });
     scheduler.handle_grant(grant(&[("http://a.test/", 0)]), 1_000, 1_000);
@@ -99,7 +99,7 @@ fn a_host_is_not_given_back_while_its_robots_txt_is_under_way() {
     assert!(scheduler.is_empty() && scheduler.holds_nothing());
 }
 
-/// Each probe of a dead host that fails makes the wait for the next one longer, up to an hour.
+/// Each failed probe of a dead host lengthens the wait for the next, up to an hour.
 #[test]
 fn a_late_link_to_a_dead_host_does_not_hold_up_the_end() {
     let policy = RobotsPolicy { token: String::new(), forbidden_disallows: false, retry_min_ms: 30_000 };
@@ -176,18 +176,18 @@ fn three_consecutive_rejections_release_most_hosts() {
         .map(|returned| String::from_utf8(returned.lease.key.to_vec()).unwrap())
         .collect();
     returned.sort();
-    // Two of twenty stay, and not those that refuse: others may be served there.
+    // Two of twenty hosts stay. Those that reject requests are released, since they may serve other nodes.
     assert_eq!((returned.len(), scheduler.hosts()), (18, 2));
     for host in scheduler.describe(1_000, 3) {
         assert!(!host.contains("blocked"), "{host}");
     }
-    // Others go first; then it tries for one more.
+    // Other nodes claim first; then this node claims one more host.
     assert_eq!(scheduler.claim_plan(8_499), None);
     assert_eq!(scheduler.claim_plan(8_500).unwrap().keys, 1);
 }
 
 #[test]
-fn a_host_that_goes_to_others_is_let_go_once_its_requests_have_ended() {
+fn a_yielded_host_is_released_once_its_requests_have_ended() {
     let mut scheduler = among_others(1);
     let started: Vec<Start> = std::iter::from_fn(|| scheduler.poll_start(1_000)).collect();
     assert_eq!(started.len(), 4);
@@ -243,7 +243,7 @@ fn a_node_with_low_weight_skips_hosts_that_rejected_it() {
         let back = scheduler.poll_return(8_500).map(|returned| returned.lease.fence);
         scheduler.handle_claimed(true, None, 8_500);
         assert_eq!((back, scheduler.hosts() - held), if stays { (None, 1) } else { (Some(30), 0) });
-        // The others have half a second to take it. If they do not, it is this one's.
+        // Other nodes have half a second to claim the host. After that, this node keeps it.
         assert!(stays || scheduler.claim_plan(8_999).is_none());
         scheduler.handle_grant(again, 20_000, 20_000);
         assert_eq!((scheduler.poll_return(20_000), scheduler.hosts() - held), (None, 1));

@@ -21,16 +21,16 @@ const RISE_MS: u64 = 1_000;
 const RISE: u32 = 5;
 const SLOW_RISE: u32 = 1;
 
-/// What the end of a request says about the node that made it.
+/// What the result of a request indicates about this node's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HealthSignal {
-    /// The host answered.
+    /// The host responded.
     Answer,
-    /// It refused, with 429 or 503, and had not been refusing already.
+    /// The host started to reject requests with 429 or 503.
     Refusal,
-    /// It could not be reached, or did not answer.
+    /// The host was unreachable or did not respond.
     Silence {
-        /// Whether it ever did.
+        /// Whether the host has ever responded.
         known: bool,
     },
 }
@@ -38,9 +38,9 @@ pub(crate) enum HealthSignal {
 /// A change of weight to report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WeightChange {
-    /// It has fallen.
+    /// The weight dropped to the minimum.
     Fell,
-    /// It is back at 100 %.
+    /// The weight is back at 100 %.
     Recovered,
 }
 
@@ -55,17 +55,17 @@ impl fmt::Display for WeightChange {
     }
 }
 
-/// The weight and the signals that move it.
+/// The weight and the recent health signals.
 #[derive(Debug)]
 pub(crate) struct Weight {
     percent: u32,
     /// Hosts with a bad signal since the last response.
     streak: Vec<HostId>,
-    /// Whether any host has answered yet.
+    /// Whether any host has ever responded.
     heard: bool,
-    /// Whether one has since the weight rose last.
+    /// Whether any host has responded since the weight last changed.
     answered: bool,
-    /// When it rose last, or fell.
+    /// When the weight last changed.
     moved_at: u64,
 }
 
@@ -80,17 +80,17 @@ impl Weight {
         }
     }
 
-    /// In percent: 10 to 100.
+    /// The weight in percent, from 10 to 100.
     pub(crate) fn percent(&self) -> u32 {
         self.percent
     }
 
-    /// Whether it is below 100 %.
+    /// Whether the weight is below 100 %.
     pub(crate) fn is_low(&self) -> bool {
         self.percent < FULL
     }
 
-    /// That part of `amount`, rounded down.
+    /// Scales `amount` by the weight, rounding down.
     pub(crate) fn of(&self, amount: u64) -> u64 {
         amount.saturating_mul(self.percent.into()) / u64::from(FULL)
     }
@@ -118,7 +118,7 @@ impl Weight {
         was_whole.then_some(WeightChange::Fell)
     }
 
-    /// Lets it rise with time.
+    /// Raises the weight by one step if that is due.
     pub(crate) fn rise(&mut self, now: u64) -> Option<WeightChange> {
         if self.percent == FULL || now < self.moved_at + RISE_MS {
             return None;
@@ -150,17 +150,17 @@ mod tests {
     fn histories() {
         for (history, percent) in [
             (&[][..], 100),
-            // Three refusals in a row, by one host or by several.
+            // Three consecutive rejections, by one host or by several.
             (&[(1, Answer), (1, Refusal), (1, Refusal)], 100),
             (&[(1, Answer), (1, Refusal), (1, Refusal), (1, Refusal)], 10),
             (&[(1, Refusal), (2, Refusal), (3, Refusal)], 10),
             // Any response resets the count.
             (&[(1, Refusal), (1, Refusal), (2, Answer), (1, Refusal), (1, Refusal)], 100),
-            // Hosts that answered before and are silent now, each once.
+            // Hosts that stop responding count once each.
             (&[(1, Answer), (1, LOST), (2, LOST), (3, LOST)], 10),
             (&[(1, Answer), (1, LOST), (1, LOST), (1, LOST), (1, LOST)], 100),
             (&[(1, Answer), (1, LOST), (2, Refusal), (3, LOST)], 10),
-            // Dead hosts say nothing about the node, unless nobody has answered yet.
+            // Hosts that never responded count only while no host has responded.
             (&[(1, Answer), (2, DEAD), (3, DEAD), (4, DEAD), (5, DEAD)], 100),
             (&[(2, DEAD), (3, DEAD), (4, DEAD)], 10),
         ] {
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn it_comes_back_slowly_by_itself_and_faster_with_answers() {
+    fn the_weight_recovers_slowly_when_idle_and_faster_with_responses() {
         let bad: &[HealthSignal] = &[Refusal; 7];
         let good: &[HealthSignal] = &[Answer; 1_000];
         let (weights, change) = play(&[good, bad, &[], &[], good, good, &[Answer, Refusal], bad, good]);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn it_takes_a_part_of_an_amount() {
+    fn the_weight_scales_an_amount() {
         let mut weight = Weight::new();
         assert_eq!((weight.of(0), weight.of(7), weight.of(1_000)), (0, 7, 1_000));
         (0..3).for_each(|host| _ = weight.on_signal(host, Refusal, 0));

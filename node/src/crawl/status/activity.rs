@@ -53,7 +53,7 @@ impl Activity {
         state.hosts.observe(now, &url[Position::BeforeHost..Position::AfterPort], duration_ms);
     }
 
-    /// Notes a URL's final record and its lines of items.jsonl.
+    /// Stores a URL's final record and its lines of items.jsonl.
     pub(crate) fn record(&self, page: &PageRecord, items: &[u8]) {
         let at_ms = now_ms();
         let recent = v1::RecentPage {

@@ -10,7 +10,7 @@ fn hints(header: Option<&str>) -> CharsetHints<'_> {
 }
 
 #[test]
-fn the_order_is_mark_header_document_guess() {
+fn precedence_is_bom_header_document_guess() {
     use CharsetSource::*;
     for (header, body, name, source) in [
         (Some("utf-8"), &b"\xff\xfea\0"[..], "UTF-16LE", Bom),

@@ -26,7 +26,7 @@ fn content_types_parse() {
 }
 
 #[test]
-fn kinds_by_type_and_where_it_says_nothing_by_bytes() {
+fn kinds_follow_the_content_type_or_are_sniffed() {
     use DocumentKind::*;
     for (value, head, expected) in [
         (Some("text/html"), "\0", Html),

@@ -148,7 +148,7 @@ fn lang_is_of_the_first_html_that_has_one() {
 }
 
 #[test]
-fn assets_come_when_wanted() {
+fn assets_are_extracted_on_request() {
     let html = "<img src=a srcset='b 1x, c 2x'><source src=d srcset=e><video src=f poster=g></video><audio src=h></audio>\
         <track src=i><script src=j></script><link rel='shortcut icon' href=k><link rel=stylesheet href=l><object data=m>\
         <embed src=n><input type=image src=o><input type=text src=p><image src=q><img src>";
@@ -197,7 +197,7 @@ fn srcset_candidates() {
 }
 
 #[test]
-fn what_is_too_much_is_dropped_and_flagged() {
+fn input_over_a_limit_is_dropped_and_flagged() {
     let html = "<a href=x>".repeat(30);
     let page = scan(&html, &ScanOptions { max_links: 10, ..ScanOptions::default() });
     assert_eq!((page.links.len(), page.links_seen), (10, 30));
@@ -221,7 +221,7 @@ fn xlink_counts_inside_svg_only() {
 }
 
 #[test]
-fn xhtml_scripts_may_be_closed_at_once() {
+fn xhtml_scripts_may_be_self_closing() {
     let html = "<script src='a'/><a href='b'/>";
     let options = ScanOptions { syntax: Syntax::Xml, ..ScanOptions::default() };
     assert_eq!(scan(html, &options).links.len(), 1);

@@ -53,7 +53,7 @@ fn references_resolve_against_base_or_document() {
 }
 
 #[test]
-fn what_is_no_new_url_is_counted() {
+fn dropped_references_are_counted() {
     let html = "<a href=x><a href='x#f'><a href='#t'><a href><a href='javascript:void(0)'><a href='MAILTO:a'><a href='ftp://h/'>\
         <a href='http://['><a href='tel:1'><a href=x>";
     let links = resolved(html, "http://h/p");
@@ -69,7 +69,7 @@ fn what_is_no_new_url_is_counted() {
 }
 
 #[test]
-fn mentions_of_one_reference_add_up() {
+fn repeated_references_are_merged() {
     let links = resolved(
         "<img src=x><a rel=nofollow href=x><a rel='nofollow ugc' href=y><a rel=nofollow href=y#f>",
         "http://h/",

@@ -275,7 +275,7 @@ fn raw_content_holds_no_tags() {
 }
 
 #[test]
-fn a_tag_cut_off_by_the_end_is_none() {
+fn a_truncated_tag_is_not_emitted() {
     for text in [
         "<",
         "<a",
@@ -297,7 +297,7 @@ fn a_tag_cut_off_by_the_end_is_none() {
 }
 
 #[test]
-fn xml_has_cdata_sections_and_elements_closed_at_once() {
+fn xml_has_cdata_sections_and_self_closing_elements() {
     let text = "<script src='a'/><title/><![CDATA[ > <b> ]]><a>";
     let collect = |syntax| {
         let mut tokenizer = Tokenizer::new(text, syntax, ElementSet::ALL, ElementSet::default());

@@ -31,14 +31,14 @@ fn histories() {
         (&[(0, 5000, ok)], 1000),
         (&[(0, 50, ok), (1000, 1050, ok)], 2000),
         (&[(0, 50, Abandoned)], 1000),
-        // Retry-After in seconds, capped, on a redirect, on a page that is no refusal.
+        // Retry-After in seconds, capped, on a redirect, and on a successful response.
         (&[(0, 50, response(429, Some(120_000)))], 120_050),
         (&[(0, 50, response(503, Some(0)))], 1000),
         (&[(0, 50, response(503, Some(u64::MAX)))], 3_600_050),
         (&[(0, 50, response(301, Some(7_000)))], 7_050),
         (&[(0, 50, response(200, Some(7_000)))], 1000),
         (&[(0, 50, response(500, None))], 1000),
-        // Without the header the block doubles, and shrinks by one doubling per other answer.
+        // Without the header the block doubles, and any other response undoes one doubling.
         (&[(0, 50, response(429, None))], 5_050),
         (&[(0, 50, response(429, None)), (5_050, 5_100, response(503, None))], 15_100),
         (
@@ -93,7 +93,7 @@ fn histories() {
             ],
             36_000,
         ),
-        // An answer in between starts the count again.
+        // A response in between resets the count.
         (
             &[
                 (0, 0, Failed),
@@ -164,14 +164,14 @@ fn the_delay_counts_from_when_a_request_goes_out() {
 }
 
 #[test]
-fn requests_at_once() {
+fn concurrent_requests() {
     let mut pace =
         HostThrottle::new(PolitenessRules { delay_ms: 0, per_host: 2, ..PolitenessRules::default() });
     pace.on_start(T);
     assert_eq!(pace.next_at(T), Some(T));
     pace.on_start(T);
     assert_eq!(pace.next_at(T), None);
-    // Two refusals at once are one block.
+    // Two concurrent rejections count as one block.
     pace.on_result(T + 10, response(429, None));
     pace.on_result(T + 20, response(429, None));
     assert_eq!(pace.next_at(T + 20), Some(T + 5_010));
@@ -225,7 +225,7 @@ fn the_longer_delay_counts() {
 /// A crash may lose the host state but not the key's delay. robots.txt is then fetched again, and its delay
 /// must apply from that request.
 #[test]
-fn a_crawl_delay_counts_from_the_request_that_told_it() {
+fn a_crawl_delay_counts_from_the_robots_txt_request() {
     let mut pace = HostThrottle::new(PolitenessRules { delay_ms: 200, ..PolitenessRules::default() });
     pace.on_start(T);
     pace.on_result(T + 400, response(200, None));

@@ -133,7 +133,7 @@ fn odd_responses_are_kept_as_they_were() {
 }
 
 #[test]
-fn the_same_fetch_has_the_same_ids_and_others_have_others() {
+fn record_ids_are_deterministic_and_unique_per_fetch() {
     let ids = |envelope: &Envelope| -> Vec<String> {
         let dirs = deliver(std::slice::from_ref(envelope));
         read::records(&dirs.warcs()[0]).iter().map(|record| record.get("warc-record-id").to_owned()).collect()

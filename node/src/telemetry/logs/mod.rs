@@ -57,7 +57,7 @@ pub(super) fn install(role: Role, format: LogFormat, instance: String, otlp: Opt
     let remote = otlp
         .map(|provider| Writer::new(Output::Otlp(provider.logger(super::NAME))).with_filter(filter(EVENTS)));
     let writers: Vec<_> = std::iter::once(local).chain(remote).collect();
-    // Fails only if an embedding program has installed a subscriber, which then serves.
+    // Fails only if an embedding program has installed a subscriber, which is then used.
     let _ = tracing_subscriber::registry().with(writers).try_init();
     if let Some(error) = invalid {
         tracing::warn!("DOLOMEDES_LOG is ignored: {error}; write it like `info` or `warn,dolomedes=debug`");
@@ -123,7 +123,7 @@ impl Writer {
 impl<S: Subscriber> Layer<S> for Writer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let (level, target) = (*event.metadata().level(), event.metadata().target());
-        // Exporting the logs of the libraries that export would feed on itself.
+        // Exporting the exporters' own logs would cause a feedback loop.
         let is_own = target.starts_with(super::NAME);
         if !is_own && matches!(self.output, Output::Otlp(_)) {
             return;

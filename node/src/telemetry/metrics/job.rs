@@ -71,7 +71,7 @@ fn output(samples: &mut Samples, job: &KeyValue, watch: &Watch) {
         let rejected = sinks.iter().map(|sink| sink.rejected as f64).sum();
         let failing = sinks.iter().any(|sink| sink.error.is_some());
         samples.gauge("crawler_sink_lag_records", "Records not yet delivered", &labels, lag);
-        samples.gauge("crawler_sink_rejected_records", "Records set aside", &labels, rejected);
+        samples.gauge("crawler_sink_rejected_records", "Records that a sink rejected", &labels, rejected);
         samples.gauge("crawler_sink_failing", "1 while delivery fails", &labels, failing.into());
     }
 }
@@ -90,7 +90,7 @@ fn gauges(samples: &mut Samples, job: &KeyValue, stats: &Stats) {
     if let percent @ 1.. = Stats::get(&stats.weight) {
         samples.gauge(
             "crawler_node_weight",
-            "Part of its share that this node takes",
+            "Load-balancing weight of this node",
             labels,
             percent as f64 / 100.0,
         );

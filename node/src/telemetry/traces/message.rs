@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_payload_comes_back_unchanged() {
+    fn every_payload_round_trips() {
         for payload in [Bytes::new(), "text".into(), MAGIC.into(), join("inner", "text".into())] {
             for context in ["", "context"] {
                 assert_eq!(split_payload(join(context, payload.clone())), (context.into(), payload.clone()));

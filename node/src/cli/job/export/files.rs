@@ -1,4 +1,5 @@
-//! The files of an export. Each is staged beside its place, so that an interrupted export leaves nothing that looks whole.
+//! The files of an export. Each is staged next to its final path, so that an interrupted export leaves no file that
+//! looks complete.
 
 use std::{
     collections::BTreeMap,
@@ -55,7 +56,7 @@ impl Files {
         self.with_file(name, |mut file| file.write_all(data))
     }
 
-    /// Undoes everything since the files had these lengths.
+    /// Rolls the files back to these lengths.
     pub(super) fn roll_back(&mut self, lengths: Lengths) -> anyhow::Result<()> {
         for name in self.lengths.keys() {
             match lengths.get(name) {

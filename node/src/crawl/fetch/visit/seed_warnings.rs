@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Visitor {
-    /// Tells the user of a problem with `work` if it is a seed.
+    /// Warns about a problem with `work` if it is a seed.
     pub(crate) fn warn_of_seed(&self, work: &LeasedTask, problem: fmt::Arguments<'_>) {
         if work.task.is_seed() {
             self.watch.warn(
@@ -34,7 +34,7 @@ impl Visitor {
         }
     }
 
-    /// Tells the user when the scope leaves nothing to follow from a seed.
+    /// Warns when none of a seed's links is in scope.
     pub(super) fn report_dead_end(&self, work: &LeasedTask, record: &PageRecord) {
         if record.links.followed > 0 || record.links.out_of_scope == 0 {
             return;

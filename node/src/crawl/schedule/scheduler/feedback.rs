@@ -9,7 +9,7 @@ use crate::{
     politeness::{FetchResult, RejectionRules, Transition},
 };
 
-/// What a request leaves for the host's next one.
+/// The state that a request passes on to the host's next request.
 #[derive(Default)]
 pub(crate) struct Feedback {
     /// The host's cookies, exported.
@@ -44,7 +44,7 @@ impl HostScheduler {
         Some(candidates.into_iter().flatten().find(allowed).unwrap_or_else(|| next.clone()))
     }
 
-    /// Shows a result to the breaker, before [`Self::handle_result`].
+    /// Passes a result to the breaker. Call it before [`Self::handle_result`].
     pub(crate) fn handle_status(
         &mut self,
         id: HostId,

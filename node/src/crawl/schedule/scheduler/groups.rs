@@ -38,7 +38,7 @@ pub(super) enum GroupEvent {
     Started,
     Sent,
     Ended,
-    /// The host is gone, with so many requests whose end will not be reported.
+    /// The host was removed with this many requests in flight, whose results will not be reported.
     Left(u32),
 }
 

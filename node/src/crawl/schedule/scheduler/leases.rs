@@ -71,7 +71,7 @@ impl HostScheduler {
         unreadable
     }
 
-    /// What the last visit saw of a URL that has just been started; `None` on its first visit.
+    /// The version from the last visit of a URL that has just been started; `None` on its first visit.
     pub(crate) fn take_revisit(&mut self, id: HostId, message: MessageId) -> Option<Revisit> {
         self.hosts.get_mut(&id)?.revisits.remove(&message)
     }
@@ -202,7 +202,7 @@ impl HostScheduler {
             self.refills.insert(id);
             self.want_claim(now);
         } else if host.is_done() {
-            // It was kept for more, and there is none.
+            // The host was kept for a refill, but the frontier has no more URLs for it.
             self.leaving.push(id);
         }
     }

@@ -14,15 +14,15 @@ pub type HostId = u64;
 /// A decoded frontier message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeasedTask {
-    /// Its identity in the frontier.
+    /// The message's id in the frontier.
     pub id: MessageId,
-    /// Which delivery this is, from 1.
+    /// The delivery number, from 1.
     pub attempt: u32,
     /// How many attempts have failed before.
     pub failures: u32,
     /// How many attempts ended in a crash, whatever its cause.
     pub lost: u32,
-    /// What to do.
+    /// The decoded task.
     pub task: Task,
     /// The task's URL, parsed.
     pub url: Url,
@@ -31,20 +31,19 @@ pub struct LeasedTask {
 /// A request to make now.
 #[derive(Debug)]
 pub enum Start {
-    /// Fetch the host's robots.txt, which is also the probe of its circuit breaker;
-    /// tell [`HostScheduler::handle_sent`] when it goes out, and answer with
-    /// [`HostScheduler::handle_robots`] or [`HostScheduler::handle_robots_given_up`].
+    /// Fetch the host's robots.txt, which also probes its circuit breaker. Call [`HostScheduler::handle_sent`] when the
+    /// request is sent, then [`HostScheduler::handle_robots`] or [`HostScheduler::handle_robots_given_up`].
     Robots {
         /// The host.
         host: HostId,
         /// Its key, scheme and authority.
         key: Bytes,
-        /// What was known before.
+        /// The previous verdict, if any.
         previous: Option<Arc<RobotsVerdict>>,
         /// How long to wait before following a redirect, in milliseconds.
         pause_ms: u64,
     },
-    /// Fetch a URL that robots.txt allows; answer with [`HostScheduler::handle_result`].
+    /// Fetch a URL that robots.txt allows, then call [`HostScheduler::handle_result`].
     Fetch {
         /// The host.
         host: HostId,
@@ -55,7 +54,7 @@ pub enum Start {
         /// The host has a politeness delay, so [`HostScheduler::handle_sent`] must be called.
         paced: bool,
     },
-    /// Settle a URL without a request: robots.txt forbids it, or its host is dead. Answer with
+    /// Complete a URL without a request, because robots.txt disallows it or its host is dead. Then call
     /// [`HostScheduler::handle_result`].
     Settle {
         /// The host.
@@ -64,12 +63,12 @@ pub enum Start {
         lease: LeaseRef,
         /// The URL.
         work: LeasedTask,
-        /// Why, a short word.
+        /// The reason, as a short code.
         reason: &'static str,
     },
 }
 
-/// What to send along with a result of a host.
+/// The lease changes to submit with a result.
 #[derive(Debug, PartialEq, Eq)]
 pub struct LeaseUpdate {
     /// The host's delay, hold and state; `None` if the lease is lost.
@@ -85,18 +84,18 @@ pub struct Returned {
     pub lease: LeaseRef,
     /// The messages, each with its attempt.
     pub messages: Vec<(MessageId, u32)>,
-    /// How to hold the key.
+    /// The host's delay, hold and state.
     pub pace: Pace,
     /// Whether to release the lease too, since no request is in flight.
     pub release: bool,
 }
 
-/// What to claim.
+/// The parameters of a claim.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ClaimPlan {
-    /// New hosts.
+    /// The number of new hosts.
     pub keys: u32,
-    /// Messages of each.
+    /// The number of messages per new host.
     pub per_key: u32,
     /// Refills for leased hosts.
     pub more: Vec<LeaseRefill>,
