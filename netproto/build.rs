@@ -1,8 +1,8 @@
-//! Makes the Rust code of the services in `proto`. The compiler is protox, so that no `protoc` has to be installed.
+//! Generates the Rust code of the services in `proto`. The compiler is protox, so `protoc` need not be installed.
 
 use std::{env, error::Error, fs, path::PathBuf};
 
-/// What nodes say to each other, below `proto`.
+/// The node-to-node protocol, relative to `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The public API.
 const API: [&str; 9] = [

@@ -1,7 +1,6 @@
-//! What speaks on a network. [`fetch`] makes one HTTP exchange with somebody else's server; [`peer`] carries what the
-//! nodes of a cluster say to each other; [`wire`] is the cluster's public API. Nothing here knows of
-//! queues, storage or crawling policy: which URL to fetch, how often and whether it may be fetched at all is decided
-//! elsewhere.
+//! The network protocols. [`fetch`] is the HTTP client for crawled sites, [`peer`] is the node-to-node transport, and
+//! [`wire`] is the cluster's public API. Queues, storage and crawl policy (which URL to fetch, how often, and whether
+//! it is allowed) belong to other crates.
 
 pub mod backoff;
 pub mod fetch;

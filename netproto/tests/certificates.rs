@@ -1,4 +1,4 @@
-//! Self-signed certificates, the system's trust store, incomplete chains, and what TLS failures say.
+//! Self-signed certificates, the system's trust store, incomplete chains, and TLS error messages.
 
 use std::sync::{Arc, Mutex};
 

@@ -54,7 +54,7 @@ async fn many_calls_at_once_are_all_answered() {
 }
 
 #[tokio::test]
-async fn what_the_handler_refuses_is_refused_with_its_reason() {
+async fn a_handlers_refusal_reaches_the_caller_with_its_reason() {
     let node = Node::start(member(2), Security::Insecure).await;
     let client = client_to(node.address);
     assert_eq!(refusal(ask(&client, 2, "refuse").await), "node 1 asked for it");
@@ -111,7 +111,7 @@ async fn frames_of_a_stream_arrive_in_order_both_ways() {
 }
 
 #[tokio::test]
-async fn a_reader_that_does_not_read_holds_up_the_sender_and_no_other_stream() {
+async fn a_stalled_reader_blocks_its_sender_and_no_other_stream() {
     let mut node = Node::start(member(2), Security::Insecure).await;
     let client = client_to(node.address);
     let near = open(&client, 2, "slow").await.unwrap();
@@ -122,7 +122,7 @@ async fn a_reader_that_does_not_read_holds_up_the_sender_and_no_other_stream() {
     while let Ok(permit) = tokio::time::timeout(Duration::from_millis(500), near.sender.reserve()).await {
         permit.unwrap().send(frame(sent));
         sent += 1;
-        assert!(sent < 100, "nothing holds it up");
+        assert!(sent < 100, "there is no backpressure");
     }
     // At least the buffers at both ends; at most those, eight frames in the window and a few in the codecs.
     let depth = u32::try_from(STREAM_DEPTH).unwrap();
@@ -141,7 +141,7 @@ async fn a_reader_that_does_not_read_holds_up_the_sender_and_no_other_stream() {
 }
 
 #[tokio::test]
-async fn the_opener_that_drops_its_sender_still_gets_what_comes() {
+async fn an_opener_that_drops_its_sender_still_receives() {
     let mut node = Node::start(member(2), Security::Insecure).await;
     let client = client_to(node.address);
     let mut near = open(&client, 2, "x").await.unwrap();
@@ -172,9 +172,9 @@ async fn dropping_the_frames_or_all_ends_the_stream_for_both() {
             let kept = (!whole).then(|| dropped.sender.clone());
             drop(dropped);
             assert_eq!(next(&mut left).await, None, "{opener_drops} {whole}");
-            soon("the other sender is told", left.sender.closed()).await;
+            soon("the remote sender is closed", left.sender.closed()).await;
             if let Some(kept) = kept {
-                soon("the own sender is told", kept.closed()).await;
+                soon("the local sender is closed", kept.closed()).await;
             }
         }
     }
@@ -188,11 +188,11 @@ async fn the_accepter_that_drops_its_sender_ends_the_stream() {
     let (_, _, far) = node.accepted().await;
     drop(far.sender);
     assert_eq!(next(&mut near).await, None);
-    soon("the opener's sender is told", near.sender.closed()).await;
+    soon("the opener's sender is closed", near.sender.closed()).await;
 }
 
 #[tokio::test]
-async fn who_is_not_meant_or_not_a_member_is_refused_with_the_reason() {
+async fn misaddressed_requests_and_non_members_are_refused_with_the_reason() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let node = Node::on(listener, member(2), Security::Insecure, |node| {
         if node == 66 {
@@ -247,7 +247,7 @@ async fn another_version_and_other_programs_are_refused_with_the_reason() {
 }
 
 #[tokio::test]
-async fn what_does_not_speak_as_a_node_is_told_from_one_that_is_gone() {
+async fn a_foreign_server_is_distinguished_from_a_node_that_is_down() {
     let canned = crate::support::canned(crate::support::response("", b"hello")).await;
     let client = client_to(canned.addr);
     let error = ask(&client, 2, "x").await.unwrap_err();
@@ -277,14 +277,14 @@ async fn a_peer_that_dies_ends_calls_and_streams_as_lost() {
         let client = client.clone();
         tokio::spawn(async move { ask(&client, 2, "hang").await })
     };
-    soon("the call has begun", begun.notified()).await;
+    soon("the call has started", begun.notified()).await;
     node.kill().await;
     let error = hanging.await.unwrap();
     assert!(matches!(error, Err(PeerError::Lost { node: 2, .. })), "{error:?}");
     let error = next(&mut near).await;
     assert!(matches!(error, Some(Err(PeerError::Lost { node: 2, .. }))), "{error:?}");
     assert_eq!(next(&mut near).await, None);
-    soon("the sender is told", near.sender.closed()).await;
+    soon("the sender is closed", near.sender.closed()).await;
 }
 
 #[tokio::test]
@@ -298,7 +298,7 @@ async fn an_opener_that_dies_ends_the_stream_as_lost() {
     let error = next(&mut far).await;
     assert!(matches!(error, Some(Err(PeerError::Lost { node: 1, .. }))), "{error:?}");
     assert_eq!(next(&mut far).await, None);
-    soon("the sender is told", far.sender.closed()).await;
+    soon("the sender is closed", far.sender.closed()).await;
     let error = next(&mut near).await;
     assert!(matches!(error, Some(Err(PeerError::Lost { node: 2, .. }))), "{error:?}");
 }
@@ -333,7 +333,7 @@ async fn a_peer_that_falls_silent_is_noticed_on_an_open_stream_by_both() {
 }
 
 #[tokio::test]
-async fn where_nobody_listens_nothing_is_waited_for() {
+async fn a_call_to_a_closed_port_fails_at_once() {
     let address = {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         listener.local_addr().unwrap()
@@ -393,13 +393,13 @@ async fn a_peer_that_has_started_again_is_found_at_the_old_and_at_a_new_address(
 }
 
 #[tokio::test]
-async fn a_call_that_is_given_up_is_given_up_at_the_peer_too() {
+async fn a_cancelled_call_is_cancelled_at_the_peer_too() {
     let node = Node::start(member(2), Security::Insecure).await;
     let client = client_to(node.address);
     let call = client.call(2, Lane::Control, Bytes::from_static(b"hang"), LONG_DEADLINE);
     tokio::select! {
         result = call => panic!("{result:?}"),
-        () = soon("the call has begun", node.handler.begun.notified()) => {}
+        () = soon("the call has started", node.handler.begun.notified()) => {}
     }
     soon("the handler's future is dropped", node.handler.dropped.notified()).await;
     assert_eq!(ask(&client, 2, "x").await.unwrap(), "x");
@@ -430,7 +430,7 @@ async fn the_snapshot_lane_keeps_to_its_rate_and_holds_up_no_other() {
     let client = PeerClient::new(member(1), Security::Insecure, Handle::current(), 1);
     client.set_address(2, node.address.to_string());
     let piece = || Bytes::from(vec![0; 1000]);
-    soon("the first piece", client.call(2, Lane::Snapshot, piece(), LONG_DEADLINE)).await.unwrap();
+    soon("the first chunk", client.call(2, Lane::Snapshot, piece(), LONG_DEADLINE)).await.unwrap();
     // The next would have to wait for a thousand seconds.
     let error = soon("a second piece", client.call(2, Lane::Snapshot, piece(), LONG_DEADLINE)).await;
     assert!(matches!(&error, Err(PeerError::Unreachable { .. })), "{error:?}");
@@ -465,7 +465,7 @@ async fn garbled_payloads_are_noticed_in_either_direction() {
             "{error:?}"
         );
         assert_eq!(next(receiver).await, None);
-        soon("the sender is told", sender.closed()).await;
+        soon("the sender is closed", sender.closed()).await;
     }
     state.store(Fault::Whole as u8, Ordering::SeqCst);
     assert_eq!(
@@ -475,14 +475,14 @@ async fn garbled_payloads_are_noticed_in_either_direction() {
 }
 
 #[tokio::test]
-async fn a_server_that_shuts_down_ends_what_has_begun_and_takes_nothing_new() {
+async fn a_shutdown_finishes_calls_in_flight_and_rejects_new_ones() {
     let mut node = Node::start(member(2), Security::Insecure).await;
     let client = client_to(node.address);
     let waiting = {
         let client = client.clone();
         tokio::spawn(async move { ask(&client, 2, "wait").await })
     };
-    soon("the call has begun", node.handler.begun.notified()).await;
+    soon("the call has started", node.handler.begun.notified()).await;
     node.shut_down();
     soon("new calls are not taken", async { while ask(&client, 2, "x").await.is_ok() {} }).await;
     node.handler.release.notify_one();
@@ -520,7 +520,7 @@ async fn nodes_of_one_cluster_reach_each_other_over_mutual_tls() {
 }
 
 #[tokio::test]
-async fn over_mutual_tls_nobody_passes_for_another() {
+async fn mutual_tls_prevents_impersonation() {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let foreign = ClusterCa::generate(CLUSTER).unwrap();
     let right = |node| mutual(&ca, &ca.issue(node).unwrap());

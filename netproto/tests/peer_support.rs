@@ -41,7 +41,7 @@ pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
 /// Acts on the request: `refuse`, `hang` until cancelled, `wait` until released, or echo.
 pub(crate) struct ScriptedHandler {
     streams: mpsc::Sender<(NodeNumber, Bytes, PeerStream)>,
-    /// A call that hangs or waits has begun.
+    /// Notified when a `hang` or `wait` call starts.
     pub(crate) begun: Arc<Notify>,
     /// A call that hung was dropped.
     pub(crate) dropped: Arc<Notify>,
@@ -49,9 +49,9 @@ pub(crate) struct ScriptedHandler {
     pub(crate) release: Arc<Notify>,
 }
 
-struct Tell(Arc<Notify>);
+struct NotifyOnDrop(Arc<Notify>);
 
-impl Drop for Tell {
+impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
         self.0.notify_one();
     }
@@ -65,7 +65,7 @@ impl Handler for ScriptedHandler {
             match request.as_ref() {
                 b"refuse" => return Err(format!("node {from} asked for it")),
                 b"hang" => {
-                    let _tell = Tell(dropped);
+                    let _notify = NotifyOnDrop(dropped);
                     begun.notify_one();
                     std::future::pending::<()>().await;
                 }

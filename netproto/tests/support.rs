@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use url::Url;
 
-/// A configuration that lets the loopback pass and sends every name below `.test` there.
+/// A configuration that allows loopback and resolves every name under `.test` to it.
 pub(crate) fn config() -> FetcherConfig {
     FetcherConfig {
         allow_nets: vec!["127.0.0.0/8".parse().unwrap()],
@@ -40,7 +40,7 @@ pub(crate) fn get(text: &str) -> Request {
     Request::get(url(text))
 }
 
-/// Deadlines so long that only the one under test ends anything.
+/// Deadlines long enough that only the one under test can expire.
 pub(crate) fn patient() -> Deadlines {
     let long = Duration::from_secs(60);
     Deadlines {
@@ -125,7 +125,7 @@ pub(crate) async fn canned(response: impl Into<Vec<u8>>) -> Server {
             if read_head(&mut stream).await.is_some() {
                 let _ = stream.write_all(&response).await;
                 let _ = stream.shutdown().await;
-                // Until the client is through with it, so that unread bytes do not turn into a reset.
+                // Wait for the client to close, so that unread bytes do not cause a reset.
                 let _ = stream.read_u8().await;
             }
         }
@@ -141,7 +141,7 @@ pub(crate) fn response(headers: &str, body: &[u8]) -> Vec<u8> {
     response
 }
 
-/// A certificate authority and a server that it vouches for.
+/// A certificate authority and a server certificate that it issued.
 pub(crate) struct Authority {
     pub(crate) pem: Vec<u8>,
     pub(crate) config: rustls::ServerConfig,

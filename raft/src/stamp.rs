@@ -1,4 +1,4 @@
-//! Log time, the timestamp that a leader puts on entries. A core. Leaders send it to their followers, and a new leader
+//! Log time, the timestamp that a leader puts on entries. Pure. Leaders send it to their followers, and a new leader
 //! continues from it regardless of its own clock, so a fast clock cannot expire a lease early. It stops while all
 //! voters are down. Only a sole voter follows its wall clock.
 
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn log_time_goes_on_whatever_the_next_leaders_clock_shows() {
+    fn log_time_continues_regardless_of_the_next_leaders_clock() {
         for clock_ms in [5, 1_000_000, 1_000_000_000] {
             let mut stamps = Stamps::default();
             stamps.hear(Some(500_000), clock_ms);
@@ -114,7 +114,7 @@ mod tests {
             let now = now + 10;
             assert_eq!((stamps.stamp(now), stamps.tell(now)), (500_010, Some(500_010)));
             stamps.begin(500_005, now + 5, true);
-            assert_eq!(stamps.stamp(now + 5), 500_015, "a leader that has caught up goes on");
+            assert_eq!(stamps.stamp(now + 5), 500_015, "a leader that has caught up continues");
             stamps.end();
             let now = now + 5 + GRACE_MS + 7;
             assert_eq!(stamps.stamp(now), 500_022);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_told_nothing_goes_on_from_the_newest_entry_unless_it_is_alone() {
+    fn without_a_received_time_a_leader_resumes_from_the_newest_entry_unless_sole_voter() {
         for (newest, others_vote, after) in [
             (1_000, true, 1_000),
             (2_000_000, true, 2_000_000),
@@ -139,13 +139,13 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_told_does_not_believe_its_clock_even_if_it_is_left_alone() {
+    fn a_received_time_overrides_the_clock_even_for_a_sole_voter() {
         let mut stamps = Stamps::default();
         stamps.hear(Some(500_000), 9_000_000);
         stamps.begin(499_000, 9_000_100, false);
         assert_eq!(stamps.stamp(9_000_100), 500_000);
         stamps.hear(Some(400_000), 9_000_200);
-        assert_eq!(stamps.stamp(9_000_200), 500_100, "what the last leader said comes too late");
+        assert_eq!(stamps.stamp(9_000_200), 500_100, "the previous leader's log time is ignored");
     }
 
     #[test]

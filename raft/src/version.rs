@@ -1,4 +1,4 @@
-//! The cluster version: the newest set of commands, formats and job options that every member supports. A core.
+//! The cluster version: the newest set of commands, formats and job options that every member supports. Pure.
 //!
 //! Each node record holds a release label such as `0.1.0+cluster.2`, and the cluster version is the lowest among them. The
 //! state machine rejects labels below it, so it never falls. Raising it takes no command or row that an older binary could

@@ -365,7 +365,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn an_entry_comes_back_as_it_was(entry in entry()) {
+    fn entries_round_trip(entry in entry()) {
         prop_assert_eq!(decode_entry(encode_entry(&entry).into()), Ok(entry));
     }
 
@@ -393,7 +393,7 @@ proptest! {
     }
 
     #[test]
-    fn a_reply_comes_back_as_it_was_and_no_part_of_it_passes_for_one(
+    fn replies_round_trip_and_truncated_ones_are_rejected(
         reply in reply(),
         cut in any::<prop::sample::Index>(),
     ) {

@@ -35,7 +35,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn what_is_written_is_read(
+    fn formats_round_trip(
         (term, node, committed) in any::<(u64, u64, bool)>(),
         (log_id, payload) in (log_id(), payload()),
         (generation, applied, since, membership) in (any::<u64>(), option::of(log_id()), option::of(log_id()), membership()),
@@ -50,7 +50,7 @@ proptest! {
     }
 
     #[test]
-    fn strange_bytes_are_refused_quietly(mut bytes in vec(any::<u8>(), 0..60), first in 0u8..3) {
+    fn malformed_bytes_do_not_panic(mut bytes in vec(any::<u8>(), 0..60), first in 0u8..3) {
         if let Some(version) = bytes.first_mut() {
             *version = first;
         }

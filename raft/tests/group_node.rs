@@ -65,7 +65,7 @@ async fn a_directory_has_one_user() {
 }
 
 #[tokio::test]
-async fn a_store_that_was_put_back_is_refused() {
+async fn a_rolled_back_store_is_refused() {
     let dir = TempDir::new().unwrap();
     let node = open(dir.path()).await;
     try_count(&node.group(), "n").await.unwrap();

@@ -24,14 +24,14 @@ async fn the_order_of_the_log_is_the_order_of_submission() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_the_disk_is_slow_commands_gather_into_few_entries() {
+async fn a_slow_disk_batches_commands_into_few_entries() {
     let (dir, disk) = (TempDir::new().unwrap(), SlowDisk::new());
     let options = GroupOptions { in_flight: 2, ..Default::default() };
     let group = open(disk.clone(), dir.path(), options).await;
     let before = group.metrics().last.unwrap();
     disk.hold(true);
     let first = group.try_submit(count("n", 10)).unwrap();
-    eventually("the first command is on its way", || group.metrics().last > Some(before)).await;
+    eventually("the first command is in flight", || group.metrics().last > Some(before)).await;
     let others: Vec<_> = (0..300).map(|_| group.try_submit(count("n", 10)).unwrap()).collect();
     disk.hold(false);
     assert_eq!(version(first.await.unwrap()), 1);
@@ -43,7 +43,7 @@ async fn while_the_disk_is_slow_commands_gather_into_few_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn how_a_group_is_can_be_asked_while_its_disk_hangs() {
+async fn metrics_are_readable_while_the_disk_is_stalled() {
     let (dir, disk) = (TempDir::new().unwrap(), SlowDisk::new());
     let group = open(disk.clone(), dir.path(), GroupOptions::default()).await;
     disk.hang();
@@ -67,7 +67,7 @@ async fn how_a_group_is_can_be_asked_while_its_disk_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_exceeds_the_bounds_is_refused() {
+async fn commands_beyond_the_limits_are_refused() {
     let (dir, disk) = (TempDir::new().unwrap(), SlowDisk::new());
     let group = open(disk.clone(), dir.path(), GroupOptions::default()).await;
     let refused = group.submit(count("n", MAX_COMMAND_BYTES)).await.unwrap_err();
@@ -97,7 +97,7 @@ async fn what_exceeds_the_bounds_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shutdown_answers_what_was_taken_and_takes_no_more() {
+async fn a_shutdown_completes_accepted_commands_and_rejects_new_ones() {
     let (dir, engine) = (TempDir::new().unwrap(), MemoryEngine::new());
     let group = open(Arc::new(engine.clone()), dir.path(), GroupOptions::default()).await;
     let taken: Vec<_> = (0..100).map(|_| group.try_submit(count("n", 10)).unwrap()).collect();
@@ -151,13 +151,13 @@ async fn reads_after_the_barrier_see_what_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_comes_while_a_group_is_held_waits_until_it_is_let_go() {
+async fn commands_wait_until_the_write_barrier_is_lifted() {
     let (dir, disk) = (TempDir::new().unwrap(), SlowDisk::new());
     let group = open(disk.clone(), dir.path(), GroupOptions::default()).await;
     let before = group.metrics().last;
     disk.hold(true);
     let first = group.try_submit(count("n", 10)).unwrap();
-    eventually("the first command is on its way", || group.metrics().last > before).await;
+    eventually("the first command is in flight", || group.metrics().last > before).await;
     let holding = tokio::spawn({
         let group = group.clone();
         async move { group.set_barrier().await }
@@ -173,12 +173,12 @@ async fn what_comes_while_a_group_is_held_waits_until_it_is_let_go() {
     let versions: Vec<u64> =
         join_all(waiting).await.into_iter().map(|reply| version(reply.unwrap())).collect();
     assert_eq!(versions, (2..=51).collect::<Vec<_>>());
-    // It is over.
+    // The barrier is already lifted.
     assert!(!group.lift_barrier(hold).await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hold_that_nobody_ends_ends_by_itself_and_says_so() {
+async fn an_abandoned_write_barrier_expires_and_reports_it() {
     let dir = TempDir::new().unwrap();
     let group = open(Arc::new(MemoryEngine::new()), dir.path(), GroupOptions::default()).await;
     let hold = group.set_barrier().await.unwrap();

@@ -172,7 +172,7 @@ async fn the_log_stays_within_its_bounds() {
         }
         eventually("there is a newer snapshot", || group.metrics().snapshot > snapshot).await;
         eventually("the log is purged", || group.metrics().log_bytes < 250_000).await;
-        eventually("the purge is told of", || group.metrics().purged.is_some()).await;
+        eventually("the purge is reported", || group.metrics().purged.is_some()).await;
         let metrics = group.metrics();
         assert!(metrics.purged <= metrics.snapshot, "{round}: {metrics:?}");
     }

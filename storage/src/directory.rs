@@ -16,8 +16,8 @@ use crate::{
 };
 
 const MAGIC: &[u8; 8] = b"DOLOMEID";
-/// The layout of the directory, of the rows in it and of the identity file. What was written before the first release (1) is
-/// not read.
+/// The format version of the directory, its rows and the identity file. Format 1 predates the first release and is not
+/// supported.
 const FORMAT: u32 = 2;
 /// A larger identity file is garbage, not worth reading.
 const MAX_IDENTITY_BYTES: u64 = 4096;
@@ -27,7 +27,7 @@ const MAX_IDENTITY_BYTES: u64 = 4096;
 pub struct Identity {
     /// The cluster.
     pub cluster: u128,
-    /// The node: drawn at random for each new directory, so that a lost disk is a new node.
+    /// The node's UUID, generated at random for each new directory, so that a replaced disk is a new node.
     pub node_uuid: u128,
     /// The node's number in the cluster. Never reused for another directory.
     pub node_id: u64,
@@ -36,7 +36,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// An identity created by this release. The caller draws `cluster` and `node_uuid`.
+    /// An identity created by this release. The caller generates `cluster` and `node_uuid`.
     pub fn new(cluster: u128, node_uuid: u128, node_id: u64) -> Self {
         Self { cluster, node_uuid, node_id, created_format: FORMAT }
     }
@@ -168,7 +168,7 @@ impl DataDir {
         file::sync_dir(&dir.path)
     }
 
-    /// Removes what a node keeps, the identity last.
+    /// Deletes a node's files, the identity last.
     fn remove_all(&self) -> Result<()> {
         for folder in self.folders() {
             match fs::remove_dir_all(&folder) {
@@ -196,7 +196,7 @@ impl DataDir {
         self.identity
     }
 
-    /// Makes a new directory the given node's. Durable on return. To be called after [`Watermark::create`] and before the
+    /// Assigns a new directory to the given node. Durable on return. Call it after [`Watermark::create`] and before the
     /// engine is first opened: from then on a missing identity means corruption.
     ///
     /// [`Watermark::create`]: crate::watermark::Watermark::create

@@ -1,4 +1,4 @@
-//! The ordered key-value engine that everything durable stands on: what it promises, not how it keeps it.
+//! The interface and guarantees of the ordered key-value engine that underlies durable state.
 //!
 //! Two implementations: [`crate::rocks::RocksEngine`] for disks and [`crate::memory::MemoryEngine`], which models the
 //! difference between *written* and *synced* and can lose any unsynced suffix on a simulated crash. Both pass
@@ -138,7 +138,7 @@ pub trait Engine: Reader + 'static {
     /// Returns when everything written before the call is on stable storage.
     fn sync(&self) -> Result<()>;
 
-    /// A read view of the current state, unmoved by later writes.
+    /// A read view of the current state, unaffected by later writes.
     fn snapshot(&self) -> Box<dyn Reader + '_>;
 
     /// Writes a consistent, synced copy of the current state into the new directory `dir`, sharing files with the live store

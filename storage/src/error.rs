@@ -56,7 +56,7 @@ pub enum Error {
         /// The other process's id, if known.
         pid: Option<u32>,
     },
-    /// There are files where a new node's are to go.
+    /// The directory for a new node already contains files.
     #[error("`{}` holds files, which would be lost; use another --data-dir, or move them away", path.display())]
     Occupied {
         /// The folder.

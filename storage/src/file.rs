@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_private_is_so_whatever_was_there_before() {
+    fn a_private_file_stays_private_despite_leftovers() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("keys");
         create_private_dir(&folder).unwrap();

@@ -1,5 +1,5 @@
-//! Durable bytes for Dolomedes: ordered keys, atomic batches, the Raft log's bytes, snapshots and the spool.
-//! Knows nothing of openraft, gRPC, URLs or wall clocks.
+//! Durable storage for Dolomedes: ordered keys, atomic batches, the Raft log's bytes, snapshots and the spool. It does
+//! not depend on openraft, gRPC, URLs or wall clocks.
 
 pub mod codec;
 pub mod conformance;

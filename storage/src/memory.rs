@@ -1,5 +1,5 @@
-//! The engine in memory, for simulators and tests. It keeps apart what is written and what is synced: a crash loses any
-//! suffix of the writes that no sync covered, never one from the middle, as one write-ahead log would.
+//! An in-memory engine for simulators and tests. It tracks written and synced state separately. As with a single
+//! write-ahead log, a crash loses any suffix of the unsynced writes, never one from the middle.
 //!
 //! Not modelled: time, torn bytes inside a record (a checksum turns those into a lost suffix), and files.
 
@@ -125,9 +125,9 @@ pub enum Fault {
 
 #[derive(Debug, Default)]
 struct Store {
-    /// What readers see.
+    /// The state that readers see.
     written: Rows,
-    /// What surely survives a crash.
+    /// The state that is certain to survive a crash.
     synced: Rows,
     /// The writes that lie between the two, in order; the last may be one that was reported as failed.
     unsynced: Vec<Batch>,
@@ -160,7 +160,7 @@ impl Store {
     fn write(&mut self, batch: Batch) -> Result<()> {
         let size = batch.changes().iter().map(payload_bytes).sum();
         if let Some(error) = self.failure_of_write(size) {
-            // Whether a failed write reached the disk is for the crash to decide.
+            // The crash decides whether a failed write reached the disk.
             self.unsynced.push(batch);
             return Err(self.failed.insert(error).clone());
         }
@@ -212,7 +212,7 @@ impl MemoryEngine {
         Self::default()
     }
 
-    /// An empty store of another process that can open this one's checkpoints, and the other way round.
+    /// An empty store that simulates another process. The two stores can open each other's checkpoints.
     pub fn neighbour(&self) -> Self {
         let store = Store { checkpoints: self.lock().checkpoints.clone(), ..Store::default() };
         Self { store: Arc::new(Mutex::new(store)) }
@@ -227,8 +227,8 @@ impl MemoryEngine {
         Self { store: Arc::new(Mutex::new(next)) }
     }
 
-    /// All stores that a crash at this moment can leave, from the one that lost every unsynced write to the one that
-    /// lost none. Each is independent of this one, which goes on.
+    /// All stores that a crash at this moment can leave, from losing every unsynced write to losing none. Each is
+    /// independent of this store, which stays usable.
     pub fn crash_images(&self) -> impl Iterator<Item = Self> + use<'_> {
         (0..=self.lock().unsynced.len())
             .map(|keep| Self { store: Arc::new(Mutex::new(self.lock().image(keep))) })

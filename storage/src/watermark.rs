@@ -27,14 +27,14 @@ use crate::{
 const FIRST_FORMAT: u32 = 1;
 /// The newest cluster version whose directories this binary opens. The layout of the file is the same in all.
 pub const MAX_FORMAT: u32 = 2;
-/// Room of a slot. The two lie in different blocks of any common file system.
+/// Size of a slot. The two slots lie in different blocks of any common file system.
 const SLOT_BYTES: usize = 8192;
 /// Checksum and length before a slot's body.
 const HEAD: usize = 8;
 /// How many groups a watermark can hold: 25 bytes each at most, in one slot.
 pub const MAX_GROUPS: usize = 256;
 
-/// How far one group's durable state has come.
+/// The durable position of one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// The term of the vote.
@@ -128,12 +128,12 @@ impl Watermark {
         self.write()
     }
 
-    /// What was recorded for `group`.
+    /// The recorded position of `group`.
     pub fn get(&self, group: u32) -> Option<Position> {
         self.body.groups.get(&group).copied()
     }
 
-    /// Compares what the engine holds of `group` with what was recorded.
+    /// Compares the engine's position for `group` with the recorded one.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if durable state was lost.
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fullest_floor_fits_its_slot() {
+    fn the_largest_watermark_fits_its_slot() {
         let groups = (0..MAX_GROUPS as u32)
             .map(|group| (u32::MAX - group, Position { term: u64::MAX, log_end: u64::MAX }))
             .collect();

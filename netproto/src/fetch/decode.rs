@@ -92,10 +92,10 @@ enum Engine {
 struct Gzip {
     inflate: Decompress,
     /// Between gzip members: progress through the next member's magic number.
-    between: Option<Between>,
+    between: Option<MagicProgress>,
 }
 
-enum Between {
+enum MagicProgress {
     Nothing,
     FirstByte,
 }
@@ -223,12 +223,12 @@ impl Gzip {
         if let Some(between) = &mut self.between {
             let (Some(&byte), wanted) = (input.first(), between) else { return Ok(Step::Input) };
             match (wanted, byte) {
-                (wanted @ Between::Nothing, 0x1f) => {
-                    *wanted = Between::FirstByte;
+                (wanted @ MagicProgress::Nothing, 0x1f) => {
+                    *wanted = MagicProgress::FirstByte;
                     *input = &input[1..];
                     return Ok(if input.is_empty() { Step::Input } else { Step::OutputFull });
                 }
-                (Between::FirstByte, 0x8b) => {
+                (MagicProgress::FirstByte, 0x8b) => {
                     self.inflate = Decompress::new_gzip(15);
                     self.between = None;
                     inflate_step(&mut self.inflate, &mut &[0x1f_u8][..], out)?;
@@ -241,7 +241,7 @@ impl Gzip {
         if step != Step::End {
             return Ok(step);
         }
-        self.between = Some(Between::Nothing);
+        self.between = Some(MagicProgress::Nothing);
         Ok(if input.is_empty() { Step::Input } else { Step::OutputFull })
     }
 }

@@ -36,7 +36,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// GET with everything at its default.
+    /// A GET request with default settings.
     pub fn get(url: Url) -> Self {
         Self {
             method: Method::GET,
@@ -64,7 +64,7 @@ pub struct Conditional {
 pub struct Fetched {
     /// The status, which may be a redirect or an error.
     pub status: StatusCode,
-    /// The protocol that it came over.
+    /// The HTTP version of the response.
     pub version: Version,
     /// Its headers, as received: `Content-Encoding` and `Content-Length` are those of the body on the wire.
     pub headers: HeaderMap,
@@ -86,7 +86,8 @@ pub struct Fetched {
     pub remote_addr: Option<SocketAddr>,
     /// The negotiated TLS parameters, if this exchange opened a TLS connection.
     pub tls: Option<TlsInfo>,
-    /// The request head, if it was to be kept. Written anew in HTTP/1.1 form, whatever the protocol. The values of
+    /// The request head, if [`Request::keep_wire`] was set. Serialized in HTTP/1.1 form for every protocol. The values
+    /// of
     /// `Authorization`, `Proxy-Authorization`, `Cookie` and headers marked sensitive are `[redacted]`.
     pub request_head: Option<Bytes>,
     /// The response head, likewise. `Transfer-Encoding` is renamed to `X-Crawler-Transfer-Encoding`, because the body

@@ -12,7 +12,7 @@ pub struct Link {
     pub target: String,
     /// Relation types, in lower case, at least one.
     pub rels: Vec<String>,
-    /// The context if it is not the response itself (`anchor`): such a link says something about another page.
+    /// The link's context (`anchor`), if it is a page other than the response itself.
     pub anchor: Option<String>,
     /// The media type hint.
     pub media_type: Option<String>,
@@ -27,9 +27,9 @@ impl Link {
     }
 }
 
-/// The links of all `Link` headers, in order. Bytes outside of ASCII are taken as UTF-8. What cannot be parsed is skipped up
-/// to the next comma that is neither in quotes nor in angle brackets. A link without `rel` is left out (RFC 8288 3.3 asks
-/// for exactly one; of several the first counts).
+/// Parses all `Link` headers, in order. Non-ASCII bytes are read as UTF-8. Malformed input is skipped up to the next comma
+/// outside quotes and angle brackets. A link without `rel` is omitted. RFC 8288 3.3 requires exactly one `rel`; if there are
+/// several, the first is used.
 pub fn links(headers: &HeaderMap) -> Vec<Link> {
     let mut found = Vec::new();
     for value in headers.get_all(header::LINK) {

@@ -25,10 +25,10 @@ tokio::task_local! {
     static CURRENT: Arc<Progress>;
 }
 
-/// What an exchange waits for.
+/// The phase that an exchange is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Capacity for a DNS lookup. This is not the host's doing, so no deadline runs.
+    /// Waiting for a DNS lookup permit. The host does not cause this delay, so no deadline runs.
     Queued,
     /// Addresses of a name.
     Dns,

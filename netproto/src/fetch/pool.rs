@@ -159,7 +159,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Slot<'_, K, C> {
         None
     }
 
-    /// What `usable` makes of the origin's multiplexed connection. Failing that, `open` makes one that replaces it.
+    /// Applies `usable` to the origin's multiplexed connection. If that yields nothing, `open` creates a replacement.
     pub(super) fn shared_or<T: Clone + Into<C>>(
         &mut self,
         usable: impl FnOnce(&C) -> Option<T>,

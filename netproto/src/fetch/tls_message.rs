@@ -1,4 +1,4 @@
-//! TLS failures in words that name the cause.
+//! Error messages that name the cause of a TLS failure.
 
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};

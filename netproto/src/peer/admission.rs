@@ -12,7 +12,7 @@ use tonic::{Request, Status};
 use super::bounds::{
     CONNECTIONS_PER_PEER, CONTROL_CALLS, PROTOCOL_VERSION, SERVER_SLACK, SNAPSHOT_CALLS, STREAMS_PER_PEER,
 };
-use super::hello::{Hello, Line, Member};
+use super::hello::{Hello, LaneKind, Member};
 use super::{NodeNumber, Security, security, status, version};
 
 /// Decides which nodes belong to the cluster. Called for every request and new stream, so it must not block.
@@ -38,10 +38,10 @@ impl<F: Fn(NodeNumber) -> Result<(), String> + Send + Sync + 'static> Membership
 /// Server-side state of a connection. The accept loop must add it to the extensions of every request, or peer requests
 /// are refused.
 #[derive(Clone, Debug)]
-pub struct PeerConnection(Arc<Known>);
+pub struct PeerConnection(Arc<ConnectionState>);
 
 #[derive(Debug)]
-struct Known {
+struct ConnectionState {
     /// The client certificate, verified against the CA.
     certificate: Option<CertificateDer<'static>>,
     /// The member that the certificate was found to name.
@@ -54,7 +54,7 @@ impl PeerConnection {
     /// A connection with a client certificate that TLS has verified against the cluster's CA. `None` if there is no
     /// certificate or no TLS.
     pub fn new(certificate: Option<CertificateDer<'static>>) -> Self {
-        Self(Arc::new(Known { certificate, shown: OnceLock::new(), owner: Mutex::new(None) }))
+        Self(Arc::new(ConnectionState { certificate, shown: OnceLock::new(), owner: Mutex::new(None) }))
     }
 
     /// Checks that the client presented the certificate of `member`.
@@ -77,7 +77,7 @@ impl PeerConnection {
 #[derive(Clone, Debug)]
 pub(super) struct Admitted {
     pub(super) from: NodeNumber,
-    pub(super) line: Line,
+    pub(super) line: LaneKind,
     _permit: Arc<Permit>,
 }
 
@@ -160,34 +160,34 @@ impl Interceptor for Gate {
 #[derive(Clone, Copy, Debug)]
 enum Counted {
     Connection,
-    On(Line),
+    On(LaneKind),
 }
 
 impl Counted {
     fn limit(self) -> usize {
         match self {
             Self::Connection => CONNECTIONS_PER_PEER,
-            Self::On(Line::Control) => CONTROL_CALLS * SERVER_SLACK,
-            Self::On(Line::Append) => STREAMS_PER_PEER * SERVER_SLACK,
-            Self::On(Line::Snapshot) => SNAPSHOT_CALLS * SERVER_SLACK,
+            Self::On(LaneKind::Control) => CONTROL_CALLS * SERVER_SLACK,
+            Self::On(LaneKind::Append) => STREAMS_PER_PEER * SERVER_SLACK,
+            Self::On(LaneKind::Snapshot) => SNAPSHOT_CALLS * SERVER_SLACK,
         }
     }
 
     fn name(self) -> &'static str {
         match self {
             Self::Connection => "connections",
-            Self::On(Line::Control) => "control calls",
-            Self::On(Line::Append) => "streams",
-            Self::On(Line::Snapshot) => "snapshot calls",
+            Self::On(LaneKind::Control) => "control calls",
+            Self::On(LaneKind::Append) => "streams",
+            Self::On(LaneKind::Snapshot) => "snapshot calls",
         }
     }
 
     fn slot(self) -> usize {
         match self {
             Self::Connection => 0,
-            Self::On(Line::Control) => 1,
-            Self::On(Line::Append) => 2,
-            Self::On(Line::Snapshot) => 3,
+            Self::On(LaneKind::Control) => 1,
+            Self::On(LaneKind::Append) => 2,
+            Self::On(LaneKind::Snapshot) => 3,
         }
     }
 }
@@ -246,7 +246,7 @@ mod tests {
         Gate::new(Member { cluster: CLUSTER, node: 1 }, &Security::Insecure, Arc::new(membership))
     }
 
-    fn request(connection: &PeerConnection, from: NodeNumber, line: Line) -> Request<()> {
+    fn request(connection: &PeerConnection, from: NodeNumber, line: LaneKind) -> Request<()> {
         let hello = Hello::new(Member { cluster: CLUSTER, node: from }, 1, line);
         let mut request = Request::from_parts(hello.metadata(), tonic::Extensions::new(), ());
         request.extensions_mut().insert(connection.clone());
@@ -274,7 +274,7 @@ mod tests {
         ] {
             let gate =
                 Gate::new(Member { cluster: CLUSTER, node: 1 }, &Security::Insecure, Arc::new(At(cluster)));
-            let mut request = request(&PeerConnection::new(None), 2, Line::Append);
+            let mut request = request(&PeerConnection::new(None), 2, LaneKind::Append);
             let metadata = request.metadata_mut();
             metadata.insert("dolomedes-version", min.into());
             match max {
@@ -286,43 +286,43 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_stays_that_of_the_node_that_used_it_first() {
+    fn a_connection_is_bound_to_the_first_node_that_uses_it() {
         let gate = gate();
         let connection = PeerConnection::new(None);
-        gate.admit(&request(&connection, 2, Line::Control)).unwrap();
-        gate.admit(&request(&connection, 2, Line::Control)).unwrap();
-        let other = gate.admit(&request(&connection, 3, Line::Control)).unwrap_err();
+        gate.admit(&request(&connection, 2, LaneKind::Control)).unwrap();
+        gate.admit(&request(&connection, 2, LaneKind::Control)).unwrap();
+        let other = gate.admit(&request(&connection, 3, LaneKind::Control)).unwrap_err();
         assert!(other.message().contains("a connection of node 2, not of node 3"), "{other}");
     }
 
     #[test]
-    fn one_that_is_not_a_member_is_refused_and_leaves_no_trace() {
+    fn a_non_member_is_refused_and_leaves_no_state() {
         let gate = gate();
-        let refused = gate.admit(&request(&PeerConnection::new(None), 11, Line::Append)).unwrap_err();
+        let refused = gate.admit(&request(&PeerConnection::new(None), 11, LaneKind::Append)).unwrap_err();
         assert_eq!((refused.code(), refused.message()), (Code::FailedPrecondition, "node 11 was removed"));
         assert!(gate.table.rows().is_empty());
     }
 
     #[test]
     fn a_request_of_an_unknown_connection_is_refused() {
-        let mut request = request(&PeerConnection::new(None), 2, Line::Append);
+        let mut request = request(&PeerConnection::new(None), 2, LaneKind::Append);
         request.extensions_mut().clear();
         assert_eq!(gate().admit(&request).unwrap_err().code(), Code::FailedPrecondition);
     }
 
     #[test]
-    fn connections_calls_and_streams_of_a_peer_are_bounded_each_for_itself() {
+    fn connections_calls_and_streams_have_separate_limits_per_peer() {
         let gate = gate();
         let connections: Vec<_> = (0..CONNECTIONS_PER_PEER).map(|_| PeerConnection::new(None)).collect();
         let mut held = Vec::new();
         for connection in &connections {
-            held.push(gate.admit(&request(connection, 2, Line::Control)).unwrap());
+            held.push(gate.admit(&request(connection, 2, LaneKind::Control)).unwrap());
         }
-        let busy = gate.admit(&request(&PeerConnection::new(None), 2, Line::Control)).unwrap_err();
+        let busy = gate.admit(&request(&PeerConnection::new(None), 2, LaneKind::Control)).unwrap_err();
         assert_eq!(busy.code(), Code::ResourceExhausted, "{busy}");
         held.clear();
 
-        for (line, limit) in [(Line::Control, 256), (Line::Append, 128), (Line::Snapshot, 8)] {
+        for (line, limit) in [(LaneKind::Control, 256), (LaneKind::Append, 128), (LaneKind::Snapshot, 8)] {
             let mut held = Vec::new();
             for _ in 0..limit {
                 held.push(gate.admit(&request(&connections[0], 2, line)).unwrap());

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tonic::Request;
 
 use super::bounds::{FRAME_OVERHEAD, MAX_FRAME, PROTOCOL_VERSION};
-use super::connection::Line;
+use super::connection::LaneConnection;
 use super::hello::{self, Member};
 use super::link::{Link, SendError};
 use super::rate::Bucket;
@@ -54,9 +54,9 @@ struct Inner {
 #[derive(Debug)]
 struct Entry {
     address: String,
-    control: Arc<Line>,
-    append: Arc<Line>,
-    snapshot: Arc<Line>,
+    control: Arc<LaneConnection>,
+    append: Arc<LaneConnection>,
+    snapshot: Arc<LaneConnection>,
 }
 
 impl Entry {
@@ -98,12 +98,12 @@ impl PeerClient {
         let to = Member { cluster: self.inner.local.cluster, node };
         let line = |line| {
             let Inner { local, security, runtime, .. } = &*self.inner;
-            Arc::new(Line::new(*local, to, line, &address, security, runtime))
+            Arc::new(LaneConnection::new(*local, to, line, &address, security, runtime))
         };
         let entry = Entry {
-            control: line(hello::Line::Control),
-            append: line(hello::Line::Append),
-            snapshot: line(hello::Line::Snapshot),
+            control: line(hello::LaneKind::Control),
+            append: line(hello::LaneKind::Append),
+            snapshot: line(hello::LaneKind::Snapshot),
             address,
         };
         if let Some(old) = book.insert(node, entry) {
@@ -125,7 +125,8 @@ impl PeerClient {
         }
         for (&node, entry) in book.iter_mut() {
             let to = Member { cluster: local.cluster, node };
-            let line = Line::new(*local, to, hello::Line::Append, &entry.address, security, runtime);
+            let line =
+                LaneConnection::new(*local, to, hello::LaneKind::Append, &entry.address, security, runtime);
             std::mem::replace(&mut entry.append, Arc::new(line)).close();
         }
     }
@@ -242,7 +243,7 @@ impl Inner {
         let opening = seal(to, opening)?;
         let permit = Arc::clone(&line.room).try_acquire_owned().map_err(|_| PeerError::Unreachable {
             node: to,
-            detail: format!("{} streams to it are open already", super::bounds::STREAMS_PER_PEER),
+            detail: format!("{} streams to the peer are already open", super::bounds::STREAMS_PER_PEER),
         })?;
         let mut sent = false;
         let exchange = async {
@@ -273,7 +274,11 @@ impl Inner {
         }
     }
 
-    fn line(&self, to: NodeNumber, which: impl Fn(&Entry) -> &Arc<Line>) -> Result<Arc<Line>, PeerError> {
+    fn line(
+        &self,
+        to: NodeNumber,
+        which: impl Fn(&Entry) -> &Arc<LaneConnection>,
+    ) -> Result<Arc<LaneConnection>, PeerError> {
         let unknown = || PeerError::Unreachable { node: to, detail: "its address is not known".to_owned() };
         self.book().get(&to).map(|entry| Arc::clone(which(entry))).ok_or_else(unknown)
     }

@@ -14,7 +14,7 @@ use super::link::{Link, SendError};
 use super::reconnect::ReconnectTimer;
 
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct LaneConnection {
     to: Member,
     address: String,
     security: Security,
@@ -44,19 +44,19 @@ enum State {
     Closed,
 }
 
-impl Line {
+impl LaneConnection {
     pub(super) fn new(
         local: Member,
         to: Member,
-        line: hello::Line,
+        line: hello::LaneKind,
         address: &str,
         security: &Security,
         runtime: &Handle,
     ) -> Self {
         let room = match line {
-            hello::Line::Control => CONTROL_CALLS,
-            hello::Line::Append => STREAMS_PER_PEER,
-            hello::Line::Snapshot => SNAPSHOT_CALLS,
+            hello::LaneKind::Control => CONTROL_CALLS,
+            hello::LaneKind::Append => STREAMS_PER_PEER,
+            hello::LaneKind::Snapshot => SNAPSHOT_CALLS,
         };
         Self {
             to,

@@ -57,7 +57,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_sealed_opens_as_it_was(payload in proptest::collection::vec(any::<u8>(), 0..2000)) {
+        fn frames_round_trip(payload in proptest::collection::vec(any::<u8>(), 0..2000)) {
             let payload = Bytes::from(payload);
             let sent = seal(payload.clone()).unwrap().encode_to_vec();
             prop_assert!(sent.len() <= payload.len() + super::super::bounds::FRAME_OVERHEAD);
@@ -65,7 +65,7 @@ mod tests {
         }
 
         #[test]
-        fn no_flipped_bit_passes_for_the_payload(
+        fn a_flipped_bit_never_yields_another_payload(
             payload in proptest::collection::vec(any::<u8>(), 1..500), at in any::<prop::sample::Index>(), bit in 0..8_u8,
         ) {
             let payload = Bytes::from(payload);

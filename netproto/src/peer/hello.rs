@@ -15,13 +15,13 @@ const LANE: &str = "dolomedes-lane";
 
 /// Which connection a request belongs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Line {
+pub(super) enum LaneKind {
     Control,
     Append,
     Snapshot,
 }
 
-impl Line {
+impl LaneKind {
     pub(super) const ALL: [Self; 3] = [Self::Control, Self::Append, Self::Snapshot];
 
     pub(super) fn name(self) -> &'static str {
@@ -51,11 +51,11 @@ pub(super) struct Hello {
     pub(super) cluster: u128,
     pub(super) from: NodeNumber,
     pub(super) to: NodeNumber,
-    pub(super) line: Line,
+    pub(super) line: LaneKind,
 }
 
 impl Hello {
-    pub(super) fn new(local: Member, to: NodeNumber, line: Line) -> Self {
+    pub(super) fn new(local: Member, to: NodeNumber, line: LaneKind) -> Self {
         Self {
             version: PROTOCOL_VERSION,
             max_version: MAX_CLUSTER_VERSION,
@@ -93,7 +93,7 @@ impl Hello {
             .and_then(|text| u128::from_str_radix(text, 16).ok())
             .ok_or_else(|| format!("{CLUSTER} is {cluster:?} and should be 32 hexadecimal digits"))?;
         let lane = text(metadata, LANE)?;
-        let line = Line::ALL.into_iter().find(|line| line.name() == lane);
+        let line = LaneKind::ALL.into_iter().find(|line| line.name() == lane);
         Ok(Self {
             version,
             max_version,
@@ -148,8 +148,8 @@ mod tests {
     const LOCAL: Member = Member { cluster: 0xAB, node: 7 };
 
     #[test]
-    fn a_hello_reads_as_it_was_written() {
-        for line in Line::ALL {
+    fn metadata_round_trips() {
+        for line in LaneKind::ALL {
             for number in [0, 7, u64::MAX] {
                 let local = Member { cluster: u128::MAX - 1, node: number };
                 let hello = Hello::new(local, u64::MAX - number, line);
@@ -159,8 +159,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_malformed_is_named() {
-        let good = Hello::new(LOCAL, 8, Line::Control).metadata();
+    fn errors_name_the_missing_or_malformed_field() {
+        let good = Hello::new(LOCAL, 8, LaneKind::Control).metadata();
         for (key, value, complaint) in [
             (VERSION, None, "has no dolomedes-version"),
             (VERSION, Some("0"), "version 0 is not known"),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_meant_for_this_node_passes() {
+    fn only_requests_addressed_to_this_node_pass() {
         for (cluster, from, to, complaint) in [
             (0xAB, 8, 7, None),
             (0xAC, 8, 7, Some("the sender is in cluster")),
@@ -195,7 +195,7 @@ mod tests {
             (0xAB, 7, 7, Some("has reached itself")),
             (0xAB, 7, 8, Some("has reached itself")),
         ] {
-            let hello = Hello::new(Member { cluster, node: from }, to, Line::Append);
+            let hello = Hello::new(Member { cluster, node: from }, to, LaneKind::Append);
             match (hello.check(LOCAL), complaint) {
                 (Ok(()), None) => {}
                 (Err(reason), Some(complaint)) => assert!(reason.contains(complaint), "{reason}"),

@@ -54,7 +54,7 @@ pub fn node_name(member: Member) -> String {
     format!("node-{}.{:032x}.dolomedes", member.node, member.cluster)
 }
 
-/// The SHA-256 of a certificate (its DER), in hexadecimal: what a join token carries to recognise the cluster.
+/// The SHA-256 of a certificate's DER, in hexadecimal. A join token carries it to identify the cluster.
 ///
 /// # Errors
 /// If `pem` holds no certificate.
@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ca_that_was_kept_signs_as_before() {
+    fn a_reloaded_ca_signs_as_before() {
         let made = ClusterCa::generate(5).unwrap();
         let kept = ClusterCa::from_pem(5, made.certificate(), made.key()).unwrap();
         assert_eq!(kept.certificate(), made.certificate());
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_or_a_cluster_that_is_not_the_certificates_is_not_taken() {
+    fn a_mismatched_key_or_cluster_is_rejected() {
         let one = ClusterCa::generate(5).unwrap();
         let other = ClusterCa::generate(5).unwrap();
         for (cluster, key) in [(5, other.key()), (6, one.key())] {

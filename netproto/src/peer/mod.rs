@@ -83,7 +83,7 @@ pub enum PeerError {
     Unreachable {
         /// The peer.
         node: NodeNumber,
-        /// What is wrong.
+        /// The cause.
         detail: String,
     },
     /// The connection broke or the request timed out. It may have been handled.
@@ -91,7 +91,7 @@ pub enum PeerError {
     Lost {
         /// The peer.
         node: NodeNumber,
-        /// What happened.
+        /// The cause.
         detail: String,
     },
     /// The peer has the wrong identity, or rejected this node or its request.
@@ -118,7 +118,7 @@ pub trait Transport: Send + Sync + fmt::Debug + 'static {
     /// Whether the process of `node` has exited, as shown by a refused connection. `false` if unknown.
     fn is_gone(&self, node: NodeNumber) -> Pending<bool>;
 
-    /// Opens a stream; `opening` tells the other end what it is for.
+    /// Opens a stream; `opening` states its purpose to the other end.
     fn open(&self, to: NodeNumber, opening: Bytes) -> Pending<Result<PeerStream, PeerError>>;
 }
 

@@ -1,4 +1,4 @@
-//! The token bucket of the snapshot lane. A core: it takes the time and returns a delay.
+//! The token bucket of the snapshot lane. Pure: it takes the time and returns a delay.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ mod tests {
 
     /// At 1000 bytes a second: when (ms), bytes taken (negative: given back), wait (ms).
     #[test]
-    fn pieces_wait_for_the_debt_before_them() {
+    fn chunks_wait_for_earlier_debt() {
         let mut bucket = Bucket::new(1000, Duration::ZERO);
         let table: [(u64, i64, u64); 11] = [
             (0, 400, 0),
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mean_holds_for_pieces_larger_than_a_second() {
+    fn the_mean_rate_holds_for_chunks_larger_than_a_burst() {
         let mut bucket = Bucket::new(1 << 20, Duration::ZERO);
         let mut now = Duration::ZERO;
         for _ in 0..10 {
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_goes_back_gives_nothing() {
+    fn a_clock_that_goes_back_adds_no_tokens() {
         let mut bucket = Bucket::new(1000, Duration::from_secs(10));
         bucket.take(Duration::from_secs(10), 2000);
         assert_eq!(bucket.take(Duration::from_secs(9), 1), Duration::from_secs(1));

@@ -1,10 +1,10 @@
-//! Tracks when a failed connection may be retried. A core.
+//! Tracks when a failed connection may be retried. Pure.
 
 use std::time::Duration;
 
 use crate::backoff::Backoff;
 
-/// A peer that comes back is found within the longest delay.
+/// The maximum delay bounds the time to reconnect to a restarted peer.
 const BACKOFF: Backoff = Backoff::from_millis(50, 800);
 
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_the_longest_and_end_with_success() {
+    fn delays_double_up_to_the_cap_and_reset_on_success() {
         let mut backoff = ReconnectTimer::default();
         let mut now = Duration::from_secs(100);
         assert!(backoff.allows(now));

@@ -67,7 +67,7 @@ pub async fn serve(
     let address = listener.local_addr()?;
     if !security.suffices_for(address.ip()) {
         let text = format!(
-            "without TLS a node listens on loopback only, and {address} is not; give it certificates or a loopback address"
+            "without TLS a node listens on loopback only, and {address} is not a loopback address; use one, or enable TLS"
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }

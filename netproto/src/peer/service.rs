@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::{Admitted, Gate, Membership};
 use super::bounds::{FRAME_OVERHEAD, MAX_FRAME};
-use super::hello::{Line, Member};
+use super::hello::{LaneKind, Member};
 use super::stream::{self, End, Outgoing, StreamEnd};
 use super::wire::Frame;
 use super::wire::peer_server::{Peer, PeerServer};
@@ -58,9 +58,9 @@ impl Peer for PeerEndpoint {
     async fn call(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let admitted = admitted(&request)?;
         let lane = match admitted.line {
-            Line::Control => Lane::Control,
-            Line::Snapshot => Lane::Snapshot,
-            Line::Append => return Err(status::refused("the append lane is for streams, not for calls")),
+            LaneKind::Control => Lane::Control,
+            LaneKind::Snapshot => Lane::Snapshot,
+            LaneKind::Append => return Err(status::refused("the append lane is for streams, not for calls")),
         };
         let payload = frame::open(request.into_inner()).map_err(status::unusable)?;
         let answer = self.handler.call(admitted.from, lane, payload).await;
@@ -72,7 +72,7 @@ impl Peer for PeerEndpoint {
 
     async fn stream(&self, request: Request<Streaming<Frame>>) -> Result<Response<ResponseStream>, Status> {
         let admitted = admitted(&request)?;
-        if admitted.line != Line::Append {
+        if admitted.line != LaneKind::Append {
             return Err(status::refused("streams are for the append lane only"));
         }
         let mut incoming = request.into_inner();

@@ -1,5 +1,5 @@
 //! Version negotiation. Each end accepts a range, from the cluster version it knows to the newest its binary supports, and a
-//! request is admitted if the two ranges overlap. A core.
+//! request is admitted if the two ranges overlap. Pure.
 
 use super::{PeerError, bounds::MAX_CLUSTER_VERSION};
 

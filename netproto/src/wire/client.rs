@@ -82,7 +82,7 @@ pub enum ClientError {
     /// [`Client::attach`], which releases all of the consumer's leases.
     #[error("the outcome of the claim is unknown: {0}")]
     Unknown(String),
-    /// No member gave an answer in time. A write may have been applied or not.
+    /// No member responded in time. A write may or may not have been applied.
     #[error("no answer from {members} within {} s; last: {last}", .deadline.as_secs())]
     NoAnswer {
         /// The members that were tried.
@@ -114,7 +114,7 @@ struct Shared {
 }
 
 impl Client {
-    /// A client of the cluster that these members (`HOST:PORT`) belong to. Connects when it is first used.
+    /// Creates a client for the cluster with these members (`HOST:PORT`). Connects on first use.
     ///
     /// # Errors
     /// [`ClientError::Address`], [`ClientError::Random`] or [`ClientError::Security`].
@@ -136,7 +136,7 @@ impl Client {
         })
     }
 
-    /// Begins an operation on `queue`.
+    /// Starts an operation on `queue`.
     pub fn operation(&self, queue: &str) -> Operation {
         self.shared.operations.next(queue)
     }
@@ -297,7 +297,7 @@ impl Client {
         }
     }
 
-    /// A client of the same cluster that asks these members.
+    /// A client of the same cluster that connects to these members.
     ///
     /// # Errors
     /// As for [`new`](Self::new).
@@ -367,7 +367,7 @@ pub(super) fn is_broken(status: &Status) -> bool {
 
 /// A request that should go to the leader of one queue's group.
 pub(super) trait QueueScoped: Clone {
-    /// The queue's name; empty if it is about all.
+    /// The queue's name; empty if the request covers all queues.
     fn queue(&self) -> &str;
 }
 

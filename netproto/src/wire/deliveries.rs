@@ -29,7 +29,7 @@ pub struct DeliveryOptions {
     pub in_hand: u32,
     /// Messages of one key in one grant, at most 64.
     pub per_key: u32,
-    /// How long leases last.
+    /// The lease TTL.
     pub lease: Duration,
 }
 
@@ -67,7 +67,7 @@ struct Open {
 }
 
 impl Client {
-    /// Begins to consume a queue.
+    /// Starts consuming a queue.
     ///
     /// # Errors
     /// See [`with_members`](Self::with_members).

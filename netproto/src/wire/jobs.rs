@@ -35,7 +35,7 @@ impl Client {
         answered.map(Response::into_inner)
     }
 
-    /// Creates a job unless it is there; returns whether it was created.
+    /// Creates a job unless it exists; returns whether it was created.
     ///
     /// # Errors
     /// See [`with_members`](Self::with_members).
@@ -115,7 +115,7 @@ impl Client {
         }
     }
 
-    /// The files with the records that one node made of a job.
+    /// Streams one node's output files for a job.
     pub async fn export_job(&self, name: &str, node: u64) -> Result<Streaming<ExportChunk>, ClientError> {
         let request = ExportRequest { name: name.to_owned(), node };
         self.jobs(request, |mut client, request| async move { client.export(request).await }).await

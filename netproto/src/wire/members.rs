@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_was_given_is_asked_before_the_others() {
+    fn configured_members_are_tried_before_discovered_ones() {
         for (first, given, all, wanted) in [
             (0, 1, 1, vec![0]),
             (1, 3, 3, vec![1, 2, 0]),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_come_and_go_but_for_those_that_were_given() {
+    async fn a_refresh_keeps_the_configured_members() {
         let given = ["a:1".to_owned(), "b:1".to_owned()];
         let members = Members::new(&given, &Access::Insecure, TIMEOUT).unwrap();
         let addresses =

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_stay_near_the_oldest_that_is_under_way() {
+    fn sequence_numbers_stay_near_the_oldest_in_flight() {
         let operations = Arc::new(Operations::new([7; 16]));
         let slow = operations.next("q");
         for round in 0..3 * SPAN as u64 {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_made_known_once_on_each_queue() {
+    fn an_id_is_registered_once_per_queue() {
         let operations = Arc::new(Operations::new([255; 16]));
         let first = operations.next("a");
         assert!(first.id().opening && operations.next("a").id().opening);

@@ -20,11 +20,11 @@ use super::{
     },
 };
 
-/// Dead letters of one page: each may have 64 KiB and more.
+/// Dead letters per page. Each can exceed 64 KiB.
 const LETTERS: u32 = 100;
 
 impl Client {
-    /// Creates a queue unless there is one of that name; returns whether it was created.
+    /// Creates a queue unless it exists; returns whether it was created.
     ///
     /// # Errors
     /// See [`with_members`](Self::with_members).
@@ -42,7 +42,7 @@ impl Client {
         Ok(reply.created)
     }
 
-    /// Removes a queue with all that it holds.
+    /// Deletes a queue and all its messages.
     pub async fn drop_queue(&self, queue: &str) -> Result<(), ClientError> {
         let operation = self.operation(queue);
         let request = v1::DropQueueRequest { queue: queue.to_owned(), operation: Some(operation.id()) };
@@ -84,7 +84,7 @@ impl Client {
         Ok(reply.statuses().collect())
     }
 
-    /// Begins an incarnation of the consumer `number`.
+    /// Starts a new incarnation of the consumer `number`.
     pub async fn attach(&self, queue: &str, number: u64) -> Result<Consumer, ClientError> {
         let request = v1::AttachRequest { queue: queue.to_owned(), number };
         let reply: AttachReply =

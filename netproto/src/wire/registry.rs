@@ -138,7 +138,7 @@ impl Client {
         .await
     }
 
-    /// Changes keys of the registry, all or none, if all conditions hold.
+    /// Applies all operations to the registry atomically if all conditions hold.
     ///
     /// # Errors
     /// See [`with_members`](Self::with_members).
@@ -155,7 +155,7 @@ impl Client {
         Ok(reply)
     }
 
-    /// A key of the registry.
+    /// Reads a registry key.
     pub async fn get_key(&self, key: impl Into<Bytes>) -> Result<Option<Key>, ClientError> {
         let request = GetRequest { key: key.into() };
         let reply =
@@ -163,12 +163,12 @@ impl Client {
         Ok(reply.key)
     }
 
-    /// A page of the keys that begin with a prefix.
+    /// Lists a page of the keys with a prefix.
     pub async fn list_keys(&self, request: ListRequest) -> Result<ListReply, ClientError> {
         self.registry(request, |mut client, request| async move { client.list(request).await }).await
     }
 
-    /// Watches the keys that begin with `prefix`, from revision `from` on; 0: from now on.
+    /// Watches the keys with `prefix`, starting at revision `from`. 0 means future changes only.
     pub async fn watch_keys(&self, prefix: impl Into<Bytes>, from: u64) -> Result<Watch, ClientError> {
         let prefix = prefix.into();
         let next = match from {
@@ -206,7 +206,7 @@ impl Client {
         Ok(reply)
     }
 
-    /// A checkpoint; version 0: there is none.
+    /// Reads a checkpoint. Version 0 means that it does not exist.
     pub async fn get_checkpoint(&self, name: &str) -> Result<GetCheckpointReply, ClientError> {
         let request = GetCheckpointRequest { name: name.to_owned() };
         self.checkpoints(request, |mut client, request| async move { client.get_checkpoint(request).await })
@@ -226,7 +226,7 @@ impl Client {
         Ok(self.checkpoints(request, call).await?.versions)
     }
 
-    /// Watches the checkpoints whose names begin with `prefix`, from revision `from` on; 0: from now on.
+    /// Watches the checkpoints under `prefix`, starting at revision `from`. 0 means future changes only.
     pub async fn watch_checkpoints(
         &self,
         prefix: &str,

@@ -111,7 +111,7 @@ impl Token {
 impl FromStr for Token {
     type Err = TokenError;
 
-    /// Reads a token; white space around it does not count.
+    /// Parses a token, ignoring surrounding white space.
     fn from_str(text: &str) -> Result<Self, TokenError> {
         let text = text.trim();
         let found =
@@ -144,7 +144,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_revealed_is_read_again(join: bool, secret: [u8; SECRET], ca: [u8; 32]) {
+        fn tokens_round_trip(join: bool, secret: [u8; SECRET], ca: [u8; 32]) {
             let kind = if join { TokenKind::Join } else { TokenKind::Access };
             let token = token(kind, secret, ca);
             let text = token.reveal();
@@ -164,7 +164,7 @@ mod tests {
         }
 
         #[test]
-        fn a_part_is_noticed(secret: [u8; SECRET], to in 0_usize..96, more in "[a-z2-7]{1,9}") {
+        fn a_truncated_token_is_detected(secret: [u8; SECRET], to in 0_usize..96, more in "[a-z2-7]{1,9}") {
             let text = token(TokenKind::Join, secret, [7; 32]).reveal();
             prop_assert!(text[..to].parse::<Token>().is_err());
             let longer = text + &more;

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_hangs_that_ends_nothing_of_what_has_begun() {
+    fn a_disk_is_stalled_when_no_pending_write_completes() {
         let mut disk = Disk::default();
         for (looks, ended, busy, hangs) in [
             // Idle.
@@ -78,7 +78,7 @@ mod tests {
             (50, 8, false, false),
         ] {
             let last = (0..looks).map(|_| disk.hangs((ended, busy))).last();
-            assert_eq!(last, Some(hangs), "{looks} looks at {ended}");
+            assert_eq!(last, Some(hangs), "{looks} checks at {ended}");
         }
     }
 }

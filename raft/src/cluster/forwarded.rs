@@ -38,7 +38,7 @@ pub(super) enum ForwardedRequest {
     Checkpoint(String),
 }
 
-/// An answer.
+/// The leader's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ForwardedResponse {
     /// The state machine's reply.
@@ -346,7 +346,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn questions_and_answers_come_back(
+        fn requests_and_responses_round_trip(
             infos in proptest::collection::vec(an_info(), 0..3),
             spec in proptest::collection::vec(any::<u8>(), 0..50),
             numbers in any::<(u64, u64, u64, Vec<u64>, Option<u64>)>(),

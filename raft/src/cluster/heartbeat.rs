@@ -270,7 +270,7 @@ pub(super) async fn register_self(shared: &Shared, address: String) -> Result<()
     register(shared, shared.number, address, shared.options.version.clone(), shared.life).await
 }
 
-/// Asks a node.
+/// Sends a request to a node.
 pub(super) async fn ask(shared: &Shared, to: u64, ask: NodeRequest) -> Result<NodeResponse, PeerError> {
     ask_within(shared, to, ask, TIMEOUT).await
 }

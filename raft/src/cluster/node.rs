@@ -77,7 +77,7 @@ pub struct ClusterOptions {
     pub plan: PlanRules,
     /// The release that this node reports.
     pub version: String,
-    /// Keeps the secret that the members of group 0 share; `None` where there is none.
+    /// Stores the secret that the members of group 0 share; `None` if the cluster has no secret.
     pub secret: Option<Arc<dyn SecretStore>>,
     /// The hash of a new cluster's initial access token.
     pub first_access: Option<TokenHash>,
@@ -240,13 +240,13 @@ impl ClusterNode {
         self.shared.groups.get(&group).cloned()
     }
 
-    /// The groups that keep queues.
+    /// The groups that store queues.
     pub fn queue_groups(&self) -> impl Iterator<Item = u32> + use<> {
         let groups: Vec<u32> = self.shared.groups.keys().copied().filter(|group| *group != META).collect();
         groups.into_iter()
     }
 
-    /// The group that keeps the queue of this name.
+    /// The group that stores the queue with this name.
     pub fn group_of(&self, queue: &str) -> u32 {
         group_of(queue, self.shared.groups.len())
     }

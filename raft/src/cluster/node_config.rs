@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_kept_is_found_again_and_nonsense_is_named() {
+    fn the_config_round_trips_and_errors_name_the_defect() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(NodeConfig::load(dir.path()).unwrap(), None);
         let config = NodeConfig {

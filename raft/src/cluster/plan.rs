@@ -1,4 +1,4 @@
-//! Plans membership changes. A core: it takes the nodes, their desired states and the groups, and returns at most one
+//! Plans membership changes. Pure: it takes the nodes, their desired states and the groups, and returns at most one
 //! step, which [`super::controller`] executes.
 //!
 //! All groups have the same voters. Their number is odd and at most [`MAX_VOTERS`]: a fourth voter would enlarge the
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_begun_change_is_ended_first_and_one_group_changes_at_a_time() {
+    fn a_pending_change_finishes_first_and_one_group_changes_at_a_time() {
         let three = nodes(&[(1, 0), (2, 0), (3, 0)]);
         let mut groups = one(group(&[1], &[], 1));
         groups.insert(1, GroupState { joint: true, ..group(&[1, 2, 3], &[], 1) });
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drained_node_votes_on_where_nobody_can_take_its_place_but_leads_nothing() {
+    fn a_drained_node_without_a_spare_keeps_voting_but_does_not_lead() {
         let rules = PlanRules::default();
         let three = |wish| {
             let mut three = nodes(&[(1, 0), (2, 0), (3, 0)]);
@@ -399,7 +399,7 @@ mod tests {
 
     /// From random states, the plan converges on an odd number of healthy voters.
     #[test]
-    fn steps_lead_to_an_end() {
+    fn the_plan_converges() {
         use std::collections::VecDeque;
         let rules = PlanRules { voters: 5, ..PlanRules::default() };
         for seed in 0_u64..2_000 {

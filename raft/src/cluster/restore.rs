@@ -86,7 +86,7 @@ impl Restore {
             .ok_or_else(|| Error::corrupt("the snapshot", format!("group {group} is missing")))
     }
 
-    /// The groups that keep queues.
+    /// The groups that store queues.
     pub fn queue_groups(&self) -> Vec<u32> {
         self.groups.keys().copied().filter(|group| *group != META).collect()
     }
@@ -183,7 +183,7 @@ impl Restore {
         self.dir.complete(Identity::new(cluster, uuid, node))
     }
 
-    /// Where the directory is.
+    /// The directory's path.
     pub fn path(&self) -> PathBuf {
         self.dir.path().to_owned()
     }

@@ -38,18 +38,18 @@ pub(super) enum NodeRequest {
     Group {
         /// The group.
         group: u32,
-        /// What.
+        /// The request.
         request: ForwardedRequest,
     },
     /// The secret that the members of group 0 share.
     Secret,
     /// The receiver has lost acknowledged entries and must stop.
     Outdated,
-    /// Which cluster version does each member support? Since cluster version 2.
+    /// Requests the cluster version that each member supports. Since cluster version 2.
     Versions,
 }
 
-/// An answer.
+/// A node's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NodeResponse {
     /// The reply to a heartbeat. Only the leader of group 0 fills in the fields after `leader`.
@@ -330,7 +330,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn questions_and_answers_come_back(
+        fn requests_and_responses_round_trip(
             step in a_step(),
             groups in prop::collection::btree_map(any::<u32>(), a_state(), 0..4),
             leader in any::<Option<u64>>(),

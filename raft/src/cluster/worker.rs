@@ -1,9 +1,9 @@
-//! Workers: nodes that crawl but never vote or hold a replica. The mark is part of the release label, as in
+//! Workers: nodes that crawl but never vote or hold a replica. The worker flag is part of the release label, as in
 //! `0.1.0-worker+cluster.2`, so it is stored by the same command that enrols the node.
 
 use crate::version;
 
-/// The cluster version whose controller respects the mark.
+/// The first cluster version whose controller respects the worker flag.
 pub const SINCE: u32 = 2;
 const SUFFIX: &str = "-worker";
 

@@ -49,7 +49,7 @@ pub enum DesiredState {
 /// disk that was rolled back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Incarnation {
-    /// How many starts there were, this one included.
+    /// The number of starts, including this one.
     pub starts: u64,
     /// A random nonce that distinguishes two starts with the same count.
     pub mark: u64,
@@ -62,12 +62,12 @@ impl Incarnation {
     }
 }
 
-/// The cluster, as [`Command::Bootstrap`](super::Command::Bootstrap) found or made it.
+/// The cluster that [`Command::Bootstrap`](super::Command::Bootstrap) found or created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bootstrapped {
     /// How many groups there are besides group 0.
     pub groups: u32,
-    /// Whether the command made it.
+    /// Whether the command created it.
     pub created: bool,
 }
 

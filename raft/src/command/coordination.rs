@@ -7,7 +7,7 @@ use super::{Fence, LogTime};
 /// A session's number: the log index of the entry that opened it, or the next free number above. Never reused.
 pub type SessionId = u64;
 
-/// The number of a change in the feed: each is one above the one before. A key's revision is that of its last change.
+/// The consecutive number of a change in the feed. A key's revision is that of its last change.
 pub type Revision = u64;
 
 /// A random id of a client that sends idempotent requests.
@@ -25,7 +25,7 @@ pub struct Guard {
 /// The outcome of an attempt to acquire a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acquired {
-    /// The session has it.
+    /// The session holds the lock.
     Granted {
         /// The fencing token, which exceeds those of all earlier lock grants in the group.
         fence: Fence,
@@ -35,7 +35,7 @@ pub enum Acquired {
         /// Its position; lower tickets come first.
         ticket: u64,
     },
-    /// Another session has it.
+    /// Another session holds the lock.
     Taken {
         /// The lock holder.
         session: SessionId,
@@ -74,7 +74,7 @@ pub enum RegistryOp {
         key: Bytes,
         /// At most 64 KiB.
         value: Bytes,
-        /// The revision that it must have; 0: it must not exist; `None`: any.
+        /// The expected revision. 0 means that the key must not exist; `None` skips the check.
         expect: Option<Revision>,
         /// The session that owns this ephemeral key, or `None` for a permanent key. Replaces the previous owner.
         session: Option<SessionId>,
@@ -83,7 +83,7 @@ pub enum RegistryOp {
     Delete {
         /// The key.
         key: Bytes,
-        /// The revision that it must have; `None`: any, or none at all.
+        /// The expected revision. `None` skips the check and allows a missing key.
         expect: Option<Revision>,
     },
 }
@@ -106,7 +106,7 @@ pub enum TxnReply {
     Failed {
         /// The index of the failed item, counting comparisons first and then changes.
         at: u32,
-        /// The revision that its key has; 0: it does not exist. For a lock: the fencing token of its current grant; 0: it is
+        /// The key's current revision, or 0 if it does not exist. For a lock: the current fencing token, or 0 if the lock is
         /// free.
         found: u64,
     },
@@ -173,9 +173,9 @@ pub enum Change {
     },
     /// A checkpoint was written or removed.
     Checkpoint {
-        /// Its name.
+        /// The checkpoint's name.
         name: String,
-        /// Its version; of one that was removed, the last it had.
+        /// The new version or, for a deletion, the last version.
         version: u64,
         /// Whether it was removed.
         removed: bool,

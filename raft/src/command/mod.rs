@@ -77,8 +77,8 @@ pub enum Command {
         /// Opaque user data, such as a job's options. At most 1 MiB.
         spec: Bytes,
     },
-    /// Replaces rules and spec of a queue. Raising a budget reopens what was finished or held back for that budget; keys
-    /// that are over a lowered one are noticed when they are used next.
+    /// Replaces the rules and spec of a queue. Raising a budget resumes the queue or keys that it had stopped. A key that
+    /// exceeds a lowered budget is detected at its next use.
     /// → [`Reply::Done`]
     ConfigureQueue {
         /// The queue.
@@ -94,10 +94,10 @@ pub enum Command {
     SetQueueState {
         /// The queue.
         queue: QueueId,
-        /// `Running`, `Paused` or `Cancelled`; the machine alone sets `Finished`.
+        /// `Running`, `Paused` or `Cancelled`. Only the state machine sets `Finished`.
         state: QueueState,
     },
-    /// Removes a queue with all that it holds. Bounded work: big queues are removed by range. → [`Reply::Done`]
+    /// Deletes a queue and all its messages. The work is bounded: big queues are deleted by range. → [`Reply::Done`]
     DropQueue {
         /// The queue.
         queue: QueueId,
@@ -117,7 +117,7 @@ pub enum Command {
         queue: QueueId,
         /// The consumer. It is rejected unless it has its node's latest epoch.
         consumer: Consumer,
-        /// How many further keys to lease, those due longest first.
+        /// Maximum number of new keys to lease, longest overdue first.
         keys: u32,
         /// How many messages of each newly leased key.
         per_key: u32,
@@ -151,8 +151,8 @@ pub enum Command {
         /// All receipts up to and including this sequence number may be forgotten: their records were delivered.
         released_upto: u64,
     },
-    /// Begins a new incarnation of a worker: ends the leases of its earlier epochs at once (their messages are ready
-    /// again, their keys are held for the key's delay), and reports the receipts that are kept for it.
+    /// Starts a new incarnation of a worker and returns its stored receipts. The leases of its earlier epochs end at once:
+    /// their messages become ready again, and their keys are held for the key's delay.
     /// → [`Reply::Attached`]
     Attach {
         /// The worker.
@@ -175,12 +175,12 @@ pub enum Command {
     SetCheckpoint {
         /// 1 to 255 bytes.
         name: String,
-        /// The version it must have; 0: it must not exist; `None`: any.
+        /// The expected version. 0 means that the checkpoint must not exist; `None` skips the check.
         expect: Option<u64>,
         /// The new value, at most 1 MiB; `None` removes it, with its history.
         value: Option<Bytes>,
-        /// How many versions are kept from now on, this one among them, at most
-        /// [`CHECKPOINT_VERSIONS`](crate::machine::limits::CHECKPOINT_VERSIONS); 0 is the same as 1.
+        /// Number of versions to retain from now on, including this one; at most
+        /// [`CHECKPOINT_VERSIONS`](crate::machine::limits::CHECKPOINT_VERSIONS). 0 means 1.
         keep: u32,
         /// Reject the write unless this lock is held under this fencing token.
         guard: Option<Guard>,
@@ -195,7 +195,7 @@ pub enum Command {
         queue: QueueId,
         /// Filter by key.
         key: Option<Bytes>,
-        /// Only this message and younger ones.
+        /// Only this message and later ones.
         from: MessageId,
         /// Only messages completed within this many milliseconds before the sweep's first command.
         within_ms: Option<u64>,
@@ -273,7 +273,7 @@ pub enum Command {
         /// Release only this grant, so that a late retry cannot release a newer one. `None` releases any grant or wait.
         fence: Option<Fence>,
     },
-    /// Changes keys of the registry, all or none. → [`Reply::Txn`]
+    /// Changes registry keys atomically. → [`Reply::Txn`]
     Txn {
         /// The conditions.
         compare: Vec<Compare>,
@@ -313,8 +313,8 @@ pub enum Command {
         /// The first access token, which never expires. `None` in an insecure cluster.
         access: Option<TokenHash>,
     },
-    /// Gives a node its number: that of the entry, or the next free one. A uuid that is known gets its number again, and
-    /// nothing changes; that of a removed node is refused permanently. → [`Reply::Enrolled`]
+    /// Assigns a number to a node: the entry's log index, or the next free one. A known uuid gets the same number again, and
+    /// nothing changes. The uuid of a removed node is rejected permanently. → [`Reply::Enrolled`]
     EnrolNode {
         /// The UUID that was generated with its data directory.
         uuid: u128,
@@ -402,7 +402,7 @@ pub enum Reply {
     Queue {
         /// The queue.
         queue: QueueId,
-        /// Whether the command made it.
+        /// Whether the command created it.
         created: bool,
     },
     /// One status per message.
@@ -413,7 +413,7 @@ pub enum Reply {
     Renewed(Vec<bool>),
     /// One verdict per completion, and per result within it.
     Completed(Vec<CompletionVerdict>),
-    /// A new incarnation has begun.
+    /// The worker's new incarnation.
     Attached(Attached),
     /// How many dead letters are ready again.
     Redriven(u64),
@@ -445,14 +445,14 @@ pub enum Reply {
         /// The version that the checkpoint has now; 0: it does not exist.
         version: u64,
     },
-    /// Time has passed.
+    /// Log time has advanced.
     Ticked {
         /// Time until the next delayed message is due or a lease, session or token expires, if any.
         next_due_ms: Option<u64>,
     },
-    /// A session has begun.
+    /// The new session.
     Session(SessionId),
-    /// For each session of the command, whether it lives.
+    /// For each session of the command, whether it is still alive.
     Kept(Vec<bool>),
     /// The outcome of an attempt to acquire a lock.
     Acquired(Acquired),
@@ -488,9 +488,9 @@ pub enum Refusal {
     /// + 1`.
     #[error("result {sequence} does not follow result {judged_upto}, the last one decided")]
     SequenceGap {
-        /// The last result that was decided, or stands before this one in the command.
+        /// The last result that was decided, or that precedes this one in the command.
         judged_upto: u64,
-        /// The one that does not follow.
+        /// The out-of-order sequence number.
         sequence: u64,
     },
     /// A value exceeds its limit ([`crate::machine::limits`]). [`Command::Once`] stores the text in a row, so it must be the
@@ -518,7 +518,7 @@ pub enum Refusal {
         client: ClientId,
         /// The command's number.
         sequence: u64,
-        /// The newest number that is not remembered.
+        /// The highest sequence number whose reply is no longer cached.
         upto: u64,
     },
     /// The cluster has another id.

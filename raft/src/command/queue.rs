@@ -7,30 +7,31 @@ use super::{Consumer, Fence, LogTime, MessageId};
 /// A queue's rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueConfig {
-    /// After this many failed attempts (retries asked for and leases expired) a message is a dead letter. At least 1.
+    /// Number of failed attempts (requested retries and expired leases) after which a message is a dead letter. At least
+    /// 1.
     pub max_attempts: u32,
     /// Number of lost leases after which a message becomes a dead letter, since it may be crashing its consumers. Lost
     /// leases do not count as failed attempts. At least 1.
     pub max_lost: u32,
     /// Maximum number of ready, delayed and leased messages. Further puts get [`PutStatus::Full`].
     pub capacity: u64,
-    /// Hold of a key after a lease of it was lost, and the start value of each key's delay.
+    /// How long a key is held after its lease is lost, and the initial value of each key's delay.
     pub key_delay_ms: u64,
     /// Messages of one key that may be leased at once; 0: as many as
     /// [`LEASED_PER_KEY`](crate::machine::limits::LEASED_PER_KEY).
     pub key_concurrency: u64,
     /// How long completed messages are kept for inspection, at least; 0: not at all.
     pub retention_ms: u64,
-    /// Units that the whole queue may charge ([`Outcome::Done`]); once charged, nothing more is granted.
+    /// The queue's budget of units ([`Outcome::Done`]). Once it is used up, no more leases are granted.
     pub unit_budget: Option<u64>,
-    /// Bytes that the whole queue may charge. No grant once reached; what is leased then may still exceed it.
+    /// The queue's budget of bytes. Once it is reached, no more leases are granted; leased messages may still exceed it.
     pub byte_budget: Option<u64>,
     /// Units that one key may charge. A key at its budget is exhausted: its ready messages count as dead with reason
     /// `budget` until the budget is raised.
     pub key_unit_budget: Option<u64>,
     /// Bytes that one key may charge, likewise.
     pub key_byte_budget: Option<u64>,
-    /// The queue is finished when nothing is ready, delayed or leased any more (a crawl; not a standing queue).
+    /// Whether the queue finishes once no message is ready, delayed or leased, as a crawl's does.
     pub finishes: bool,
 }
 
@@ -39,9 +40,9 @@ pub struct QueueConfig {
 pub enum QueueState {
     /// Grants claims.
     Running,
-    /// Grants none until resumed.
+    /// Grants no claims until resumed.
     Paused,
-    /// Grants none any more.
+    /// Grants no claims, permanently.
     Cancelled,
     /// Nothing is ready, delayed or leased.
     Finished,
@@ -67,7 +68,7 @@ pub struct NewMessage {
 /// The state of the messages to delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PurgeFrom {
-    /// Those that are ready.
+    /// Ready messages.
     Ready,
     /// Delayed messages.
     Delayed,
@@ -81,13 +82,13 @@ pub enum PurgeFrom {
 /// [`Command::Purge`](super::Command::Purge) in the next entry.
 pub type SweepCursor = Bytes;
 
-/// Where a [`Command::Recall`](super::Command::Recall) begins: it goes through messages done in the order of their time,
-/// then through dead letters.
+/// The cursor of a [`Command::Recall`](super::Command::Recall), which scans completed messages in order of completion,
+/// then dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RequeueFrom {
-    /// At this message among those done.
+    /// At this completed message.
     Done {
-        /// Log time at which it was done.
+        /// Log time of its completion.
         at: LogTime,
         /// The message.
         id: MessageId,
@@ -118,7 +119,7 @@ pub enum PutStatus {
     Invalid,
 }
 
-/// Asks for more messages of a key that is held already.
+/// Requests more messages for a key that is already leased.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseRefill {
     /// The lease.
@@ -199,7 +200,7 @@ pub enum Outcome {
 pub struct Pace {
     /// Time until the key can be leased again, from log time. Never shortens an earlier hold.
     pub hold_ms: u64,
-    /// The least time between two uses of the key: the hold when a lease of it is lost.
+    /// Minimum delay between two uses of the key. The key is also held this long after a lost lease.
     pub delay_ms: u64,
     /// Host state for the next owner (robots rules, circuit breaker), at most 64 KiB. `None` keeps the old state.
     pub note: Option<Bytes>,
@@ -224,7 +225,7 @@ pub struct Grant {
     pub lease: LeaseRef,
     /// When the lease ends, as a duration from this entry's log time.
     pub ttl_ms: u64,
-    /// Until the key may be used, from this entry's log time: 0 for keys that were due.
+    /// Time until the key may be used, from this entry's log time; 0 for keys that were due.
     pub hold_ms: u64,
     /// The key's delay.
     pub delay_ms: u64,

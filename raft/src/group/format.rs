@@ -139,7 +139,7 @@ pub fn decode_entry(index: u64, value: Bytes) -> Result<LogEntry, DecodeError> {
 /// The state machine's applied position. Written in the same batch as the rows that it describes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// Which generation of the group's rows is the valid one.
+    /// The current generation of the group's rows.
     pub generation: u64,
     /// The last entry whose effects the rows hold.
     pub applied: Option<LogId>,
@@ -148,7 +148,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// The bytes of it.
+    /// Encodes the position.
     pub fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::versioned(POSITION);
         encoder.uint(self.generation);

@@ -485,7 +485,7 @@ async fn begin(
         None if !voters.is_empty() => {}
         Some(_) | None => return Ok(None),
     }
-    // A lone voter need not wait for an election timeout: nobody else can lead.
+    // A sole voter need not wait for an election timeout, because no other node can lead.
     raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
     let wait = raft.wait(Some(ELECTION_TIMEOUT));
     let leads = wait.metrics(

@@ -38,11 +38,11 @@ pub struct NamedQueue {
 pub(super) struct Names {
     /// How often the rows changed.
     changes: AtomicU64,
-    known: RwLock<Known>,
+    known: RwLock<CachedQueues>,
 }
 
 #[derive(Default)]
-struct Known {
+struct CachedQueues {
     /// The value of `changes` when the cache was filled.
     after: u64,
     bytes: usize,
@@ -74,7 +74,7 @@ impl Names {
         let bytes = QUEUE_BYTES + name.len() + queue.spec.as_ref().map_or(0, Bytes::len);
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         if known.after < after || known.bytes + bytes > KEPT_BYTES {
-            *known = Known { after: known.after.max(after), ..Known::default() };
+            *known = CachedQueues { after: known.after.max(after), ..CachedQueues::default() };
         }
         if known.after == after && known.queues.insert(name.to_owned(), queue.clone()).is_none() {
             known.bytes += bytes;
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changed_is_read_again() {
+    fn a_change_invalidates_the_cache() {
         let names = Names::default();
         let id = |found: Result<Option<Arc<NamedQueue>>>| found.unwrap().map(|queue| queue.id);
         assert_eq!(id(names.find("a", || Ok(None))), None);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_kept_than_the_bound() {
+    fn the_cache_is_bounded() {
         let names = Names::default();
         for n in 0..100 {
             names.find(&n.to_string(), || queue(n, 1 << 20)).unwrap();

@@ -60,8 +60,8 @@ pub(super) fn settings(group: u32, times: GroupTimeouts) -> Result<Arc<Config>, 
         // the heartbeats of an idle group.
         heartbeat_min_interval: Some(millis(times.heartbeat) / 5),
         enable_pre_vote: Some(true),
-        // Entries are acknowledged by others before they are durable here. A leader that came back in its old term
-        // after losing such entries would give their ids to new ones. It must win a new term instead.
+        // Followers acknowledge entries before they are durable here. A leader that restarted in its old term after
+        // losing such entries would reuse their log ids, so it must win a new term instead.
         enable_leader_restore: Some(false),
         // Never accept that a node's log went backwards: a lost disk is a new node.
         allow_log_reversion: Some(false),

@@ -160,7 +160,7 @@ impl GroupState {
         let queues_changed = overlay.queues_changed();
         let (mut batch, records) = overlay.finish();
         batch.put(Family::Meta, position_key(shared.group), self.position.encode());
-        // Not synced: the log is, and comes first in the one write-ahead log, so the entries can be applied again.
+        // No sync: the log is synced and precedes this batch in the shared write-ahead log, so the entries can be reapplied.
         shared.engine.write(batch, Durability::Buffered).map_err(fatal)?;
         self.records = records;
         if queues_changed {
@@ -244,8 +244,8 @@ impl RaftStateMachine<Types> for GroupState {
     }
 }
 
-/// Fills the machine's filter of known fingerprints: the first step here, which is all for a small set, the rest on a
-/// thread for blocking work, until it is complete or the group is gone.
+/// Rebuilds the Bloom filter of fingerprints. The first step runs here and covers a small set. The rest runs on the blocking
+/// pool until it completes or the group is dropped.
 fn fill_filter(shared: &Arc<Shared>, machine: &Machine) -> Result<()> {
     let filter = machine.seen_filter();
     let Some(mut cursor) = filter.rebuild(&*shared.engine, &[], FILTER_ROWS)? else {

@@ -1,5 +1,4 @@
-//! The types that openraft is instantiated with. None of them has a serde format; their bytes are made in
-//! [`super::format`].
+//! The type parameters of openraft. None has a serde format; [`super::format`] encodes them.
 
 use std::fmt;
 
@@ -30,13 +29,13 @@ pub type LogId = openraft::LogId<LeaderTerm>;
 pub type Vote = openraft::Vote<leader_id_std::LeaderId<u64, u64>>;
 /// The voters and learners of a group.
 pub type Membership = openraft::Membership<u64, EmptyNode>;
-/// A membership and the log id that brought it.
+/// A membership and the log id of the entry that introduced it.
 pub type StoredMembership = openraft::StoredMembership<LeaderTerm, u64, EmptyNode>;
 /// A log entry.
 pub type LogEntry = openraft::Entry<LeaderTerm, EntryPayload<Proposal, u64, EmptyNode>>;
-/// What a snapshot covers.
+/// A snapshot's metadata.
 pub type SnapshotMeta = openraft::SnapshotMeta<LeaderTerm, u64, EmptyNode>;
-/// A snapshot: what it covers, and where it is.
+/// A snapshot's metadata and location.
 pub type Snapshot = openraft::Snapshot<LeaderTerm, u64, EmptyNode, super::snapshot::SnapshotData>;
 
 /// A proposed entry of the machine: the bytes of one [`crate::command::Entry`]. Cheap to clone.
@@ -55,6 +54,6 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// One reply per command of the entry; none for entries of Raft's own.
+/// One reply per command of the entry; none for Raft's internal entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replies(pub Vec<Reply>);

@@ -14,7 +14,7 @@ use crate::command::{
 };
 use crate::version;
 
-/// The label of the token that a cluster begins with.
+/// The label of a cluster's initial token.
 const FIRST_ACCESS: &str = "made with the cluster";
 
 fn refuse(why: Refusal) -> Result<Reply> {
@@ -343,7 +343,7 @@ impl ApplyContext<'_, '_> {
         Ok(())
     }
 
-    /// When the first token ends.
+    /// When the next token expires.
     pub(super) fn first_token_end(&mut self) -> Result<Option<LogTime>> {
         if self.read_group_counters()?.tokens.count == 0 {
             return Ok(None);

@@ -62,7 +62,7 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Done)
     }
 
-    /// Removes the oldest events beyond what is to be kept, a bounded number at once.
+    /// Removes the oldest events beyond the retention limits, a bounded number per call.
     pub(super) fn trim_feed(&mut self) -> Result<()> {
         for _ in 0..limits::FEED_TRIM_STEPS {
             let GroupCounters { revision, oldest, feed_bytes, retention, .. } = self.read_group_counters()?;

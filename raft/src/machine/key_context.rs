@@ -205,7 +205,7 @@ impl KeyContext<'_, '_> {
         Ok(messages)
     }
 
-    /// How many more messages the budgets and bounds of the key and its queue let be leased.
+    /// How many more messages may be leased within the budgets and limits of the key and its queue.
     pub(super) fn room(&self) -> u64 {
         let config = &self.queue.config;
         if config.key_byte_budget.is_some_and(|budget| self.key.bytes >= budget) {
@@ -243,7 +243,7 @@ impl KeyContext<'_, '_> {
         take(&mut self.queue.counters.bytes, bytes, "bytes charged")
     }
 
-    /// Compares what the key was charged with its budget as it is now: exhausts or revives it.
+    /// Compares the key's charges with its current budget, and marks or unmarks it as exhausted.
     pub(super) fn check_budget(&mut self) -> Result<()> {
         let config = &self.queue.config;
         let over = config.key_unit_budget.is_some_and(|budget| self.key.units >= budget)
@@ -379,7 +379,7 @@ pub(super) fn delivered(delivery: Delivery, value: Option<Vec<u8>>) -> Result<St
     Ok(Stored { attempts: delivery.attempts, ..Stored::decode(value)? })
 }
 
-/// How many more messages the budgets and bounds of `queue` let be leased.
+/// How many more messages may be leased within the budgets and limits of `queue`.
 pub(super) fn room_in(queue: &Queue) -> u64 {
     let (config, counters) = (&queue.config, &queue.counters);
     if config.byte_budget.is_some_and(|budget| counters.bytes >= budget) {

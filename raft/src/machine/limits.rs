@@ -85,9 +85,9 @@ pub const REGISTRY_BYTES: u64 = 1 << 30;
 /// Comparisons of one transaction, and changes of one.
 pub const TXN_OPS: usize = 64;
 
-/// Events that can be kept.
+/// Maximum number of retained events.
 pub const FEED_EVENTS: u64 = 1 << 20;
-/// Bytes of them that can be kept.
+/// Maximum bytes of retained events.
 pub const FEED_BYTES: u64 = 1 << 30;
 /// Events retained by default.
 pub const FEED_EVENTS_KEPT: u64 = 1 << 17;
@@ -96,16 +96,16 @@ pub const FEED_BYTES_KEPT: u64 = 64 << 20;
 /// Old events removed at once, beside each new one and by each Tick.
 pub const FEED_TRIM_STEPS: usize = 1_024;
 
-/// Versions of a checkpoint that can be kept.
+/// Maximum retained versions of a checkpoint.
 pub const CHECKPOINT_VERSIONS: u32 = 256;
 
-/// Clients whose replies are remembered.
+/// Clients with cached replies.
 pub const CLIENTS: u64 = 16_384;
 /// Idle time after which a client expires, in milliseconds: an hour.
 pub const CLIENT_IDLE_MS: u64 = 60 * 60 * 1_000;
 /// Minimum number of cached replies per client, within [`IDEMPOTENCY_BYTES`].
 pub const IDEMPOTENCY_WINDOW: u64 = 1_024;
-/// Bytes of the replies that are remembered of one client.
+/// Bytes of cached replies per client.
 pub const IDEMPOTENCY_BYTES: u64 = 512 << 10;
 
 /// Groups besides group 0.

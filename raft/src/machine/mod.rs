@@ -42,14 +42,14 @@ use tables::Tables;
 
 use crate::command::{Entry, Fence, FirstNode, Reply, TokenHash};
 
-/// The machine of one group. It holds derived state only: everything else is rows, so a new one may be made at any time.
+/// The state machine of one group. It holds only state derived from the rows, so it can be recreated at any time.
 pub struct Machine {
     tables: Tables,
     seen: Arc<SeenFilter>,
 }
 
 impl Machine {
-    /// The machine of `group`, whose rows are those of `generation`: a number that rises with each installed snapshot.
+    /// Creates the state machine of `group` over the rows of `generation`, which increases with each installed snapshot.
     pub fn new(group: u32, generation: u64) -> Self {
         let tables = Tables::new(group, generation);
         Self { tables, seen: Arc::new(SeenFilter::new(tables)) }
@@ -60,9 +60,9 @@ impl Machine {
         self.seen.clone()
     }
 
-    /// Applies the entry at log position `index`: reads through `store`, writes into it, and returns one reply per command.
-    /// Errors are those of the storage, among them damaged rows; after one, the group must stop and `store` be deleted. One
-    /// `store` may serve many entries in a row.
+    /// Applies the entry at log position `index` to `store`, and returns one reply per command. Only storage errors,
+    /// including corrupt rows, are returned; the group must then stop and discard `store`. One `store` may serve many
+    /// consecutive entries.
     pub fn apply(&mut self, store: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Vec<Reply>> {
         let mut context = ApplyContext::begin(store, self.tables, &self.seen, index, entry.stamp)?;
         entry.commands.iter().map(|command| context.run(command)).collect()

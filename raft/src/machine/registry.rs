@@ -1,4 +1,4 @@
-//! The registry: keys with values and revisions, changed together or not at all.
+//! The registry: keys with values and revisions, changed by atomic transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

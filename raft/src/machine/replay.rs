@@ -77,7 +77,7 @@ impl ApplyContext<'_, '_> {
         }
         let message = tail_id(&row)?;
         context.rows.delete(Family::State, row);
-        take(&mut context.queue.counters.done, 1, "messages worked off")?;
+        take(&mut context.queue.counters.done, 1, "completed messages")?;
         context.add_ready(message, &Stored { attempts: 0, lost: 0, free: 0, ..done.message }, now);
         Ok(true)
     }

@@ -102,7 +102,7 @@ impl ApplyContext<'_, '_> {
         let mut context = self.existing_key(id, &key)?;
         match table {
             RequeueFrom::Done { .. } => {
-                take(&mut context.queue.counters.done, 1, "messages worked off")?;
+                take(&mut context.queue.counters.done, 1, "completed messages")?;
             }
             RequeueFrom::Dead { .. } => take(&mut context.queue.counters.dead, 1, "dead letters")?,
         }

@@ -1,6 +1,6 @@
-//! A Bloom filter in front of the exact set of fingerprints ([`Family::Seen`]): it answers "surely new" without a read,
-//! and never decides that something is known. Derived and in memory only; [`SeenFilter::rebuild`] fills it again in
-//! small steps after a start, and until that is through it says "maybe" to everything.
+//! A Bloom filter in front of the exact set of fingerprints ([`Family::Seen`]). A negative answer saves a read; a positive
+//! one is always checked against the set. The filter exists only in memory. [`SeenFilter::rebuild`] refills it in small
+//! steps after a start, and until then every lookup is positive.
 
 use std::{
     ops::ControlFlow,
@@ -20,17 +20,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::tables::Tables;
 use crate::command::QueueId;
 
-/// Fingerprints that the first part of the filter is made for; each further part is made for four times as many.
+/// Capacity of the filter's first part, in fingerprints. Each further part holds four times as many.
 const FIRST_CAPACITY: u64 = 1 << 20;
 
 /// Parts of the filter: 1, 4, 16, 64 Mi fingerprints in about 102 MiB. Beyond these the last one gets fuller and saves
 /// fewer reads.
 const PARTS: usize = 4;
 
-/// The share of false "maybe" of each part at its capacity.
+/// The false positive rate of each part at its capacity.
 const FALSE_POSITIVES: f64 = 0.01;
 
-/// Fixed, so that a measurement can be repeated; what is stored never depends on it.
+/// Fixed, so that measurements are repeatable. Stored data never depends on it.
 const SEED: u128 = 0x646f_6c6f_6d65_6465_7320_7365_656e_0001;
 
 /// A Bloom filter of fingerprints, shared by the state machine and the task that runs [`rebuild`](Self::rebuild).
@@ -51,7 +51,7 @@ impl SeenFilter {
         Self { tables, parts: Default::default(), complete: AtomicBool::new(false) }
     }
 
-    /// Whether the filter knows all rows. Until then it answers "maybe".
+    /// Whether the filter contains all rows. Until then every lookup is positive.
     pub fn is_complete(&self) -> bool {
         self.complete.load(Ordering::Acquire)
     }

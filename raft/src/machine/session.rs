@@ -10,7 +10,7 @@ use super::{
 };
 use crate::command::{LogTime, Refusal, Reply, SessionId};
 
-/// How many ends of sessions one scan brings into memory.
+/// Session expiries loaded per scan.
 const PAGE: usize = 256;
 
 impl ApplyContext<'_, '_> {
@@ -104,7 +104,7 @@ impl ApplyContext<'_, '_> {
         }
     }
 
-    /// When the first session ends.
+    /// When the next session expires.
     pub(super) fn first_session_end(&mut self) -> Result<Option<LogTime>> {
         let GroupCounters { sessions, .. } = self.read_group_counters()?;
         if sessions.count == 0 {

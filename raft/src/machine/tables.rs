@@ -1,4 +1,4 @@
-//! Keys of all rows: which tables there are and how their rows sort. Values are in [`super::records`].
+//! The tables, and the layout and order of their row keys. Values are in [`super::records`].
 //!
 //! Every key of [`Family::State`] starts with group (u32), generation (u64) and the table's tag (u8); every key of
 //! [`Family::Seen`] with group, generation, queue (u64). Tags are frozen; integers are big endian, byte strings escaped
@@ -135,7 +135,7 @@ pub(super) fn read_id(parts: &mut KeyReader<'_>) -> Result<MessageId, DecodeErro
 
 /// Everything that starts with `prefix`.
 pub(super) fn under(prefix: Vec<u8>) -> Range {
-    // A prefix starts with a group's number, so that it is never all 0xff in practice; were it, no key is above it.
+    // A prefix starts with a group's number, so in practice it is never all 0xff. If it were, no key would be above it.
     let to = successor(&prefix).unwrap_or_else(|| vec![0xff; prefix.len() + 1]);
     (prefix, to)
 }

@@ -61,7 +61,7 @@ async fn a_new_node_catches_up_by_log_and_votes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_goes_from_hand_to_hand_and_nothing_is_lost() {
+async fn leadership_transfers_lose_no_writes() {
     let cluster = Arc::new(Cluster::new(3, GroupOptions::default()).await);
     let stop = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..8)
@@ -116,7 +116,7 @@ async fn leave_behind(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_away_for_long_gets_a_snapshot_that_goes_on_where_it_broke_off() {
+async fn a_lagging_node_gets_a_snapshot_that_resumes_after_an_interruption() {
     let mut cluster = Cluster::new(3, short_log()).await;
     let leader = cluster.group(1);
     // Rows of several chunks.
@@ -127,7 +127,7 @@ async fn a_node_that_was_away_for_long_gets_a_snapshot_that_goes_on_where_it_bro
     // Allows the offer and two chunks, then the receiver crashes.
     cluster.net.allow_snapshot_calls(Some(3));
     cluster.net.heal();
-    cluster.until("two pieces are sent", || (cluster.net.snapshot_bytes() > 2 << 20).then_some(())).await;
+    cluster.until("two chunks are sent", || (cluster.net.snapshot_bytes() > 2 << 20).then_some(())).await;
     let before = cluster.net.snapshot_bytes();
     let left = cluster.crash(3, |unsynced| unsynced);
     cluster.restart(3, left).await;
@@ -141,7 +141,7 @@ async fn a_node_that_was_away_for_long_gets_a_snapshot_that_goes_on_where_it_bro
 
 /// openraft's issue 2116: entries that are to be applied while a snapshot is installed under a high rate of writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_can_be_installed_while_writes_go_on() {
+async fn a_snapshot_can_be_installed_during_writes() {
     let cluster = Arc::new(Cluster::new(3, short_log()).await);
     let stop = Arc::new(AtomicBool::new(false));
     let written = Arc::new(AtomicU64::new(0));

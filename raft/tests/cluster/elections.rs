@@ -33,13 +33,13 @@ async fn a_leader_that_is_cut_off_is_replaced_and_its_command_is_not_lost_twice(
 
 /// An asymmetric partition: the old leader can receive but not send.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_not_heard_any_more_leaves_nobody_waiting() {
+async fn a_leader_that_cannot_send_leaves_no_caller_waiting() {
     cut_off(|cluster| (2..=3).for_each(|other| cluster.net.cut(1, other))).await;
 }
 
 /// As with a stalled disk: the process and the network are healthy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_gives_its_place_away_is_replaced_though_nobody_writes() {
+async fn a_leader_that_gives_up_leadership_is_replaced_without_writes() {
     let cluster = Cluster::new(3, GroupOptions::default()).await;
     assert_eq!(cluster.leader().await, 1);
     let leadership_switch = cluster.group(1).leadership_switch();
@@ -98,7 +98,7 @@ async fn a_leader_whose_process_has_ended_is_not_waited_for() {
 
 /// An unreachable node is retried with a backoff, not in a busy loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_down_is_not_asked_all_the_time() {
+async fn a_node_that_is_down_is_retried_with_backoff() {
     let mut cluster = Cluster::new(3, GroupOptions::default()).await;
     let leader = cluster.leader().await;
     cluster.crash(leader % 3 + 1, |unsynced| unsynced);
@@ -160,7 +160,7 @@ async fn two_groups_over_one_transport_do_not_disturb_each_other() {
 
 /// Prints how long it takes from the crash of a leader to the next acknowledged write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_leads_soon_after_a_leader_has_crashed() {
+async fn a_new_leader_is_elected_soon_after_a_crash() {
     let kills = std::env::var("KILLS").map_or(5, |kills| kills.parse().unwrap());
     let mut cluster = Cluster::new(3, GroupOptions::default()).await;
     let mut took = Vec::new();

@@ -199,7 +199,7 @@ impl Cluster {
             if self.metrics(at).leader.is_none_or(|leader| !among.contains(&leader)) {
                 at = among[(among.iter().position(|node| *node == at).unwrap() + 1) % among.len()];
             }
-            assert!(Instant::now() < deadline, "nobody took a command: {:#?}", self.metrics(at));
+            assert!(Instant::now() < deadline, "no node accepted a command: {:#?}", self.metrics(at));
             sleep(Duration::from_millis(2)).await;
         }
     }

@@ -1,5 +1,4 @@
-//! The same log gives the same bytes: however it is cut into chunks, whether the process restarts in between, whatever the
-//! filter knows, and over either engine.
+//! The same log produces the same bytes, regardless of chunking, restarts, the Bloom filter's contents and the engine.
 
 use dolomedes_raft::{
     codec::{decode_entry, encode_entry},
@@ -20,7 +19,7 @@ use super::{
 
 pub(super) type Dump = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Applies `log` in chunks; with each, a new machine that knows no records if `restart`, and its filter filled first if `fill`.
+/// Applies `log` in chunks. Before each, `restart` creates a new machine with an empty cache, and `fill` fills its filter.
 pub(super) fn replay(
     engine: &dyn Engine,
     log: &[(u64, Command)],

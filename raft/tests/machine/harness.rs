@@ -1,4 +1,4 @@
-//! One machine over one engine, one entry at a time, with its promises checked on the bare rows after each.
+//! Runs a state machine one entry at a time, and checks its invariants on the raw rows after each.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -124,7 +124,7 @@ const EXPIRY: u8 = 13;
 const EXHAUSTED: u8 = 14;
 const HELD: u8 = 16;
 
-/// What must hold between any two entries, for all queues in `reader`.
+/// Checks the invariants of all queues in `reader`.
 pub(super) fn check(reader: &dyn Reader) {
     let state = State::new(reader, GROUP, GENERATION);
     let mut tables: BTreeMap<QueueId, Tables> = BTreeMap::new();
@@ -149,7 +149,7 @@ pub(super) fn check(reader: &dyn Reader) {
 /// Checks that paged and per-owner listings contain every leased message.
 fn check_pending(state: &State<'_>, queue: &QueueInfo) {
     let all = state.pending(queue.id, None, usize::MAX).unwrap();
-    assert_eq!(all.len() as u64, queue.counters.leased, "leased messages that are told");
+    assert_eq!(all.len() as u64, queue.counters.leased, "listed leased messages");
     let mut paged: Vec<PendingMessage> = Vec::new();
     let mut of_owners = Vec::new();
     while paged.len() < all.len() {

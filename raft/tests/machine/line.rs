@@ -53,7 +53,7 @@ impl Reader for Counting {
 }
 
 #[test]
-fn a_grant_reads_a_handful_of_rows_with_ten_thousand_in_line() {
+fn a_grant_reads_few_rows_with_ten_thousand_waiters() {
     const WAITERS: u64 = 10_000;
     let store = Counting { engine: MemoryEngine::new(), reads: AtomicUsize::new(0) };
     let mut machine = Machine::new(GROUP, GENERATION);
@@ -80,7 +80,7 @@ fn a_grant_reads_a_handful_of_rows_with_ten_thousand_in_line() {
     let mut tickets = Vec::new();
     for session in &sessions {
         let (replies, reads) = apply(vec![acquire(*session)]);
-        assert!(reads <= 8, "standing in line took {reads} reads");
+        assert!(reads <= 8, "joining the wait queue took {reads} reads");
         if let Reply::Acquired(Acquired::Queued { ticket }) = replies[0] {
             tickets.push(ticket);
         }

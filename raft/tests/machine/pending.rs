@@ -6,7 +6,7 @@ use dolomedes_raft::command::{Command, Consumer, LeaseRef, NewMessage, Reply};
 use super::harness::{Node, config};
 
 #[test]
-fn who_works_on_a_message_and_since_when_nothing_was_heard() {
+fn leased_messages_are_listed_with_consumer_and_idle_time() {
     let mut node = Node::new();
     let create = Command::CreateQueue { name: "q".into(), config: config(), spec: Bytes::new() };
     let Reply::Queue { queue, .. } = node.run(0, create) else { panic!("no queue") };

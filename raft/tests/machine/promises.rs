@@ -1,5 +1,5 @@
-//! The promises to users, checked on commands and replies alone, without knowing how the machine works: exclusive keys,
-//! attempts that count up by one, nothing before its time, results that count once, budgets that are never exceeded by grants.
+//! Black-box checks of the guarantees, from commands and replies alone: keys are exclusive, attempts increase by one,
+//! nothing is delivered early, results count once, and grants never exceed budgets.
 
 use std::collections::BTreeMap;
 
@@ -118,14 +118,14 @@ impl Promises {
             let LeaseRef { key, fence } = &grant.lease;
             match self.held.get(key) {
                 Some(held) if held.fence == *fence => {
-                    assert_eq!(held.consumer, consumer, "more of a lease went to somebody else");
+                    assert_eq!(held.consumer, consumer, "more of a lease went to another consumer");
                 }
                 held => {
                     if let Some(held) = held {
                         assert!(held.until <= now, "{key:?} was granted {} ms too early", held.until - now);
                     }
                     let newest = self.newest_fence.insert(key.clone(), *fence);
-                    assert!(newest < Some(*fence), "a fence came twice");
+                    assert!(newest < Some(*fence), "a fencing token was reused");
                     let hold = self.holds.get(key).copied().unwrap_or(0);
                     assert!(hold <= now, "{key:?} was granted {} ms within its hold", hold - now);
                     let until = now + grant.ttl_ms;

@@ -182,7 +182,7 @@ pub(super) fn reply(reply: &Reply) -> String {
         Reply::Txn(TxnReply::Failed { at, found }) => format!("condition {at} does not hold: {found}"),
         Reply::Bootstrapped(it) => format!("{} groups{}", it.groups, if it.created { ", new" } else { "" }),
         Reply::Enrolled(it) => format!("node {}{}", it.node, if it.created { ", new" } else { "" }),
-        other => panic!("{other:?} is told elsewhere"),
+        other => panic!("{other:?} is formatted elsewhere"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The filter in front of the seen set never decides, before, while and after it is filled.
+//! The Bloom filter never changes a result: before, during or after its rebuild.
 
 use bytes::Bytes;
 use dolomedes_raft::{
@@ -43,12 +43,12 @@ fn the_exact_set_decides_at_every_stage_of_the_filter() {
         statuses.collect::<Vec<_>>()
     };
 
-    // It knows nothing yet.
+    // The filter is empty.
     assert!(!filter.is_complete());
     let known = [PutStatus::Duplicate; 2];
     assert_eq!(statuses(vec![put(1, 999..1001)]), [PutStatus::Duplicate, PutStatus::Accepted]);
 
-    // Half of it is filled, while the machine goes on.
+    // The filter is half rebuilt, and the machine keeps applying entries.
     let mut cursor = filter.rebuild(&node.engine, &[], 300).unwrap().unwrap();
     assert!(!filter.is_complete());
     assert_eq!(statuses(vec![put(1, 0..2), put(1, 998..1000)]), [known, known].concat());
@@ -59,7 +59,7 @@ fn the_exact_set_decides_at_every_stage_of_the_filter() {
     }
     assert_eq!(steps, 3, "1,101 rows in steps of 300");
 
-    // It is complete: every known one is found, in its own queue only.
+    // The filter is complete: every stored fingerprint is found, in its own queue only.
     assert!(filter.is_complete());
     assert!(statuses(vec![put(1, 0..1001)]).iter().all(|status| *status == PutStatus::Duplicate));
     assert!(statuses(vec![put(2, 0..500)]).iter().all(|status| *status == PutStatus::Accepted));

@@ -560,7 +560,7 @@ fn transcripts() -> Vec<PathBuf> {
 }
 
 #[test]
-fn transcripts_tell_what_happens() {
+fn transcripts_match_their_traces() {
     let update = std::env::var_os("UPDATE_TRANSCRIPTS").is_some();
     let files = transcripts();
     assert!(!files.is_empty());

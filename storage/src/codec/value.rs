@@ -1,5 +1,5 @@
-//! Field-by-field encoding of values: LEB128 integers, length-prefixed bytes. Total: no input makes the decoder panic
-//! or allocate more than the input is long.
+//! Field-by-field encoding of values: LEB128 integers and length-prefixed bytes. No input makes the decoder panic or
+//! allocate more than the input's length.
 
 /// Why bytes could not be read as a value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -7,7 +7,7 @@
 pub struct DecodeError {
     /// The kind of value being read.
     pub what: &'static str,
-    /// Offset of the first byte that made no sense.
+    /// Offset of the first invalid byte.
     pub at: usize,
     /// What was wrong with it.
     pub why: &'static str,
@@ -45,7 +45,7 @@ impl Encoder {
         self
     }
 
-    /// A truth value, as 0 or 1.
+    /// A boolean, as 0 or 1.
     #[inline]
     pub fn bool(&mut self, value: bool) -> &mut Self {
         self.u8(u8::from(value))
@@ -165,7 +165,7 @@ impl<'a> Decoder<'a> {
         Ok(self.raw(1)?[0])
     }
 
-    /// A truth value.
+    /// A boolean.
     #[inline]
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         match self.u8()? {

@@ -1,4 +1,4 @@
-//! Keys and frames of the log's rows. Not their meaning: payloads are opaque here.
+//! Keys and frames of the log's rows. Payloads are opaque.
 //!
 //! Frame: crc32 over key, format byte and payload (4 bytes, little endian) · format (1 byte) · payload. The key is part
 //! of the checksum, so that a valid row in a wrong place is noticed as well.

@@ -282,7 +282,7 @@ impl LogStore {
         self.write_meta(MetaField::Committed, committed)
     }
 
-    /// What [`save_committed`](Self::save_committed) was given last.
+    /// The value last passed to [`save_committed`](Self::save_committed).
     pub fn read_committed(&self) -> Result<Option<Bytes>> {
         read_meta(self.engine().as_ref(), self.inner.group, MetaField::Committed)
     }
@@ -330,7 +330,7 @@ impl LogStore {
     }
 }
 
-/// A growing prefix of what was asked for, with its byte cap.
+/// The entries read so far, and the byte limit.
 struct Prefix {
     entries: Vec<(u64, Bytes)>,
     bytes: usize,

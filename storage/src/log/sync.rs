@@ -23,7 +23,7 @@ const MAX_PENDING: usize = 16_384;
 
 struct Pending {
     done: Completion,
-    /// An error that hit only this one.
+    /// An error that affects only this completion.
     refused: Option<Error>,
 }
 
@@ -66,7 +66,7 @@ impl Shared {
         }
     }
 
-    /// Syncs once, and completes what was waiting before.
+    /// Syncs once, then runs the completions that were already pending.
     fn complete(&self, mut queue: MutexGuard<'_, Queue>) {
         let (batch, failed) = (mem::take(&mut queue.pending), queue.failed.clone());
         drop(queue);
@@ -109,13 +109,13 @@ pub struct LogSync {
 }
 
 impl LogSync {
-    /// Without a thread: nothing becomes durable but by [`step`](Self::step) and [`wait`](Self::wait). For simulations, which
-    /// decide themselves how long a disk takes.
+    /// Starts no thread: only [`step`](Self::step) and [`wait`](Self::wait) make writes durable. For simulations, which
+    /// control the disk's latency.
     pub fn stepped(engine: Arc<dyn Engine>) -> Arc<Self> {
         Arc::new(Self { shared: Shared::new(engine), thread: None })
     }
 
-    /// Does what the thread does when something is pending: one sync, and all completions that waited for it.
+    /// Runs one iteration of the sync thread: one sync, then all completions that waited for it.
     pub fn step(&self) {
         let queue = self.shared.queue();
         if !queue.pending.is_empty() {
@@ -147,7 +147,7 @@ impl LogSync {
     pub fn wait(&self) -> Result<()> {
         let (sender, receiver) = mpsc::sync_channel(1);
         self.submit(Box::new(move |result| {
-            // The receiver lives until the answer is there.
+            // The receiver lives until the result arrives.
             let _ = sender.send(result);
         }));
         if self.thread.is_none() {
@@ -156,7 +156,7 @@ impl LogSync {
         receiver.recv().unwrap_or_else(|_| Err(Error::Engine("the log-sync thread has ended".into())))
     }
 
-    /// The failure after which nothing is reported as durable any more. The process has to end.
+    /// The first failure, after which no write is reported as durable. The process must exit.
     pub fn failure(&self) -> Option<Error> {
         self.shared.queue().failed.clone()
     }
@@ -165,8 +165,8 @@ impl LogSync {
         &self.shared.engine
     }
 
-    /// Blocks while the bound of pending completions is reached. Apart from [`push`](Self::push), so that a caller can
-    /// wait without holding a lock which a completion may want.
+    /// Blocks while the limit on pending completions is reached. Separate from [`push`](Self::push), so that a caller can
+    /// wait without holding a lock that a completion may need.
     pub(super) fn wait_for_room(&self) {
         let mut queue = self.shared.queue();
         if self.thread.is_none() && queue.pending.len() >= MAX_PENDING {

@@ -19,7 +19,7 @@ impl Tail {
         Self { entries: VecDeque::new(), first: 0, bytes: 0, max_bytes }
     }
 
-    /// Adds the entry `index`, which follows the newest one here or begins anew.
+    /// Adds the entry `index`, which follows the newest cached entry or starts a new sequence.
     pub(super) fn push(&mut self, index: u64, payload: Bytes) {
         if self.entries.is_empty() {
             self.first = index;
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_account_follows_purges_and_truncations() {
+    fn the_size_index_follows_purges_and_truncations() {
         let mut account = SizeIndex::default();
         account.add(1, 100, 100 << 20);
         account.add(101, 101, 1 << 20);

@@ -1,6 +1,6 @@
 //! The engine on disk: RocksDB, one column family for each [`Family`], one write-ahead log for all.
 //!
-//! Not here: when to sync, compact or checkpoint, and what the rows mean.
+//! The caller decides when to sync, compact or checkpoint, and interprets the rows.
 
 mod compact;
 mod host_memory;
@@ -34,7 +34,7 @@ pub use write_stats::WriteStats;
 /// The families are fixed when it is opened, so that looking one up takes no lock.
 type DB = DBWithThreadMode<SingleThreaded>;
 
-/// Files to be ingested are written in this folder of the database's directory; what a crash leaves there is removed.
+/// The subdirectory of the database for files to ingest. Files left there by a crash are removed.
 const INGEST_DIR: &str = "ingest";
 /// A file to be ingested ends after this many bytes.
 const INGEST_FILE_BYTES: u64 = 128 << 20;
@@ -236,7 +236,7 @@ impl Engine for RocksEngine {
         self.sync()?;
         let dir = self.dir.join(INGEST_DIR);
         fs::create_dir_all(&dir).map_err(|error| Error::io("create", &dir, error))?;
-        // A folder of its own for each call, as calls may run side by side.
+        // Each call has its own directory, because calls may run concurrently.
         let dir = dir.join(format!("{:?}-{}", std::thread::current().id(), self.db.latest_sequence_number()));
         fs::create_dir_all(&dir).map_err(|error| Error::io("create", &dir, error))?;
         let ingested = self.write_tables(family, rows, &dir).and_then(|files| self.adopt(family, files));

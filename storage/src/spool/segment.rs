@@ -1,4 +1,4 @@
-//! The format of a spool segment. A core; the parent module does the I/O.
+//! The format of a spool segment. Pure; the parent module does the I/O.
 //!
 //! Header: magic, format (u32), salt (u32), sequence number of the first record (u64), CRC-32 of all that. Record: length
 //! of the body (u32), CRC-32 (u32), sequence number (u64), the sequence number up to which everything was on stable

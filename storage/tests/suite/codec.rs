@@ -38,7 +38,7 @@ proptest! {
     }
 
     #[test]
-    fn keys_come_back(one in parts()) {
+    fn keys_round_trip(one in parts()) {
         prop_assert_eq!(read(&key(&one)), Ok(one));
     }
 
@@ -62,7 +62,7 @@ proptest! {
     }
 
     #[test]
-    fn values_come_back(
+    fn values_round_trip(
         a in any::<u64>(), b in string(), c in ".{0,8}", d in any::<Option<u64>>(),
         e in vec(any::<u32>(), 0..5), f in any::<u128>(), g in any::<bool>(),
     ) {

@@ -134,7 +134,7 @@ fn a_missing_closed_write_ahead_log_is_refused() {
 }
 
 #[test]
-fn a_missing_open_write_ahead_log_is_found_by_the_floor() {
+fn a_missing_open_write_ahead_log_is_detected_by_the_watermark() {
     let root = tempfile::tempdir().unwrap();
     let (db, path) = (root.path().join("db"), root.path().join("FLOOR"));
     let log = |dir: &Path| {

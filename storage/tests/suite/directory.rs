@@ -8,7 +8,7 @@ use dolomedes_storage::{
 };
 
 #[test]
-fn a_directory_remembers_whose_it_is() {
+fn a_directory_keeps_its_identity() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("deep").join("data");
     let identity = Identity::new(u128::MAX, 1 << 100, 42);
@@ -27,7 +27,7 @@ fn a_directory_remembers_whose_it_is() {
 }
 
 #[test]
-fn a_second_process_is_told_who_has_it() {
+fn a_locked_directory_names_the_owning_process() {
     let root = tempfile::tempdir().unwrap();
     let first = DataDir::open(root.path()).unwrap();
     match DataDir::open(root.path()).unwrap_err() {
@@ -73,7 +73,7 @@ fn data_without_an_identity_are_refused() {
 }
 
 #[test]
-fn a_directory_in_the_making_is_refused_until_it_is_whole_and_can_be_begun_anew() {
+fn an_unfinished_directory_is_refused_and_can_be_created_again() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("data");
     let begun = DataDir::begin(&path).unwrap();

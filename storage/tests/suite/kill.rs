@@ -14,7 +14,7 @@ const DIRECTORY: &str = "DOLOMEDES_KILL_TEST_DIR";
 const ROUNDS: usize = 4;
 const LINES_PER_ROUND: usize = 40;
 
-/// The child: writes numbered rows permanently, and says which are synced.
+/// The child process: writes numbered rows in an endless loop, and prints which are synced.
 fn child(dir: &std::path::Path) -> ! {
     let engine = open(dir).unwrap();
     let mut number = next(&engine);

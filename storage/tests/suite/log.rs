@@ -333,7 +333,7 @@ proptest! {
 
     /// After a crash the log is as it was after some step, at or after the last one known to be durable.
     #[test]
-    fn crashes_leave_a_state_that_was(steps in vec(step(), 1..60), tail_bytes in 0..400usize) {
+    fn crashes_leave_an_earlier_state(steps in vec(step(), 1..60), tail_bytes in 0..400usize) {
         let mut engine = MemoryEngine::new();
         let mut log = store(engine.clone(), 3, tail_bytes);
         let mut model = Model::default();

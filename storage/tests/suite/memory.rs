@@ -146,7 +146,7 @@ fn a_failed_write_may_have_reached_the_disk() {
 }
 
 #[test]
-fn a_failed_sync_fails_for_good() {
+fn a_sync_failure_is_permanent() {
     let engine = MemoryEngine::new();
     engine.inject(Fault::Sync { after: 1, error: broken() });
     engine.write(put("a"), Durability::Synced).unwrap();

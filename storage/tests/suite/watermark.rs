@@ -12,7 +12,7 @@ fn at(term: u64, log_end: u64) -> Position {
 }
 
 #[test]
-fn a_store_below_its_floor_is_refused() {
+fn a_store_below_its_watermark_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("FLOOR");
     Watermark::create(&path, 7).unwrap();
@@ -52,7 +52,7 @@ fn a_torn_record_leaves_the_one_before() {
 }
 
 #[test]
-fn damaged_floors_are_refused() {
+fn damaged_watermarks_are_refused() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("FLOOR");
     let refused = |why: &str| {
@@ -69,7 +69,7 @@ fn damaged_floors_are_refused() {
 }
 
 #[test]
-fn the_floor_is_bounded() {
+fn the_watermark_is_bounded() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("FLOOR");
     Watermark::create(&path, 7).unwrap();

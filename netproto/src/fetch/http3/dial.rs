@@ -161,7 +161,7 @@ impl Dial {
             .map_err(|error| Fault::new(kind_of_lookup(&error), error))
     }
 
-    /// One handshake. `None` if it used 0-RTT in vain, which also voids the streams that `h3` has opened.
+    /// One handshake. `None` if the 0-RTT attempt failed, which also invalidates the streams that `h3` has opened.
     async fn attempt(
         &self,
         address: SocketAddr,

@@ -83,14 +83,14 @@ fn open(peer: SocketAddr) -> io::Result<Endpoint> {
     let socket = UdpSocket::bind((any, 0))?;
     // A smaller buffer only costs speed.
     let _ = UdpSocketState::new((&socket).into())?.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER);
-    Endpoint::new(EndpointConfig::default(), None, socket, Arc::new(Inheriting))
+    Endpoint::new(EndpointConfig::default(), None, socket, Arc::new(ProgressRuntime))
 }
 
 /// Tokio, with tasks that inherit the current [`Progress`]: quinn runs the TLS handshake in a task of its own.
 #[derive(Debug)]
-struct Inheriting;
+struct ProgressRuntime;
 
-impl Runtime for Inheriting {
+impl Runtime for ProgressRuntime {
     fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
         match phase::current() {
             Some(progress) => tokio::spawn(progress.scope(task)),

@@ -7,7 +7,7 @@ use super::frames::Violation;
 use crate::fetch::failure::FailureKind as Kind;
 use crate::fetch::tls_message;
 
-/// Characters of a message, parts of which the server chooses.
+/// Maximum characters of an error message, parts of which come from the server.
 const MAX_MESSAGE: usize = 1000;
 
 /// Why an attempt has no response.

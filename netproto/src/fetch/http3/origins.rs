@@ -14,7 +14,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(48 * 60 * 60);
 /// How long the absence of an HTTPS record is remembered.
 const NO_RECORD_TTL: Duration = Duration::from_secs(60 * 60);
 
-/// A UDP port that is said to serve HTTP/3.
+/// A UDP port that is advertised for HTTP/3.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Offer {
     pub(super) port: u16,
@@ -65,7 +65,7 @@ impl Origins {
         Some(Route { port: offer.port, promising: known.backoff.is_none() && !self.udp_in_doubt })
     }
 
-    /// Whether the caller should look up the origin's HTTPS records. Only one caller is told to.
+    /// Whether the caller should look up the origin's HTTPS records. Only one caller gets `true`.
     pub(super) fn claim_lookup(&mut self, origin: &str, now: Instant) -> bool {
         let known = self.entry(origin);
         let due = !known.backs_off(now) && known.next_lookup.is_none_or(|next| next <= now);

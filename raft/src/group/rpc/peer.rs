@@ -70,7 +70,7 @@ impl RaftNetworkFactory<Types> for Peers {
 pub(in crate::group) struct Peer {
     appends: Appends,
     engine: Arc<dyn Engine>,
-    /// Whether it is for heartbeats only: these must not wait behind entries.
+    /// Whether this connection carries only heartbeats, which must not wait behind entries.
     heartbeats: bool,
 }
 

@@ -89,7 +89,7 @@ pub struct Received {
     pub next: u64,
     /// The family and key of the last received row.
     pub after: Option<(u8, Bytes)>,
-    /// Nothing more is needed: the receiver has applied as much as the snapshot covers.
+    /// The receiver has already applied the entries that the snapshot covers, so it needs no more chunks.
     pub done: bool,
 }
 

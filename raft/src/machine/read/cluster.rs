@@ -18,7 +18,7 @@ pub struct ClusterInfo {
     pub id: u128,
     /// Groups besides group 0.
     pub groups: u32,
-    /// For each of the [`SLOTS`](crate::command::SLOTS) slots its group.
+    /// The group of each of the [`SLOTS`](crate::command::SLOTS) slots.
     pub map: Vec<u32>,
 }
 
@@ -27,7 +27,7 @@ pub struct ClusterInfo {
 pub struct NodeInfo {
     /// Its number.
     pub node: NodeId,
-    /// Its own id.
+    /// Its UUID.
     pub uuid: u128,
     /// Its advertised address.
     pub address: String,
@@ -46,7 +46,7 @@ pub struct NodeInfo {
 pub struct RemovedInfo {
     /// Its number.
     pub node: NodeId,
-    /// Its own id, which is refused permanently.
+    /// Its UUID, which is rejected permanently.
     pub uuid: u128,
     /// Log time of its removal.
     pub at: LogTime,
@@ -82,7 +82,7 @@ impl State<'_> {
         Ok(found.map(|found| node_info(node, found)))
     }
 
-    /// The number that a node's own id has or had.
+    /// The current or former number of the node with this UUID.
     pub fn node_by_uuid(&self, uuid: u128) -> Result<Option<NodeId>> {
         Ok(self.record::<NumberRow>(&self.tables.node_uuid(uuid))?.map(|NumberRow(node)| node))
     }

@@ -65,9 +65,9 @@ pub struct KeyInfo {
     pub delayed: u64,
     /// Its leased messages.
     pub leased: u64,
-    /// Until it may be leased again, from log time.
+    /// Time until it may be leased again, from log time.
     pub hold_ms: u64,
-    /// The least time between two uses of it.
+    /// Minimum delay between two uses of the key.
     pub delay_ms: u64,
     /// The lease on a key.
     pub lease: Option<LeaseInfo>,
@@ -210,8 +210,8 @@ impl<'a> State<'a> {
         Ok(found.map(|queue| queue_info(id, queue)))
     }
 
-    /// Whether messages that were completed have been kept for long enough at `now`, and wait for a
-    /// [`Tick`](crate::command::Command::Tick) to remove them.
+    /// Whether completed messages have passed their retention at `now` and await removal by a
+    /// [`Tick`](crate::command::Command::Tick).
     pub fn has_outlived(&self, now: LogTime) -> Result<bool> {
         let queues =
             self.list(self.tables.all(Table::Queue), usize::MAX, |_, value| Queue::decode(&value))?;

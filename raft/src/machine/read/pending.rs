@@ -30,7 +30,7 @@ pub struct PendingMessage {
     pub idle_ms: u64,
     /// Remaining TTL. 0 if the lease has expired but is not yet removed.
     pub left_ms: u64,
-    /// Deliveries, this one among them.
+    /// Number of deliveries, including this one.
     pub attempts: u32,
     /// 0 to 9.
     pub priority: u8,

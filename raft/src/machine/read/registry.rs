@@ -78,7 +78,7 @@ impl Feed {
 /// The result of reading the feed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Events {
-    /// Every wanted event from the revision that was asked for up to before `next`.
+    /// All matching events from the requested revision up to, but excluding, `next`.
     Events {
         /// In order.
         events: Vec<Event>,
@@ -89,7 +89,7 @@ pub enum Events {
     },
     /// The requested events are compacted. List again, and watch from after that list's revision.
     Compacted {
-        /// The oldest that is kept, or will be.
+        /// The oldest retained revision, or the next one if no event is retained.
         oldest: Revision,
     },
 }
@@ -135,8 +135,8 @@ impl State<'_> {
         Ok(RegistryPage { revision, more: keys.len() == limit, keys })
     }
 
-    /// The events of `feed` from revision `from` on (0 and 1 mean the very first), at most `limit`. There are no gaps: either
-    /// every one is there, or the answer is [`Events::Compacted`].
+    /// Up to `limit` events of `feed`, starting at revision `from` (0 and 1 both mean the first). The result has no gaps; if
+    /// events are missing, it is [`Events::Compacted`].
     pub fn events(&self, from: Revision, feed: &Feed, limit: usize) -> Result<Events> {
         let GroupCounters { oldest, revision: newest, .. } = self.group_counters()?;
         let from = from.max(1);

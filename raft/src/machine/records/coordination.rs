@@ -32,7 +32,7 @@ pub(in crate::machine) struct GroupCounters {
     pub(in crate::machine) key_bytes: u64,
     /// Clients by their next expiry check.
     pub(in crate::machine) clients: Timeline,
-    /// Tokens, and a time before which none ends.
+    /// The number of tokens, and a lower bound on their expiry.
     pub(in crate::machine) tokens: Timeline,
     pub(in crate::machine) nodes: u64,
     pub(in crate::machine) nodes_ever: u64,
@@ -310,14 +310,14 @@ impl PastCheckpoint {
     }
 }
 
-/// A client whose replies are remembered.
+/// A client with cached replies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::machine) struct Client {
-    /// Replies up to here are forgotten.
+    /// Replies up to this sequence number are evicted.
     pub(in crate::machine) floor: u64,
     /// The highest sequence number that it sent.
     pub(in crate::machine) high: u64,
-    /// Bytes of the replies that are remembered.
+    /// Bytes of its cached replies.
     pub(in crate::machine) bytes: u64,
     pub(in crate::machine) used_at: LogTime,
 }

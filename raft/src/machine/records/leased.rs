@@ -12,7 +12,7 @@ use crate::command::MessageId;
 pub(in crate::machine) struct Delivery {
     /// 0 to 9: part of the row's key.
     pub(in crate::machine) priority: u8,
-    /// Deliveries, this one among them.
+    /// Number of deliveries, including this one.
     pub(in crate::machine) attempts: u32,
 }
 

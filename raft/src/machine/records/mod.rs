@@ -78,7 +78,7 @@ pub(super) struct Clock {
     pub(super) queues: u64,
     /// The newest queue's id.
     pub(super) last_queue: u64,
-    /// The highest version that a removed checkpoint had. New ones start above it, so that no version comes twice.
+    /// The highest version of any deleted checkpoint. New checkpoints start above it, so that no version is reused.
     pub(super) checkpoint_floor: u64,
 }
 
@@ -147,7 +147,7 @@ impl Timeline {
     }
 }
 
-/// Takes `by` off a count. A count that would fall below zero shows damaged rows.
+/// Subtracts `by` from a counter. An underflow means that the rows are corrupt.
 pub(super) fn take(count: &mut u64, by: u64, what: &'static str) -> Result<()> {
     *count =
         count.checked_sub(by).ok_or_else(|| Error::corrupt(what, "the counter would become negative"))?;
@@ -436,7 +436,7 @@ impl Stored {
         to.raw(&self.payload);
     }
 
-    /// Reads it from the rest of `row`, at which `from` stands.
+    /// Decodes it from `row`, starting at the position of `from`.
     fn read(row: &Bytes, from: &mut Decoder<'_>) -> Result<Self> {
         let (priority, attempts, lost, free) = (from.u8()?, from.uint32()?, from.uint32()?, from.uint32()?);
         let payload = row.slice(row.len() - from.remaining()..);
