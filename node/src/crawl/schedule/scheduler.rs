@@ -22,6 +22,7 @@ pub(crate) use self::feedback::Feedback;
 use self::groups::{GroupEvent, Groups};
 pub use self::steps::{ClaimPlan, HostId, LeaseUpdate, LeasedTask, Returned, Start};
 use super::{
+    claim_size::ClaimSize,
     concurrency::ConcurrencyLimit,
     host::{Host, MAX_LOCAL_HOLD_MS, Robots},
     share::Share,
@@ -86,6 +87,7 @@ pub struct HostScheduler {
     claim_at: Option<u64>,
     last_claim_at: u64,
     claiming: bool,
+    claim_size: ClaimSize,
     /// Leases that the running claim refills.
     asked_more: Vec<LeaseRef>,
     /// Whether the running claim asks for further hosts.
@@ -124,6 +126,7 @@ impl HostScheduler {
             claim_at: Some(0),
             last_claim_at: 0,
             claiming: false,
+            claim_size: ClaimSize::new(),
             asked_more: Vec::new(),
             asked_keys: false,
             brought: 0,

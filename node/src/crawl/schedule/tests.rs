@@ -386,6 +386,29 @@ fn hosts_with_large_state_stop_further_leases() {
 }
 
 #[test]
+fn the_host_states_in_a_claim_reply_fit_a_peer_frame() {
+    for (cookie_bytes, expected_hosts) in [(0, 1_024..=1_024), (8 << 10, 300..=384), (60 << 10, 48..=51)] {
+        let session = Session { cookies: vec![0; cookie_bytes].into(), ..Session::default() };
+        let state = HostState::encode(None, &HostThrottle::new(PolitenessRules::default()), &[], 0, &session);
+        let mut scheduler =
+            HostScheduler::new(SchedulerLimits { concurrency: 4_096, poll_ms: Some(500), ..limits() });
+        scheduler.set_share(1_000_000, 1);
+        let (mut fences, mut hosts) = (1_u64.., 0);
+        for now in 0..7 {
+            hosts = scheduler.claim_plan(now).unwrap().keys as usize;
+            assert!(hosts * state.len() <= 3 << 20, "{hosts} hosts with {} bytes each", state.len());
+            for fence in fences.by_ref().take(hosts) {
+                let lease = LeaseRef { key: format!("http://h{fence}.test").into(), fence };
+                let note = Some(state.clone().into());
+                scheduler.handle_grant(Grant { lease, note, ..grant(&[("http://a.test/", 0)]) }, now, now);
+            }
+            scheduler.handle_claimed(true, None, now);
+        }
+        assert!(expected_hosts.contains(&hosts), "{hosts} hosts with {} bytes each", state.len());
+    }
+}
+
+#[test]
 fn slow_group_lookups_stop_further_leases() {
     let (mut scheduler, mut fences) = (HostScheduler::new(limits()), 1_u64..);
     scheduler.enable_groups();

@@ -3,12 +3,10 @@
 use dolomedes_raft::command::LeaseRefill;
 
 use super::{ClaimPlan, HostId, HostScheduler};
-use crate::crawl::schedule::host::target_queue;
+use crate::crawl::schedule::{claim_size, host::target_queue};
 
 /// Maximum refills in one claim.
 const MAX_REFILLS: usize = 4_096;
-/// Maximum new hosts in one claim.
-const MAX_CLAIM_KEYS: usize = 1_024;
 /// Hosts per request slot that are leased even while every slot is busy, so that a few fast hosts cannot starve the rest.
 const BASE_HOSTS_PER_SLOT: usize = 16;
 /// Limits on the further hosts that are leased while politeness delays leave slots idle: per slot, in all, and in the
@@ -111,12 +109,15 @@ impl HostScheduler {
         let held = self.hosts.len();
         let wanted = idle.max(usize::from(held < self.base_hosts()));
         let wanted = if self.batches_claims() { wanted * HOSTS_PER_IDLE_SLOT } else { wanted };
-        wanted.min(self.max_hosts().saturating_sub(held)).min(MAX_CLAIM_KEYS)
+        // The replies of an embedded frontier pass through no frame.
+        let per_claim = if self.share.is_some() { self.claim_size.limit() } else { claim_size::MAX_HOSTS };
+        wanted.min(self.max_hosts().saturating_sub(held)).min(per_claim)
     }
 
     /// Ends the running claim. `got` says whether it granted anything, and `next_due_ms` when the frontier has more.
     pub fn handle_claimed(&mut self, got: bool, next_due_ms: Option<u64>, now: u64) {
         self.claiming = false;
+        self.claim_size.on_claimed();
         for lease in std::mem::take(&mut self.asked_more) {
             let Some(&id) = self.by_key.get(&lease.key) else { continue };
             let Some(host) = self.hosts.get_mut(&id).filter(|host| host.lease.fence == lease.fence) else {

@@ -79,6 +79,7 @@ impl HostScheduler {
     fn admit(&mut self, grant: &Grant, until: u64, now: u64) -> HostId {
         let id = self.next_id;
         self.next_id += 1;
+        self.claim_size.on_host(grant.note.as_ref().map_or(0, Bytes::len));
         let mut note = grant.note.as_deref().map(HostState::decode).unwrap_or_default();
         let rules = || self.limits.pace.clone();
         let mut pace = note
