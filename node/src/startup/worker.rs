@@ -83,7 +83,9 @@ pub(crate) async fn leave(node: &ClusterNode, jobs: &Jobs) {
         return;
     }
     let members: Vec<String> = node.members().into_values().collect();
-    match remove_self(node.dir(), &members).await {
+    // Without TLS it takes two calls, each with its own deadline.
+    let removed = tokio::time::timeout(REMOVAL_TIMEOUT, remove_self(node.dir(), &members)).await;
+    match removed.unwrap_or_else(|_| Err(anyhow!("the cluster did not answer in time"))) {
         Ok(()) => notice!("worker {id} has delivered its records and left the cluster"),
         Err(error) => notice!(
             "worker {id} has delivered its records, but its removal was not confirmed: {error:#}; its next start \
