@@ -6,8 +6,8 @@ use dolomedes_raft::{
     command::{
         Acquired, Attached, Bootstrapped, Claimed, Command, Compare, Completion, CompletionVerdict, Consumer,
         DesiredState, Enrolled, Entry, FirstNode, Grant, Guard, Incarnation, LeaseRef, LeaseRefill, Message,
-        MessageId, MessageResult, NewMessage, Outcome, Pace, PurgeFrom, PutStatus, QueueConfig, QueueState,
-        Refusal, RegistryOp, Reply, RequeueFrom, Retention, TokenKind, TxnReply,
+        MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, PurgeFrom, PutStatus, QueueConfig,
+        QueueState, Refusal, RegistryOp, Reply, RequeueFrom, Retention, TokenKind, TxnReply,
     },
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
@@ -72,11 +72,8 @@ fn result() -> impl Strategy<Value = MessageResult> {
 }
 
 fn completion() -> impl Strategy<Value = Completion> {
-    let pace = (any::<(u64, u64)>(), option::of(bytes())).prop_map(|((hold_ms, delay_ms), note)| Pace {
-        hold_ms,
-        delay_ms,
-        note,
-    });
+    let pace = (any::<(u64, u64)>(), option::of(bytes()))
+        .prop_map(|((hold_ms, delay_ms), note)| PolitenessUpdate { hold_ms, delay_ms, note });
     (lease(), vec(result(), 0..4), option::of(pace), any::<bool>())
         .prop_map(|(lease, results, pace, release)| Completion { lease, results, pace, release })
 }

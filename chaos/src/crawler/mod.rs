@@ -22,7 +22,7 @@ use dolomedes::{
     url::fingerprint,
 };
 use dolomedes_raft::command::{
-    Attached, Command, Consumer, LeaseRef, NewMessage, Outcome, Pace, QueueId, QueueState, Reply,
+    Attached, Command, Consumer, LeaseRef, NewMessage, Outcome, PolitenessUpdate, QueueId, QueueState, Reply,
 };
 
 pub use self::web::Expected;
@@ -346,7 +346,7 @@ impl Crawler {
             );
         }
         if context.environment.sabotage == Sabotage::HoldNotReplicated {
-            after.pace = Some(Pace { hold_ms: 0, delay_ms: 0, note: None });
+            after.pace = Some(PolitenessUpdate { hold_ms: 0, delay_ms: 0, note: None });
         }
         let mut outlinks = Vec::new();
         let (outcome, class) = match answer {

@@ -48,17 +48,17 @@ impl Cluster for ClusterService {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusReply>, Status> {
         let node = self.api.node.clone();
         if request.get_ref().local {
-            return Ok(Response::new(seen_here(&node)));
+            return Ok(Response::new(local_status(&node)));
         }
         let here = |group: Group, _| async move {
             let nodes = read(&group, |state| state.nodes()).await?;
-            let picture = node.group_states();
+            let states = node.group_states();
             let silent = |number| u64::try_from(node.silent(number).as_millis()).unwrap_or(u64::MAX);
             let members = nodes.iter().map(|info| info.node).collect();
             Ok(v1::StatusReply {
                 cluster: format!("{:032x}", node.cluster()),
-                nodes: nodes.iter().map(|info| describe_node(info, &picture, silent(info.node))).collect(),
-                groups: picture
+                nodes: nodes.iter().map(|info| describe_node(info, &states, silent(info.node))).collect(),
+                groups: states
                     .iter()
                     .map(|(number, state)| describe_group(*number, state, &members))
                     .collect(),
@@ -221,23 +221,23 @@ async fn check_removable(meta: &Group, node: u64) -> Result<(), Status> {
 }
 
 /// The cluster status from local state only.
-fn seen_here(node: &ClusterNode) -> v1::StatusReply {
-    let (picture, members) = (node.seen_here(), node.members());
+fn local_status(node: &ClusterNode) -> v1::StatusReply {
+    let (states, members) = (node.local_group_states(), node.members());
     let numbers = members.keys().copied().collect();
     let describe =
-        |(id, address)| v1::Node { id, address, role: role(id, &picture) as i32, ..v1::Node::default() };
+        |(id, address)| v1::Node { id, address, role: role(id, &states) as i32, ..v1::Node::default() };
     v1::StatusReply {
         cluster: format!("{:032x}", node.cluster()),
         nodes: members.into_iter().map(describe).collect(),
-        groups: picture.iter().map(|(number, state)| describe_group(*number, state, &numbers)).collect(),
+        groups: states.iter().map(|(number, state)| describe_group(*number, state, &numbers)).collect(),
         answered_by: node.number(),
         cluster_version: node.cluster_version(),
     }
 }
 
-fn role(node: u64, picture: &BTreeMap<u32, GroupState>) -> v1::Role {
-    let votes = picture.values().any(|group| group.voters.contains(&node));
-    let learns = picture.values().any(|group| group.learners.contains(&node));
+fn role(node: u64, states: &BTreeMap<u32, GroupState>) -> v1::Role {
+    let votes = states.values().any(|group| group.voters.contains(&node));
+    let learns = states.values().any(|group| group.learners.contains(&node));
     match (votes, learns) {
         (true, _) => v1::Role::Voter,
         (false, true) => v1::Role::Learner,
@@ -245,11 +245,11 @@ fn role(node: u64, picture: &BTreeMap<u32, GroupState>) -> v1::Role {
     }
 }
 
-fn describe_node(info: &NodeInfo, picture: &BTreeMap<u32, GroupState>, silent_ms: u64) -> v1::Node {
+fn describe_node(info: &NodeInfo, states: &BTreeMap<u32, GroupState>, silent_ms: u64) -> v1::Node {
     v1::Node {
         id: info.node,
         address: info.address.clone(),
-        role: role(info.node, picture) as i32,
+        role: role(info.node, states) as i32,
         version: info.version.clone(),
         silent_ms,
         draining: info.wish != DesiredState::Any,

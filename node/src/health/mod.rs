@@ -153,7 +153,7 @@ async fn serves_reads(node: &ClusterNode, group: u32) -> bool {
 }
 
 fn own_view(node: &ClusterNode) -> Vec<v1::Group> {
-    let groups = node.seen_here().into_iter().map(|(group, state)| {
+    let groups = node.local_group_states().into_iter().map(|(group, state)| {
         let members = state.voters.union(&state.learners).map(|id| v1::Member {
             node: *id,
             votes: state.voters.contains(id),

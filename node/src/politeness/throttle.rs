@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 use dolomedes_netproto::backoff::Backoff;
-use dolomedes_raft::command::Pace;
+use dolomedes_raft::command::PolitenessUpdate;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 
 const FORMAT: u8 = 1;
@@ -334,8 +334,8 @@ impl HostThrottle {
 
     /// The hold, delay and host state to submit with a completion. The hold is the remainder of the delay,
     /// backoff and breaker period.
-    pub fn pace(&self, now_ms: u64, note: Option<Bytes>) -> Pace {
-        Pace { hold_ms: self.free_at().saturating_sub(now_ms), delay_ms: self.delay_ms(), note }
+    pub fn pace(&self, now_ms: u64, note: Option<Bytes>) -> PolitenessUpdate {
+        PolitenessUpdate { hold_ms: self.free_at().saturating_sub(now_ms), delay_ms: self.delay_ms(), note }
     }
 }
 

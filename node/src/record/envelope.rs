@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
-    Completion, Consumer, LeaseRef, MessageId, MessageResult, Outcome, Pace, QueueId,
+    Completion, Consumer, LeaseRef, MessageId, MessageResult, Outcome, PolitenessUpdate, QueueId,
 };
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 use prost::Message as _;
@@ -29,7 +29,7 @@ pub struct Envelope {
     /// The outcome that its completion reports.
     pub outcome: Outcome,
     /// The host's politeness delay, hold and state.
-    pub pace: Option<Pace>,
+    pub pace: Option<PolitenessUpdate>,
     /// The line of pages.jsonl, without its line feed.
     pub line: Bytes,
     /// The request and response, if they are archived.
@@ -187,7 +187,7 @@ impl Envelope {
             class: Class::from_number(from.u8()?).ok_or_else(|| from.error("unknown class"))?,
             outcome: decode_outcome(&mut from)?,
             pace: from.option(|from| {
-                Ok(Pace {
+                Ok(PolitenessUpdate {
                     hold_ms: from.uint()?,
                     delay_ms: from.uint()?,
                     note: from.option(|from| Ok(share(from.bytes()?)))?,
@@ -334,7 +334,7 @@ mod tests {
 
     fn envelopes() -> impl Strategy<Value = Envelope> {
         let pace = (any::<u64>(), any::<u64>(), prop::option::of(blobs()))
-            .prop_map(|(hold_ms, delay_ms, note)| Pace { hold_ms, delay_ms, note });
+            .prop_map(|(hold_ms, delay_ms, note)| PolitenessUpdate { hold_ms, delay_ms, note });
         let numbers = (any::<[u64; 5]>(), any::<u32>(), any::<u32>(), 0u8..6);
         (numbers, blobs(), outcomes(), prop::option::of(pace), blobs(), prop::option::of(exchanges()))
             .prop_map(|((numbers, ordinal, attempt, class_number), key, outcome, pace, line, exchange)| {

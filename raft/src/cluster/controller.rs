@@ -99,13 +99,13 @@ pub(super) fn outside(shared: &Shared, node: u64) -> BTreeSet<u32> {
 
 /// The groups that this node leads, as it sees them.
 pub(super) fn own_groups(shared: &Shared) -> BTreeMap<u32, GroupState> {
-    let mut seen = seen_here(shared);
+    let mut seen = local_group_states(shared);
     seen.retain(|_, state| state.leader == Some(shared.number));
     seen
 }
 
 /// The local view of all groups. Only a leader knows the replication lag.
-pub(super) fn seen_here(shared: &Shared) -> BTreeMap<u32, GroupState> {
+pub(super) fn local_group_states(shared: &Shared) -> BTreeMap<u32, GroupState> {
     let mut seen = BTreeMap::new();
     for (&number, group) in &shared.groups {
         let metrics = group.metrics();

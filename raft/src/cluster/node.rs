@@ -283,8 +283,14 @@ impl ClusterNode {
     }
 
     /// The local view of the groups. It needs no leader, but is stale during a partition.
+    pub fn local_group_states(&self) -> BTreeMap<u32, GroupState> {
+        controller::local_group_states(&self.shared)
+    }
+
+    /// The former name of [`Self::local_group_states`].
+    #[deprecated(note = "renamed to `local_group_states`")]
     pub fn seen_here(&self) -> BTreeMap<u32, GroupState> {
-        controller::seen_here(&self.shared)
+        self.local_group_states()
     }
 
     /// The configured number of voters per group.

@@ -4,8 +4,8 @@ use dolomedes_storage::codec::{Decoder, Encoder};
 
 use super::{DecodeError, Source};
 use crate::command::{
-    Completion, Consumer, LeaseRef, MessageId, MessageResult, NewMessage, Outcome, Pace, PurgeFrom,
-    QueueConfig, QueueState, RequeueFrom,
+    Completion, Consumer, LeaseRef, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate,
+    PurgeFrom, QueueConfig, QueueState, RequeueFrom,
 };
 
 pub(super) fn decode_message(from: &mut Source<'_>) -> Result<NewMessage, DecodeError> {
@@ -52,7 +52,7 @@ pub(super) fn decode_completion(from: &mut Source<'_>) -> Result<Completion, Dec
         lease: decode_lease(from)?,
         results: from.list(decode_result)?,
         pace: from.option(|from| {
-            Ok(Pace {
+            Ok(PolitenessUpdate {
                 hold_ms: from.decoder.uint()?,
                 delay_ms: from.decoder.uint()?,
                 note: from.option(Source::bytes)?,

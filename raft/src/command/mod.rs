@@ -20,8 +20,8 @@ pub use self::{
     },
     queue::{
         Attached, Claimed, Completion, CompletionVerdict, Counters, Grant, LeaseRef, LeaseRefill, Message,
-        MessageResult, NewMessage, Outcome, Pace, PurgeFrom, PutStatus, QueueConfig, QueueState, RequeueFrom,
-        SweepCursor,
+        MessageResult, NewMessage, Outcome, PolitenessUpdate, PurgeFrom, PutStatus, QueueConfig, QueueState,
+        RequeueFrom, SweepCursor,
     },
 };
 
@@ -565,3 +565,7 @@ pub use self::RequeueFrom as RecallFrom;
 /// The former name of [`SweepCursor`].
 #[deprecated(note = "renamed to `SweepCursor`")]
 pub type SweepPlace = SweepCursor;
+
+/// The former name of [`PolitenessUpdate`].
+#[deprecated(note = "renamed to `PolitenessUpdate`")]
+pub type Pace = PolitenessUpdate;

@@ -145,7 +145,7 @@ pub struct Completion {
     /// One result per message.
     pub results: Vec<MessageResult>,
     /// An update of the key's politeness delay and host state.
-    pub pace: Option<Pace>,
+    pub pace: Option<PolitenessUpdate>,
     /// Release the key once all its leased messages have results, now or in a later completion. A refill cancels this.
     pub release: bool,
 }
@@ -197,7 +197,7 @@ pub enum Outcome {
 
 /// An update of the key's politeness delay and host state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pace {
+pub struct PolitenessUpdate {
     /// Time until the key can be leased again, from log time. Never shortens an earlier hold.
     pub hold_ms: u64,
     /// Minimum delay between two uses of the key. The key is also held this long after a lost lease.

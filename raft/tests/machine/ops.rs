@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dolomedes_raft::command::{
     Command, Completion, Consumer, LeaseRef, LeaseRefill, MessageId, MessageResult, NewMessage, Outcome,
-    Pace, QueueConfig, QueueId, QueueState,
+    PolitenessUpdate, QueueConfig, QueueId, QueueState,
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
@@ -53,7 +53,7 @@ pub(super) enum Step {
         outcomes: Vec<Outcome>,
         sequenced: bool,
         release: bool,
-        pace: Option<Pace>,
+        pace: Option<PolitenessUpdate>,
         flaw: Flaw,
     },
     /// The newest Complete of the node comes a second time.
@@ -118,7 +118,7 @@ fn step() -> impl Strategy<Value = Step> {
                 fingerprint,
             });
     let pace = (0..40u64, 0..30u64, option::of(Just(Bytes::from_static(b"note"))))
-        .prop_map(|(hold_ms, delay_ms, note)| Pace { hold_ms, delay_ms, note });
+        .prop_map(|(hold_ms, delay_ms, note)| PolitenessUpdate { hold_ms, delay_ms, note });
     prop_oneof![
         6 => vec(adding, 1..6).prop_map(Step::Put),
         8 => (node(), 0..4u32, 0..4u32, 0..3u32, 1..80u64, flaw()).prop_map(

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 use bytes::Bytes;
 use dolomedes_raft::command::{
     Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, LeaseRef, LeaseRefill,
-    MessageId, MessageResult, NewMessage, Outcome, Pace, QueueConfig, QueueId, QueueState, Reply,
+    MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId, QueueState, Reply,
     RequeueFrom,
 };
 
@@ -291,7 +291,7 @@ impl Scenario {
         let released_upto = words.option("released").map_or(0, number);
         let pace = match (words.option("hold"), words.option("delay"), words.option("note")) {
             (None, None, None) => None,
-            (hold, delay, note) => Some(Pace {
+            (hold, delay, note) => Some(PolitenessUpdate {
                 hold_ms: hold.map_or(0, number),
                 delay_ms: delay.map_or(0, number),
                 note: note.map(owned),

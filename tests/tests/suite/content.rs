@@ -89,7 +89,7 @@ fn oversized_link_lists_are_truncated_and_marked() {
         job.set("--max-pages", "1").flag("--ignore-robots");
     });
     let root = done.records.at(&site.url("long.test", "/"));
-    assert!(root.0["notes"].to_string().contains("longer than are kept"), "{root:?}");
+    assert!(root.0["notes"].to_string().contains("links exceed 8 MiB"), "{root:?}");
     let urls = done.finished.number("urls");
     assert!((1_000..15_000).contains(&urls), "{urls}");
 }

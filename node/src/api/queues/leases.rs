@@ -6,7 +6,7 @@ use dolomedes_netproto::{backoff::Backoff, wire::v1};
 use dolomedes_raft::{
     command::{
         Claimed, Command, Completion, CompletionVerdict, Grant, LeaseRef, Message, MessageId, MessageResult,
-        Outcome, Pace, Reply,
+        Outcome, PolitenessUpdate, Reply,
     },
     group::Group,
 };
@@ -117,7 +117,7 @@ pub(super) async fn complete(
             lease: self::lease(lease),
             results,
             // Sent every time, so that keys adopt changed queue rules.
-            pace: Some(Pace { hold_ms, delay_ms, note: None }),
+            pace: Some(PolitenessUpdate { hold_ms, delay_ms, note: None }),
             release: completion.release,
         });
     }

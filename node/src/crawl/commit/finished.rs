@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
-    Completion, Consumer, LeaseRef, MessageId, MessageResult, NewMessage, Outcome, Pace, QueueId,
+    Completion, Consumer, LeaseRef, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueId,
 };
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -126,7 +126,10 @@ impl Finished {
         result.sequence = sequence;
         // Other host state can be learnt again after a crash, but a login cannot.
         let has_cookies = |state: &&Bytes| !HostState::session(state).cookies.is_empty();
-        let essential = |pace: &Pace| Pace { note: pace.note.as_ref().filter(has_cookies).cloned(), ..*pace };
+        let essential = |pace: &PolitenessUpdate| PolitenessUpdate {
+            note: pace.note.as_ref().filter(has_cookies).cloned(),
+            ..*pace
+        };
         let Recorded { trace_id, class, line, items, exchange, _room: _permit } = *record;
         let envelope = Envelope {
             queue,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dolomedes_raft::command::{
     Attached, Command, Completion, CompletionVerdict, Consumer, LeaseRef, MessageId, NewMessage, Outcome,
-    Pace, PutStatus, Refusal, Reply,
+    PolitenessUpdate, PutStatus, Refusal, Reply,
 };
 
 use super::{
@@ -27,8 +27,8 @@ fn lease(host: usize) -> LeaseRef {
     LeaseRef { key: format!("host{host}").into(), fence: 1 }
 }
 
-fn pace(delay_ms: u64) -> Pace {
-    Pace { hold_ms: 0, delay_ms, note: None }
+fn pace(delay_ms: u64) -> PolitenessUpdate {
+    PolitenessUpdate { hold_ms: 0, delay_ms, note: None }
 }
 
 fn record(bytes: usize) -> Option<Recorded> {
@@ -36,7 +36,7 @@ fn record(bytes: usize) -> Option<Recorded> {
     Some(Recorded { trace_id: 0, class: Class::Ok, line, items: Bytes::new(), exchange: None, _room: None })
 }
 
-fn page(host: usize, pace: Pace) -> Finished {
+fn page(host: usize, pace: PolitenessUpdate) -> Finished {
     let update = LeaseUpdate { pace: Some(pace), release: false };
     Finished::new(lease(host), ID, 1, Outcome::Done { units: 1, bytes: 1 }, update).with_record(record(1))
 }
@@ -155,7 +155,7 @@ fn a_record_waits_until_a_full_frontier_has_all_its_links() {
 #[test]
 fn a_release_adds_no_result_and_keeps_earlier_host_state() {
     let pipeline = &mut pipeline();
-    let with_state = |delay| Pace { note: Some("state".into()), ..pace(delay) };
+    let with_state = |delay| PolitenessUpdate { note: Some("state".into()), ..pace(delay) };
     for (messages, pace, release) in [(vec![(ID, 3)], with_state(1), false), (vec![], pace(2), true)] {
         pipeline.push(Returned { lease: lease(1), messages, pace, release }.into(), 0);
     }
@@ -172,7 +172,7 @@ fn a_release_adds_no_result_and_keeps_earlier_host_state() {
 #[test]
 fn large_host_states_are_split_over_several_commands() {
     let pipeline = &mut pipeline();
-    let large = Pace { note: Some(vec![0; 64 << 10].into()), ..pace(0) };
+    let large = PolitenessUpdate { note: Some(vec![0; 64 << 10].into()), ..pace(0) };
     (0..20).for_each(|host| pipeline.push(page(host, large.clone()).with_record(None), 0));
     for count in [15, 5] {
         assert_eq!(effects(pipeline, 5), format!("complete {count}"));

@@ -293,7 +293,7 @@ impl LinkCollector<'_> {
                 let bytes = message_bytes(&message);
                 // Short links resolved against a long base URL can be far larger than the page itself.
                 if bytes > self.outlink_room {
-                    return self.note(|| "the page's links are longer than are kept of one page".into());
+                    return self.note(|| "the page's links exceed 8 MiB; the rest were ignored".into());
                 }
                 self.outlink_room -= bytes;
                 self.record.links.followed += 1;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dolomedes_raft::command::{LeaseRef, MessageId, Pace};
+use dolomedes_raft::command::{LeaseRef, MessageId, PolitenessUpdate};
 
 use super::{
     host_state::{HostState, Session},
@@ -150,7 +150,12 @@ impl Host {
     }
 
     /// The delay and hold for a completion, with the host state if it changed or this is the lease's `last` completion.
-    pub(crate) fn outgoing_pace(&mut self, limits: &SchedulerLimits, now: u64, last: bool) -> Pace {
+    pub(crate) fn outgoing_pace(
+        &mut self,
+        limits: &SchedulerLimits,
+        now: u64,
+        last: bool,
+    ) -> PolitenessUpdate {
         let note = (last || self.state_changed).then(|| {
             self.state_changed = false;
             let robots = match &self.robots {

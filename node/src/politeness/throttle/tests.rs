@@ -108,7 +108,7 @@ fn histories() {
     ] {
         let mut pace = HostThrottle::new(PolitenessRules::default());
         assert_eq!(play(&mut pace, history), next, "{history:?}");
-        assert_eq!(pace.pace(T, None), Pace { hold_ms: next, delay_ms: 1000, note: None });
+        assert_eq!(pace.pace(T, None), PolitenessUpdate { hold_ms: next, delay_ms: 1000, note: None });
         let end = T + history.last().map_or(0, |(_, end, _)| *end);
         let restored = HostThrottle::restore(PolitenessRules::default(), &pace.encode(), end).unwrap();
         assert_eq!(restored, HostThrottle { last_start_ms: None, ..pace }, "{history:?}");

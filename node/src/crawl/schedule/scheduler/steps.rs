@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dolomedes_raft::command::{LeaseRef, LeaseRefill, MessageId, Pace};
+use dolomedes_raft::command::{LeaseRef, LeaseRefill, MessageId, PolitenessUpdate};
 use url::Url;
 
 use crate::{crawl::task::Task, robots::RobotsVerdict};
@@ -72,7 +72,7 @@ pub enum Start {
 #[derive(Debug, PartialEq, Eq)]
 pub struct LeaseUpdate {
     /// The host's delay, hold and state; `None` if the lease is lost.
-    pub pace: Option<Pace>,
+    pub pace: Option<PolitenessUpdate>,
     /// Whether to release the lease.
     pub release: bool,
 }
@@ -85,7 +85,7 @@ pub struct Returned {
     /// The messages, each with its attempt.
     pub messages: Vec<(MessageId, u32)>,
     /// The host's delay, hold and state.
-    pub pace: Pace,
+    pub pace: PolitenessUpdate,
     /// Whether to release the lease too, since no request is in flight.
     pub release: bool,
 }
