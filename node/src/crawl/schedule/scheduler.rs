@@ -498,9 +498,8 @@ impl HostScheduler {
 
     /// As [`HostScheduler::set_share`]. If crawlers have joined, it also releases hosts for them.
     pub(crate) fn rebalance(&mut self, hosts: u64, crawlers: usize, now: u64) {
-        let joined = self.share.as_ref().is_some_and(|share| share.has_grown_to(crawlers));
-        self.set_share(hosts, crawlers);
-        if joined {
+        let held = self.hosts.len();
+        if self.share.as_mut().is_some_and(|share| share.rebalance(hosts, crawlers, held, now)) {
             self.shed(now);
         }
     }

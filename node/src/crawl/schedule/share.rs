@@ -2,6 +2,9 @@
 //!
 //! A node claims its [`Weight`]ed share at once. It then takes unclaimed hosts in steps of one, two, four and so on, so
 //! that a slightly slower node keeps its share while a dead node's hosts are soon taken over.
+//!
+//! A node keeps a host while it has URLs, so a node that starts late could find none. The others therefore release their
+//! surplus when it joins, and twice more in case it was not ready to claim.
 
 use dolomedes_raft::machine::limits::LEASES_PER_QUEUE;
 
@@ -12,6 +15,11 @@ use super::{
 
 /// Maximum step beyond the share.
 const MAX_BEYOND: usize = 256;
+/// When to release the surplus again, in milliseconds after this node started or another joined. It is not periodic,
+/// because every node has a surplus for as long as a member is down.
+const REBALANCE_AFTER_MS: [u64; 2] = [10_000, 60_000];
+/// How many claim intervals the other nodes get to claim a released surplus.
+const HANDOVER_INTERVALS: u64 = 6;
 
 /// One node's share of a job's hosts.
 #[derive(Debug)]
@@ -31,6 +39,10 @@ pub(crate) struct Share {
     beyond: usize,
     /// The number of hosts beyond the share in the claim in flight.
     asked: usize,
+    /// When this node started or another last joined.
+    joined_at: u64,
+    /// The remainder of [`REBALANCE_AFTER_MS`].
+    rebalances: &'static [u64],
 }
 
 impl Share {
@@ -45,6 +57,8 @@ impl Share {
             beyond_at: 0,
             beyond: 1,
             asked: 0,
+            joined_at: 0,
+            rebalances: &[],
         }
     }
 
@@ -54,9 +68,23 @@ impl Share {
         self.known = true;
     }
 
-    /// Whether `crawlers` has increased since the last [`set`](Self::set).
-    pub(crate) fn has_grown_to(&self, crawlers: usize) -> bool {
-        self.known && crawlers as u64 > self.crawlers
+    /// As [`set`](Self::set). Returns whether this node, which has leased `held` hosts, must release its surplus now.
+    pub(crate) fn rebalance(&mut self, hosts: u64, crawlers: usize, held: usize, now: u64) -> bool {
+        let joined = self.known && crawlers as u64 > self.crawlers;
+        if joined || !self.known {
+            (self.joined_at, self.rebalances) = (now, &REBALANCE_AFTER_MS);
+        }
+        self.set(hosts, crawlers);
+        let due = self.rebalances.first().is_some_and(|after| now >= self.joined_at + after);
+        if due {
+            self.rebalances = &self.rebalances[1..];
+        }
+        let release = joined || (due && self.crawlers > 1 && held > self.hosts());
+        if release {
+            self.beyond = 1;
+            self.beyond_at = self.beyond_at.max(now + HANDOVER_INTERVALS * self.every_ms);
+        }
+        release
     }
 
     /// This node's share. A sole node has all hosts, whatever its weight.
@@ -132,6 +160,24 @@ impl Share {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hosts_released_for_a_new_node_are_not_claimed_back_at_once() {
+        let mut share = Share::new(500);
+        assert!(!share.rebalance(90, 2, 45, 0));
+        assert!(share.rebalance(90, 3, 45, 1_000));
+        assert_eq!([1_000, 3_999, 4_000].map(|now| share.ask(64, 30, now)), [0, 0, 1]);
+    }
+
+    #[test]
+    fn a_surplus_is_released_twice_more_for_nodes_that_start_late() {
+        for (crawlers, held, expected) in [(3, 45, &[11_000, 61_000][..]), (3, 30, &[]), (1, 95, &[])] {
+            let mut share = Share::new(500);
+            let times = (1_000..600_000).step_by(500);
+            let released: Vec<u64> = times.filter(|&now| share.rebalance(90, crawlers, held, now)).collect();
+            assert_eq!(released, expected, "{held} hosts, {crawlers} nodes");
+        }
+    }
 
     #[test]
     fn shares_divide_the_leases_that_a_queue_allows() {
