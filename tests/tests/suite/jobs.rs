@@ -217,7 +217,7 @@ fn invalid_jobs_are_rejected_with_a_reason() {
     };
     refused(&["--seed", "http://a.test/"], 2, "--name");
     refused(&["--name", "a/b", "--seed", "http://a.test/"], 2, "job's name");
-    refused(&["--name", "x"], 2, "no URL");
+    refused(&["--name", "x"], 2, "no start URL");
     refused(&["--name", "x", "--seed", "ftp://a.test/"], 2, "scheme");
     refused(&["--name", "x", "--include", "(", "--seed", "http://a.test/"], 1, "include");
     refused(&["--name", "x", "--ca-file", "/nonexistent", "--seed", "http://a.test/"], 2, "--ca-file");
