@@ -32,6 +32,7 @@ mod sites;
 mod smoke;
 mod snapshots;
 mod telemetry;
+mod tutorial;
 mod upgrade;
 mod walkthroughs;
 mod web;
