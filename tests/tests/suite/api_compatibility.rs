@@ -48,9 +48,11 @@ fn add_types(
 
 #[test]
 fn the_published_proto_only_grows() {
-    let released = surface(&fs::read(crate::upgrade::fixture("api.binpb")).unwrap());
-    assert!(released.iter().any(|line| line.contains("dolomedes.v1.Cluster/Status")), "{released:#?}");
     let current = surface(DESCRIPTORS);
-    let broken: Vec<_> = released.difference(&current).collect();
-    assert!(broken.is_empty(), "removed or changed since the release: {broken:#?}");
+    for version in [1, 2] {
+        let released = surface(&fs::read(crate::upgrade::fixture(version, "api.binpb")).unwrap());
+        assert!(released.iter().any(|line| line.contains("dolomedes.v1.Cluster/Status")), "{released:#?}");
+        let broken: Vec<_> = released.difference(&current).collect();
+        assert!(broken.is_empty(), "removed or changed since version {version}: {broken:#?}");
+    }
 }

@@ -1,4 +1,8 @@
-//! Data written by the first release opens whole. `tests/fixtures/make.py` says what the fixtures hold.
+//! Data written by a release opens whole. `tests/fixtures/make.py` says what the fixtures hold.
+//!
+//! This module tests the first release, and has a submodule for each later one.
+
+mod version_2;
 
 use std::{
     path::{Path, PathBuf},
@@ -23,13 +27,23 @@ const PAGES: usize = 12;
 /// Pages that the old binary had fetched.
 const FETCHED: usize = 6;
 
-pub(crate) fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/version-1").join(name)
+pub(crate) fn fixture(version: u32, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/version-{version}")).join(name)
 }
 
-fn unpack(name: &str, into: &Path) {
-    let status = Command::new("tar").arg("-xmf").arg(fixture(name)).arg("-C").arg(into).status();
+fn unpack(version: u32, name: &str, into: &Path) {
+    let status = Command::new("tar").arg("-xmf").arg(fixture(version, name)).arg("-C").arg(into).status();
     assert!(status.unwrap().success());
+}
+
+/// Starts the node of a release. Also returns a temporary directory that lasts as long as the cluster.
+fn start_node(version: u32) -> (Cluster, PathBuf) {
+    let mut cluster = Cluster::empty(true);
+    let root = cluster.next_dir().parent().unwrap().to_owned();
+    unpack(version, "node.tar.gz", &root);
+    std::fs::rename(root.join("node"), cluster.next_dir()).unwrap();
+    cluster.join();
+    (cluster, root)
 }
 
 fn stdout(cluster: &Cluster, command: &str) -> String {
@@ -76,7 +90,7 @@ fn a_killed_crawl_of_the_first_release_resumes() {
         _ => Reply::page("new", (0..FETCHED).map(|page| format!("/{page}"))),
     });
     let mut job = Job::new(&site);
-    unpack("crawl.tar.gz", job.dir());
+    unpack(1, "crawl.tar.gz", job.dir());
     let delivered = Records::read(&job.out()).unwrap().len();
     assert!((1..FETCHED).contains(&delivered), "some records must be in the spool only");
     job.seed(format!("http://{HOST}/0")).set("--proxy", site.url("127.0.0.1", "")).flag("--warc");
@@ -89,11 +103,7 @@ fn a_killed_crawl_of_the_first_release_resumes() {
 
 #[test]
 fn a_node_of_the_first_release_opens_and_upgrades() {
-    let mut cluster = Cluster::empty(true);
-    let root = cluster.next_dir().parent().unwrap().to_owned();
-    unpack("node.tar.gz", &root);
-    std::fs::rename(root.join("node"), cluster.next_dir()).unwrap();
-    cluster.join();
+    let (mut cluster, root) = start_node(1);
     assert_replicated_state(&cluster);
     assert_eq!(job_counts(&cluster), (FETCHED, PAGES - FETCHED));
 
@@ -130,7 +140,7 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
 #[test]
 fn a_snapshot_of_the_first_release_restores_at_the_newest_version() {
     let dir = tempfile::tempdir().unwrap();
-    unpack("snapshot.tar.gz", dir.path());
+    unpack(1, "snapshot.tar.gz", dir.path());
     let cluster = Cluster::restored("latest", &dir.path().join("snapshot"));
     assert_eq!(json(&cluster, "cluster status --local")["cluster_version"], 2);
     assert_replicated_state(&cluster);
