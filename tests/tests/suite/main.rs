@@ -24,6 +24,7 @@ mod operations;
 mod politeness;
 mod python;
 mod queues;
+mod released_api;
 mod resume;
 mod security;
 mod sharing;
