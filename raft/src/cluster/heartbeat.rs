@@ -7,13 +7,14 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_netproto::peer::{Lane, PeerClient, PeerError, Transport, VersionMismatch};
+use dolomedes_netproto::peer::{Lane, PeerClient, PeerError, Transport};
 use tokio::time::Instant;
 
 use super::{
     controller,
     node::{META, Shared},
     node_config::NodeConfig,
+    rejection::Rejection,
     secret, upgrade,
     wire::{self, NodeRequest, NodeResponse},
 };
@@ -32,8 +33,6 @@ const STARTUP_REQUEST_TIMEOUT: Duration = Duration::from_millis(300);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Members contacted per round. Any of them knows the leader.
 const MAX_ASKED: usize = 6;
-/// Prefix of the error for a removed node. Other releases match it, so it must not change.
-pub(super) const REMOVED: &str = "removed from the cluster: node ";
 
 /// The time of each node's last heartbeat.
 #[derive(Debug)]
@@ -131,26 +130,20 @@ pub(super) async fn run(shared: Arc<Shared>) {
             Ok(_) => {
                 (turn, doubted) = (turn + 1, true);
             }
-            Err(PeerError::Refused { detail, .. }) if detail.contains(REMOVED) => {
-                let reason = format!(
-                    "node {} was removed from the cluster; to join again, start with an empty data directory",
-                    shared.number
-                );
+            Err(error) => {
+                let reason = match Rejection::from_wire(&error, shared.number) {
+                    Rejection::Removed(node) => Refusal::NodeRemoved(node).to_string(),
+                    Rejection::OlderDisk(node) => older(node),
+                    Rejection::TooOld(reason) => reason,
+                    Rejection::Other(_) => {
+                        tracing::debug!(%error, "node heartbeat failed");
+                        shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).remove(&META);
+                        (turn, doubted) = (turn + 1, true);
+                        continue;
+                    }
+                };
                 shared.stop_reason.send_replace(Some(reason));
                 return;
-            }
-            Err(PeerError::Refused { detail, .. }) if detail.contains(&older_on_wire(shared.number)) => {
-                shared.stop_reason.send_replace(Some(older(shared.number)));
-                return;
-            }
-            Err(error) if VersionMismatch::of(&error) == Some(VersionMismatch::SenderTooOld) => {
-                shared.stop_reason.send_replace(Some(error.to_string()));
-                return;
-            }
-            Err(error) => {
-                tracing::debug!(%error, "node heartbeat failed");
-                shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).remove(&META);
-                (turn, doubted) = (turn + 1, true);
             }
         }
     }
@@ -181,14 +174,6 @@ async fn refresh(shared: &Arc<Shared>) -> dolomedes_storage::Result<()> {
 /// The error for a node whose disk was rolled back.
 fn older(node: u64) -> String {
     Refusal::OlderDisk(node).to_string()
-}
-
-/// The same error between nodes. The first release matches this whole text, so it must not change.
-fn older_on_wire(node: u64) -> String {
-    format!(
-        "node {node} has an older disk than it had: what it acknowledged since is missing, so it must not take part. Remove it \
-         (`dolomedes cluster remove {node}`), and begin with an empty data directory"
-    )
 }
 
 /// Checks with the leader that this node's disk was not rolled back, before it joins consensus. If no leader is
@@ -224,13 +209,11 @@ pub(super) async fn check_incarnation(
                     Ok(NodeResponse::Known { leader: Some(leader), .. }) => next.push(leader),
                     _ => {}
                 },
-                Err(PeerError::Refused { detail, .. }) if detail.contains(&older_on_wire(own)) => {
-                    return Err(older(own));
-                }
-                Err(error) if VersionMismatch::of(&error) == Some(VersionMismatch::SenderTooOld) => {
-                    return Err(error.to_string());
-                }
-                Err(_) => {}
+                Err(error) => match Rejection::from_wire(&error, own) {
+                    Rejection::OlderDisk(node) => return Err(older(node)),
+                    Rejection::TooOld(reason) => return Err(reason),
+                    Rejection::Removed(_) | Rejection::Other(_) => {}
+                },
             }
         }
         // Peers that still name this node as leader are about to elect another, so it waits for that.
@@ -258,7 +241,9 @@ pub(super) async fn register(
         life: Some(life),
     };
     match meta.submit(moved).await {
-        Ok(Reply::Refused(Refusal::OlderDisk(node))) if node != shared.number => Err(older_on_wire(node)),
+        Ok(Reply::Refused(Refusal::OlderDisk(node))) if node != shared.number => {
+            Err(Rejection::OlderDisk(node).into_wire())
+        }
         Ok(Reply::Refused(refusal)) => Err(refusal.to_string()),
         Ok(_) => Ok(()),
         Err(error) => Err(error.to_string()),

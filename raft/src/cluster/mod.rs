@@ -11,6 +11,7 @@ mod node;
 mod node_config;
 pub mod plan;
 mod reclaim;
+mod rejection;
 mod restore;
 mod routing;
 mod secret;

@@ -34,6 +34,7 @@ use super::{
     heartbeat::{self, Heartbeats},
     node_config::NodeConfig,
     plan::{GroupState, PlanRules},
+    rejection::Rejection,
     secret::SecretStore,
     wire,
 };
@@ -508,7 +509,7 @@ impl Membership for Shared {
     fn admits(&self, node: u64) -> std::result::Result<(), String> {
         let removed = self.removed.lock().unwrap_or_else(PoisonError::into_inner);
         if removed.contains(&node) {
-            return Err(format!("{}{node}", heartbeat::REMOVED));
+            return Err(Rejection::Removed(node).into_wire());
         }
         Ok(())
     }
