@@ -14,7 +14,9 @@ use super::{
         encode_purge, encode_requeue, encode_state,
     },
 };
-use crate::command::{Command, FirstNode, Incarnation, LeaseRefill, MessageId, Retention};
+use crate::command::{
+    Command, EncodedExtension, Extension, FirstNode, Incarnation, LeaseRefill, MessageId, Retention,
+};
 
 /// Tags of commands. A number is never given to another command.
 mod tag {
@@ -52,9 +54,15 @@ mod tag {
     pub(super) const FORGET_KEYS: u8 = 42;
     pub(super) const CLAIM_BOUNDED: u8 = 43;
     pub(super) const DELIVERED: u8 = 32;
+    pub(super) const EXTENSION: u8 = 44;
 }
 
 pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
+    // Every replica would stop at an extension that it cannot decode, so such a carrier stays a nested `Once`.
+    if let Some(extension) = EncodedExtension::of(command).filter(|encoded| encoded.decode().is_some()) {
+        to.u8(tag::EXTENSION).uint(extension.number.into()).bytes(&extension.body);
+        return;
+    }
     match command {
         Command::CreateQueue { name, config, spec } => {
             to.u8(tag::CREATE_QUEUE).str(name);
@@ -172,7 +180,9 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
             // The state machine rejects both a nested `Once` and a tick here. Substituting a tick bounds the depth of
             // decoding.
             match &**command {
-                Command::Once { .. } => encode_command(to, &Command::Tick),
+                Command::Once { .. } if Extension::of(command).is_none() => {
+                    encode_command(to, &Command::Tick)
+                }
                 command => encode_command(to, command),
             }
         }
@@ -362,6 +372,13 @@ fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
         tag::REVOKE_TOKEN => Command::RevokeToken { hash: from.hash()? },
         tag::SET_VOTERS => {
             Command::SetVoters { group: from.decoder.uint32()?, nodes: from.list(Source::uint)? }
+        }
+        tag::EXTENSION => {
+            let extension = EncodedExtension { number: from.decoder.uint32()?, body: from.bytes()? };
+            if extension.decode().is_none() {
+                return Err(from.decoder.error("unknown extension command"));
+            }
+            extension.into_carrier()
         }
         _ => return Err(from.decoder.error("unknown command")),
     })

@@ -16,7 +16,7 @@ pub(crate) use self::{
     coordination::{decode_desired_state, decode_kind, encode_desired_state, encode_kind},
     queue::{decode_config, decode_state, encode_config, encode_state},
 };
-use crate::command::{Command, Compare, Entry, RegistryOp, TokenHash};
+use crate::command::{Command, Compare, EncodedExtension, Entry, RegistryOp, TokenHash};
 
 /// The newest version of an entry's bytes, and so far the only one.
 const ENTRY_VERSION: u8 = 1;
@@ -70,9 +70,9 @@ fn size_hint(command: &Command) -> usize {
             compared.chain(written).sum()
         }
         Command::KeepAlive { sessions } => sessions.len() * 6,
-        Command::Once { command, .. } => match &**command {
-            Command::Once { .. } => 0,
-            command => size_hint(command),
+        Command::Once { command: inner, .. } => match &**inner {
+            Command::Once { .. } => EncodedExtension::body_len(command),
+            inner => size_hint(inner),
         },
         _ => 0,
     };

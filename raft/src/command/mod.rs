@@ -5,10 +5,12 @@
 
 mod cluster;
 mod coordination;
+mod extension;
 mod queue;
 
 use bytes::Bytes;
 
+pub(crate) use self::extension::EncodedExtension;
 pub use self::{
     cluster::{
         Bootstrapped, DesiredState, Enrolled, FirstNode, Incarnation, MAX_VOTERS, NodeId, SLOTS, TokenHash,
@@ -18,6 +20,7 @@ pub use self::{
         Acquired, Change, ClientId, Compare, Event, Guard, RegistryOp, Retention, Revision, SessionId,
         TxnReply,
     },
+    extension::Extension,
     queue::{
         Attached, Claimed, Completion, CompletionVerdict, Counters, Grant, LeaseRef, LeaseRefill, Message,
         MessageResult, NewMessage, Outcome, PolitenessUpdate, PurgeFrom, PutStatus, QueueConfig, QueueState,
@@ -64,7 +67,7 @@ pub struct Entry {
     pub commands: Vec<Command>,
 }
 
-/// A command of the state machine.
+/// A command of the state machine. Commands added after cluster version 2 are [`Extension`]s.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Creates the queue `name`. If it exists, nothing changes and its id is returned with `created: false`.

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     codec,
-    command::{Command, Compare, Entry, NewMessage, Outcome, RegistryOp, Reply},
+    command::{Command, Compare, EncodedExtension, Entry, NewMessage, Outcome, RegistryOp, Reply},
 };
 
 /// Maximum number of queued commands.
@@ -380,10 +380,10 @@ fn command_weight(command: &Command) -> usize {
             });
             compared.chain(written).sum()
         }
-        // A nested `Once` is never executed, so do not recurse into it.
-        Command::Once { command, .. } => match &**command {
-            Command::Once { .. } => 0,
-            command => command_weight(command),
+        // A nested `Once` is either an extension or never executed, so do not recurse into it.
+        Command::Once { command: inner, .. } => match &**inner {
+            Command::Once { .. } => EncodedExtension::body_len(command),
+            inner => command_weight(inner),
         },
         Command::Bootstrap { first, .. } => first.address.len() + first.version.len(),
         Command::EnrolNode { address, version, .. } => address.len() + version.len(),

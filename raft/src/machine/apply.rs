@@ -11,7 +11,7 @@ use super::{
     seen::SeenFilter,
     tables::{Table, Tables, parts, read_id},
 };
-use crate::command::{Command, Consumer, LogTime, QueueId, QueueState, Refusal, Reply};
+use crate::command::{Command, Consumer, Extension, LogTime, QueueId, QueueState, Refusal, Reply};
 
 /// How many rows one scan of catching up brings into memory.
 const PAGE: usize = 256;
@@ -90,7 +90,10 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Command::Txn { compare, ops } => self.txn(compare, ops),
             Command::ConfigureFeed { retention } => self.configure_feed(*retention),
             Command::OpenClient { client } => self.open_client(*client),
-            Command::Once { client, sequence, command } => self.once(*client, *sequence, command),
+            Command::Once { client, sequence, command: inner } => match Extension::of(command) {
+                Some(extension) => self.run_extension(&extension),
+                None => self.once(*client, *sequence, inner),
+            },
             Command::Bootstrap { cluster, groups, first, access } => {
                 self.bootstrap(*cluster, *groups, first, access.as_ref())
             }
@@ -106,6 +109,13 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             }
             Command::RevokeToken { hash } => self.revoke_token(hash),
             Command::SetVoters { group, nodes } => self.set_voters(*group, nodes),
+        }
+    }
+
+    fn run_extension(&mut self, extension: &Extension) -> Result<Reply> {
+        match *extension {
+            #[cfg(test)]
+            Extension::Example(ref name) => self.set_checkpoint(name, None, Some(&Bytes::new()), 0, None),
         }
     }
 

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     codec::{decode_reply, encode_reply},
-    command::{ClientId, Command, Refusal, Reply},
+    command::{ClientId, Command, Extension, Refusal, Reply},
 };
 
 /// Extra replies kept beyond the window, so that they are evicted in batches.
@@ -52,7 +52,7 @@ impl ApplyContext<'_, '_> {
                 | Command::Tick
                 | Command::OpenClient { .. }
                 | Command::Once { .. }
-        );
+        ) || Extension::of(command).is_some();
         if !fit || sequence == 0 {
             return Ok(Reply::Refused(Refusal::Invalid(
                 "this command cannot be sent to be carried out once, or has no sequence number from 1"
