@@ -5,6 +5,7 @@
 //! observed.
 
 pub mod cluster;
+mod compat;
 mod crawler;
 pub mod drill;
 pub mod history;

@@ -3,6 +3,7 @@
 //! it is allowed) belong to other crates.
 
 pub mod backoff;
+mod compat;
 pub mod fetch;
 pub mod peer;
 pub mod wire;

@@ -4,6 +4,7 @@
 pub mod cluster;
 pub mod codec;
 pub mod command;
+mod compat;
 pub mod embedded;
 pub mod group;
 pub mod machine;

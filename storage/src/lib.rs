@@ -2,6 +2,7 @@
 //! not depend on openraft, gRPC, URLs or wall clocks.
 
 pub mod codec;
+mod compat;
 pub mod conformance;
 pub mod directory;
 pub mod engine;
@@ -14,8 +15,5 @@ pub mod rocks;
 pub mod spool;
 pub mod watermark;
 
+pub use compat::root::*;
 pub use error::{Error, Result};
-
-/// The former name of [`watermark`].
-#[deprecated(note = "renamed to `watermark`")]
-pub use self::watermark as floor;

@@ -17,6 +17,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub use crate::compat::watermark::*;
 use crate::{
     codec::{DecodeError, Decoder, Encoder},
     error::{Error, Result},
@@ -243,10 +244,6 @@ fn check_format(path: &Path, found: u32) -> Result<()> {
 fn damaged(path: &Path, detail: &str) -> Error {
     Error::corrupt(format!("`{}`", path.display()), detail)
 }
-
-/// The former name of [`Watermark`].
-#[deprecated(note = "renamed to `Watermark`")]
-pub type Floor = Watermark;
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,7 @@ use dolomedes_netproto::wire::{Access, Client, ClientOptions};
 use serde_json::Value;
 use tempfile::TempDir;
 
+pub use crate::compat::cluster::*;
 use crate::process::{Finished, Process, binary, run, tail};
 use crate::say;
 use crate::wait::eventually;
@@ -374,12 +375,6 @@ impl Cluster {
         self.nodes.iter_mut().map(describe).collect::<Vec<_>>().join("\n")
     }
 
-    /// The former name of [`Self::diagnostics`].
-    #[deprecated(note = "renamed to `diagnostics`")]
-    pub fn stories(&mut self) -> String {
-        self.diagnostics()
-    }
-
     /// Takes ownership of a node's process, to wait for its exit.
     ///
     /// # Panics
@@ -436,7 +431,3 @@ pub fn up(process: &Process) -> (u64, String) {
         Ok::<_, String>((id, address))
     })
 }
-
-/// The former name of [`TIMEOUT`].
-#[deprecated(note = "renamed to `TIMEOUT`")]
-pub const PATIENCE: Duration = TIMEOUT;

@@ -486,12 +486,6 @@ impl Finished {
         )
     }
 
-    /// The former name of [`Self::diagnostics`].
-    #[deprecated(note = "renamed to `diagnostics`")]
-    pub fn story(&self) -> String {
-        self.diagnostics()
-    }
-
     /// Asserts the exit code.
     ///
     /// # Panics

@@ -16,6 +16,7 @@ use fastrand::Rng;
 use tokio::time::Instant;
 
 use self::{load::Load, world::World};
+pub use crate::compat::cluster::*;
 use crate::{invariant::Violation, shrink::Faults};
 
 /// How long faults are injected, in simulated time.
@@ -96,10 +97,6 @@ pub struct SimResult {
     /// The promise that was broken, if one was.
     pub violation: Option<Violation>,
 }
-
-/// The former name of [`SimResult`].
-#[deprecated(note = "renamed to `SimResult`")]
-pub type Ended = SimResult;
 
 /// Runs the simulation of `seed`.
 ///

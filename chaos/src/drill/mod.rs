@@ -38,12 +38,9 @@ pub use plan::{Plan, plans, read as read_plan};
 pub use report::{Report, Verdict};
 use rig::{Rig, Timeline};
 
+pub use crate::compat::drill::*;
 use crate::invariant::text_of_panic;
 pub use totals::Totals;
-
-/// The former name of [`ExternalCluster`].
-#[deprecated(note = "renamed to `ExternalCluster`")]
-pub type Elsewhere = ExternalCluster;
 
 /// Set once the process runs in a private mount namespace.
 const MOUNTS: &str = "DOLOMEDES_CHAOS_MOUNTS";

@@ -16,14 +16,7 @@ use dolomedes_raft::{
     machine::read::QueueInfo,
 };
 
-/// The former name of [`politeness`].
-#[deprecated(note = "renamed to `politeness`")]
-pub mod pace {
-    /// See [`super::politeness::Moment`].
-    pub type Moment = super::politeness::Moment;
-    /// The former name of [`super::politeness::Politeness`].
-    pub type Pace = super::politeness::Politeness;
-}
+pub use crate::compat::invariant::*;
 
 /// A promise that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]

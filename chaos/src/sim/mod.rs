@@ -16,6 +16,7 @@ use std::fmt;
 pub use disk::Lost;
 
 use self::{node::Node, plan::Cut, world::World};
+pub use crate::compat::sim::*;
 pub use crate::crawler::{Expected, Sabotage};
 use crate::{
     crawler::{Stop, broken},
@@ -101,10 +102,6 @@ pub struct SimResult {
     /// The promise that was broken, if one was.
     pub violation: Option<Violation>,
 }
-
-/// The former name of [`SimResult`].
-#[deprecated(note = "renamed to `SimResult`")]
-pub type Ended = SimResult;
 
 /// Runs the simulation of `seed`.
 pub fn run(seed: u64, sabotage: Sabotage) -> SimResult {

@@ -120,19 +120,6 @@ impl Fetcher {
         self.fetch_notifying(request, &|| {}).await
     }
 
-    /// The former name of [`Self::fetch_notifying`].
-    ///
-    /// # Errors
-    /// As [`Fetcher::fetch`].
-    #[deprecated(note = "renamed to `fetch_notifying`")]
-    pub async fn fetch_telling(
-        &self,
-        request: Request,
-        sent: &(dyn Fn() + Send + Sync),
-    ) -> Result<Fetched, FetchFailure> {
-        self.fetch_notifying(request, sent).await
-    }
-
     /// As [`Fetcher::fetch`], and calls `sent` each time the request is written to a connection, which is
     /// after DNS, connect and TLS.
     ///

@@ -43,6 +43,8 @@ use std::{fmt, future::Future, pin::Pin, time::Duration};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+pub use crate::compat::peer::*;
+
 /// A node's number, which is never reused.
 pub type NodeNumber = u64;
 
@@ -130,11 +132,3 @@ pub trait Handler: Send + Sync + 'static {
     /// Accepts a stream that a peer has opened. Must not block.
     fn accept(&self, from: NodeNumber, opening: Bytes, stream: PeerStream) -> Result<(), String>;
 }
-
-/// The former name of [`PeerEndpoint`].
-#[deprecated(note = "renamed to `PeerEndpoint`")]
-pub type Answering = PeerEndpoint;
-
-/// The former name of [`ResponseStream`].
-#[deprecated(note = "renamed to `ResponseStream`")]
-pub type Answers = ResponseStream;

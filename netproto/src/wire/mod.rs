@@ -18,6 +18,7 @@ mod session;
 mod snapshots;
 mod token;
 
+pub use crate::compat::wire::*;
 pub use access::{Access, CALLING_NODE, Credentials, NodeAccess};
 pub use client::{Client, ClientError, ClientOptions, Connection, LEADER};
 pub use deliveries::{Deliveries, DeliveryOptions};
@@ -37,7 +38,3 @@ pub mod v1 {
 
 /// All proto files of the API with what they import, for reflection.
 pub const DESCRIPTORS: &[u8] = tonic::include_file_descriptor_set!("dolomedes_v1");
-
-/// The former name of [`WatchBatch`].
-#[deprecated(note = "renamed to `WatchBatch`")]
-pub use self::WatchBatch as Told;

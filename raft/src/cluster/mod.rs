@@ -28,15 +28,4 @@ pub use self::{
     secret::SecretStore,
     upgrade::VersionError,
 };
-
-/// The former name of [`NodeConfig`].
-#[deprecated(note = "renamed to `NodeConfig`")]
-pub type Seat = NodeConfig;
-
-/// The former name of [`NodeConfigError`].
-#[deprecated(note = "renamed to `NodeConfigError`")]
-pub type SeatError = NodeConfigError;
-
-/// The former name of [`SecretStore`].
-#[deprecated(note = "renamed to `SecretStore`")]
-pub use self::SecretStore as SecretKeeper;
+pub use crate::compat::cluster::*;

@@ -277,21 +277,9 @@ impl ClusterNode {
         self.shared.picture.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The former name of [`Self::group_states`].
-    #[deprecated(note = "renamed to `group_states`")]
-    pub fn picture(&self) -> BTreeMap<u32, GroupState> {
-        self.group_states()
-    }
-
     /// The local view of the groups. It needs no leader, but is stale during a partition.
     pub fn local_group_states(&self) -> BTreeMap<u32, GroupState> {
         controller::local_group_states(&self.shared)
-    }
-
-    /// The former name of [`Self::local_group_states`].
-    #[deprecated(note = "renamed to `local_group_states`")]
-    pub fn seen_here(&self) -> BTreeMap<u32, GroupState> {
-        self.local_group_states()
     }
 
     /// The configured number of voters per group.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::DesiredState;
+pub use crate::compat::plan::*;
 
 /// Maximum number of voters per group.
 pub const MAX_VOTERS: usize = 5;
@@ -245,10 +246,6 @@ fn balance(
     })?;
     (busiest != idlest).then_some(Step::MoveLeader { group, to: idlest })
 }
-
-/// The former name of [`MAX_VOTERS`].
-#[deprecated(note = "renamed to `MAX_VOTERS`")]
-pub const MOST_VOTERS: usize = MAX_VOTERS;
 
 #[cfg(test)]
 mod tests {

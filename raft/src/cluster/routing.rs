@@ -111,12 +111,6 @@ impl ClusterNode {
         tokio::time::sleep(DEPOSED_TIMEOUT).await;
     }
 
-    /// The former name of [`Self::leader_replaced`].
-    #[deprecated(note = "renamed to `leader_replaced`")]
-    pub async fn succeeded(&self, group: u32, leader: u64) {
-        self.leader_replaced(group, leader).await
-    }
-
     async fn ask_leader(
         &self,
         number: u32,

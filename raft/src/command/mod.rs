@@ -27,6 +27,7 @@ pub use self::{
         RequeueFrom, SweepCursor,
     },
 };
+pub use crate::compat::command::*;
 
 /// A queue's number: the log index of the entry that created it, or the next free number above it for a further queue of
 /// the same entry. Never reused.
@@ -548,27 +549,3 @@ pub enum Refusal {
     )]
     BadToken,
 }
-
-/// The former name of [`Incarnation`].
-#[deprecated(note = "renamed to `Incarnation`")]
-pub type Life = Incarnation;
-
-/// The former name of [`LeaseRefill`].
-#[deprecated(note = "renamed to `LeaseRefill`")]
-pub type MoreOf = LeaseRefill;
-
-/// The former name of [`DesiredState`].
-#[deprecated(note = "renamed to `DesiredState`")]
-pub use self::DesiredState as NodeWish;
-
-/// The former name of [`RequeueFrom`].
-#[deprecated(note = "renamed to `RequeueFrom`")]
-pub use self::RequeueFrom as RecallFrom;
-
-/// The former name of [`SweepCursor`].
-#[deprecated(note = "renamed to `SweepCursor`")]
-pub type SweepPlace = SweepCursor;
-
-/// The former name of [`PolitenessUpdate`].
-#[deprecated(note = "renamed to `PolitenessUpdate`")]
-pub type Pace = PolitenessUpdate;

@@ -71,12 +71,6 @@ impl Group {
         Ok(WriteBarrier { term, number, applied: position.applied.map_or(0, |applied| applied.index) })
     }
 
-    /// The former name of [`Self::set_barrier`].
-    #[deprecated(note = "renamed to `set_barrier`")]
-    pub async fn hold(&self) -> Result<WriteBarrier, SubmitError> {
-        self.set_barrier().await
-    }
-
     /// Lifts a barrier. Returns whether it held until now: the leader is unchanged and the log has no new entry.
     ///
     /// # Errors
@@ -93,12 +87,6 @@ impl Group {
         let stood = release.is_some_and(|release| release.send(()).is_ok());
         leads?;
         Ok(stood && unchanged && self.term().await? == hold.term)
-    }
-
-    /// The former name of [`Self::lift_barrier`].
-    #[deprecated(note = "renamed to `lift_barrier`")]
-    pub async fn let_go(&self, barrier: WriteBarrier) -> Result<bool, SubmitError> {
-        self.lift_barrier(barrier).await
     }
 
     async fn term(&self) -> Result<u64, SubmitError> {

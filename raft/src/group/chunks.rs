@@ -13,6 +13,8 @@ use dolomedes_storage::{
     engine::{Family, Reader},
 };
 
+pub use crate::compat::chunks::*;
+
 const VERSION: u8 = 1;
 
 /// A chunk, or a page of a scan, ends with the row that reaches this size.
@@ -91,11 +93,3 @@ pub fn decode(bytes: &[u8]) -> std::result::Result<(u8, Rows), DecodeError> {
     decoder.finish()?;
     Ok((family, rows))
 }
-
-/// The former name of [`CHUNK_BYTES`].
-#[deprecated(note = "renamed to `CHUNK_BYTES`")]
-pub const PIECE_BYTES: usize = CHUNK_BYTES;
-
-/// The former name of [`ChunkCursor`].
-#[deprecated(note = "renamed to `ChunkCursor`")]
-pub type Place = ChunkCursor;

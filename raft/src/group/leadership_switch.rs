@@ -21,12 +21,6 @@ impl Group {
     pub fn leadership_switch(&self) -> LeadershipSwitch {
         self.inner.leadership_switch.clone()
     }
-
-    /// The former name of [`Self::leadership_switch`].
-    #[deprecated(note = "renamed to `leadership_switch`")]
-    pub fn initiative(&self) -> LeadershipSwitch {
-        self.leadership_switch()
-    }
 }
 
 impl LeadershipSwitch {

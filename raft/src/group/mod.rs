@@ -70,6 +70,7 @@ pub use self::{
     settings::GroupTimeouts,
     status::{FollowerMetrics, GroupMetrics, GroupStatus, MembershipId},
 };
+pub use crate::compat::group::*;
 use crate::{
     command::{Command, LogTime, Reply},
     machine::read::State,
@@ -520,23 +521,3 @@ async fn report_failure(
         failed.send_replace(Some(format!("the raft group has failed: {reason}")));
     }
 }
-
-/// The former name of [`GroupTimeouts`].
-#[deprecated(note = "renamed to `GroupTimeouts`")]
-pub type GroupTimes = GroupTimeouts;
-
-/// The former name of [`WriteBarrier`].
-#[deprecated(note = "renamed to `WriteBarrier`")]
-pub type Hold = WriteBarrier;
-
-/// The former name of [`LeadershipSwitch`].
-#[deprecated(note = "renamed to `LeadershipSwitch`")]
-pub type Initiative = LeadershipSwitch;
-
-/// The former name of [`MAX_BARRIER_DURATION`].
-#[deprecated(note = "renamed to `MAX_BARRIER_DURATION`")]
-pub use self::MAX_BARRIER_DURATION as LONGEST_HOLD;
-
-/// The former name of [`chunks`].
-#[deprecated(note = "renamed to `chunks`")]
-pub use self::chunks as pieces;

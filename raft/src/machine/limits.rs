@@ -1,6 +1,8 @@
 //! Limits on the size of a command and on its work. An oversized command or message is rejected, and excess work is left to
 //! the next command. Replicas with different limits would diverge, so a change needs a new log entry version.
 
+pub use crate::compat::limits::*;
+
 /// Bytes of a queue's or checkpoint's name.
 pub const NAME_BYTES: usize = 255;
 /// Bytes of a message's key.
@@ -118,27 +120,3 @@ pub const NODES_EVER: u64 = 1 << 20;
 pub const TOKENS: u64 = 1_024;
 /// The maximum TTL of a token in milliseconds: a year.
 pub const TOKEN_TTL_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
-
-/// The former name of [`KEY_STATE_BYTES`].
-#[deprecated(note = "renamed to `KEY_STATE_BYTES`")]
-pub const NOTE_BYTES: usize = KEY_STATE_BYTES;
-
-/// The former name of [`IDEMPOTENCY_BYTES`].
-#[deprecated(note = "renamed to `IDEMPOTENCY_BYTES`")]
-pub const ONCE_BYTES: u64 = IDEMPOTENCY_BYTES;
-
-/// The former name of [`IDEMPOTENCY_WINDOW`].
-#[deprecated(note = "renamed to `IDEMPOTENCY_WINDOW`")]
-pub const ONCE_WINDOW: u64 = IDEMPOTENCY_WINDOW;
-
-/// The former name of [`REQUEUE_MESSAGES`].
-#[deprecated(note = "renamed to `REQUEUE_MESSAGES`")]
-pub const RECALL_MESSAGES: u32 = REQUEUE_MESSAGES;
-
-/// The former name of [`REQUEUE_VISITS`].
-#[deprecated(note = "renamed to `REQUEUE_VISITS`")]
-pub const RECALL_VISITS: usize = REQUEUE_VISITS;
-
-/// The former name of [`SWEEP_CURSOR_BYTES`].
-#[deprecated(note = "renamed to `SWEEP_CURSOR_BYTES`")]
-pub const SWEEP_PLACE_BYTES: usize = SWEEP_CURSOR_BYTES;

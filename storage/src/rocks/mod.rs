@@ -28,6 +28,7 @@ use crate::{
     file,
 };
 
+pub use crate::compat::rocks::*;
 pub use options::RocksOptions;
 pub use write_stats::WriteStats;
 
@@ -379,7 +380,3 @@ fn translate(dir: &Path, error: rocksdb::Error) -> Error {
         Error::Engine(text.to_owned())
     }
 }
-
-/// The former name of [`WriteStats`].
-#[deprecated(note = "renamed to `WriteStats`")]
-pub type Work = WriteStats;

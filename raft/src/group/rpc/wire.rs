@@ -13,6 +13,7 @@ use super::super::{
     types::{SnapshotMeta, Types, Vote},
 };
 use crate::command::LogTime;
+pub use crate::compat::wire::*;
 
 /// The first byte of every message.
 const VERSION: u8 = 1;
@@ -373,7 +374,3 @@ pub fn decode_received(bytes: &Bytes) -> Result<Received, DecodeError> {
     decoder.finish()?;
     Ok(Received { vote, next, after, done })
 }
-
-/// The former name of [`Chunk`].
-#[deprecated(note = "renamed to `Chunk`")]
-pub type Piece = Chunk;

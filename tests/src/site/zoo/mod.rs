@@ -21,6 +21,7 @@ mod stalls;
 mod traps;
 
 use super::{Answer, Reply, Request, Site};
+pub use crate::compat::zoo::*;
 
 /// A misbehaving resource.
 #[derive(Clone, Copy, Debug)]
@@ -97,16 +98,6 @@ fn page(title: &str) -> String {
         "<!doctype html><html><head><title>{title}</title></head><body><a href=\"/good/{title}\">on</a></body></html>"
     )
 }
-
-/// The former name of [`fixtures`].
-#[deprecated(note = "renamed to `fixtures`")]
-pub fn exhibits() -> impl Iterator<Item = &'static Fixture> {
-    fixtures()
-}
-
-/// The former name of [`Fixture`].
-#[deprecated(note = "renamed to `Fixture`")]
-pub type Exhibit = Fixture;
 
 #[cfg(test)]
 mod tests {
