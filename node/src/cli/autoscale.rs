@@ -8,6 +8,8 @@ use dolomedes_netproto::{
     backoff::Backoff,
     wire::{ClientError, v1::Demand},
 };
+use dolomedes_options::clock::{Clock, rfc3339_ms};
+use dolomedes_server::scaling::{INTERVAL, Policy, Stabilizer};
 use serde_json::json;
 use tokio::process::Command;
 
@@ -19,11 +21,6 @@ use super::{
     signals::Signals,
     time::time,
     to::To,
-};
-use crate::{
-    clock::Clock,
-    record::rfc3339_ms,
-    scaling::{INTERVAL, Policy, Stabilizer},
 };
 
 const MAX_BACKOFF: Duration = Duration::from_secs(60);

@@ -3,15 +3,16 @@
 use std::{io::Write as _, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use dolomedes_crawl::{
+    config::{self, CrawlConfig},
+    crawl::{self, End, Summary, Watch},
+};
+use dolomedes_options::CrawlOptions;
+use dolomedes_server::web::{self, CrawlBackend, HttpArgs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::{Exit, Usage, progress};
-use crate::{
-    config::{self, CrawlConfig, CrawlOptions},
-    crawl::{self, End, Summary, Watch},
-    web::{self, CrawlBackend, HttpArgs},
-};
 
 #[derive(clap::Args)]
 pub(super) struct CrawlArgs {
@@ -46,11 +47,10 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
     let output = config.output;
     let stdout_is_sink = config.sinks.uses_stdout();
     let screen = indicatif::MultiProgress::new();
-    let shown = (!output.quiet && !crate::telemetry::logs_json())
+    let shown = (!output.quiet && !dolomedes_telemetry::logs_json())
         .then(|| tokio::spawn(progress::show(watch.clone(), screen.clone(), output.hosts)));
     let result =
-        progress::with_notices(&watch, &screen, Box::pin(crawl::run(config, watch.clone(), stop.clone())))
-            .await;
+        progress::with_notices(&watch, &screen, crawl::run(config, watch.clone(), stop.clone())).await;
     if let Some(shown) = shown {
         shown.abort();
     }
@@ -83,7 +83,7 @@ fn signals(
                 _ = show_hosts.recv() => progress::print_hosts(&watch),
             }
         };
-        crate::telemetry::notice!(
+        dolomedes_telemetry::notice!(
             "stopping: waiting for requests in flight; press Ctrl-C again to exit immediately"
         );
         stop.cancel();
@@ -97,7 +97,7 @@ async fn second(mut interrupt: Signal, mut terminate: Signal) {
         _ = interrupt.recv() => libc::SIGINT,
         _ = terminate.recv() => libc::SIGTERM,
     };
-    crate::telemetry::notice!("aborted; run the same command to resume");
+    dolomedes_telemetry::notice!("aborted; run the same command to resume");
     std::process::exit(128 + number);
 }
 

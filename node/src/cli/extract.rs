@@ -11,15 +11,15 @@ use std::{
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
+use dolomedes_document::scan::ContentType;
 use dolomedes_netproto::fetch::{Limits, decode_body};
+use dolomedes_sink::{
+    archive::{Capture, MAX_BODY, Reader},
+    items::{self, Health, Input, Pending, RuleVersion},
+};
 use url::Url;
 
 use super::{Exit, Usage};
-use crate::{
-    archive::{Capture, MAX_BODY, Reader},
-    extract::ContentType,
-    items::{self, Health, Input, Pending, RuleVersion},
-};
 
 /// Pages queued for the CPU pool, and their bytes.
 const MAX_PENDING: usize = 256;

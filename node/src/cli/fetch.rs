@@ -5,19 +5,19 @@ use std::{io::Write as _, time::Duration};
 
 use anyhow::Context as _;
 use clap::Args;
+use dolomedes_crawl::{
+    config::{self, NetworkConfig},
+    crawl::{Hsts, MAX_HOPS, Requester, ResponseClass, classify},
+    robots::VerdictKind,
+};
+use dolomedes_document::url::host_key::host_key;
 use dolomedes_netproto::fetch::{FetchFailure, Fetched, Timings};
+use dolomedes_options::{NetworkOptions, clock::Clock};
+use dolomedes_sink::record::{blake3_digest, millis};
 use serde_json::{Value, json};
 use url::Url;
 
 use super::{Exit, Usage};
-use crate::{
-    clock::Clock,
-    config::{self, NetworkOptions, resolve::NetworkConfig},
-    crawl::{Hsts, MAX_HOPS, Requester, ResponseClass, classify},
-    record::{blake3_digest, millis},
-    robots::VerdictKind,
-    url::host_key::host_key,
-};
 
 #[derive(Args)]
 pub(super) struct FetchArgs {
@@ -101,7 +101,7 @@ async fn fetch(mut url: Url, network: &NetworkConfig, with_robots: bool) -> anyh
         }
         let next = match classify(&url, &exchange) {
             ResponseClass::Redirect(target) => Ok(Some(hsts.upgrade(target, clock.now_ms()))),
-            ResponseClass::BrokenRedirect(word) => Err(word),
+            ResponseClass::BrokenRedirect(code) => Err(code.text()),
             ResponseClass::Page
             | ResponseClass::Incomplete
             | ResponseClass::Retry(_)
@@ -124,7 +124,7 @@ async fn fetch(mut url: Url, network: &NetworkConfig, with_robots: bool) -> anyh
                 None
             }
             Ok(None) => Some(String::new()),
-            Err(word) => Some(word.to_owned()),
+            Err(word) => Some(word.into_owned()),
         };
         if let Some(note) = end {
             if let Some(last) = hops.last_mut().filter(|_| !note.is_empty()) {

@@ -9,6 +9,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use dolomedes_netproto::wire::Lock;
+use dolomedes_options::units;
 use serde_json::json;
 use tokio::process::Command;
 
@@ -18,7 +19,6 @@ use super::{
     signals::Signals,
     to::To,
 };
-use crate::config::units;
 
 /// The environment variable that holds the fencing token.
 const FENCE: &str = "DOLOMEDES_FENCE";

@@ -35,11 +35,9 @@ use clap::{
     CommandFactory as _, Parser, Subcommand,
     error::{ContextKind, ContextValue},
 };
-
-use crate::{
-    config::{Usage, redact},
-    telemetry::{self, LogFormat, Role},
-};
+use dolomedes_options::{Usage, redact};
+use dolomedes_telemetry as telemetry;
+use dolomedes_telemetry::{LogFormat, Role};
 
 const AFTER_HELP: &str = "\
 Exit codes: 0 success, 1 failure, 2 usage error, 130/143 stopped by SIGINT/SIGTERM (run the same command to resume).

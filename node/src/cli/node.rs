@@ -1,4 +1,4 @@
-//! `dolomedes node`: runs a cluster member until shutdown. Bootstrapping and joining are in [`crate::startup`].
+//! `dolomedes node`: runs a cluster member until shutdown. Bootstrapping and joining are in [`dolomedes_server::startup`].
 
 mod config;
 
@@ -7,9 +7,20 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use anyhow::Context as _;
 use clap::Args;
 use dolomedes_netproto::peer;
+use dolomedes_options::clock::Clock;
 use dolomedes_raft::{
     cluster::{ClusterNode, ClusterOptions, SecretStore, plan::PlanRules},
     group::GroupOptions,
+};
+use dolomedes_server::{
+    api,
+    health::Monitor,
+    jobs::Jobs,
+    keys::random,
+    scaling,
+    snapshot::{SnapshotStore, Snapshotter, schedule},
+    startup::{self, StartupConfig, is_address, prepare, worker},
+    web,
 };
 use dolomedes_storage::rocks::RocksOptions;
 use tokio::signal::unix::{SignalKind, signal};
@@ -20,17 +31,6 @@ use super::{
     Exit, Usage,
     scaling::{HEADING, PolicyArgs},
     time::time,
-};
-use crate::{
-    api,
-    clock::Clock,
-    health::Monitor,
-    jobs::Jobs,
-    keys::random,
-    scaling,
-    snapshot::{SnapshotStore, Snapshotter, schedule},
-    startup::{self, StartupConfig, is_address, prepare, worker},
-    web,
 };
 
 /// Maximum number of queue groups. Each costs timers and CPU time on every node.
@@ -97,7 +97,7 @@ pub(super) struct NodeArgs {
 }
 
 fn cache_size(text: &str) -> Result<usize, String> {
-    let bytes = usize::try_from(crate::config::units::bytes(text)?).unwrap_or(usize::MAX);
+    let bytes = usize::try_from(dolomedes_options::units::bytes(text)?).unwrap_or(usize::MAX);
     if bytes < 1 << 20 { Err("expected at least 1MiB".to_owned()) } else { Ok(bytes) }
 }
 
@@ -148,7 +148,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
         prepare(&startup, &dir).await?;
     let clock = Clock::start();
     if config.starts == 0 {
-        crate::jobs::keep_leftovers(dir.path(), clock.now_ms())
+        dolomedes_server::jobs::keep_leftovers(dir.path(), clock.now_ms())
             .with_context(|| format!("cannot move the old job files in `{}`", dir.path().display()))?;
     }
     let engine = RocksOptions::for_server();
@@ -172,7 +172,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let jobs = Jobs::new(node.clone(), clock);
     let snapshotter = Snapshotter::new(node.clone());
     let monitor = Monitor::start(node.clone(), security.clone());
-    let observers = crate::telemetry::observe_node(&node, monitor.clone());
+    let observers = dolomedes_server::observe::observe_node(&node, monitor.clone());
     let routes = api::services(
         node.clone(),
         (jobs.clone(), snapshotter.clone(), monitor.clone()),
@@ -188,7 +188,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let stopping = CancellationToken::new();
     let stopped = stopping.clone().cancelled_owned();
     let serving = tokio::spawn(peer::serve(listener, routes, security, stopped));
-    crate::telemetry::notice!(
+    dolomedes_telemetry::notice!(
         "node {} of cluster {:032x} is up, advertised at {advertise}",
         node.number(),
         node.cluster()
@@ -206,7 +206,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
         reason = node.failed() => Err(anyhow::anyhow!(reason)),
     };
     if let Ok(Exit::Stopped(_)) = ending {
-        crate::telemetry::notice!(
+        dolomedes_telemetry::notice!(
             "stopping: finishing pages and transferring leaderships; signal again to stop immediately"
         );
         tokio::spawn(async move {

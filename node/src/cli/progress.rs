@@ -6,9 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dolomedes_crawl::crawl::{Stats, Watch};
 use indicatif::{HumanBytes, HumanCount, MultiProgress, ProgressBar, ProgressStyle};
-
-use crate::crawl::{Stats, Watch};
 
 /// How often a terminal is redrawn.
 const REDRAW: Duration = Duration::from_millis(500);
@@ -92,8 +91,9 @@ pub(super) async fn with_notices<T>(
             result = &mut crawl => Some(result),
             () = watch.noticed() => None,
         };
-        screen
-            .suspend(|| watch.take_notices().iter().for_each(|notice| crate::telemetry::notice!("{notice}")));
+        screen.suspend(|| {
+            watch.take_notices().iter().for_each(|notice| dolomedes_telemetry::notice!("{notice}"))
+        });
         if let Some(result) = ended {
             return result;
         }
@@ -102,7 +102,7 @@ pub(super) async fn with_notices<T>(
 
 /// Prints the state of the busiest hosts once.
 pub(super) fn print_hosts(watch: &Watch) {
-    watch.hosts(64).iter().for_each(|line| crate::telemetry::notice!("  {line}"));
+    watch.hosts(64).iter().for_each(|line| dolomedes_telemetry::notice!("  {line}"));
 }
 
 /// The part of a progress line that counts open circuit breakers.
@@ -134,7 +134,8 @@ impl Meter {
             self.rate = if self.pages == 0 { now } else { 0.5 * self.rate + 0.5 * now };
         }
         (self.at, self.pages) = (Instant::now(), pages);
-        let lag = |sink: &crate::sink::SinkStatus| format!(", {} lag {}", sink.name, HumanCount(sink.lag));
+        let lag =
+            |sink: &dolomedes_sink::sink::SinkStatus| format!(", {} lag {}", sink.name, HumanCount(sink.lag));
         let lags: String = watch.sinks().iter().skip(1).map(lag).collect();
         let counters = watch.counters();
         let errors: Vec<String> =

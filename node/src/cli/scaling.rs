@@ -1,9 +1,10 @@
 //! The autoscaling flags that `node` and `autoscale` share.
 
 use anyhow::{anyhow, ensure};
+use dolomedes_options::Usage;
+use dolomedes_server::scaling::Policy;
 
 use super::time::time;
-use crate::{config::Usage, scaling::Policy};
 
 pub(super) const HEADING: &str = "Autoscaling";
 

@@ -4,14 +4,12 @@ use std::{io::Write as _, path::PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_server::snapshot::{Manifest, RestoreOptions, SnapshotStore, restore, save};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
 use super::{Exit, to::To};
-use crate::{
-    record::rfc3339_ms,
-    snapshot::{Manifest, RestoreOptions, SnapshotStore, restore, save},
-};
 
 #[derive(Args)]
 pub(super) struct SnapshotArgs {

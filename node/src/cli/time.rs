@@ -1,6 +1,6 @@
 //! Duration arguments that require a unit, and approximate durations for display.
 
-use crate::config::units;
+use dolomedes_options::units;
 
 const UNITS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
 

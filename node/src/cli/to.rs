@@ -12,10 +12,10 @@ use dolomedes_netproto::{
     wire::{Access, Client, ClientOptions, NodeAccess, Token, TokenKind},
 };
 use dolomedes_raft::cluster::NodeConfig;
+use dolomedes_server::keys::Keys;
 use dolomedes_storage::directory::DataDir;
 
 use super::Usage;
-use crate::keys::Keys;
 
 #[derive(Args)]
 pub(super) struct To {

@@ -4,6 +4,7 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::Subcommand;
 use data_encoding::HEXLOWER;
 use dolomedes_netproto::wire::{Token, TokenKind, v1};
+use dolomedes_server::api::Role;
 use serde_json::{Value, json};
 
 use super::{
@@ -11,7 +12,6 @@ use super::{
     time::{span, time},
     to::To,
 };
-use crate::api::Role;
 
 /// The default TTL of a join token.
 const JOIN_TTL_MS: u64 = 24 * 60 * 60 * 1_000;

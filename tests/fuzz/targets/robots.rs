@@ -1,6 +1,6 @@
 #![no_main]
 
-#[path = "../../../node/src/robots"]
+#[path = "../../../node/crawl/src/robots"]
 mod robots {
     mod group;
     pub mod rules;

@@ -1,7 +1,6 @@
 #![no_main]
 
-#[path = "../../../node/src/sitemap/mod.rs"]
-mod sitemap;
+use dolomedes_document::sitemap;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let limits = sitemap::SitemapLimits { max_bytes: 64 << 10, max_entries: 8, max_loc_bytes: 64 };

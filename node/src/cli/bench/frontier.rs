@@ -12,6 +12,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use clap::{Args, value_parser};
 use dolomedes_netproto::wire::{Client, ClientError, v1};
+use dolomedes_options::units;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use xxhash_rust::xxh3::xxh3_128;
@@ -21,10 +22,7 @@ use super::{
     queue::{complete_all, drop_queue},
     run_benchmark,
 };
-use crate::{
-    cli::{Exit, to::To},
-    config::units,
-};
+use crate::cli::{Exit, to::To};
 
 /// Hosts per claim.
 const CLAIM_HOSTS: u32 = 32;

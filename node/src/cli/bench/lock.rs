@@ -11,14 +11,12 @@ use std::{
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use dolomedes_netproto::wire::{Client, Session};
+use dolomedes_options::units;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::{Progress, Samples, for_each, latencies, number, run_benchmark};
-use crate::{
-    cli::{Exit, to::To},
-    config::units,
-};
+use crate::cli::{Exit, to::To};
 
 /// How long the locks and sessions of a killed benchmark remain.
 const SESSION_TTL: Duration = Duration::from_secs(10);

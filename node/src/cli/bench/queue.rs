@@ -12,16 +12,14 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::Args;
 use dolomedes_netproto::wire::{Client, ClientError, Producer, ProducerOptions, v1};
+use dolomedes_options::units;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tonic::Code;
 
 use super::{Progress, Samples, latencies, number, run_benchmark};
-use crate::{
-    cli::{Exit, to::To},
-    config::units,
-};
+use crate::cli::{Exit, to::To};
 
 /// Messages that one consumer claims at once.
 const CLAIM_KEYS: u32 = 64;

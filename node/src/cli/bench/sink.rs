@@ -2,13 +2,11 @@
 
 use anyhow::Context as _;
 use clap::Args;
+use dolomedes_options::{JobOptions, Usage};
+use dolomedes_sink::sink::{SinkConfig, bench::measure};
 use serde_json::{Value, json};
 
 use super::{Exit, run_benchmark};
-use crate::{
-    config::{JobOptions, Usage},
-    sink::{SinkConfig, bench::measure},
-};
 
 #[derive(Args)]
 pub(super) struct SinkBench {

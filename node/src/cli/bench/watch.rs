@@ -12,14 +12,12 @@ use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use clap::Args;
 use dolomedes_netproto::wire::{Client, Watch, v1};
+use dolomedes_options::units;
 use serde_json::{Value, json};
 use tokio::{sync::OnceCell, task::JoinSet, time::timeout};
 
 use super::{Progress, Samples, for_each, latencies, number, run_benchmark};
-use crate::{
-    cli::{Exit, to::To},
-    config::units,
-};
+use crate::cli::{Exit, to::To};
 
 /// The keys are ephemeral, so those of a killed benchmark expire after this long.
 const SESSION_TTL: Duration = Duration::from_secs(10);

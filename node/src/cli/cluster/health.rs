@@ -8,12 +8,10 @@ use dolomedes_netproto::wire::{
     Client, ClientError,
     v1::{self, monitor_client::MonitorClient},
 };
+use dolomedes_server::health::{NO_QUORUM, STARTING};
 use tonic::{Code, Status};
 
-use crate::{
-    cli::{Exit, to::To},
-    health::{NO_QUORUM, STARTING},
-};
+use crate::cli::{Exit, to::To};
 
 #[derive(Args)]
 pub(super) struct HealthArgs {

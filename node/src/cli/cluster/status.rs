@@ -5,9 +5,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_raft::version::{self, FIRST_CLUSTER_VERSION};
+use dolomedes_server::health::NO_QUORUM;
 use serde_json::{Value, json};
-
-use crate::health::NO_QUORUM;
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use dolomedes_netproto::wire::{Client, v1};
+use dolomedes_sink::{items::FILE as ITEMS, sink::OutDir};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
 use self::files::Files;
 use super::sinks::has_sinks;
-use crate::{items::FILE as ITEMS, sink::OutDir};
 
 const PAGES: &str = "pages.jsonl";
 /// `--partial` does not wait for a node that has sent no heartbeat for this long.

@@ -3,13 +3,12 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use serde::Deserialize;
-
-use crate::config::{
+use dolomedes_options::{
     JobOptions,
     document::{Document, read_text},
     file::{check_key, job_keys},
 };
+use serde::Deserialize;
 
 /// Largest job file that is read, in bytes: room for 100,000 seeds.
 const MAX_FILE: u64 = 16 << 20;
@@ -82,6 +81,6 @@ mod tests {
             (options.delay, options.retry_delay, options.max_bytes),
             (Some(0), Some(3_000), Some(2_000))
         );
-        assert_eq!(options.traps, Some(crate::config::Switch::Off));
+        assert_eq!(options.traps, Some(dolomedes_options::Switch::Off));
     }
 }

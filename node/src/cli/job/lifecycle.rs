@@ -4,15 +4,14 @@ use std::{io::IsTerminal as _, path::PathBuf};
 
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
+use dolomedes_crawl::config::resolve;
 use dolomedes_netproto::wire::v1::{self, JobState};
+use dolomedes_options::{Usage, units};
+use dolomedes_server::jobs::spec::UPDATABLE;
 use serde_json::{Map, Value, json};
 
 use super::{say, seeds, show};
-use crate::{
-    cli::{Exit, outdated, to::To},
-    config::{Usage, resolve, units},
-    jobs::spec::UPDATABLE,
-};
+use crate::cli::{Exit, outdated, to::To};
 
 #[derive(Args)]
 pub(super) struct UpdateArgs {

@@ -12,9 +12,9 @@ use std::{io::Write as _, path::PathBuf};
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use dolomedes_netproto::wire::{Client, v1};
+use dolomedes_options::{JobOptions, options::MergeDefaults as _};
 
 use super::{Exit, Usage, to::To};
-use crate::config::{JobOptions, options::MergeDefaults as _};
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -190,11 +190,11 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
     let name = name.ok_or_else(|| Usage(anyhow::anyhow!("--name is missing, also in the job file")))?;
     let mut seeds = seeds.or_else_from(from_file.seeds);
     let mut options = options.or_else_from(from_file.options);
-    crate::middleware::spec::inline_files(&mut options.network.middleware).map_err(Usage)?;
+    dolomedes_crawl::middleware::spec::inline_files(&mut options.network.middleware).map_err(Usage)?;
     if let Some(path) = options.rules.take() {
-        options.rules_text = Some(crate::items::RuleVersion::load(&path).map_err(Usage)?.text);
+        options.rules_text = Some(dolomedes_sink::items::RuleVersion::load(&path).map_err(Usage)?.text);
     }
-    crate::config::transport::embed_identity(&mut options.network).map_err(Usage)?;
+    dolomedes_crawl::config::transport::embed_identity(&mut options.network).map_err(Usage)?;
     let ca = match options.network.ca_file.take() {
         None => String::new(),
         Some(path) => std::fs::read_to_string(&path)
@@ -202,11 +202,13 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
             .map_err(Usage)?,
     };
     let usage = |result: anyhow::Result<()>| result.map_err(Usage);
-    usage(crate::jobs::spec::check_name(&name))?;
+    usage(dolomedes_server::jobs::spec::check_name(&name))?;
     let seed_file = seed_file.as_deref().map(seeds::SeedFile::open).transpose().map_err(Usage)?;
     seeds.extend(seed_file.iter().flat_map(|file| &file.scope).cloned());
-    let spec = crate::jobs::Spec::new(&seeds, options, ca).map_err(|error| match &file {
-        Some(path) => Usage(from_file.document.locate(error, path)),
+    let spec = dolomedes_server::jobs::Spec::new(&seeds, options, ca).map_err(|error| match &file {
+        Some(path) => {
+            Usage(from_file.document.locate(error, path, &dolomedes_crawl::config::resolve::VALIDATOR))
+        }
         None => Usage(error),
     })?;
     let request = v1::SubmitJobRequest {

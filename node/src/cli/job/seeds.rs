@@ -7,12 +7,11 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use dolomedes_crawl::seeds::{SeedLine, SeedReader};
 use dolomedes_netproto::wire::{Client, ClientError, v1};
 use indicatif::HumanCount;
 use serde::Serialize;
 use tokio::sync::mpsc;
-
-use crate::seeds::{SeedLine, SeedReader};
 
 /// Lines that are read ahead, and seeds per call.
 const BATCH_SEEDS: usize = 4_096;

@@ -3,11 +3,11 @@
 use std::{fmt::Write as _, time::Duration};
 
 use dolomedes_netproto::wire::{Client, v1};
+use dolomedes_options::clock::rfc3339_ms;
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
 use super::sinks;
-use crate::record::rfc3339_ms;
 
 /// How often to poll the job's status.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

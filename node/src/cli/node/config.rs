@@ -9,12 +9,11 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource};
-use serde_json::{Map, Value};
-
-use crate::config::{
+use dolomedes_options::{
     document::{Document, read_text},
     file::check_key,
 };
+use serde_json::{Map, Value};
 
 const MAX_BYTES: u64 = 1 << 20;
 

@@ -7,11 +7,11 @@ use std::{io::Write as _, path::PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use dolomedes_sink::items::RuleVersion;
 use serde_json::{Value, json};
 
 use self::published::{History, JobArgs};
 use super::{Exit, Usage};
-use crate::items::RuleVersion;
 
 #[derive(Args)]
 pub(super) struct RulesArgs {

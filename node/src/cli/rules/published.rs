@@ -3,15 +3,13 @@
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use dolomedes_netproto::wire::{Client, v1};
+use dolomedes_server::jobs::Spec;
+use dolomedes_sink::items::{RuleVersion, checkpoint_name, version_id};
 use serde_json::json;
 use similar::TextDiff;
 
 use super::Report;
-use crate::{
-    cli::to::To,
-    items::{RuleVersion, checkpoint_name, version_id},
-    jobs::Spec,
-};
+use crate::cli::to::To;
 
 /// Published versions that are kept. At the largest size they still fit into one reply.
 const KEEP: u32 = 30;

@@ -8,18 +8,19 @@ use std::{
 
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
+use dolomedes_crawl::config::resolve;
+use dolomedes_document::scan::ContentType;
+use dolomedes_options::{
+    NetworkOptions,
+    clock::{Clock, rfc3339_ms},
+    redact,
+};
+use dolomedes_sink::items::{self, Health, Input, Output, Pending, RuleVersion};
 use serde_json::{Value, json};
 use url::Url;
 
 use super::Report;
-use crate::{
-    cli::{Usage, fetch},
-    clock::Clock,
-    config::{NetworkOptions, redact, resolve},
-    extract::ContentType,
-    items::{self, Health, Input, Output, Pending, RuleVersion},
-    record::rfc3339_ms,
-};
+use crate::cli::{Usage, fetch};
 
 #[derive(Args)]
 pub(super) struct TryArgs {

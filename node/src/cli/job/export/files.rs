@@ -9,9 +9,9 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use dolomedes_sink::sink::{files_below, merge_indexes};
 
 use super::{ITEMS, PAGES, superseded};
-use crate::sink::{files_below, merge_indexes};
 
 const INDEX: &str = "index.cdxj";
 

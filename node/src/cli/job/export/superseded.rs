@@ -8,6 +8,7 @@ use std::{
     path::Path,
 };
 
+use dolomedes_sink::record::UrlOutcome;
 use serde::Deserialize;
 
 #[derive(Default, Deserialize)]
@@ -29,12 +30,12 @@ impl Record<'_> {
     }
 
     fn is_dead_letter(&self) -> bool {
-        matches!(self.outcome, "failed" | "refused")
+        matches!(UrlOutcome::parse(self.outcome), Some(UrlOutcome::Failed | UrlOutcome::Refused))
     }
 
     fn rank(&self, line: u64) -> Rank {
         // Nothing can follow a final response, whatever the nodes' clocks say.
-        let is_final = self.outcome == "fetched";
+        let is_final = UrlOutcome::parse(self.outcome) == Some(UrlOutcome::Fetched);
         let time =
             chrono::DateTime::parse_from_rfc3339(self.fetched_at).map_or(0, |time| time.timestamp_millis());
         (is_final, time, line)

@@ -1,0 +1,88 @@
+//! The settings that are stored with a crawl.
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use dolomedes_document::url::scope::ScopeKind;
+use dolomedes_options::JobOptions;
+use serde::{Deserialize, Serialize};
+
+/// The persistent settings of a crawl, which determine its URLs and its output.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JobSpec {
+    /// Start URLs, as parsed.
+    pub seeds: Vec<String>,
+    /// The scope, relative to the seeds.
+    pub scope: ScopeKind,
+    /// Include patterns; if there are any, a URL must match one.
+    pub include: Vec<String>,
+    /// Exclude patterns; a URL must match none.
+    pub exclude: Vec<String>,
+    /// Maximum link depth from a seed. It is applied as each page is parsed, so it cannot change later.
+    #[serde(default)]
+    pub max_depth: Option<u32>,
+    /// Follow embedded resources, too.
+    pub assets: bool,
+    /// Read the sitemaps that robots.txt names.
+    pub sitemaps: bool,
+    /// Keep session and tracking parameters.
+    pub keep_tracking: bool,
+    /// Sort query parameters.
+    pub sort_query: bool,
+    /// Disregard robots.txt, meta robots and nofollow.
+    pub ignore_robots: bool,
+    /// Output directory, absolute.
+    pub out: PathBuf,
+    /// Write WARC files.
+    pub warc: bool,
+    /// Key of the fingerprint hash: unpredictable, so that no site can craft URLs that collide with another's.
+    #[serde(default)]
+    pub hash_seed: u64,
+}
+
+impl JobSpec {
+    pub(super) fn new(seeds: Vec<String>, options: &JobOptions, out: PathBuf) -> Self {
+        Self {
+            seeds,
+            scope: options.scope.unwrap_or(ScopeKind::Host),
+            include: options.include.clone(),
+            exclude: options.exclude.clone(),
+            max_depth: options.max_depth,
+            assets: options.assets,
+            sitemaps: !options.no_sitemaps,
+            keep_tracking: options.keep_tracking,
+            sort_query: options.sort_query,
+            ignore_robots: options.ignore_robots,
+            out,
+            warc: options.warc,
+            hash_seed: 0,
+        }
+    }
+
+    /// Checks that this job can resume with the settings `wanted`. The error names the flags that must not
+    /// change.
+    pub fn check_resumable(&self, wanted: &JobSpec) -> anyhow::Result<()> {
+        let changed = [
+            ("--scope", self.scope != wanted.scope),
+            ("--include", self.include != wanted.include),
+            ("--exclude", self.exclude != wanted.exclude),
+            ("--max-depth", self.max_depth != wanted.max_depth),
+            ("--assets", self.assets != wanted.assets),
+            ("--keep-tracking", self.keep_tracking != wanted.keep_tracking),
+            ("--sort-query", self.sort_query != wanted.sort_query),
+            ("--ignore-robots", self.ignore_robots != wanted.ignore_robots),
+            ("--no-sitemaps", self.sitemaps != wanted.sitemaps),
+            ("--warc", self.warc != wanted.warc),
+        ];
+        let changed: Vec<&str> =
+            changed.iter().filter(|(_, differs)| *differs).map(|(flag, _)| *flag).collect();
+        ensure!(
+            changed.is_empty(),
+            "the data directory holds a crawl that was started with a different {}; repeat the original \
+             options, pass --fresh to start over, or choose another --data-dir",
+            changed.join(", ")
+        );
+        Ok(())
+    }
+}

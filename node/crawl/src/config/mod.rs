@@ -1,0 +1,81 @@
+//! The validated configuration of a crawl. [`resolve`] makes it from options.
+
+mod bounds;
+mod job;
+mod network;
+pub mod resolve;
+mod run;
+pub mod transport;
+
+use std::path::PathBuf;
+
+use dolomedes_rules::Content;
+use dolomedes_sink::sink::{SinkConfig, SinkSettings};
+
+pub use self::{
+    job::JobSpec,
+    network::{NetworkConfig, USER_AGENT},
+    run::RunConfig,
+};
+
+/// The resolved configuration of a crawl.
+#[derive(Clone, Debug)]
+pub struct CrawlConfig {
+    /// The directory for the crawl's state.
+    pub data_dir: PathBuf,
+    /// Delete state and output first.
+    pub fresh: bool,
+    /// Requeue the URLs that failed in earlier runs.
+    pub retry_failed: bool,
+    /// Revisit the URLs of a finished crawl.
+    pub refresh: bool,
+    /// A file of further seeds; `-` is standard input.
+    pub seed_file: Option<PathBuf>,
+    /// What is crawled; stored with the job and compared when it is resumed.
+    pub job: JobSpec,
+    /// Settings for this run.
+    pub run: RunConfig,
+    /// Network settings.
+    pub network: NetworkConfig,
+    /// What to extract from pages.
+    pub extract: ExtractConfig,
+    /// Where records go besides the default files.
+    pub sinks: SinkConfig,
+    /// What to print.
+    pub output: OutputConfig,
+}
+
+impl CrawlConfig {
+    /// The part that the sinks need.
+    pub fn sink_settings(&self) -> SinkSettings<'_> {
+        SinkSettings {
+            sinks: &self.sinks,
+            out: &self.job.out,
+            rules: self.extract.rules.as_deref(),
+            ca_file: self.network.ca_file.as_deref(),
+        }
+    }
+}
+
+/// What to extract from pages.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ExtractConfig {
+    /// The text of valid rules.
+    pub rules: Option<String>,
+    /// The file to reload them from.
+    pub rules_file: Option<PathBuf>,
+    /// The content to add to records.
+    pub content: Option<Content>,
+}
+
+/// What to print.
+#[derive(Clone, Copy, Debug)]
+pub struct OutputConfig {
+    /// A JSON object at the end.
+    pub json: bool,
+    /// No progress.
+    pub quiet: bool,
+    /// Per-host state with the progress.
+    pub hosts: bool,
+}

@@ -1,0 +1,242 @@
+//! Turns options into a configuration: applies defaults, checks bounds and makes paths absolute. An error
+//! names its flag and is reported before anything is modified.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use dolomedes_options::{
+    CrawlOptions, JobOptions, document::Validator, file, options::MergeDefaults as _, redact,
+};
+use dolomedes_rules::{Content, ContentFormat};
+use dolomedes_sink::{items::RuleVersion, sink::SinkConfig};
+use url::Url;
+
+pub use super::network::network;
+use super::{CrawlConfig, ExtractConfig, JobSpec, OutputConfig, RunConfig, bounds::MAX_DEADLINE};
+
+/// Longest start URL before canonicalization.
+const MAX_SEED_BYTES: usize = 16 << 10;
+/// Maximum number of start URLs outside a seed file.
+const MAX_SEEDS: usize = 100_000;
+
+/// Finds the entry of an options file that causes an error.
+pub const VALIDATOR: Validator = Validator {
+    seed: |url| seed(url).map(drop),
+    job: |options| job(Vec::new(), options, "/".into(), "/".into()).map(drop),
+};
+
+/// Merges the flags with the options file, if any, and resolves the result.
+pub fn resolve(flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
+    let Some(path) = flags.config.clone() else { return crawl(flags) };
+    let (file, document) = file::load(&path)?;
+    crawl(flags.or_else_from(file)).map_err(|error| document.locate(error, &path, &VALIDATOR))
+}
+
+fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
+    if options.refresh {
+        refuse_budgets("--refresh", &options.job)?;
+    }
+    let only_file = options.urls.is_empty() && options.seeds.is_some();
+    let seeds = if only_file { Vec::new() } else { seeds(&options.urls)? };
+    let out = absolute(options.out.as_deref().unwrap_or(Path::new("dolomedes-out")))?;
+    let data_dir = absolute(options.data_dir.as_deref().unwrap_or(Path::new("dolomedes-data")))?;
+    ensure!(
+        out != data_dir,
+        "--out and --data-dir must be different directories; both are `{}`",
+        out.display()
+    );
+    Ok(CrawlConfig {
+        fresh: options.fresh,
+        retry_failed: options.retry_failed,
+        refresh: options.refresh,
+        seed_file: options.seeds,
+        output: OutputConfig { json: options.json, quiet: options.quiet, hosts: options.hosts },
+        ..job(seeds, &options.job, data_dir, out)?
+    })
+}
+
+/// Resolves the options of a job that starts from `seeds`.
+pub fn job(
+    seeds: Vec<String>,
+    options: &JobOptions,
+    data_dir: PathBuf,
+    out: PathBuf,
+) -> anyhow::Result<CrawlConfig> {
+    if let Some(every) = options.every {
+        ensure!((1_000..=366 * MAX_DEADLINE).contains(&every), "--every must be 1s to 366d, such as 24h");
+        refuse_budgets("--every", options)?;
+    }
+    Ok(CrawlConfig {
+        data_dir,
+        fresh: false,
+        extract: extraction(options)?,
+        sinks: SinkConfig::parse(options)?,
+        retry_failed: false,
+        refresh: false,
+        seed_file: None,
+        job: JobSpec::new(seeds, options, out),
+        run: RunConfig::resolve(options)?,
+        network: network(&options.network)?,
+        output: OutputConfig { json: false, quiet: true, hosts: false },
+    })
+}
+
+/// Budgets count every visit since the job started, so they would end a recrawl in the middle of a round.
+fn refuse_budgets(flag: &str, options: &JobOptions) -> anyhow::Result<()> {
+    let budgets =
+        [options.max_pages, options.max_bytes, options.max_pages_per_host, options.max_bytes_per_host];
+    ensure!(
+        budgets == [None; 4],
+        "{flag} cannot be combined with a page or byte budget; limit the crawl with --max-depth, --include or --scope"
+    );
+    Ok(())
+}
+
+fn extraction(options: &JobOptions) -> anyhow::Result<ExtractConfig> {
+    let version = match (&options.rules, &options.rules_text) {
+        (Some(path), _) => Some(RuleVersion::load(path)?),
+        (None, text) => text.clone().map(RuleVersion::parse).transpose().context("in --rules-text")?,
+    };
+    let format = options.content.or(options.main_content.then_some(ContentFormat::Text));
+    Ok(ExtractConfig {
+        rules: version.map(|version| version.text),
+        rules_file: options.rules.clone(),
+        content: format.map(|format| Content { format, main: options.main_content }),
+    })
+}
+
+/// Parses the start URLs of a crawl.
+pub fn seeds(urls: &[String]) -> anyhow::Result<Vec<String>> {
+    ensure!(
+        !urls.is_empty(),
+        "no start URL; give one or more, e.g. `dolomedes crawl https://example.com/`, or --seeds FILE"
+    );
+    ensure!(
+        urls.len() <= MAX_SEEDS,
+        "too many start URLs ({}); pass more than {MAX_SEEDS} with --seeds FILE",
+        urls.len()
+    );
+    urls.iter().map(|text| Ok(seed(text)?.into())).collect()
+}
+
+/// Parses a start URL. The scheme defaults to https.
+pub fn seed(text: &str) -> anyhow::Result<Url> {
+    let trimmed = text.trim();
+    let shown = || redact::excerpt(text);
+    let has_scheme = trimmed.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?', '#']));
+    let full = if has_scheme { trimmed.to_owned() } else { format!("https://{trimmed}") };
+    let url = Url::parse(&full).with_context(|| format!("`{}` is not a URL", shown()))?;
+    ensure!(
+        matches!(url.scheme(), "http" | "https"),
+        "`{}` has scheme `{}`; only http and https can be crawled",
+        shown(),
+        url.scheme()
+    );
+    ensure!(url.host_str().is_some_and(|host| !host.is_empty()), "`{}` has no host name", shown());
+    ensure!(url.as_str().len() <= MAX_SEED_BYTES, "`{}` is over the length limit for URLs", shown());
+    Ok(url)
+}
+
+fn absolute(path: &Path) -> anyhow::Result<PathBuf> {
+    ensure!(!path.as_os_str().is_empty(), "--out and --data-dir cannot be empty");
+    std::path::absolute(path).with_context(|| format!("cannot resolve the path `{}`", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use dolomedes_document::url::ScopeKind;
+    use dolomedes_options::NetworkOptions;
+
+    use super::*;
+
+    fn with_urls(urls: &[&str]) -> CrawlOptions {
+        CrawlOptions { urls: urls.iter().map(|&url| url.to_owned()).collect(), ..Default::default() }
+    }
+
+    fn with_job(change: impl FnOnce(&mut JobOptions)) -> CrawlOptions {
+        let mut options = with_urls(&["a"]);
+        change(&mut options.job);
+        options
+    }
+
+    fn with_network(change: impl FnOnce(&mut NetworkOptions)) -> CrawlOptions {
+        with_job(|job| change(&mut job.network))
+    }
+
+    #[test]
+    fn seeds_are_urls_a_person_may_type() {
+        for (typed, meant) in [
+            ("http://a.test", "http://a.test/"),
+            ("a.test/x", "https://a.test/x"),
+            ("localhost:8080/x", "https://localhost:8080/x"),
+            (" http://BÜCHER.example/ ", "http://xn--bcher-kva.example/"),
+            ("http://[::1]:80/", "http://[::1]/"),
+        ] {
+            assert_eq!(resolve(with_urls(&[typed])).unwrap().job.seeds, [meant], "{typed}");
+        }
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        let cases: Vec<(CrawlOptions, &str)> = vec![
+            (with_urls(&[]), "no start URL"),
+            (with_urls(&["ftp://a/"]), "scheme `ftp`"),
+            (with_urls(&["http://"]), "is not a URL"),
+            (with_urls(&["http://a:99999/"]), "is not a URL"),
+            (with_urls(&["http://[bad/"]), "is not a URL"),
+            (with_urls(&["javascript:alert(1)"]), "is not a URL"),
+            (with_job(|job| job.concurrency = Some(0)), "--concurrency must be 1 to 4096"),
+            (with_job(|job| job.max_pages = Some(0)), "--max-pages must be at least 1"),
+            (with_network(|network| network.header = vec!["x".into()]), "not of the form"),
+            (with_network(|network| network.header = vec!["a b: x".into()]), "no header name"),
+            (with_network(|network| network.proxy = Some("ftp://x".into())), "the scheme must be"),
+            (with_network(|network| network.ca_file = Some("/nonexistent".into())), "--ca-file"),
+            (with_network(|network| network.total_timeout = Some(0)), "--total-timeout"),
+            (
+                CrawlOptions { out: Some("x".into()), data_dir: Some("x".into()), ..with_urls(&["a"]) },
+                "different directories",
+            ),
+        ];
+        for (options, expected) in cases {
+            let message = format!("{:#}", resolve(options).unwrap_err());
+            assert!(message.contains(expected), "{expected}: {message}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line_and_key_but_no_secret() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for line in [
+            "delay = 'soon'",
+            "delay = 1s",
+            "dely = 1",
+            "concurrency = 0",
+            "allow-net = 'x'",
+            "seeds = ['http://u:secret@a/']",
+            "header = ['Cookie secret']",
+            "header = ['Cookie: secret' 1]",
+            "header = ['Cookie secret:1']",
+            "header = [\"Cookie: secret\\u0000\"]",
+            "proxy = 'ftp://u:secret@a'",
+            "proxy = 'u:secret@a'",
+        ] {
+            std::fs::write(&file, format!("\u{feff}# comment\r\nurls = ['a']\r\n{line}\r\n")).unwrap();
+            let flags = CrawlOptions { config: Some(file.path().into()), ..Default::default() };
+            let error = format!("{:#}", resolve(flags).unwrap_err());
+            let key = format!("key `{}`", line.split(' ').next().unwrap());
+            assert!(error.contains("line 3") && error.contains(&key) && !error.contains("secret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_resumed_job_may_change_politeness_but_not_scope() {
+        let one = resolve(with_urls(&["http://a/"])).unwrap().job;
+        let mut other = one.clone();
+        other.seeds.push("http://b/".into());
+        one.check_resumable(&other).unwrap();
+        other.scope = ScopeKind::Any;
+        other.warc = true;
+        let message = one.check_resumable(&other).unwrap_err().to_string();
+        assert!(message.contains("--scope, --warc"), "{message}");
+    }
+}

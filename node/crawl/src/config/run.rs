@@ -1,0 +1,71 @@
+//! The validated limits and politeness settings.
+
+use dolomedes_options::{JobOptions, PolitenessBy, Switch};
+
+use super::bounds::{bounded, deadline, positive};
+use crate::politeness::RejectionRules;
+
+const MAX_CONCURRENCY: u32 = 4_096;
+
+/// Limits and politeness settings, which may change between runs.
+#[derive(Clone, Debug)]
+pub struct RunConfig {
+    /// Milliseconds between requests to a host.
+    pub delay_ms: u64,
+    /// Maximum concurrent requests per host.
+    pub per_host: u32,
+    /// Maximum concurrent requests.
+    pub concurrency: u32,
+    /// Longest Crawl-delay that is obeyed, in milliseconds.
+    pub max_crawl_delay_ms: u64,
+    /// The job's page budget.
+    pub max_pages: Option<u64>,
+    /// The job's budget of decoded bytes.
+    pub max_bytes: Option<u64>,
+    /// Each host's page budget.
+    pub max_pages_per_host: Option<u64>,
+    /// Each host's budget of decoded bytes.
+    pub max_bytes_per_host: Option<u64>,
+    /// Failed attempts before a URL is given up.
+    pub max_attempts: u32,
+    /// Initial retry delay, in milliseconds.
+    pub retry_delay_ms: u64,
+    /// The size in bytes at which WARC files rotate.
+    pub warc_size: u64,
+    /// Whether trap detection is enabled.
+    pub traps: bool,
+    /// Revisit interval of a URL, in milliseconds.
+    pub every_ms: Option<u64>,
+    /// What shares the delay and the per-host limit.
+    pub politeness_by: PolitenessBy,
+    /// The circuit breaker for 403 and 429.
+    pub breaker: RejectionRules,
+}
+
+impl RunConfig {
+    pub(super) fn resolve(options: &JobOptions) -> anyhow::Result<Self> {
+        Ok(Self {
+            delay_ms: options.delay.unwrap_or(1_000),
+            per_host: bounded("--per-host", options.per_host, 1, MAX_CONCURRENCY)?,
+            concurrency: bounded("--concurrency", options.concurrency, 64, MAX_CONCURRENCY)?,
+            max_crawl_delay_ms: options.max_crawl_delay.unwrap_or(60_000),
+            max_pages: positive("--max-pages", options.max_pages)?,
+            max_bytes: positive("--max-bytes", options.max_bytes)?,
+            max_pages_per_host: positive("--max-pages-per-host", options.max_pages_per_host)?,
+            max_bytes_per_host: positive("--max-bytes-per-host", options.max_bytes_per_host)?,
+            max_attempts: bounded("--max-attempts", options.max_attempts, 5, 100)?,
+            retry_delay_ms: options.retry_delay.unwrap_or(2_000),
+            warc_size: positive("--warc-size", options.warc_size)?.unwrap_or(1_024).saturating_mul(1 << 20),
+            every_ms: options.every,
+            traps: options.traps != Some(Switch::Off),
+            politeness_by: options.politeness_by.unwrap_or_default(),
+            breaker: RejectionRules {
+                threshold: options.breaker_threshold.unwrap_or(10),
+                cooldown_ms: deadline("--breaker-cooldown", options.breaker_cooldown, 600_000)?
+                    .as_millis()
+                    .try_into()?,
+                probes: options.breaker_probes.unwrap_or(3),
+            },
+        })
+    }
+}

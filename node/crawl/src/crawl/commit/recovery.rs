@@ -1,0 +1,59 @@
+//! Decides after a restart which spooled records to deliver:
+//!
+//! 1. Find the records whose completions are [`undecided`].
+//! 2. Submit their [`resubmissions`].
+//! 3. Attach as a new incarnation, which ends the old leases, and pass the receipt's [`verdicts`] to the sinks.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use dolomedes_raft::command::{Attached, Command};
+use dolomedes_sink::record::Envelope;
+
+use super::completions;
+
+/// The spool has lost records that were durable.
+#[derive(Debug, thiserror::Error)]
+#[error("records up to {decided_upto} were acknowledged, but the spool ends at {last_sequence}")]
+pub struct TruncatedSpool {
+    decided_upto: u64,
+    last_sequence: u64,
+}
+
+/// The sequence numbers of the spooled records that the state machine has neither accepted nor rejected.
+pub fn undecided(decided_upto: u64, last_sequence: u64) -> Result<RangeInclusive<u64>, TruncatedSpool> {
+    if decided_upto > last_sequence {
+        return Err(TruncatedSpool { decided_upto, last_sequence });
+    }
+    Ok(decided_upto + 1..=last_sequence)
+}
+
+/// The commands that complete consecutive spool records under their original fencing tokens. They are batched, because an
+/// fsync for each record would slow every restart.
+///
+/// The replies can be ignored. A command from a superseded incarnation is refused as a whole; the receipt then does not cover
+/// its records, and they are skipped.
+pub fn resubmissions(
+    records: impl IntoIterator<Item = (u64, Bytes)>,
+) -> dolomedes_storage::Result<Vec<Command>> {
+    let mut envelopes = Vec::new();
+    for (sequence, body) in records {
+        envelopes.push((sequence, Envelope::decode(&body)?));
+    }
+    let mut commands = Vec::new();
+    for run in envelopes.chunk_by(|(_, a), (_, b)| (a.queue, a.consumer) == (b.queue, b.consumer)) {
+        let Some(&(_, Envelope { queue, consumer, .. })) = run.first() else { continue };
+        let mut pending = run.iter().map(|(sequence, envelope)| envelope.completion(*sequence)).collect();
+        while let Some(completions) = completions::take(&mut pending) {
+            commands.push(Command::Complete { queue, consumer, completions, released_upto: 0 });
+        }
+    }
+    Ok(commands)
+}
+
+/// Whether to deliver each record after the sinks' committed offset, `released_upto`.
+pub fn verdicts(receipt: &Attached, released_upto: u64, last_sequence: u64) -> Vec<(u64, bool)> {
+    let accepted =
+        |sequence| sequence <= receipt.judged_upto && receipt.refused.binary_search(&sequence).is_err();
+    (released_upto + 1..=last_sequence).map(|sequence| (sequence, accepted(sequence))).collect()
+}

@@ -1,0 +1,460 @@
+//! The crawl loop: the I/O shell of the [`HostScheduler`]. One task owns the scheduler and never blocks. Claims,
+//! renewals and requests run in other tasks and report through one bounded channel.
+
+mod requests;
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use dolomedes_options::clock::Clock;
+use dolomedes_raft::{
+    command::{Command, Consumer, LeaseRef, NewMessage, QueueId, QueueState, Reply},
+    group::SubmitError,
+    machine::read::QueueInfo,
+};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    commit::{CommittedBatch, Finished},
+    fetch::{
+        request::RobotsFetched,
+        visit::{Visited, Visitor},
+    },
+    frontier::Frontier,
+    schedule::scheduler::{HostId, HostScheduler},
+    status::{summary::End, watch::Watch},
+};
+
+/// Grace period for requests in flight at shutdown.
+const STOP_TIMEOUT_MS: u64 = 3_000;
+/// Interval of status updates and lease renewal checks.
+const HOUSEKEEPING: Duration = Duration::from_millis(500);
+/// No request starts while uncommitted results take this much memory.
+const MAX_UNCOMMITTED_BYTES: usize = 32 << 20;
+/// Maximum number of hosts in the status output.
+const HOSTS_DESCRIBED: usize = 64;
+
+enum Event {
+    QueueRead { info: Option<QueueInfo> },
+    Claimed { answer: Result<Reply, SubmitError>, asked_at: u64 },
+    Renewed { answer: Result<Reply, SubmitError>, leases: Vec<LeaseRef>, asked_at: u64 },
+    Sent { host: HostId },
+    Robots { host: HostId, key: Bytes, fetched: RobotsFetched, sitemaps: Vec<NewMessage> },
+    Grouped { host: HostId, group: String },
+    RobotsGivenUp { host: HostId },
+    Visited { host: HostId, lease: LeaseRef, work: TaskRef, visited: Box<Visited> },
+}
+
+/// The part of a [`LeasedTask`] that is kept after its visit.
+struct TaskRef {
+    id: dolomedes_raft::command::MessageId,
+    attempt: u32,
+    /// What was requested for it, if anything.
+    url: Option<url::Url>,
+    is_probe: bool,
+}
+
+/// Drives one job until it ends or is stopped.
+pub(super) struct Driver {
+    pub scheduler: HostScheduler,
+    pub visitor: Arc<Visitor>,
+    pub frontier: Frontier,
+    pub queue: QueueId,
+    pub consumer: Consumer,
+    pub finisher: mpsc::Sender<Finished>,
+    pub settled: mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>,
+    pub watch: Arc<Watch>,
+    pub clock: Clock,
+    pub stop: CancellationToken,
+}
+
+struct Run {
+    driver: Driver,
+    events_in: mpsc::Sender<Event>,
+    events: mpsc::Receiver<Event>,
+    /// Results that the finisher has no room for. Bounded, because no request starts while any wait.
+    backlog: VecDeque<Finished>,
+    /// Results that are not committed yet.
+    outstanding: usize,
+    /// Their approximate size.
+    outstanding_bytes: usize,
+    /// Sitemaps listed in a host's robots.txt. They are queued with the host's next result, before the host state that
+    /// stores the rules, so a crash in between only refetches robots.txt.
+    sitemaps: HashMap<Bytes, Vec<NewMessage>>,
+    /// Claims and renewals in flight.
+    submitted: usize,
+    renewing: bool,
+    /// A read of the queue's counters is in flight.
+    reading_queue: bool,
+    stopping_since: Option<u64>,
+    /// Cancels requests when the grace period ends.
+    visits: CancellationToken,
+    /// Cancels robots.txt requests as soon as the crawl stops.
+    robots: CancellationToken,
+    state: Option<QueueState>,
+}
+
+impl Driver {
+    /// Runs to the end. On return, every claimed URL is completed or released.
+    pub(super) async fn run(self) -> anyhow::Result<End> {
+        let (events_in, events) = mpsc::channel(1_024);
+        let visits = CancellationToken::new();
+        let run = Run {
+            driver: self,
+            events_in,
+            events,
+            backlog: VecDeque::new(),
+            outstanding: 0,
+            outstanding_bytes: 0,
+            sitemaps: HashMap::new(),
+            submitted: 0,
+            renewing: false,
+            reading_queue: false,
+            stopping_since: None,
+            robots: visits.child_token(),
+            visits: visits.clone(),
+            state: None,
+        };
+        let (ended, mut settled) = run.run().await;
+        visits.cancel();
+        // The commit stages keep the spool open until they have drained or failed.
+        while settled.recv().await.is_some() {}
+        ended
+    }
+}
+
+impl Run {
+    /// Runs to the end, then drops everything but the finisher's replies.
+    async fn run(mut self) -> (anyhow::Result<End>, mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>) {
+        let ended = self.until_end().await;
+        (ended, self.driver.settled)
+    }
+
+    async fn until_end(&mut self) -> anyhow::Result<End> {
+        let mut housekeeping = tokio::time::interval(HOUSEKEEPING);
+        housekeeping.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        if self.driver.stop.is_cancelled() {
+            self.begin_stop();
+        }
+        loop {
+            self.advance()?;
+            if let Some(end) = self.end() {
+                return Ok(end);
+            }
+            let wake = self.wake_at();
+            let stopping = self.stopping_since.is_some();
+            tokio::select! {
+                Some(event) = self.events.recv() => {
+                    self.handle(event)?;
+                    while let Ok(event) = self.events.try_recv() {
+                        self.handle(event)?;
+                    }
+                }
+                settled = self.driver.settled.recv() => match settled {
+                    Some(settled) => self.settle(settled?),
+                    None => bail!("the commit pipeline stopped"),
+                },
+                _ = sleep_until(wake) => {}
+                due = housekeeping.tick() => self.housekeep(due),
+                () = self.driver.stop.cancelled(), if !stopping => self.begin_stop(),
+            }
+        }
+    }
+
+    fn begin_stop(&mut self) {
+        self.stopping_since = Some(self.driver.clock.now_ms());
+        self.driver.scheduler.stop();
+        self.robots.cancel();
+    }
+
+    /// Does all work that needs no waiting.
+    fn advance(&mut self) -> anyhow::Result<()> {
+        let now = self.driver.clock.now_ms();
+        while let Some(result) = self.backlog.pop_front() {
+            if let Err(error) = self.driver.finisher.try_send(result) {
+                match error {
+                    mpsc::error::TrySendError::Full(result) => self.backlog.push_front(result),
+                    mpsc::error::TrySendError::Closed(_) => self.finisher_gone()?,
+                }
+                break;
+            }
+        }
+        while let Some(returned) = self.driver.scheduler.poll_return(now) {
+            self.finish(returned.into())?;
+        }
+        while let Some((host, key)) = self.driver.scheduler.poll_ungrouped() {
+            let (visitor, events) = (self.driver.visitor.clone(), self.events_in.clone());
+            tokio::spawn(async move {
+                let group = visitor.group(&String::from_utf8_lossy(&key)).await;
+                let _ = events.send(Event::Grouped { host, group }).await;
+            });
+        }
+        if self.may_start() && !self.driver.watch.control().is_paused() {
+            while let Some(start) = self.driver.scheduler.poll_start(now) {
+                self.start(start);
+            }
+            // Starting a request may have revealed that a lease is about to expire.
+            while let Some(returned) = self.driver.scheduler.poll_return(now) {
+                self.finish(returned.into())?;
+            }
+        }
+        if let Some(plan) = self.driver.scheduler.claim_plan(now) {
+            let command = Command::Claim {
+                queue: self.driver.queue,
+                consumer: self.driver.consumer,
+                keys: plan.keys,
+                per_key: plan.per_key,
+                more: plan.more,
+                ttl_ms: self.driver.scheduler.lease_ms(),
+            };
+            self.ask(command, move |answer| Event::Claimed { answer, asked_at: now });
+        }
+        if self.stopping_since.is_some_and(|since| now >= since + STOP_TIMEOUT_MS) {
+            self.visits.cancel();
+        }
+        let stats = &self.driver.watch.stats;
+        stats.in_flight.store(self.driver.scheduler.in_flight() as u64, Relaxed);
+        stats.hosts.store(self.driver.scheduler.hosts() as u64, Relaxed);
+        stats.limit.store(self.driver.scheduler.slots() as u64, Relaxed);
+        stats.weight.store(self.driver.scheduler.weight().into(), Relaxed);
+        if let Some(change) = self.driver.scheduler.take_change() {
+            self.driver.watch.say(&self.driver.visitor.job, now, change.to_string());
+        }
+        Ok(())
+    }
+
+    /// Back-pressure from the commit stages.
+    fn may_start(&self) -> bool {
+        self.backlog.is_empty() && self.outstanding_bytes < MAX_UNCOMMITTED_BYTES
+    }
+
+    fn finisher_gone(&mut self) -> anyhow::Result<()> {
+        // Prefer the finisher's own error.
+        while let Ok(settled) = self.driver.settled.try_recv() {
+            settled?;
+        }
+        bail!("the commit pipeline stopped")
+    }
+
+    fn ask(
+        &mut self,
+        command: Command,
+        event: impl FnOnce(Result<Reply, SubmitError>) -> Event + Send + 'static,
+    ) {
+        self.submitted += 1;
+        let (frontier, events) = (self.driver.frontier.clone(), self.events_in.clone());
+        tokio::spawn(async move {
+            let answer = frontier.submit(command).await;
+            // The send fails only if the loop has ended.
+            let _ = events.send(event(answer)).await;
+        });
+    }
+
+    fn handle(&mut self, event: Event) -> anyhow::Result<()> {
+        let now = self.driver.clock.now_ms();
+        match event {
+            Event::Claimed { answer, asked_at } => {
+                self.submitted -= 1;
+                if answer == Err(SubmitError::Unknown) {
+                    // The claim may have created leases. Commit what is in flight and attach again, which ends them.
+                    tracing::info!("the outcome of a claim is unknown; attaching again");
+                    self.driver.scheduler.handle_claimed(false, None, now);
+                    if self.stopping_since.is_none() {
+                        self.begin_stop();
+                    }
+                    return Ok(());
+                }
+                let claimed = match answer.context("cannot claim work")? {
+                    Reply::Claimed(claimed) => claimed,
+                    Reply::Refused(refusal) => bail!("cannot claim work: {refusal}"),
+                    other => bail!("cannot claim work: unexpected reply {other:?}"),
+                };
+                self.state = Some(claimed.state);
+                let got = !claimed.grants.is_empty();
+                for grant in claimed.grants {
+                    let lease = grant.lease.clone();
+                    if let Some(note) = &grant.note {
+                        self.driver.visitor.requester.restore_cookies(note);
+                    }
+                    let unreadable = self.driver.scheduler.handle_grant(grant, asked_at, now);
+                    for id in unreadable {
+                        self.finish(Finished::unreadable(lease.clone(), id))?;
+                    }
+                }
+                self.driver.scheduler.handle_claimed(got, claimed.next_due_ms, now);
+            }
+            Event::QueueRead { info } => {
+                self.reading_queue = false;
+                if let Some(info) = info {
+                    self.driver.watch.set_counters(info.counters);
+                    let hosts = info.waiting_keys + info.leased_keys;
+                    self.driver.scheduler.rebalance(hosts, self.driver.frontier.crawlers(), now);
+                }
+            }
+            Event::Renewed { answer, leases, asked_at } => {
+                self.submitted -= 1;
+                self.renewing = false;
+                let stand = match answer.context("cannot renew leases")? {
+                    Reply::Renewed(stand) => stand,
+                    Reply::Refused(refusal) => bail!("cannot renew leases: {refusal}"),
+                    other => bail!("cannot renew leases: unexpected reply {other:?}"),
+                };
+                for (lease, stands) in leases.iter().zip(stand) {
+                    self.driver.scheduler.handle_renewed(lease, stands, asked_at, now);
+                }
+            }
+            Event::Sent { host } => self.driver.scheduler.handle_sent(host, now),
+            Event::Grouped { host, group } => self.driver.scheduler.handle_group(host, group, now),
+            Event::Robots { host, key, fetched, sitemaps } => {
+                if !sitemaps.is_empty() {
+                    self.sitemaps.insert(key, sitemaps);
+                }
+                self.driver.scheduler.handle_robots(
+                    host,
+                    fetched.verdict,
+                    fetched.result,
+                    fetched.redirected,
+                    now,
+                );
+            }
+            Event::RobotsGivenUp { host } => self.driver.scheduler.handle_robots_given_up(host, now),
+            Event::Visited { host, lease, work, visited } => {
+                let Driver { scheduler, watch, visitor, .. } = &mut self.driver;
+                if let Some(feedback) = visited.feedback {
+                    scheduler.handle_feedback(host, feedback);
+                }
+                if let Some((url, result)) = work.url.zip(visited.host)
+                    && let Some((transition, blocked)) =
+                        scheduler.handle_status(host, url.as_str(), result, work.is_probe, now)
+                {
+                    watch.on_breaker(&visitor.job, transition, blocked, now);
+                }
+                let after = scheduler.handle_result(host, visited.host, now);
+                let result = Finished::new(lease, work.id, work.attempt, visited.outcome, after);
+                self.finish(result.with_outlinks(visited.outlinks).with_record(visited.record))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, mut result: Finished) -> anyhow::Result<()> {
+        self.outstanding += 1;
+        if let Some(sitemaps) = self.sitemaps.remove(&result.lease().key) {
+            // Ahead of a plain link to the same URL, to which depth limits and robots.txt would apply.
+            result.prepend_outlinks(sitemaps);
+        }
+        self.outstanding_bytes += result.bytes();
+        if !self.backlog.is_empty() {
+            self.backlog.push_back(result);
+            return Ok(());
+        }
+        match self.driver.finisher.try_send(result) {
+            Ok(()) => Ok(()),
+            Err(mpsc::error::TrySendError::Full(result)) => {
+                self.backlog.push_back(result);
+                Ok(())
+            }
+            Err(mpsc::error::TrySendError::Closed(_)) => self.finisher_gone(),
+        }
+    }
+
+    fn settle(&mut self, settled: CommittedBatch) {
+        let now = self.driver.clock.now_ms();
+        self.outstanding -= settled.results;
+        self.outstanding_bytes = self.outstanding_bytes.saturating_sub(settled.bytes);
+        for (lease, stands, ready_left) in &settled.leases {
+            self.driver.scheduler.handle_verdict(lease, *stands, *ready_left, now);
+        }
+        if settled.made_work() || self.outstanding == 0 {
+            self.driver.scheduler.want_claim(now);
+        }
+    }
+
+    /// `due` is when the timer should have fired.
+    fn housekeep(&mut self, due: Instant) {
+        let now = self.driver.clock.now_ms();
+        let lag_ms = u64::try_from(due.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let before = self.driver.scheduler.slots();
+        self.driver.scheduler.review(lag_ms, now);
+        let slots = self.driver.scheduler.slots();
+        if slots != before {
+            tracing::debug!(slots, before, lag_ms, "concurrency changed");
+        }
+        self.refresh_watch(now);
+        if self.driver.watch.control().take_requeued() {
+            self.driver.scheduler.want_claim(now);
+        }
+        if self.renewing || self.stopping_since.is_some() {
+            return;
+        }
+        let leases = self.driver.scheduler.renew_plan(now);
+        if !leases.is_empty() {
+            self.renewing = true;
+            let command = Command::Renew {
+                queue: self.driver.queue,
+                consumer: self.driver.consumer,
+                leases: leases.clone(),
+                ttl_ms: self.driver.scheduler.lease_ms(),
+            };
+            self.ask(command, move |answer| Event::Renewed { answer, leases, asked_at: now });
+        }
+    }
+
+    fn refresh_watch(&mut self, now: u64) {
+        let (frontier, queue, events) =
+            (self.driver.frontier.clone(), self.driver.queue, self.events_in.clone());
+        // One read at a time.
+        if !self.reading_queue {
+            self.reading_queue = true;
+            tokio::spawn(async move {
+                // Only a refresh is missed if this fails; a group reports a broken engine itself.
+                let info = frontier.info(queue).await.ok();
+                let _ = events.send(Event::QueueRead { info }).await;
+            });
+        }
+        self.driver.watch.expire_blocked(now);
+        self.driver.watch.set_hosts(self.driver.scheduler.describe(now, HOSTS_DESCRIBED));
+    }
+
+    fn wake_at(&self) -> Instant {
+        let now = self.driver.clock.now_ms();
+        // Without any timer, housekeeping wakes the loop.
+        let timer = self.driver.scheduler.next_timeout().filter(|_| !self.driver.watch.control().is_paused());
+        let mut at = timer.unwrap_or(now + 60_000);
+        if !self.may_start() {
+            at = at.max(now + 1);
+        }
+        if let Some(since) = self.stopping_since {
+            at = at.min(since + STOP_TIMEOUT_MS).max(now + 1);
+        }
+        Instant::from_std(self.driver.clock.instant(at))
+    }
+
+    fn end(&self) -> Option<End> {
+        let idle = self.outstanding == 0 && self.backlog.is_empty() && self.submitted == 0;
+        if !idle {
+            return None;
+        }
+        if self.stopping_since.is_some() {
+            return self.driver.scheduler.holds_nothing().then_some(End::Stopped);
+        }
+        if !self.driver.scheduler.is_empty() {
+            return None;
+        }
+        match self.state? {
+            QueueState::Finished => Some(End::Finished),
+            QueueState::BudgetReached => Some(End::BudgetReached),
+            QueueState::Paused | QueueState::Cancelled => Some(End::Stopped),
+            QueueState::Running => None,
+        }
+    }
+}

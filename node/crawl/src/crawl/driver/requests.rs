@@ -1,0 +1,109 @@
+//! Spawns a task for each request that the scheduler starts.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::sync::mpsc;
+
+use super::{Event, Run, TaskRef};
+use crate::crawl::{HostId, NotRequested, Start, fetch::visit::Visited};
+
+/// Notifies the loop when a request is sent, which is when the politeness delay starts.
+struct Sent {
+    host: HostId,
+    events: mpsc::Sender<Event>,
+    notified: AtomicBool,
+}
+
+impl Sent {
+    fn new(host: HostId, events: &mpsc::Sender<Event>) -> Self {
+        Self { host, events: events.clone(), notified: AtomicBool::new(false) }
+    }
+
+    fn notify(&self) {
+        let notified = self.events.try_send(Event::Sent { host: self.host }).is_ok();
+        self.notified.store(notified, Relaxed);
+    }
+
+    /// Notifies now if the channel was full or the request was never sent. The host is blocked until then.
+    async fn end(self) {
+        if !self.notified.load(Relaxed) {
+            // The send fails only if the loop has ended.
+            let _ = self.events.send(Event::Sent { host: self.host }).await;
+        }
+    }
+}
+
+impl Run {
+    pub(super) fn start(&mut self, start: Start) {
+        let (visitor, events) = (self.driver.visitor.clone(), self.events_in.clone());
+        let (visits, stopped) = (self.visits.clone(), self.robots.clone());
+        match start {
+            Start::Robots { host, key, previous, pause_ms } => {
+                let next = self.driver.scheduler.next_work(host).cloned();
+                tokio::spawn(async move {
+                    let name = String::from_utf8_lossy(&key).into_owned();
+                    let pause = Duration::from_millis(pause_ms);
+                    let sent = Sent::new(host, &events);
+                    let notify = || sent.notify();
+                    let event = tokio::select! {
+                        (fetched, sitemaps) = visitor.check_host(&name, next, previous, pause, &notify) => {
+                            Event::Robots { host, key, fetched, sitemaps }
+                        }
+                        () = stopped.cancelled() => Event::RobotsGivenUp { host },
+                    };
+                    sent.end().await;
+                    let _ = events.send(event).await;
+                });
+            }
+            Start::Settle { host, lease, work, reason } => {
+                let revisit = self.driver.scheduler.take_revisit(host, work.id);
+                let left = TaskRef { id: work.id, attempt: work.attempt, url: None, is_probe: false };
+                // The scheduler gives no other reasons. The fallback leaves the URL to `--retry-failed`.
+                let reason = NotRequested::parse(reason).unwrap_or(NotRequested::HostUnreachable);
+                tokio::spawn(async move {
+                    let visited = visitor.settle_unvisited(work, revisit, reason);
+                    let _ = events
+                        .send(Event::Visited { host, lease, work: left, visited: Box::new(visited) })
+                        .await;
+                });
+            }
+            Start::Fetch { host, lease, work, paced } => {
+                let revisit = self.driver.scheduler.take_revisit(host, work.id);
+                let probe = self.driver.scheduler.probe_url(host, &work.url);
+                tokio::spawn(async move {
+                    let sent = paced.then(|| Sent::new(host, &events));
+                    let notify = || {
+                        if let Some(sent) = &sent {
+                            sent.notify();
+                        }
+                    };
+                    let visit = async {
+                        match &probe {
+                            Some(url) => visitor.probe_page(url, &notify).await,
+                            None => visitor.visit(&work, revisit, &notify).await,
+                        }
+                    };
+                    let visited = tokio::select! {
+                        visited = visit => visited,
+                        () = visits.cancelled() => Visited::given_back(),
+                    };
+                    let left = TaskRef {
+                        id: work.id,
+                        attempt: work.attempt,
+                        is_probe: probe.is_some(),
+                        url: probe.or(Some(work.url)),
+                    };
+                    if let Some(sent) = sent {
+                        sent.end().await;
+                    }
+                    let _ = events
+                        .send(Event::Visited { host, lease, work: left, visited: Box::new(visited) })
+                        .await;
+                });
+            }
+        }
+    }
+}

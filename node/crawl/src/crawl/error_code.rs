@@ -1,0 +1,80 @@
+//! Why a URL has no usable page. The text forms appear in records, summaries and metrics, so they never change.
+
+use std::borrow::Cow;
+
+use dolomedes_netproto::fetch::{Cut, FailureKind};
+
+/// The `error` of a page record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorCode {
+    /// The request got no response.
+    Fetch(FailureKind),
+    /// The response has an error status.
+    Status(u16),
+    /// The body ended early.
+    Incomplete,
+    /// A redirect names no target.
+    RedirectWithoutLocation,
+    /// A redirect's target is not a URL.
+    RedirectInvalid,
+    /// A redirect's target is neither http nor https.
+    RedirectScheme,
+    /// A redirect leads back to an earlier URL.
+    RedirectLoop,
+    /// A chain of redirects is too long.
+    TooManyRedirects,
+    /// No request was made.
+    NotRequested(NotRequested),
+}
+
+impl ErrorCode {
+    /// The text form.
+    pub fn text(self) -> Cow<'static, str> {
+        Cow::Borrowed(match self {
+            Self::Fetch(kind) => kind.as_str(),
+            Self::Status(status) => return format!("status_{status}").into(),
+            Self::Incomplete => Cut::Incomplete.as_str(),
+            Self::RedirectWithoutLocation => "redirect_without_location",
+            Self::RedirectInvalid => "redirect_invalid",
+            Self::RedirectScheme => "redirect_scheme",
+            Self::RedirectLoop => "redirect_loop",
+            Self::TooManyRedirects => "too_many_redirects",
+            Self::NotRequested(reason) => reason.as_str(),
+        })
+    }
+}
+
+/// Why the host scheduler completes a URL without a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NotRequested {
+    /// robots.txt disallows it.
+    Robots,
+    /// The host's robots.txt cannot be fetched.
+    RobotsUnreachable,
+    /// The host does not respond.
+    HostUnreachable,
+    /// The host keeps rejecting requests.
+    HostBlocked,
+    /// The process has crashed too often with this URL leased.
+    Crashes,
+}
+
+impl NotRequested {
+    /// The text form.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Robots => "robots",
+            Self::RobotsUnreachable => "robots_unreachable",
+            Self::HostUnreachable => "host_unreachable",
+            Self::HostBlocked => "host_blocked",
+            Self::Crashes => "crashes",
+        }
+    }
+
+    /// The inverse of [`as_str`](Self::as_str), for the released [`Start::Settle`](super::Start::Settle), which holds text.
+    pub fn parse(text: &str) -> Option<Self> {
+        let all =
+            [Self::Robots, Self::RobotsUnreachable, Self::HostUnreachable, Self::HostBlocked, Self::Crashes];
+        all.into_iter().find(|reason| reason.as_str() == text)
+    }
+}

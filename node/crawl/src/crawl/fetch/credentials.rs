@@ -1,0 +1,164 @@
+//! Which credentials go to which origin: credential headers, and `user:password@` in seeds. A core.
+
+use std::collections::{HashMap, HashSet};
+
+use dolomedes_document::url::{CanonicalRules, canonicalize, host_key};
+use dolomedes_options::host_pattern::matches;
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use percent_encoding::percent_decode_str;
+use url::Url;
+
+/// The user's credentials and their recipients.
+#[derive(Default)]
+pub(crate) struct Credentials {
+    headers: HeaderMap,
+    /// Origins of the seeds.
+    origins: HashSet<String>,
+    /// Values of `--credentials-host`.
+    named: Vec<String>,
+    /// Basic authorization by origin.
+    logins: HashMap<String, HeaderValue>,
+    /// Plain HTTP requests go to a proxy, which consumes `Proxy-Authorization`.
+    http_proxy: bool,
+}
+
+impl Credentials {
+    pub(crate) fn new(named: Vec<String>, http_proxy: bool) -> Self {
+        Self { named, http_proxy, ..Self::default() }
+    }
+
+    pub(crate) fn add_header(&mut self, name: HeaderName, mut value: HeaderValue) {
+        value.set_sensitive(true);
+        self.headers.append(name, value);
+    }
+
+    /// Sends the credential headers, and the seed's own login if it has one, to the seed's origin.
+    pub(crate) fn add_seed(&mut self, seed: &Url) {
+        self.origins.extend(origins(seed));
+        self.add_login(seed);
+    }
+
+    /// Sends only the seed's own login to its origin.
+    pub(crate) fn add_login(&mut self, seed: &Url) {
+        if seed.username().is_empty() && seed.password().is_none() {
+            return;
+        }
+        let login = format!("{}:{}", seed.username(), seed.password().unwrap_or_default());
+        let login = data_encoding::BASE64.encode(&percent_decode_str(&login).collect::<Vec<u8>>());
+        if let Ok(mut value) = HeaderValue::try_from(format!("Basic {login}")) {
+            value.set_sensitive(true);
+            self.logins.extend(origins(seed).into_iter().map(|origin| (origin, value.clone())));
+        }
+    }
+
+    /// The credential headers of a request for `url`.
+    pub(crate) fn headers(&self, url: &Url) -> HeaderMap {
+        if self.headers.is_empty() && self.logins.is_empty() {
+            return HeaderMap::new();
+        }
+        let origin = host_key(url);
+        let named = self.named.iter().any(|pattern| matches(pattern, url));
+        let mut headers = if named || self.origins.contains(origin.as_ref()) {
+            self.headers.clone()
+        } else {
+            HeaderMap::new()
+        };
+        if let Some(login) = self.logins.get(origin.as_ref()) {
+            headers.insert(header::AUTHORIZATION, login.clone());
+        } else if let Some(login) = named.then(|| self.only_login()).flatten() {
+            headers.entry(header::AUTHORIZATION).or_insert_with(|| login.clone());
+        }
+        headers.remove(header::PROXY_AUTHORIZATION);
+        if self.http_proxy
+            && url.scheme() == "http"
+            && let Some(value) = self.headers.get(header::PROXY_AUTHORIZATION)
+        {
+            headers.insert(header::PROXY_AUTHORIZATION, value.clone());
+        }
+        headers
+    }
+
+    /// The seeds' login, unless they have different ones.
+    fn only_login(&self) -> Option<&HeaderValue> {
+        self.logins.values().next().filter(|first| self.logins.values().all(|login| login == *first))
+    }
+}
+
+/// The seed's origin and, on the default port, its upgrade to https.
+fn origins(seed: &Url) -> Vec<String> {
+    let Ok(seed) = canonicalize(seed.clone(), &CanonicalRules::default()) else { return Vec::new() };
+    let upgraded = seed.host_str().filter(|_| seed.port().is_none()).map(|host| format!("https://{host}"));
+    upgraded.into_iter().chain([host_key(&seed).into_owned()]).collect()
+}
+
+/// Adds the cookie jar's cookies to the user's. Of two with the same name, the one that the site has set wins.
+pub(crate) fn merge_cookies(headers: &mut HeaderMap, jar: HeaderValue) {
+    fn pairs(value: &HeaderValue) -> impl Iterator<Item = &[u8]> {
+        value.as_bytes().split(|byte| *byte == b';').map(<[u8]>::trim_ascii).filter(|pair| !pair.is_empty())
+    }
+    fn name(pair: &[u8]) -> Option<&[u8]> {
+        pair.split(|byte| *byte == b'=').next()
+    }
+    let own = headers.get_all(header::COOKIE).into_iter().flat_map(pairs);
+    let own = own.filter(|own| !pairs(&jar).any(|set| name(set) == name(own)));
+    let merged = own.chain([jar.as_bytes()]).collect::<Vec<_>>().join(b"; ".as_slice());
+    headers.insert(header::COOKIE, HeaderValue::from_bytes(&merged).unwrap_or(jar));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_go_to_seed_origins_and_named_hosts() {
+        let named = ["api.test", "*.cdn.test", "port.test:81", "https://tls.test"];
+        let mut credentials = Credentials::new(named.map(String::from).into(), false);
+        credentials.add_header(header::AUTHORIZATION, HeaderValue::from_static("token"));
+        for seed in ["http://a.test/x", "https://b.test/", "http://me:p%40ss@c.test:8080/"] {
+            credentials.add_seed(&seed.parse().unwrap());
+        }
+        let sent = |url: &str| credentials.headers(&url.parse().unwrap()).remove(header::AUTHORIZATION);
+        for url in [
+            "http://a.test/y",
+            "https://a.test",
+            "http://api.test:9",
+            "http://x.cdn.test",
+            "http://port.test:81",
+            "https://tls.test",
+        ] {
+            assert_eq!(sent(url).unwrap(), "token", "{url}");
+        }
+        for url in [
+            "http://a.test:81",
+            "http://www.a.test",
+            "http://b.test",
+            "http://c.test",
+            "http://xcdn.test",
+            "http://port.test",
+            "http://tls.test",
+        ] {
+            assert_eq!(sent(url), None, "{url}");
+        }
+        assert_eq!(sent("http://c.test:8080/").unwrap(), "Basic bWU6cEBzcw==");
+    }
+
+    #[test]
+    fn the_proxy_password_never_reaches_a_site() {
+        for (url, http_proxy, sent) in
+            [("http://a.test", true, true), ("https://a.test", true, false), ("http://a.test", false, false)]
+        {
+            let (mut credentials, url) = (Credentials::new(Vec::new(), http_proxy), url.parse().unwrap());
+            credentials.add_header(header::PROXY_AUTHORIZATION, HeaderValue::from_static("secret"));
+            credentials.add_seed(&url);
+            assert_eq!(!credentials.headers(&url).is_empty(), sent, "{url}");
+        }
+    }
+
+    #[test]
+    fn the_sites_cookies_join_the_users() {
+        let mut headers =
+            HeaderMap::from_iter([(header::COOKIE, HeaderValue::from_static("login=1; s=old"))]);
+        merge_cookies(&mut headers, HeaderValue::from_static("s=new; t=2"));
+        assert_eq!(headers[header::COOKIE], "login=1; s=new; t=2");
+    }
+}

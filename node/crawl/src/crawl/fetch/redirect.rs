@@ -1,0 +1,89 @@
+//! The next hop of a redirect chain: the URL to request and, separately, the key that deduplicates it. A core.
+
+use dolomedes_document::url::{CanonicalError, OutReason, Verdict, canonicalize, registrable_domain};
+use dolomedes_raft::{command::NewMessage, machine::limits::TOP_PRIORITY};
+use url::Url;
+
+use crate::crawl::{
+    parse::link_rules::{Source, message},
+    task::{MAX_HOPS, Task, TaskKind},
+};
+
+/// How often one chain may request the same URL.
+const MAX_VISITS: usize = 3;
+
+/// The decision about a redirect.
+#[derive(Debug)]
+pub(crate) enum Hop {
+    Follow(NewMessage),
+    OutOfScope,
+    /// To exactly the URL that was requested.
+    ToItself,
+    Loop,
+    TooMany,
+}
+
+/// Decides on a redirect from `source` to `target`, and returns the URL of the next hop. `has_cookies`: cookies may make
+/// a URL that the chain has already requested respond differently.
+pub(crate) fn next_hop(
+    source: &Source<'_>,
+    target: Url,
+    has_cookies: bool,
+) -> Result<(Url, Hop), CanonicalError> {
+    let (rules, from) = (source.rules, source.task);
+    let mut literal = rules.hsts.upgrade(target, source.now_ms);
+    let canonical = canonicalize(literal.clone(), &rules.canonical)?;
+    let wanted = from.kind != TaskKind::Page
+        || source.scope(&canonical).is_in()
+        || (from.is_seed() || promises_return(source, &canonical)) && same_site(source.url, &canonical);
+
+    let mut via = from.via.clone();
+    via.push(rules.fingerprint(&from.url));
+    let visits = |url: &Url| {
+        let fingerprint = rules.fingerprint(url.as_str());
+        via.iter().filter(|hop| **hop == fingerprint).count()
+    };
+    literal.set_fragment(None);
+    // Neither can fail on an http URL.
+    let _ = (literal.set_username(""), literal.set_password(None));
+    // A server that redirects away from the canonical form requires its own form of the URL, such as one with a session
+    // id.
+    let insists = visits(&canonical) > 0 && literal.as_str().len() <= 2 * rules.canonical.max_bytes;
+    let url = if insists { literal } else { canonical };
+
+    let key = match visits(&url) {
+        _ if url.as_str() == from.url => return Ok((url, Hop::ToItself)),
+        0 if !wanted => return Ok((url, Hop::OutOfScope)),
+        0 => rules.fingerprint(url.as_str()),
+        // No URL contains a space, so this key is no other URL's. It is the same when this hop is repeated after a crash.
+        1..MAX_VISITS if has_cookies => rules.fingerprint(&format!("{url} {via:x?}")),
+        _ => return Ok((url, Hop::Loop)),
+    };
+    if via.len() > MAX_HOPS {
+        return Ok((url, Hop::TooMany));
+    }
+    let task = Task { url: url.to_string(), via, ..from.clone() };
+    let hop = Hop::Follow(message(&url, &task, key));
+    Ok((url, hop))
+}
+
+/// The hop to what may be a cookie gate that many pages share. It runs first and cannot return to each of them, so the
+/// source is retried instead, and the chain does not remember it.
+pub(crate) fn to_gate(source: &Source<'_>, gate: &Url) -> NewMessage {
+    let task = Task { url: gate.to_string(), via: vec![0], ..source.task.clone() };
+    NewMessage { priority: TOP_PRIORITY, ..message(gate, &task, source.rules.fingerprint(gate.as_str())) }
+}
+
+/// Whether a target on another host has the source in its query, as single sign-on and consent pages do.
+fn promises_return(source: &Source<'_>, target: &Url) -> bool {
+    let path = &source.url[url::Position::BeforePath..];
+    source.scope(target) == Verdict::Out(OutReason::Host)
+        && target.query_pairs().any(|(_, value)| value == path || value == source.url.as_str())
+}
+
+fn same_site(one: &Url, other: &Url) -> bool {
+    match (registrable_domain(one), registrable_domain(other)) {
+        (Some(one), Some(other)) => one == other,
+        _ => one.host_str() == other.host_str(),
+    }
+}

@@ -1,0 +1,445 @@
+//! Processes one URL: fetches it, classifies the response and parses the page. The shell around
+//! [`super::classify`] and [`crate::crawl::parse::page`].
+
+mod record;
+mod seed_warnings;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::SystemTime,
+};
+
+use dolomedes_document::scan::{ContentType, DocumentKind};
+use dolomedes_netproto::fetch::{FailureKind, FetchFailure, Fetched};
+use dolomedes_options::clock::Clock;
+use dolomedes_raft::command::{NewMessage, Outcome};
+use dolomedes_sink::{
+    items::Output,
+    record::{PageRecord, UrlOutcome},
+};
+use url::Url;
+
+use self::record::{Draft, describe};
+use super::{
+    cause::Cause,
+    classify::{self, ResponseClass},
+    large_sitemaps::LargeSitemaps,
+    preflight::Causes,
+    redirect::{self, Hop},
+    request::Requester,
+    revisit::Revisit,
+};
+use crate::{
+    config::RunConfig,
+    crawl::{
+        ErrorCode, NotRequested,
+        commit::finisher::Recorded,
+        parse::{
+            extractor::Extractor,
+            link_rules::{LinkRules, Source},
+            page::{Parsed, RuleResults, parse_response},
+        },
+        schedule::scheduler::{Feedback, LeasedTask},
+        status::{stats::Stats, watch::Watch},
+        task::TaskKind,
+    },
+    middleware::{Call, Reply},
+    observe,
+    politeness::FetchResult,
+};
+
+/// Bodies up to this size are parsed inline. Larger ones would delay the thread's other requests, so they are
+/// parsed in a blocking section.
+const INLINE_BODY: usize = 256 << 10;
+
+/// Attempts before a truncated page is accepted. A broken connection is worth a retry, but a server that
+/// sends a wrong length does so every time, and browsers show such pages.
+const INCOMPLETE_ATTEMPTS: u32 = 3;
+
+/// The result of a visit.
+pub(crate) struct Visited {
+    pub outcome: Outcome,
+    pub outlinks: Vec<NewMessage>,
+    pub record: Option<Recorded>,
+    /// The result for the host throttle, or `None` if no request was made.
+    pub host: Option<FetchResult>,
+    pub feedback: Option<Feedback>,
+}
+
+impl Visited {
+    /// A visit that was cancelled by shutdown.
+    pub(crate) fn given_back() -> Self {
+        Self { host: Some(FetchResult::Abandoned), ..Self::again(0, "given_back".into(), true) }
+    }
+
+    /// A visit to repeat. `free`: it does not count as a failed attempt.
+    pub(crate) fn again(after_ms: u64, reason: String, free: bool) -> Self {
+        Self {
+            outcome: Outcome::Retry { after_ms, reason, free },
+            outlinks: Vec::new(),
+            record: None,
+            host: None,
+            feedback: None,
+        }
+    }
+}
+
+/// State shared by all visits.
+pub(crate) struct Visitor {
+    pub requester: Requester,
+    pub extractor: Arc<Extractor>,
+    pub rules: Arc<LinkRules>,
+    pub watch: Arc<Watch>,
+    pub clock: Clock,
+    pub job: String,
+    pub run: RunConfig,
+    /// Whether first visits get a `change` too.
+    pub recrawls: bool,
+    pub causes: Causes,
+    pub large_sitemaps: LargeSitemaps,
+    /// See [`Cause::attempts`].
+    pub nothing_reached: AtomicBool,
+}
+
+impl Visitor {
+    /// Visits the URL of `work`; `sent` is called when the request goes out.
+    pub(crate) async fn visit(
+        &self,
+        work: &LeasedTask,
+        revisit: Option<Revisit>,
+        sent: &(dyn Fn() + Send + Sync),
+    ) -> Visited {
+        let mut record = self.blank_record(work, revisit);
+        let fingerprint = self.rules.fingerprint(&work.task.url);
+        let (max_body, _permit) = self.large_sitemaps.allowance(fingerprint, work.task.kind).await.unzip();
+        let attempt = observe::attempt(&self.job, fingerprint, work);
+        let visit = async {
+            let mut call =
+                Call { referrer: work.task.referrer_url(), ..self.requester.call(&work.url, max_body) };
+            call.request.conditional = record.revisit.as_ref().and_then(|revisit| revisit.last.conditional());
+            let reply = self.requester.send(call, sent).await;
+            let feedback = Some(self.requester.feedback(&work.url, &reply));
+            let Reply { result: exchange, source, cookies_changed, .. } = reply;
+            record.optional.source = source.map(String::from);
+            let host = Some(classify::host_result(&exchange, SystemTime::now()));
+            let class = classify::classify(&work.url, &exchange);
+            describe(&mut record.page, &exchange);
+            self.watch.activity().request(&work.url, &record.page);
+            if let Ok(response) = &exchange {
+                Stats::add(&self.watch.stats.bytes_wire, response.wire_bytes);
+                Stats::add(&self.watch.stats.bytes_decoded, response.decoded_bytes);
+                self.on_reached();
+                self.rules.hsts.learn(&work.url, &response.headers, self.clock.now_ms());
+                if max_body.is_none() && self.large_sitemaps.needs_allowance(fingerprint, response) {
+                    return Visited { host, feedback, ..Visited::again(0, "large_sitemap".into(), true) };
+                }
+            }
+            self.report_seed_failure(work, &exchange);
+            let visited = match class {
+                ResponseClass::Page => self.page(work, record, exchange).await,
+                ResponseClass::Incomplete
+                    if work.failures + 1 < self.run.max_attempts.min(INCOMPLETE_ATTEMPTS) =>
+                {
+                    self.retry(work, record, exchange, ErrorCode::Incomplete)
+                }
+                ResponseClass::Incomplete => self.page(work, record, exchange).await,
+                ResponseClass::Redirect(target) => {
+                    self.redirect(work, record, exchange, target, cookies_changed)
+                }
+                ResponseClass::BrokenRedirect(code) => {
+                    self.complete(work, record, exchange, UrlOutcome::Failed, Some(code))
+                }
+                ResponseClass::Retry(reason) => self.retry(work, record, exchange, reason),
+                // Refused locally, or failed permanently.
+                ResponseClass::Failed(code) => self.fail(work, record, exchange, UrlOutcome::Refused, code),
+            };
+            Visited { host, feedback, ..visited }
+        };
+        attempt.scope(visit).await
+    }
+
+    /// Completes a URL without a request, because of robots.txt or the state of its host.
+    pub(crate) fn settle_unvisited(
+        &self,
+        work: LeasedTask,
+        revisit: Option<Revisit>,
+        reason: NotRequested,
+    ) -> Visited {
+        let mut record = self.blank_record(&work, revisit);
+        let code = ErrorCode::NotRequested(reason);
+        if reason == NotRequested::Robots {
+            self.warn_of_seed(
+                &work,
+                format_args!(
+                    "is disallowed by robots.txt; pass --ignore-robots --fresh if the site is yours"
+                ),
+            );
+            return self.refuse(&work, record, code);
+        }
+        self.watch.stats.error(reason.as_str());
+        record.page.notes.extend(self.causes.get(&work.url).map(|cause| cause.to_string()));
+        self.give_up(&work, record, None, UrlOutcome::Failed, code)
+    }
+
+    /// Notes that a server has responded.
+    pub(crate) fn on_reached(&self) {
+        self.nothing_reached.store(false, Relaxed);
+    }
+
+    /// The number of attempts allowed for a failure.
+    pub(crate) fn attempts(&self, cause: &Cause) -> u32 {
+        cause.attempts(self.run.max_attempts, self.nothing_reached.load(Relaxed))
+    }
+
+    async fn page(
+        &self,
+        work: &LeasedTask,
+        mut record: Draft,
+        exchange: Result<Fetched, FetchFailure>,
+    ) -> Visited {
+        let response = match exchange {
+            Ok(response) => response,
+            Err(_) => {
+                return self.fail(
+                    work,
+                    record,
+                    exchange,
+                    UrlOutcome::Failed,
+                    ErrorCode::Fetch(FailureKind::Protocol),
+                );
+            }
+        };
+        let version = self.extractor.current();
+        let follow_only = version.as_ref().is_some_and(|version| version.rules.follow_only());
+        let source = Source::new(&self.rules, work, self.clock.now_ms());
+        // A URL is fetched once, so a page or feed that was announced as a sitemap gets its rules now.
+        let has_content = || {
+            let kind = DocumentKind::of(ContentType::of(&response.headers).as_ref(), &response.body);
+            matches!(kind, DocumentKind::Html | DocumentKind::Xhtml | DocumentKind::Feed)
+                && source.scope(&work.url).is_in()
+        };
+        let mut extracted = Output::default();
+        if response.status.is_success()
+            && self.requester.is_success(response.status)
+            && (work.task.kind == TaskKind::Page || has_content())
+        {
+            extracted = self.extractor.extract(version, &work.url, &response, &record.page.fetched_at).await;
+        }
+        let last = record.revisit.as_ref().map(|revisit| &revisit.last);
+        let unchanged = last.is_some_and(|last| last.has_body(&response.body));
+        let follow = RuleResults {
+            links: &extracted.rest.follow,
+            only: follow_only,
+            data_hash: extracted.data_hash,
+            unchanged,
+        };
+        let inline = response.body.len() <= INLINE_BODY;
+        let read = |response: &Fetched, record: &mut PageRecord| {
+            let _span = observe::parse_span();
+            parse_response(&source, response, follow, record)
+        };
+        let Parsed { outlinks, skipped, is_page, reloads } = if inline {
+            read(&response, &mut record.page)
+        } else {
+            tokio::task::block_in_place(|| read(&response, &mut record.page))
+        };
+        if reloads && work.attempt == 1 && response.headers.contains_key(http::header::SET_COOKIE) {
+            return Visited::again(0, "cookie".into(), true);
+        }
+        record.optional.content = record.optional.content.and(Some(extracted.rest.content));
+        record.items = extracted.lines;
+        record.page.notes.extend(extracted.rest.notes);
+        for reason in skipped {
+            if self.watch.stats.skip(&reason.pattern) {
+                let text = format!("{reason}; skipping its links (--traps off follows them)");
+                self.watch.warn("traps", &self.job, self.clock.now_ms(), text);
+            }
+        }
+        self.report_dead_end(work, &record.page);
+        let status = response.status;
+        let confirmed = last.filter(|last| status == 304 && last.conditional().is_some());
+        if let Some(last) = confirmed {
+            last.confirm(&mut record.page);
+        }
+        let error = (confirmed.is_none() && !self.requester.is_success(status))
+            .then_some(ErrorCode::Status(status.as_u16()));
+        let outcome = if is_page { UrlOutcome::Fetched } else { UrlOutcome::Sitemap };
+        let mut visited = self.complete(work, record, Ok(response), outcome, error);
+        visited.outlinks.splice(..0, outlinks);
+        visited
+    }
+
+    fn redirect(
+        &self,
+        work: &LeasedTask,
+        mut record: Draft,
+        exchange: Result<Fetched, FetchFailure>,
+        target: Url,
+        cookies_changed: bool,
+    ) -> Visited {
+        let has_cookies = cookies_changed || self.requester.has_cookies(&target);
+        let source = Source::new(&self.rules, work, self.clock.now_ms());
+        let (url, hop) = match redirect::next_hop(&source, target, has_cookies) {
+            Ok(next) => next,
+            Err(error) => {
+                record.page.notes.push(error.to_string());
+                return self.complete(
+                    work,
+                    record,
+                    exchange,
+                    UrlOutcome::Failed,
+                    Some(ErrorCode::RedirectInvalid),
+                );
+            }
+        };
+        record.page.redirect_to = Some(url.to_string());
+        let temporary = matches!(record.page.status, Some(302 | 303 | 307));
+        let first_hop = work.failures == 0 && work.task.via.is_empty() && !work.task.is_seed();
+        let may_be_gate = cookies_changed
+            && temporary
+            && first_hop
+            && url.query().is_none()
+            && url.origin() == work.url.origin();
+        let mut outlinks = Vec::new();
+        let last_attempt = work.failures + 1 >= self.run.max_attempts;
+        match hop {
+            // The usual cookie check: the same URL again, now with the cookie.
+            Hop::ToItself if cookies_changed && (!last_attempt || work.attempt == 1) => {
+                return Visited::again(0, "cookie".into(), last_attempt);
+            }
+            Hop::ToItself | Hop::Loop => {
+                return self.complete(
+                    work,
+                    record,
+                    exchange,
+                    UrlOutcome::Failed,
+                    Some(ErrorCode::RedirectLoop),
+                );
+            }
+            Hop::TooMany => {
+                return self.complete(
+                    work,
+                    record,
+                    exchange,
+                    UrlOutcome::Failed,
+                    Some(ErrorCode::TooManyRedirects),
+                );
+            }
+            Hop::Follow(_) if may_be_gate && !last_attempt => {
+                let outlinks = vec![redirect::to_gate(&source, &url)];
+                return Visited {
+                    outlinks,
+                    ..Visited::again(self.run.retry_delay_ms, "cookie".into(), false)
+                };
+            }
+            Hop::Follow(message) => {
+                record.page.links.followed += 1;
+                outlinks.push(message);
+            }
+            Hop::OutOfScope => {
+                record.page.links.out_of_scope += 1;
+                record.page.notes.push(
+                    "the redirect leaves the crawl's scope; add its target as a seed to crawl it".into(),
+                );
+                self.report_dead_end(work, &record.page);
+            }
+        }
+        let mut visited = self.complete(work, record, exchange, UrlOutcome::Redirected, None);
+        visited.outlinks.splice(..0, outlinks);
+        visited
+    }
+
+    /// Schedules a retry, or fails the URL after its last attempt.
+    fn retry(
+        &self,
+        work: &LeasedTask,
+        record: Draft,
+        exchange: Result<Fetched, FetchFailure>,
+        code: ErrorCode,
+    ) -> Visited {
+        self.watch.stats.error(&code.text());
+        let attempts = exchange
+            .as_ref()
+            .err()
+            .map_or(self.run.max_attempts, |failure| self.attempts(&Cause::of(failure)));
+        if work.failures + 1 >= attempts {
+            return self.fail(work, record, exchange, UrlOutcome::Failed, code);
+        }
+        Stats::add(&self.watch.stats.retries, 1);
+        let salt = self.rules.fingerprint(&work.task.url) as u64;
+        let after_ms = classify::retry_delay_ms(self.run.retry_delay_ms, work.failures, salt);
+        Visited::again(after_ms, code.text().into(), false)
+    }
+
+    /// Completes a URL that got a final response, which may be a broken redirect.
+    fn complete(
+        &self,
+        work: &LeasedTask,
+        record: Draft,
+        exchange: Result<Fetched, FetchFailure>,
+        outcome: UrlOutcome,
+        error: Option<ErrorCode>,
+    ) -> Visited {
+        let is_page = outcome == UrlOutcome::Fetched;
+        if let Some(error) = error.map(ErrorCode::text) {
+            self.watch.stats.error(if outcome == UrlOutcome::Sitemap {
+                "sitemap_unavailable"
+            } else {
+                &error
+            });
+            if outcome == UrlOutcome::Failed {
+                self.warn_of_seed(
+                    work,
+                    format_args!("has a broken redirect ({error}); inspect it with `dolomedes fetch`"),
+                );
+            }
+        }
+        if is_page {
+            Stats::add(&self.watch.stats.pages, 1);
+            Stats::add(&self.watch.stats.ok, u64::from(error.is_none()));
+        }
+        let done = Outcome::Done { units: u32::from(is_page), bytes: record.page.bytes_decoded };
+        self.recorded(work, record, exchange.ok(), outcome, error, done)
+    }
+
+    fn refuse(&self, work: &LeasedTask, record: Draft, code: ErrorCode) -> Visited {
+        self.watch.stats.error(&code.text());
+        let done = Outcome::Done { units: 0, bytes: 0 };
+        self.recorded(work, record, None, UrlOutcome::Refused, Some(code), done)
+    }
+
+    /// Dead-letters a URL after an exchange.
+    fn fail(
+        &self,
+        work: &LeasedTask,
+        mut record: Draft,
+        exchange: Result<Fetched, FetchFailure>,
+        outcome: UrlOutcome,
+        code: ErrorCode,
+    ) -> Visited {
+        let response = match exchange {
+            Ok(response) => Some(response),
+            Err(failure) => {
+                record.page.notes.push(failure.message);
+                None
+            }
+        };
+        self.give_up(work, record, response, outcome, code)
+    }
+
+    fn give_up(
+        &self,
+        work: &LeasedTask,
+        record: Draft,
+        response: Option<Fetched>,
+        outcome: UrlOutcome,
+        code: ErrorCode,
+    ) -> Visited {
+        Stats::add(&self.watch.stats.failed, 1);
+        let dead = Outcome::Dead { reason: code.text().into(), units: 0, bytes: 0 };
+        self.recorded(work, record, response, outcome, Some(code), dead)
+    }
+}

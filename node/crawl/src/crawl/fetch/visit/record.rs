@@ -1,0 +1,163 @@
+//! Builds the output record of a visit, and the raw exchange for WARC files.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
+use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_raft::command::{NewMessage, Outcome};
+use dolomedes_sink::record::{Exchange, OptionalKeys, PageRecord, Timings, Truncated, UrlOutcome, millis};
+use http::Version;
+
+use super::{Visited, Visitor};
+use crate::{
+    crawl::{
+        ErrorCode,
+        commit::finisher::Recorded,
+        fetch::revisit::{self, Revisit},
+        schedule::scheduler::LeasedTask,
+    },
+    observe,
+};
+
+/// A URL's record, and what was extracted for it, before they are serialised.
+pub(super) struct Draft {
+    pub page: PageRecord,
+    pub optional: OptionalKeys,
+    pub revisit: Option<Revisit>,
+    pub items: Bytes,
+}
+
+impl Visitor {
+    pub(super) fn blank_record(&self, work: &LeasedTask, revisit: Option<Revisit>) -> Draft {
+        let task = &work.task;
+        let page = PageRecord {
+            url: task.url.clone(),
+            attempt: work.attempt,
+            depth: task.depth,
+            hops: u32::try_from(task.via.len()).unwrap_or(u32::MAX),
+            referrer: task.referrer_url().map(str::to_owned),
+            fetched_at: rfc3339_ms(self.clock.now_ms()),
+            job: self.job.clone(),
+            trace_id: format!("{:032x}", self.rules.fingerprint(&task.url)),
+            ..PageRecord::default()
+        };
+        let optional = OptionalKeys {
+            content: self.extractor.adds_content().then_some(None),
+            ..OptionalKeys::default()
+        };
+        Draft { page, optional, revisit, items: Bytes::new() }
+    }
+
+    pub(super) fn recorded(
+        &self,
+        work: &LeasedTask,
+        mut record: Draft,
+        response: Option<Fetched>,
+        outcome: UrlOutcome,
+        error: Option<ErrorCode>,
+        result: Outcome,
+    ) -> Visited {
+        let class = outcome.class(error.is_some());
+        record.page.outcome = outcome.as_str().into();
+        record.page.error = error.map(ErrorCode::text);
+        observe::recorded(&record.page);
+        self.watch.activity().record(&record.page, &record.items);
+        let outlinks = self.track_change(work, &mut record).into_iter().collect();
+        let line = match record.page.to_line_with(&record.optional) {
+            Ok(line) => line,
+            Err(reason) => {
+                tracing::error!(url = record.page.url, %reason, "cannot serialize a record as JSON");
+                let reduced = PageRecord {
+                    url: record.page.url.clone(),
+                    outcome: UrlOutcome::Failed.as_str().into(),
+                    ..PageRecord::default()
+                };
+                reduced.to_line().unwrap_or_default()
+            }
+        };
+        let _room = response.as_ref().and_then(|response| response.room.clone());
+        let exchange = response.and_then(|response| self.exchange(work, &record.page, response));
+        let trace_id = self.rules.fingerprint(&work.task.url);
+        let recorded =
+            Recorded { trace_id, class, line: Bytes::from(line), items: record.items, exchange, _room };
+        Visited { outcome: result, outlinks, record: Some(recorded), host: None, feedback: None }
+    }
+
+    /// In a recrawl, marks what changed and returns the URL's next scheduled visit.
+    fn track_change(&self, work: &LeasedTask, record: &mut Draft) -> Option<NewMessage> {
+        let Revisit { round, last, .. } = record.revisit.take().or(self.recrawls.then(Revisit::default))?;
+        let version = revisit::Version::of(&record.page);
+        record.optional.change = version.as_ref().map(|version| version.change_since(&last));
+        self.watch.stats.count_change(record.optional.change.unwrap_or("unknown"));
+        let delay_ms = self.run.every_ms?;
+        let next = Revisit::message(
+            &self.rules,
+            &work.url,
+            &work.task,
+            round.wrapping_add(1),
+            version.unwrap_or(last),
+        );
+        Some(NewMessage { delay_ms, ..next })
+    }
+
+    /// The raw exchange for the WARC sink, if it was kept.
+    fn exchange(&self, work: &LeasedTask, record: &PageRecord, response: Fetched) -> Option<Exchange> {
+        let protocol = response.protocol().to_owned();
+        let tls = response.tls.as_ref().and_then(|tls| tls.version).and_then(|version| match version {
+            "TLSv1.2" => Some("tls/1.2".to_owned()),
+            "TLSv1.3" => Some("tls/1.3".to_owned()),
+            _ => None,
+        });
+        Some(Exchange {
+            url: work.task.url.clone(),
+            fetched_at_ms: self
+                .clock
+                .now_ms()
+                .saturating_sub(u64::try_from(response.timings.total.as_millis()).unwrap_or(0)),
+            took_ms: u64::try_from(response.timings.total.as_millis()).unwrap_or(u64::MAX),
+            remote_ip: response.remote_addr.map(|address| address.ip()),
+            protocols: std::iter::once(protocol).chain(tls).collect(),
+            request_head: response.request_head?,
+            response_head: response.response_head?,
+            body: response.wire?,
+            truncated: response.truncated.map(|cut| match cut {
+                Cut::WireSize | Cut::DecodedSize | Cut::Ratio => Truncated::Length,
+                Cut::Incomplete => Truncated::Disconnect,
+                _ => Truncated::Unspecified,
+            }),
+            decoded_digest: record.digest.clone(),
+            via: record.referrer.clone(),
+            depth: work.task.depth,
+        })
+    }
+}
+
+/// Copies the exchange's status, sizes and timings into the record.
+pub(super) fn describe(record: &mut PageRecord, exchange: &Result<Fetched, FetchFailure>) {
+    let timings = match exchange {
+        Ok(response) => {
+            record.status = Some(response.status.as_u16());
+            record.protocol = Some(Cow::Borrowed(match response.version {
+                Version::HTTP_3 => "HTTP/3",
+                Version::HTTP_2 => "HTTP/2",
+                Version::HTTP_10 => "HTTP/1.0",
+                _ => "HTTP/1.1",
+            }));
+            record.bytes_wire = response.wire_bytes;
+            record.bytes_decoded = response.decoded_bytes;
+            record.truncated = response.truncated.is_some();
+            record.cap = response.truncated.map(|cut| cut.as_str().into());
+            record.remote_addr = response.remote_addr.map(|address| address.to_string());
+            &response.timings
+        }
+        Err(failure) => &failure.timings,
+    };
+    record.timings = Timings {
+        dns: timings.dns.map(millis),
+        connect: timings.connect.map(millis),
+        tls: timings.tls.map(millis),
+        first_byte: timings.first_byte.map(millis),
+        total: Some(millis(timings.total)),
+    };
+}

@@ -1,0 +1,358 @@
+//! Runs one job on one node: opens it, recovers what an earlier run left, and drives it to its end. A URL passes
+//! through the stages `schedule`, `fetch`, `parse` and `commit`; see ARCHITECTURE.md.
+
+pub mod commit;
+mod control;
+mod driver;
+mod error_code;
+mod fetch;
+mod frontier;
+mod open;
+mod parse;
+mod refresh;
+mod schedule;
+mod seeding;
+pub mod status;
+mod task;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, anyhow};
+use dolomedes_options::{PolitenessBy, clock::Clock};
+use dolomedes_raft::{command::QueueState, embedded::Embedded};
+use dolomedes_sink::{sink::WarcOptions, totals::Totals};
+use tokio_util::sync::CancellationToken;
+
+use self::{commit::finisher::Finisher, driver::Driver, fetch::visit::Visitor};
+pub use self::{
+    error_code::{ErrorCode, NotRequested},
+    fetch::{
+        classify::{ResponseClass, classify},
+        hsts::Hsts,
+        request::Requester,
+    },
+    frontier::{Frontier, Shared},
+    open::{AttachedJob, JobDirs, queue_rules, random_seed},
+    status::log::JobLog,
+    task::MAX_HOPS,
+};
+pub use self::{
+    schedule::{
+        scheduler::{
+            ClaimPlan, HostId, HostScheduler, LEASE_TTL_MS, LeaseUpdate, LeasedTask, Returned,
+            SchedulerLimits, Start,
+        },
+        weight::WeightChange,
+    },
+    status::{
+        blocked::BlockedHost,
+        stats::Stats,
+        summary::{End, Summary},
+        watch::Watch,
+    },
+    task::{Task, TaskKind},
+};
+use crate::{config::CrawlConfig, middleware::BoxFuture, politeness::PolitenessRules};
+
+/// Failed circuit breaker probes after which a host is given up.
+const PROBES: u32 = 3;
+/// Crashes with a URL leased after which it is treated as their cause. The number is high because every crash also ends
+/// the leases of many harmless URLs.
+const MAX_LOST: u32 = 100;
+/// Depth of the commit queue, per request slot.
+const RESULTS_PER_REQUEST: usize = 4;
+
+/// Crawls until the job ends or `stop` is cancelled, and reports progress in `watch`.
+///
+/// # Errors
+/// If the state or the output cannot be opened or written. Nothing acknowledged is lost, and the same call resumes once
+/// the cause is fixed.
+pub fn run(
+    config: CrawlConfig,
+    watch: Arc<Watch>,
+    stop: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<Summary>> {
+    // A future is compiled where it is boxed or polled. Boxing compiles the crawl loop once, in this crate.
+    Box::pin(run_embedded(config, watch, stop))
+}
+
+async fn run_embedded(
+    mut config: CrawlConfig,
+    watch: Arc<Watch>,
+    stop: CancellationToken,
+) -> anyhow::Result<Summary> {
+    let started = Instant::now();
+    let clock = Clock::start();
+    // Mistakes in the options are reported before anything is touched, above all before --fresh.
+    let requester = Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, clock)
+        .map_err(dolomedes_options::Usage)?;
+    let seed_file = tokio::select! {
+        biased;
+        opened = seeding::open_file(&mut config) => opened.map_err(dolomedes_options::Usage)?,
+        () = stop.cancelled() => anyhow::bail!("stopped while waiting for seeds; nothing was changed"),
+    };
+    let offsets = (!config.fresh).then(|| config.data_dir.join("sinks"));
+    tokio::select! {
+        biased;
+        checked = Box::pin(dolomedes_sink::sink::check_crawl(config.sink_settings(), offsets.as_deref())) => checked?,
+        () = stop.cancelled() => anyhow::bail!("stopped while checking the sinks; nothing was changed"),
+    }
+    let node = open::embedded(&config, clock).await?;
+    let failed = node.failed();
+    let frontier = Frontier::Embedded(node.group());
+    let dirs = JobDirs {
+        job: open::JOB.to_owned(),
+        worker: open::WORKER,
+        spool: node.dir().spool(),
+        sinks: node.dir().sinks(),
+        warc_name: WarcOptions::default().name,
+    };
+    let run = async {
+        let _metrics = crate::observe::observe_storage(vec![node.group()], node.dir().path());
+        let attached = open::take_job(&node.group(), &config).await?;
+        let queue = attached.queue;
+        status::blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
+        let _attached = watch.control().attach(node.group(), queue);
+        if !Box::pin(start_refresh(&frontier, &dirs, &attached, &config, &watch, clock, &stop)).await? {
+            seeding::retry_failed(&frontier, &attached, config.retry_failed, &watch).await?;
+        }
+        let seeded = stop
+            .run_until_cancelled(seeding::add_seeds(&frontier, &attached, &config, seed_file, &watch))
+            .await;
+        let interrupted = seeded.transpose()?.is_none();
+        let limits = limits(&config);
+        let mut worked =
+            work(&frontier, &dirs, attached, &config, limits, requester, watch.clone(), clock, stop).await?;
+        if interrupted {
+            (worked.end, worked.already_finished) = (End::Stopped, false);
+        }
+        let ended = Ended { worked, started };
+        open::summarize(&frontier, queue, &config, &watch, ended).await
+    };
+    let summary = tokio::select! {
+        summary = run => summary,
+        reason = failed => Err(anyhow!(reason)),
+    };
+    drop(frontier);
+    match summary {
+        Ok(summary) => {
+            node.close().await.context("cannot close the data directory")?;
+            Ok(summary)
+        }
+        Err(error) => {
+            close_after_failure(node).await;
+            Err(error)
+        }
+    }
+}
+
+/// Starts a round of `--refresh` if one is due, or completes an interrupted start. Returns whether it did.
+async fn start_refresh(
+    frontier: &Frontier,
+    dirs: &JobDirs,
+    attached: &AttachedJob,
+    config: &CrawlConfig,
+    watch: &Watch,
+    clock: Clock,
+    stop: &CancellationToken,
+) -> anyhow::Result<bool> {
+    match attached.before {
+        Some(QueueState::Finished) if config.refresh || config.run.every_ms.is_some() => {
+            // After a crash the last records may be only in the spool. Without seeds, this run just delivers them.
+            let mut config = config.clone();
+            config.job.seeds.clear();
+            let requester = Requester::new(&config.network, false, 0, clock)?;
+            work(
+                frontier,
+                dirs,
+                attached.clone(),
+                &config,
+                limits(&config),
+                requester,
+                Arc::default(),
+                clock,
+                stop.clone(),
+            )
+            .await?;
+        }
+        Some(QueueState::Paused) => {}
+        Some(_) if config.refresh => {
+            watch.notify(
+                "the last run did not finish and is resumed; the next --refresh starts a new round".into(),
+            );
+            return Ok(false);
+        }
+        _ => return Ok(false),
+    }
+    stop.run_until_cancelled(refresh::queue_revisits(frontier, attached, config, watch)).await.transpose()?;
+    Ok(true)
+}
+
+/// Validates a job's patterns, seeds and network options.
+///
+/// # Errors
+/// The first invalid option.
+pub fn check(config: &CrawlConfig) -> anyhow::Result<()> {
+    let clock = Clock::start();
+    Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, clock)?;
+    open::check(config, clock)
+}
+
+/// Runs a job until it ends or `stop` is cancelled, and delivers every accepted record. On return, all files in `dirs`
+/// are closed.
+#[expect(clippy::too_many_arguments, reason = "each is a separate dependency of the run")]
+pub fn work<'a>(
+    frontier: &'a Frontier,
+    dirs: &'a JobDirs,
+    attached: AttachedJob,
+    config: &'a CrawlConfig,
+    limits: SchedulerLimits,
+    requester: Requester,
+    watch: Arc<Watch>,
+    clock: Clock,
+    stop: CancellationToken,
+) -> BoxFuture<'a, anyhow::Result<RunResult>> {
+    // Boxed for the same reason as `run`.
+    Box::pin(work_on(frontier, dirs, attached, config, limits, requester, watch, clock, stop))
+}
+
+#[expect(clippy::too_many_arguments, reason = "those of `work`")]
+async fn work_on(
+    frontier: &Frontier,
+    dirs: &JobDirs,
+    attached: AttachedJob,
+    config: &CrawlConfig,
+    limits: SchedulerLimits,
+    requester: Requester,
+    watch: Arc<Watch>,
+    clock: Clock,
+    stop: CancellationToken,
+) -> anyhow::Result<RunResult> {
+    let queue = attached.queue;
+    let mut requester = requester.with_seeds(&config.job.seeds, &attached.spec.seeds).for_job(&dirs.job);
+    let _metrics = crate::observe::observe_job(&dirs.job, watch.clone());
+    let (listener, job) = (watch.clone(), dirs.job.clone());
+    requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
+    let embedded = matches!(frontier, Frontier::Embedded(_));
+    let extractor = Arc::new(
+        parse::extractor::Extractor::open(&config.extract, frontier, dirs, watch.clone(), clock).await?,
+    );
+    let open::Job { consumer, spool, mut supervisor, rules, already_finished } =
+        open::open(frontier, dirs, attached, config, &watch, clock).await?;
+    let delivery = supervisor.outputs.clone();
+    let end = if already_finished {
+        Ok(End::Finished)
+    } else {
+        let visitor = Visitor {
+            requester,
+            extractor: extractor.clone(),
+            rules: rules.clone(),
+            watch: watch.clone(),
+            clock,
+            job: dirs.job.clone(),
+            run: config.run.clone(),
+            recrawls: config.refresh || config.run.every_ms.is_some(),
+            causes: fetch::preflight::Causes::new(),
+            large_sitemaps: fetch::large_sitemaps::LargeSitemaps::new(config.network.max_body),
+            nothing_reached: (embedded && config.seed_file.is_none() && watch.counters().units == 0).into(),
+        };
+        let frontier = frontier.clone();
+        let finisher = Finisher {
+            frontier: frontier.clone(),
+            queue,
+            consumer,
+            rules,
+            delivery: delivery.clone(),
+            stop: stop.clone(),
+        };
+        let depth = RESULTS_PER_REQUEST * config.run.concurrency as usize;
+        let (finisher, settled) = finisher.start(spool, depth);
+        let mut scheduler = HostScheduler::new(limits);
+        scheduler.set_rejection_rules(config.run.breaker);
+        if embedded {
+            scheduler.set_run(consumer.epoch);
+        }
+        if config.run.politeness_by != PolitenessBy::Host {
+            scheduler.enable_groups();
+        }
+        let visitor = Arc::new(visitor);
+        let stop = stop.clone();
+        let driver =
+            Driver { scheduler, visitor, frontier, queue, consumer, finisher, settled, watch, clock, stop };
+        let end = tokio::select! {
+            end = driver.run() => end,
+            never = extractor.reload() => match never {},
+            never = supervisor.run() => match never {},
+        };
+        extractor.report();
+        end
+    };
+    // Even after a failure, deliver the accepted records and close the files.
+    let delivered = supervisor.close(end.as_ref().ok().copied(), &stop).await;
+    match end {
+        Ok(end) => {
+            delivered?;
+            Ok(RunResult { end, already_finished, totals: delivery.totals() })
+        }
+        // A sink's own error is more useful than the crawl's follow-up error.
+        Err(error) => Err(match delivery.failure() {
+            Some(failure) => failure.context("records cannot be delivered"),
+            None => error,
+        }),
+    }
+}
+
+/// The result of one run of a job.
+pub struct RunResult {
+    /// Why it ended.
+    pub end: End,
+    /// Whether the job was finished before.
+    pub already_finished: bool,
+    /// Totals over this node's records.
+    pub totals: Totals,
+}
+
+/// How a run ended.
+struct Ended {
+    worked: RunResult,
+    started: Instant,
+}
+
+/// Closes a node after an error. RocksDB's threads must end before the process does, but may hang after a storage
+/// failure, hence the timeout.
+async fn close_after_failure(node: Embedded) {
+    /// Timeout for closing the node.
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    match tokio::time::timeout(TIMEOUT, node.close()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::warn!(%error, "the data directory was not closed cleanly"),
+        Err(_) => tracing::warn!("the data directory could not be closed in time"),
+    }
+}
+
+/// The host scheduler's limits for an embedded crawl.
+pub fn limits(config: &CrawlConfig) -> SchedulerLimits {
+    let run = &config.run;
+    let breaker_failures = run.max_attempts;
+    SchedulerLimits {
+        concurrency: run.concurrency as usize,
+        robots: !config.job.ignore_robots,
+        max_crawl_delay_ms: run.max_crawl_delay_ms,
+        pace: PolitenessRules {
+            delay_ms: run.delay_ms,
+            per_host: run.per_host,
+            breaker_failures,
+            breaker_min_ms: run.retry_delay_ms.saturating_mul(5).max(1),
+            ..PolitenessRules::default()
+        },
+        give_up_probes: PROBES,
+        give_up_robots: run.max_attempts,
+        max_lost: MAX_LOST,
+        lease_ms: LEASE_TTL_MS,
+        poll_ms: None,
+        worker: open::WORKER,
+    }
+}

@@ -1,0 +1,349 @@
+//! Opens a job's spool and sinks, and recovers the records that an earlier run left undecided. An embedded crawl also
+//! creates or reconfigures its queue here.
+
+use std::{collections::HashSet, path::PathBuf, sync::Arc};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use bytes::Bytes;
+use dolomedes_options::clock::Clock;
+use dolomedes_raft::{
+    command::{Command, Consumer, Counters, QueueConfig, QueueId, QueueState, Reply},
+    embedded::{Embedded, EmbeddedOptions},
+    group::{Group, GroupOptions},
+    machine::read::State,
+};
+use dolomedes_sink::{
+    sink::{CommittedOffsets, Items, JsonLines, Origin, Outputs, Sink, Warc, WarcOptions},
+    totals::Class,
+};
+use dolomedes_storage::{
+    directory::DataDir,
+    rocks::RocksOptions,
+    spool::{Spool, SpoolReader},
+};
+
+use super::{
+    Ended, RunResult, Stats, Summary, Watch,
+    commit::{
+        deliver::{Replica, Supervisor},
+        finisher::enqueue,
+        recovery,
+    },
+    frontier::Frontier,
+    parse::link_rules::LinkRules,
+};
+use crate::config::{CrawlConfig, JobSpec};
+
+/// The job name of an embedded crawl.
+pub(super) const JOB: &str = "crawl";
+/// The worker number of an embedded crawl.
+pub(super) const WORKER: u64 = 1;
+/// The maximum number of queued URLs, far more than fit on one disk.
+const CAPACITY: u64 = 1 << 40;
+/// Bytes of seeds in a job's stored spec, which is limited to 1 MiB. Further seeds carry their own scope.
+const MAX_STORED_SEED_BYTES: usize = 768 << 10;
+/// Bytes of the spool that recovery reads at a time.
+const RECOVERY_BYTES: usize = 4 << 20;
+
+/// A node's names and directories for one job.
+#[derive(Clone, Debug)]
+pub struct JobDirs {
+    /// The job's name.
+    pub job: String,
+    /// The node's worker number in this job.
+    pub worker: u64,
+    /// Directory of the spool.
+    pub spool: PathBuf,
+    /// Directory of the sinks' committed offsets.
+    pub sinks: PathBuf,
+    /// The prefix of WARC file names.
+    pub warc_name: String,
+}
+
+/// A job as stored in the state machine.
+#[derive(Clone, Debug)]
+pub struct AttachedJob {
+    /// Its queue.
+    pub queue: QueueId,
+    /// Its spec, with the seeds of all runs and the key for URL fingerprints.
+    pub spec: JobSpec,
+    /// Its state before this run; `None` for a new job.
+    pub before: Option<QueueState>,
+}
+
+/// An opened job.
+pub(super) struct Job {
+    pub consumer: Consumer,
+    pub spool: Spool,
+    pub supervisor: Supervisor,
+    pub rules: Arc<LinkRules>,
+    pub already_finished: bool,
+}
+
+/// Checks patterns and start URLs.
+pub(super) fn check(config: &CrawlConfig, clock: Clock) -> anyhow::Result<()> {
+    let rules = LinkRules::new(config, 0, year(clock))?;
+    config.job.seeds.iter().try_for_each(|seed| rules.seed(seed).map(drop))?;
+    Ok(())
+}
+
+/// Opens the embedded node of `config`.
+pub(super) async fn embedded(config: &CrawlConfig, clock: Clock) -> anyhow::Result<Embedded> {
+    // Mistakes in patterns and seeds are reported before anything is touched.
+    check(config, clock).map_err(dolomedes_options::Usage)?;
+    if config.fresh {
+        DataDir::clear(&config.data_dir, |sinks| {
+            CommittedOffsets::discard(sinks, &config.job.out).map_err(|error| match error {
+                dolomedes_sink::sink::SinkError::Storage(error) => error,
+                other => dolomedes_storage::Error::io(
+                    "clear",
+                    &config.job.out,
+                    std::io::Error::other(other.to_string()),
+                ),
+            })
+        })?;
+    }
+    let options = EmbeddedOptions {
+        clock: Arc::new(move || clock.now_ms()),
+        group: GroupOptions::default(),
+        engine: RocksOptions::default(),
+    };
+    Ok(Embedded::open(&config.data_dir, options).await?)
+}
+
+/// Opens the sinks, recovers the spool, attaches to the job and enqueues its seeds.
+pub(super) async fn open(
+    frontier: &Frontier,
+    dirs: &JobDirs,
+    job: AttachedJob,
+    config: &CrawlConfig,
+    watch: &Arc<Watch>,
+    clock: Clock,
+) -> anyhow::Result<Job> {
+    let AttachedJob { queue, spec, before } = job;
+    // The scope is that of all seeds that the job ever had.
+    let whole =
+        CrawlConfig { job: JobSpec { seeds: spec.seeds.clone(), ..config.job.clone() }, ..config.clone() };
+    let rules = Arc::new(LinkRules::new(&whole, spec.hash_seed, year(clock))?);
+
+    let offsets = CommittedOffsets::open(&dirs.sinks)?;
+    let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&config.job.out, &offsets)?)];
+    let had_rules = Items::was_used(&offsets)?;
+    if config.extract.rules.is_some() {
+        if !had_rules && offsets.start() > 0 {
+            watch.notify(
+                "warning: the rules apply only to pages that are not fetched yet; use --fresh to start over"
+                    .into(),
+            );
+        }
+        sinks.push(Box::new(Items::open(&config.job.out, &offsets)?));
+    } else if had_rules {
+        bail!("this crawl extracts items; resume it with --rules, or use --fresh to start over");
+    }
+    if config.job.warc {
+        let warc = WarcOptions {
+            name: dirs.warc_name.clone(),
+            rotate_bytes: config.run.warc_size,
+            ..WarcOptions::default()
+        };
+        sinks.push(Box::new(Warc::open(&config.job.out, &offsets, warc)?));
+    }
+    let in_cluster = matches!(frontier, Frontier::Cluster(_));
+    let node = in_cluster.then(|| dirs.warc_name.clone());
+    let origin = Origin { job: dirs.job.clone(), node, spool: dirs.spool.clone() };
+    let (outputs, spool) = Outputs::open(config.sink_settings(), origin, &offsets, sinks)?;
+    watch.set_delivery(outputs.progress.clone());
+    for name in &outputs.late {
+        watch.notify(format!(
+            "warning: sink {name} gets only pages that are not fetched yet; use --fresh to start over"
+        ));
+    }
+    resubmit_undecided(frontier, dirs, spool.reader(), spool.last_seq()).await?;
+    if before.is_some() {
+        watch.set_resumed(frontier.info(queue).await?.counters);
+    }
+    let consumer = attach(frontier, dirs, spool.last_seq(), &outputs).await?;
+    let mut replica = None;
+    if in_cluster && config.sinks.covers(config.extract.rules.is_some(), config.job.warc) {
+        replica = Some(Replica::start(frontier, consumer, outputs.progress.remote_offset()).await?);
+    }
+    let supervisor = Supervisor {
+        outputs: Arc::new(outputs),
+        replica,
+        failing: HashSet::new(),
+        watch: watch.clone(),
+        job: dirs.job.clone(),
+        clock,
+    };
+
+    let mut seeds = Vec::new();
+    for seed in &config.job.seeds {
+        seeds.push(rules.seed(seed).map_err(|error| dolomedes_options::Usage(error.into()))?);
+    }
+    enqueue(frontier, queue, seeds, |known| rules.known.insert(known)).await?;
+
+    let info = frontier.info(queue).await?;
+    watch.set_counters(info.counters);
+    let state = info.state;
+    let already_finished = before == Some(QueueState::Finished) && state == QueueState::Finished;
+    if state == QueueState::Finished && !already_finished {
+        tracing::debug!("nothing is left to do");
+    }
+    Ok(Job { consumer, spool, supervisor, rules, already_finished })
+}
+
+fn year(clock: Clock) -> u16 {
+    let date = dolomedes_options::clock::rfc3339_ms(clock.now_ms());
+    date.get(..4).and_then(|year| year.parse().ok()).unwrap_or(2_026)
+}
+
+/// The configuration of a crawl's queue, which keeps completed messages for `retention_ms`.
+pub fn queue_rules(config: &CrawlConfig, retention_ms: u64) -> QueueConfig {
+    let run = &config.run;
+    QueueConfig {
+        max_attempts: run.max_attempts,
+        // The crawl enforces this limit itself, so that the URL gets a record.
+        max_lost: u32::MAX,
+        capacity: CAPACITY,
+        key_delay_ms: run.delay_ms,
+        key_concurrency: 0,
+        // Otherwise the loss of a node would requeue every past round of a recrawl.
+        retention_ms: retention_ms.min(run.every_ms.unwrap_or(u64::MAX)),
+        unit_budget: run.max_pages,
+        byte_budget: run.max_bytes,
+        key_unit_budget: run.max_pages_per_host,
+        key_byte_budget: run.max_bytes_per_host,
+        finishes: true,
+    }
+}
+
+/// Creates the job, or checks that the stored one can resume under `config` and updates its limits.
+pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Result<AttachedJob> {
+    let rules = queue_rules(config, 0);
+    let number = group.number();
+    let stored = group.view(|reader, generation| {
+        let state = State::new(reader, number, generation);
+        let Some(queue) = state.queue_by_name(JOB)? else { return Ok(None) };
+        Ok(state.spec(queue)?.zip(state.queue(queue)?).map(|(spec, info)| (queue, spec, info)))
+    })?;
+    let Some((queue, spec, info)) = stored else {
+        let mut spec = JobSpec { hash_seed: random_seed()?, seeds: Vec::new(), ..config.job.clone() };
+        store_seeds(&mut spec, &config.job.seeds);
+        let create = Command::CreateQueue {
+            name: JOB.to_owned(),
+            config: rules,
+            spec: Bytes::from(serde_json::to_vec(&spec)?),
+        };
+        let reply = group.submit(create).await.context("cannot create the job")?;
+        let Reply::Queue { queue, .. } = reply else { bail!("cannot create the job: {reply:?}") };
+        return Ok(AttachedJob { queue, spec, before: None });
+    };
+    let mut spec: JobSpec = serde_json::from_slice(&spec)
+        .context("this release cannot read the job spec in the data directory")?;
+    spec.check_resumable(&config.job)?;
+    store_seeds(&mut spec, &config.job.seeds);
+    let configure =
+        Command::ConfigureQueue { queue, config: rules, spec: Some(Bytes::from(serde_json::to_vec(&spec)?)) };
+    let reply = group.submit(configure).await.context("cannot resume the job")?;
+    ensure!(reply == Reply::Done, "cannot resume the job: {reply:?}");
+    Ok(AttachedJob { queue, spec, before: Some(info.state) })
+}
+
+/// Adds new seeds to the spec as long as they fit.
+fn store_seeds(spec: &mut JobSpec, seeds: &[String]) {
+    let json_bytes = |seed: &String| seed.len() + r#""","#.len();
+    let mut known: HashSet<String> = spec.seeds.iter().cloned().collect();
+    let mut bytes: usize = spec.seeds.iter().map(json_bytes).sum();
+    for seed in seeds {
+        if bytes < MAX_STORED_SEED_BYTES && known.insert(seed.clone()) {
+            bytes += json_bytes(seed);
+            spec.seeds.push(seed.clone());
+        }
+    }
+}
+
+/// An unpredictable key for the hash of URLs.
+pub fn random_seed() -> anyhow::Result<u64> {
+    use std::io::Read as _;
+    let mut bytes = [0; 8];
+    std::fs::File::open("/dev/urandom")
+        .and_then(|mut file| file.read_exact(&mut bytes))
+        .context("cannot read a random number from /dev/urandom")?;
+    Ok(u64::from_le_bytes(bytes))
+}
+
+/// Resubmits the completions of spooled records that the state machine has neither accepted nor rejected.
+async fn resubmit_undecided(
+    frontier: &Frontier,
+    dirs: &JobDirs,
+    mut reader: SpoolReader,
+    last_seq: u64,
+) -> anyhow::Result<()> {
+    let decided_upto = frontier.judged_upto(dirs.worker).await?.unwrap_or(0);
+    let undecided = recovery::undecided(decided_upto, last_seq)
+        .map_err(|error| anyhow!("the data directory is damaged: {error}; start over with --fresh"))?;
+    let mut next = *undecided.start();
+    while next <= last_seq {
+        let entries = reader.read(next, last_seq, RECOVERY_BYTES)?;
+        let Some(last) = entries.last() else { break };
+        next = last.seq + 1;
+        for command in recovery::resubmissions(entries.into_iter().map(|entry| (entry.seq, entry.body)))? {
+            frontier.submit(command).await.context("cannot commit the results of the previous run")?;
+        }
+    }
+    Ok(())
+}
+
+/// Starts a new incarnation, whose receipt decides which spooled records are delivered.
+async fn attach(
+    frontier: &Frontier,
+    dirs: &JobDirs,
+    last_seq: u64,
+    outputs: &Outputs,
+) -> anyhow::Result<Consumer> {
+    let attach = Command::Attach { node: dirs.worker };
+    let reply = frontier.submit(attach).await.context("cannot attach to the job")?;
+    let Reply::Attached(receipt) = reply else {
+        bail!("cannot attach to the job: {reply:?}");
+    };
+    tracing::info!(epoch = receipt.consumer.epoch, leases_ended = receipt.leases_ended, "attached");
+    outputs.decide(recovery::verdicts(&receipt, outputs.progress.released(), last_seq))?;
+    Ok(receipt.consumer)
+}
+
+/// Builds the final summary of a run.
+pub(super) async fn summarize(
+    frontier: &Frontier,
+    queue: QueueId,
+    config: &CrawlConfig,
+    watch: &Watch,
+    ended: Ended,
+) -> anyhow::Result<Summary> {
+    let counters: Counters = frontier.info(queue).await?.counters;
+    let stats = &watch.stats;
+    let pages_now = Stats::get(&stats.pages);
+    let Ended { worked: RunResult { end, already_finished, totals }, started } = ended;
+    let seconds = started.elapsed().as_secs_f64();
+    let failed_records = totals.of(Class::ErrorStatus) + totals.of(Class::Failed) + totals.of(Class::Refused);
+    // A retried URL has more than one record, and only the last one counts.
+    let superseded = totals.all().saturating_sub(counters.done + counters.dead);
+    Ok(Summary {
+        end,
+        pages: counters.units,
+        ok: totals.of(Class::Ok),
+        failed: failed_records.saturating_sub(superseded),
+        redirects: totals.of(Class::Redirect),
+        bytes: counters.bytes,
+        seconds,
+        pages_per_second: if seconds > 0.0 { pages_now as f64 / seconds } else { 0.0 },
+        urls: counters.accepted,
+        queued: counters.ready + counters.delayed + counters.leased,
+        dead: counters.dead,
+        errors: stats.errors(),
+        skipped: stats.skipped(),
+        changes: stats.changes(),
+        rules: stats.rule_health().counts(),
+        already_finished,
+        out: config.job.out.clone(),
+    })
+}

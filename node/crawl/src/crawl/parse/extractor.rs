@@ -1,0 +1,183 @@
+//! Extraction during a crawl: the current version of the rules, and its reload from a file or from the cluster.
+
+use std::{
+    convert::Infallible,
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use dolomedes_document::scan::ContentType;
+use dolomedes_netproto::fetch::Fetched;
+use dolomedes_options::clock::Clock;
+use dolomedes_rules::Content;
+use dolomedes_sink::{
+    items::{self, Input, Output, Pending, RuleVersion},
+    sink::Catalog,
+};
+use url::Url;
+
+use crate::{
+    config::ExtractConfig,
+    crawl::{Frontier, JobDirs, Watch},
+};
+
+/// How often the rules are read again. Reading by path also follows renames and symlink swaps, on any file system.
+const POLL: Duration = Duration::from_millis(250);
+
+/// The source of new versions.
+enum Origin {
+    None,
+    File(PathBuf),
+    Published(Frontier),
+}
+
+pub(crate) struct Extractor {
+    current: Mutex<Option<Arc<RuleVersion>>>,
+    content: Option<Content>,
+    origin: Origin,
+    catalog: Catalog,
+    job: String,
+    watch: Arc<Watch>,
+    clock: Clock,
+}
+
+impl Extractor {
+    /// Starts with the newest version of the rules, if the job has any.
+    pub(crate) async fn open(
+        config: &ExtractConfig,
+        frontier: &Frontier,
+        place: &JobDirs,
+        watch: Arc<Watch>,
+        clock: Clock,
+    ) -> anyhow::Result<Self> {
+        let origin = match (frontier, &config.rules_file) {
+            (Frontier::Cluster(_), _) if config.rules.is_some() => Origin::Published(frontier.clone()),
+            // A pipe cannot be read again.
+            (_, Some(path)) if path.is_file() => Origin::File(path.clone()),
+            _ => Origin::None,
+        };
+        let this = Self {
+            current: Mutex::default(),
+            content: config.content,
+            origin,
+            catalog: Catalog::new(&place.sinks),
+            job: place.job.clone(),
+            watch,
+            clock,
+        };
+        if let Some(text) = &config.rules {
+            this.install(RuleVersion::parse(text.clone())?)?;
+        }
+        if matches!(this.origin, Origin::Published(_)) {
+            this.update(Ok(this.read().await?));
+        }
+        Ok(this)
+    }
+
+    /// The version for the next page.
+    pub(crate) fn current(&self) -> Option<Arc<RuleVersion>> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether records have a `content` key.
+    pub(crate) fn adds_content(&self) -> bool {
+        self.content.is_some()
+    }
+
+    /// Extracts from a successful response under one version of the rules.
+    pub(crate) async fn extract(
+        &self,
+        version: Option<Arc<RuleVersion>>,
+        url: &Url,
+        response: &Fetched,
+        fetched_at: &str,
+    ) -> Output {
+        if version.is_none() && self.content.is_none() {
+            return Output::default();
+        }
+        let input = Input {
+            url: url.clone(),
+            content_type: ContentType::of(&response.headers),
+            body: response.body.clone(),
+            truncated: response.truncated.is_some(),
+            fetched_at: fetched_at.to_owned(),
+        };
+        let version = version.filter(|version| version.rules.applies(&input.page()));
+        let output = match (version, self.content) {
+            (None, None) => Output::default(),
+            (version, content) => Pending::start(input, version, content).finish().await,
+        };
+        if !output.rest.notes.is_empty() {
+            self.watch.stats.error("extraction");
+        }
+        let warnings = self.watch.stats.rule_health().count(&output.rest.counts);
+        warnings.into_iter().for_each(|text| self.watch.warn("rules", &self.job, self.clock.now_ms(), text));
+        output
+    }
+
+    /// Reports the health of the rules at the end of a run.
+    pub(crate) fn report(&self) {
+        let (health, now) = (self.watch.stats.rule_health(), self.clock.now_ms());
+        health
+            .counts()
+            .iter()
+            .for_each(|(name, counts)| self.watch.say(&self.job, now, items::describe(name, counts)));
+        health.review().into_iter().for_each(|text| self.watch.warn("rules", &self.job, now, text));
+    }
+
+    /// Installs new versions until dropped.
+    pub(crate) async fn reload(&self) -> Infallible {
+        if matches!(self.origin, Origin::None) {
+            return std::future::pending().await;
+        }
+        let (mut previous, mut handled) = (Ok(None), Ok(None));
+        loop {
+            tokio::time::sleep(POLL).await;
+            let read = self.read().await.map_err(|error| format!("{error:#}"));
+            // Two reads must agree, because an editor may be halfway through saving.
+            if read == previous && read != handled {
+                handled = read.clone();
+                self.update(read.clone());
+            }
+            previous = read;
+        }
+    }
+
+    async fn read(&self) -> anyhow::Result<Option<String>> {
+        match &self.origin {
+            Origin::None => Ok(None),
+            Origin::File(path) => {
+                let path = path.clone();
+                tokio::task::spawn_blocking(move || items::read_rules(&path).map(Some)).await?
+            }
+            Origin::Published(frontier) => {
+                let published = frontier.checkpoint(&items::checkpoint_name(&self.job)).await?;
+                Ok(published.map(|text| String::from_utf8_lossy(&text).into_owned()))
+            }
+        }
+    }
+
+    fn update(&self, read: Result<Option<String>, String>) {
+        let (Some(old), Some(read)) = (self.current(), read.transpose()) else { return };
+        let installed = match read.map_err(anyhow::Error::msg).and_then(RuleVersion::parse) {
+            Ok(new) if new.id == old.id => return,
+            parsed => parsed.and_then(|new| self.install(new)),
+        };
+        let message = match installed {
+            Ok(id) => format!("rules reloaded: version {id}"),
+            Err(error) => format!("warning: rules not reloaded, keeping version {}: {error:#}", old.id),
+        };
+        self.watch.notify(message.clone());
+        self.watch.say(&self.job, self.clock.now_ms(), message);
+    }
+
+    /// Returns the version's id.
+    fn install(&self, version: RuleVersion) -> anyhow::Result<String> {
+        self.catalog.record(&version)?;
+        let id = version.id.clone();
+        self.watch.stats.rule_health().set_rules(version.rules.names());
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(version));
+        Ok(id)
+    }
+}

@@ -1,0 +1,415 @@
+//! Parses a fetched page or sitemap into a record and outlinks: decodes the charset, extracts the title,
+//! links and directives in one pass, and classifies each link. A pure core, and the hot path of a crawl.
+
+use std::borrow::Cow;
+
+use dolomedes_document::{
+    scan::{self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax},
+    sitemap::{self, SitemapFormat, SitemapLimits},
+    trap::{self, SuspectedTrap},
+    url::CanonicalError,
+};
+use dolomedes_netproto::fetch::{Fetched, link_header};
+use dolomedes_raft::command::NewMessage;
+use dolomedes_rules::Follow;
+use dolomedes_sink::record::{PageRecord, RobotsFlags, blake3_digest};
+use http::{HeaderMap, header};
+use url::Url;
+
+use super::link_rules::{LinkRules, LinkVerdict, Source};
+use crate::crawl::{
+    fetch::redirect::{self, Hop},
+    task::{Task, TaskKind},
+};
+
+/// Seconds up to which a refresh is a redirect. A later one, such as a session timeout, is an ordinary link.
+const MAX_REDIRECT_DELAY: u32 = 10;
+/// Maximum number of notes per record.
+const MAX_NOTES: usize = 8;
+/// Maximum total size of one page's outlink messages.
+const OUTLINK_BYTES: usize = 8 << 20;
+
+/// The same for a sitemap, which has absolute URLs and may be 50 MiB long.
+const SITEMAP_OUTLINK_BYTES: usize = 96 << 20;
+
+/// The approximate size of an outlink message.
+pub(crate) fn message_bytes(message: &NewMessage) -> usize {
+    size_of::<NewMessage>() + message.key.len() + message.payload.len()
+}
+
+/// The links and other results of parsing a response.
+pub(crate) struct Parsed {
+    pub outlinks: Vec<NewMessage>,
+    /// One entry for each link that was skipped as part of a trap.
+    pub skipped: Vec<SuspectedTrap>,
+    /// False for a sitemap that robots.txt or an index named.
+    pub is_page: bool,
+    /// The page requests an immediate reload.
+    pub reloads: bool,
+}
+
+/// What extraction rules found on a page.
+#[derive(Clone, Copy)]
+pub(crate) struct RuleResults<'a> {
+    pub links: &'a [Follow],
+    /// Other links are not followed.
+    pub only: bool,
+    pub data_hash: Option<u64>,
+    /// A recrawl found the same body again, which does not indicate a trap.
+    pub unchanged: bool,
+}
+
+/// Parses the response to `source`: fills the record's content fields and returns the links to queue.
+pub(crate) fn parse_response(
+    source: &Source<'_>,
+    response: &Fetched,
+    follow: RuleResults<'_>,
+    record: &mut PageRecord,
+) -> Parsed {
+    let Source { rules, url, task, .. } = *source;
+    let Fetched { headers, body, .. } = response;
+    let mut basket = LinkCollector {
+        follow,
+        source,
+        rules,
+        task,
+        record,
+        outlinks: Vec::new(),
+        skipped: Vec::new(),
+        outlink_room: OUTLINK_BYTES,
+        nofollow_page: false,
+        reloads: false,
+    };
+    let content_type = ContentType::of(headers);
+    basket.describe(response, content_type.as_ref());
+    let mut robots = MetaRobots::default();
+    for value in headers.get_all("x-robots-tag") {
+        robots.add_header(&String::from_utf8_lossy(value.as_bytes()), &rules.agent);
+    }
+    let kind = DocumentKind::of(content_type.as_ref(), body);
+    // Skip an error page's links: they are either known navigation or junk.
+    let readable = response.status.is_success();
+    let labelled_html = matches!(kind, DocumentKind::Html | DocumentKind::Xhtml);
+    // Scripts often serve sitemaps and feeds as text/html.
+    let is_sitemap = readable
+        && !(labelled_html && DocumentKind::of(None, body) == DocumentKind::Html)
+        && sitemap::is_sitemap(body);
+    let is_html = readable && labelled_html && !is_sitemap;
+    // A URL is fetched once, so a page that was announced as a sitemap still has to be read as a page.
+    let is_page = task.kind == TaskKind::Page || is_html && source.scope(url).is_in();
+    match task.kind {
+        TaskKind::Sitemap { nesting } if !is_page => basket.sitemap(url, body, nesting),
+        _ if is_html => basket.page(url, body, content_type.as_ref(), kind, headers, robots),
+        _ => {
+            basket.directives(robots);
+            if readable {
+                let digest = basket.record.digest.clone().unwrap_or_default();
+                basket.rule_links();
+                basket.header_links(url, headers);
+                basket.skip_traps(&digest, false);
+                basket.refresh(None, headers);
+            }
+            if is_sitemap
+                && (task.is_seed() || rules.sitemaps && !follow.only && !basket.nofollow_page)
+                && !basket.at_last_depth()
+            {
+                basket.sitemap(url, body, 0);
+            }
+        }
+    }
+    Parsed { outlinks: basket.outlinks, skipped: basket.skipped, is_page, reloads: basket.reloads }
+}
+
+fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<&'a str> {
+    std::str::from_utf8(headers.get(name)?.as_bytes()).ok()
+}
+
+struct LinkCollector<'a> {
+    follow: RuleResults<'a>,
+    source: &'a Source<'a>,
+    rules: &'a LinkRules,
+    task: &'a Task,
+    record: &'a mut PageRecord,
+    outlinks: Vec<NewMessage>,
+    skipped: Vec<SuspectedTrap>,
+    /// Bytes left for outlinks.
+    outlink_room: usize,
+    nofollow_page: bool,
+    reloads: bool,
+}
+
+impl LinkCollector<'_> {
+    fn describe(&mut self, response: &Fetched, content_type: Option<&ContentType>) {
+        let text = |name| header_text(&response.headers, &name).map(str::to_owned);
+        self.record.content_type = content_type.map(|parsed| parsed.essence.clone());
+        self.record.etag = text(header::ETAG);
+        self.record.last_modified = text(header::LAST_MODIFIED);
+        self.record.digest = Some(blake3_digest(&response.body));
+    }
+
+    fn note(&mut self, note: impl FnOnce() -> String) {
+        if self.record.notes.len() < MAX_NOTES {
+            let note = note();
+            if !self.record.notes.contains(&note) {
+                self.record.notes.push(note);
+            }
+        }
+    }
+
+    fn directives(&mut self, robots: MetaRobots) {
+        self.record.robots =
+            RobotsFlags { noindex: robots.noindex, nofollow: robots.nofollow, noarchive: robots.noarchive };
+        self.nofollow_page = robots.nofollow && !self.rules.ignore_robots;
+    }
+
+    fn page(
+        &mut self,
+        url: &Url,
+        body: &[u8],
+        content_type: Option<&ContentType>,
+        kind: DocumentKind,
+        headers: &HeaderMap,
+        robots: MetaRobots,
+    ) {
+        let is_xml = kind == DocumentKind::Xhtml;
+        let hints = CharsetHints {
+            header: content_type.and_then(|parsed| parsed.charset.as_deref()),
+            tld: url.host_str().and_then(|host| host.rsplit('.').next()),
+            is_xml,
+        };
+        let text = scan::decode(body, hints);
+        self.record.charset = Some(text.encoding.name().to_ascii_lowercase());
+        if text.replaced {
+            self.note(|| "bytes that are invalid in the page's charset were replaced".into());
+        }
+        let options = ScanOptions {
+            syntax: if is_xml { Syntax::Xml } else { Syntax::Html },
+            assets: self.rules.assets,
+            agent: &self.rules.agent,
+            ..ScanOptions::default()
+        };
+        let page = scan::scan(&text.text, &options);
+        self.record.title.clone_from(&page.title);
+        self.record.lang = page.lang.as_deref().map(str::to_owned);
+        let base = scan::resolve::base_of(&page, url);
+        let absolute = |href: &str| scan::resolve_one(href, &base, text.encoding);
+        self.record.canonical = page.canonical.as_deref().and_then(absolute).map(String::from);
+        self.directives(robots.union(page.robots));
+        for (hit, what) in [
+            (page.capped.links, "the page has too many links; the rest were ignored"),
+            (page.capped.attributes, "a tag has too many attributes; the rest were ignored"),
+            (page.capped.values, "an attribute longer than 64 KiB was ignored"),
+        ] {
+            if hit {
+                self.note(|| what.into());
+            }
+        }
+        self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
+        self.rule_links();
+        if !self.at_last_depth() && !self.follow.only {
+            for link in scan::resolve(&page, url, text.encoding).iter() {
+                if link.kind.is_asset() && !self.rules.assets {
+                    continue;
+                }
+                let shuns =
+                    link.rel.nofollow && !self.rules.ignore_robots && link.kind != LinkKind::Canonical;
+                self.link(link.url, shuns);
+            }
+            self.header_links(url, headers);
+        }
+        self.skip_traps(&text.text, true);
+        self.refresh(
+            page.refresh.as_ref().and_then(|refresh| Some((refresh.delay, absolute(&refresh.href)?))),
+            headers,
+        );
+    }
+
+    /// Takes the links that rules selected. They go first, so that their priority wins over a plain link's.
+    fn rule_links(&mut self) {
+        if self.at_last_depth() {
+            return;
+        }
+        for link in self.follow.links {
+            let position = self.outlinks.len();
+            self.record.links.found = self.record.links.found.saturating_add(1);
+            self.link(link.url.as_str(), false);
+            if let Some((message, priority)) = self.outlinks.get_mut(position).zip(link.priority) {
+                message.priority = priority;
+            }
+        }
+    }
+
+    /// Passes the page to the trap detector and removes the links that only lead further into a trap.
+    fn skip_traps(&mut self, content: &str, is_html: bool) {
+        if self.follow.unchanged {
+            // The first visit has queued or skipped each of them.
+            return self.outlinks.clear();
+        }
+        let (Some(traps), Some(referrer)) = (&self.rules.traps, self.task.referrer_url()) else { return };
+        let title = self.record.title.as_deref().unwrap_or_default();
+        let page = trap::Page {
+            url: self.source.url,
+            referrer,
+            depth: self.task.depth,
+            title,
+            content,
+            is_html,
+            data: self.follow.data_hash,
+        };
+        let Some(stale) = traps.observe(&page) else { return };
+        let target = |message: &NewMessage| Url::parse(&Task::decode(&message.payload).ok()?.url).ok();
+        let Some(links) = self.outlinks.iter().map(target).collect::<Option<Vec<Url>>>() else { return };
+        let reasons = traps.check(&page, &stale, &links);
+        for (message, reason) in std::mem::take(&mut self.outlinks).into_iter().zip(reasons) {
+            match reason {
+                None => self.outlinks.push(message),
+                Some(reason) => {
+                    self.record.links.followed -= 1;
+                    self.record.links.trap += 1;
+                    self.note(|| reason.to_string());
+                    self.skipped.push(reason);
+                }
+            }
+        }
+    }
+
+    fn at_last_depth(&self) -> bool {
+        self.rules.max_depth.is_some_and(|most| self.task.depth >= most)
+    }
+
+    fn link(&mut self, link: &str, nofollow: bool) {
+        if nofollow || self.nofollow_page {
+            self.record.links.nofollow += 1;
+            return;
+        }
+        let verdict = self.source.link(link, self.task.depth + 1, TaskKind::Page);
+        self.take(verdict);
+    }
+
+    fn take(&mut self, verdict: LinkVerdict) {
+        match verdict {
+            LinkVerdict::Known => self.record.links.followed += 1,
+            LinkVerdict::New(message) => {
+                let bytes = message_bytes(&message);
+                // Short links resolved against a long base URL can be far larger than the page itself.
+                if bytes > self.outlink_room {
+                    return self.note(|| "the page's links exceed 8 MiB; the rest were ignored".into());
+                }
+                self.outlink_room -= bytes;
+                self.record.links.followed += 1;
+                self.outlinks.push(message);
+            }
+            LinkVerdict::OutOfScope => self.record.links.out_of_scope += 1,
+            LinkVerdict::Unusable(error @ CanonicalError::TooLong { .. }) => {
+                self.note(|| format!("link skipped: {error}"))
+            }
+            LinkVerdict::Unusable(_) => {}
+        }
+    }
+
+    /// A `Refresh` header, or else a meta refresh, is a redirect: its target takes this page's depth and one hop more.
+    fn refresh(&mut self, meta: Option<(u32, Url)>, headers: &HeaderMap) {
+        let from_header = header_text(headers, &header::REFRESH)
+            .and_then(scan::refresh::parse)
+            .and_then(|(delay, href)| Some((delay, self.source.url.join(href.unwrap_or_default()).ok()?)));
+        let Some((delay, target)) = from_header.or(meta).filter(|_| !self.nofollow_page) else { return };
+        if delay > MAX_REDIRECT_DELAY {
+            if !self.at_last_depth() && !self.follow.only {
+                self.link(target.as_str(), false);
+            }
+            return;
+        }
+        let canonical =
+            |url: &Url| dolomedes_document::url::canonicalize(url.clone(), &self.rules.canonical).ok();
+        // A page that reloads itself with a new session id each time is followed once.
+        if !self.task.via.is_empty() && canonical(&target) == canonical(self.source.url) {
+            return;
+        }
+        let (url, hop) =
+            match redirect::next_hop(self.source, target, headers.contains_key(header::SET_COOKIE)) {
+                Ok(next) => next,
+                Err(error) => return self.note(|| error.to_string()),
+            };
+        match hop {
+            Hop::ToItself => {
+                self.reloads = true;
+                return;
+            }
+            Hop::Follow(message) => {
+                self.record.links.followed += 1;
+                // Ahead of a plain link to the same URL, which would add to its depth.
+                self.outlinks.insert(0, message);
+            }
+            Hop::OutOfScope => self.record.links.out_of_scope += 1,
+            Hop::Loop => self.note(|| "the refresh is not followed: redirect loop".into()),
+            Hop::TooMany => self.note(|| "the refresh is not followed: too many redirects".into()),
+        }
+        self.record.redirect_to = Some(url.into());
+    }
+
+    /// `Link` headers (RFC 8288) of the relations that lead to pages.
+    fn header_links(&mut self, url: &Url, headers: &HeaderMap) {
+        if !headers.contains_key(header::LINK) || self.at_last_depth() || self.follow.only {
+            return;
+        }
+        for link in link_header::links(headers) {
+            // With an anchor it is about another resource.
+            if link.anchor.is_some() {
+                continue;
+            }
+            let Ok(mut target) = url.join(&link.target) else { continue };
+            target.set_fragment(None);
+            if link.has_rel("canonical") && self.record.canonical.is_none() {
+                self.record.canonical = Some(target.as_str().to_owned());
+            }
+            let leads = ["canonical", "alternate", "next", "prev", "first", "last"];
+            if leads.iter().any(|rel| link.has_rel(rel)) {
+                self.record.links.found += 1;
+                self.link(target.as_str(), link.has_rel("nofollow") && !self.rules.ignore_robots);
+            }
+        }
+    }
+
+    fn sitemap(&mut self, url: &Url, body: &[u8], nesting: u8) {
+        let mut entries = Vec::new();
+        let report = sitemap::read(body, &SitemapLimits::default(), |entry| entries.push(entry.loc));
+        self.outlink_room = SITEMAP_OUTLINK_BYTES;
+        let nested = report.format == SitemapFormat::Index;
+        self.record.links.found = report.entries;
+        if report.errors > 0 {
+            self.note(|| format!("{} entries of the sitemap cannot be read", report.errors));
+        }
+        if report.cap.is_some() {
+            self.note(|| "the sitemap exceeds a parsing limit; the rest was ignored".into());
+        }
+        if report.broken {
+            self.note(|| {
+                "the sitemap's gzip stream is corrupt; only the entries before the error were read".into()
+            });
+        }
+        let kind = match nested {
+            true if nesting >= sitemap::MAX_DEPTH => {
+                return self.note(|| "sitemap indexes are nested too deeply".into());
+            }
+            true => TaskKind::Sitemap { nesting: nesting + 1 },
+            false => TaskKind::Page,
+        };
+        let depth = match (report.format, self.task.kind) {
+            (SitemapFormat::Index, _) => self.task.depth,
+            // A sitemap's pages count as linked from a seed; the entries of a linked feed are ordinary links.
+            (SitemapFormat::UrlSet, _) | (_, TaskKind::Sitemap { .. }) => 1,
+            _ => self.task.depth + 1,
+        };
+        if !nested && self.rules.max_depth == Some(0) {
+            return;
+        }
+        for loc in entries {
+            let link: Cow<'_, str> = match url.join(&loc) {
+                Ok(absolute) => String::from(absolute).into(),
+                Err(_) => loc.into(),
+            };
+            let verdict = self.source.link(&link, depth, kind);
+            self.take(verdict);
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Work that an embedded crawl queues before it starts: seeds from the command line and from a file, and retries of URLs
+//! that earlier runs gave up.
+
+use anyhow::{Context as _, bail};
+use dolomedes_document::url::CanonicalRules;
+use dolomedes_raft::command::{Command, NewMessage, QueueState, Reply};
+use tokio::sync::mpsc;
+
+use super::{AttachedJob, Frontier, Watch, commit::finisher::enqueue};
+use crate::{
+    config::CrawlConfig,
+    seeds::{SeedLine, SeedReader},
+};
+
+/// Lines of a seed file per batch.
+const BATCH: usize = 4_096;
+/// Bad lines that are reported one by one.
+const MAX_BAD_LINES: u64 = 100;
+
+/// Opens the seed file, if there is one, and adds its first URLs to the seeds that define the scope.
+pub(super) async fn open_file(config: &mut CrawlConfig) -> anyhow::Result<Option<SeedReader>> {
+    let Some(path) = config.seed_file.clone() else { return Ok(None) };
+    let (first, reader) = tokio::task::spawn_blocking(move || {
+        let mut reader = SeedReader::open(&path)?;
+        anyhow::Ok((reader.scope_seeds()?, reader))
+    })
+    .await??;
+    config.job.seeds.extend(first);
+    Ok(Some(reader))
+}
+
+/// Queues all seeds. Safe to interrupt and repeat: seeds are deduplicated like links.
+pub(super) async fn add_seeds(
+    frontier: &Frontier,
+    attached: &AttachedJob,
+    config: &CrawlConfig,
+    file: Option<SeedReader>,
+    watch: &Watch,
+) -> anyhow::Result<()> {
+    let canonical = CanonicalRules::for_options(config.job.keep_tracking, config.job.sort_query);
+    let message = |url| crate::seeds::message(url, &canonical, attached.spec.hash_seed);
+    let seeds = config
+        .job
+        .seeds
+        .iter()
+        .map(|seed| message(dolomedes_document::url::canonical::parse(seed, &canonical)?))
+        .collect::<Result<Vec<NewMessage>, _>>()?;
+    let mut added = enqueue(frontier, attached.queue, seeds, |_| {}).await?;
+    if let Some(file) = file {
+        let (mut batches, mut read, mut bad) = (read_ahead(file)?, 0, 0);
+        while let Some(lines) = batches.recv().await {
+            let mut seeds = Vec::with_capacity(BATCH);
+            for line in lines? {
+                match line {
+                    SeedLine::Url(url) => seeds.push(message(url)?),
+                    SeedLine::Bad(line) => {
+                        bad += 1;
+                        if bad <= MAX_BAD_LINES {
+                            watch.notify(line.to_string());
+                        }
+                    }
+                }
+            }
+            read += seeds.len() as u64;
+            added += enqueue(frontier, attached.queue, seeds, |_| {}).await?;
+            watch.set_seeds_read(read);
+        }
+        watch.set_seeds_read(0);
+        if bad > 0 {
+            watch.notify(format!("seed file: {read} URLs read, {bad} bad lines skipped"));
+        }
+    }
+    if added > 0 && attached.before.is_some() {
+        let (seeds, dir) = (if added == 1 { "seed joins" } else { "seeds join" }, config.data_dir.display());
+        watch.notify(format!("{added} new {seeds} the existing crawl in `{dir}`; for a separate crawl, pass another --data-dir and --out"));
+    }
+    Ok(())
+}
+
+/// Reads the file on a thread of its own, which may block on a pipe without delaying a shutdown.
+fn read_ahead(mut file: SeedReader) -> anyhow::Result<mpsc::Receiver<anyhow::Result<Vec<SeedLine>>>> {
+    let (sender, batches) = mpsc::channel(2);
+    let read = move || {
+        loop {
+            let lines: anyhow::Result<Vec<SeedLine>> = file.by_ref().take(BATCH).collect();
+            let more = lines.as_ref().is_ok_and(|lines| lines.len() == BATCH);
+            if sender.blocking_send(lines).is_err() || !more {
+                return;
+            }
+        }
+    };
+    std::thread::Builder::new()
+        .name("seeds".into())
+        .spawn(read)
+        .context("cannot start reading the seed file")?;
+    Ok(batches)
+}
+
+/// Requeues the URLs that were given up: on request, or when the last run ended without a single page.
+pub(super) async fn retry_failed(
+    frontier: &Frontier,
+    attached: &AttachedJob,
+    requested: bool,
+    watch: &Watch,
+) -> anyhow::Result<()> {
+    let queue = attached.queue;
+    let got_nothing =
+        attached.before == Some(QueueState::Finished) && frontier.info(queue).await?.counters.units == 0;
+    if !requested && !got_nothing {
+        return Ok(());
+    }
+    let mut requeued = 0;
+    loop {
+        let redrive = Command::Redrive { queue, key: None, reason: None, limit: u32::MAX };
+        match frontier.submit(redrive).await.context("cannot requeue failed URLs")? {
+            Reply::Redriven(0) => break,
+            Reply::Redriven(moved) => requeued += moved,
+            other => bail!("cannot requeue failed URLs: {other:?}"),
+        }
+    }
+    if requested || requeued > 0 {
+        watch.notify(format!("retrying {requeued} failed {}", if requeued == 1 { "URL" } else { "URLs" }));
+    }
+    Ok(())
+}

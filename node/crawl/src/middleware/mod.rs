@@ -1,0 +1,165 @@
+//! The middleware chain that every request of a crawl passes through, and the built-in middleware.
+//!
+//! The chain runs after the robots.txt and politeness checks. The address guard, cookies and `--header` credentials apply
+//! after it, to the URL that is really requested.
+//!
+//! ```
+//! use dolomedes::middleware::{BoxFuture, Call, Middleware, Next, Reply};
+//!
+//! struct Sign;
+//!
+//! impl Middleware for Sign {
+//!     fn handle<'a>(&'a self, mut call: Call<'a>, next: Next<'a>) -> BoxFuture<'a, Reply> {
+//!         let length = call.request.url.as_str().len();
+//!         call.request.headers.insert("x-url-length", length.into());
+//!         next.run(call)
+//!     }
+//! }
+//!
+//! fn install(config: &mut dolomedes::config::CrawlConfig) {
+//!     config.network.middleware.push(Sign);
+//! }
+//! ```
+
+mod cookie_file;
+mod delay;
+mod headers;
+mod mirrors;
+mod proxies;
+pub mod spec;
+#[cfg(test)]
+mod tests;
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use dolomedes_netproto::fetch::{FailureKind, FetchFailure, Fetched, Request, Timings};
+use dolomedes_options::host_pattern;
+pub use futures_util::future::BoxFuture;
+use url::Url;
+
+/// One step of the chain.
+pub trait Middleware: Send + Sync + 'static {
+    /// Handles a request. It may change the call, run `next` any number of times, and change the reply.
+    fn handle<'a>(&'a self, call: Call<'a>, next: Next<'a>) -> BoxFuture<'a, Reply>;
+}
+
+/// A request on its way through the chain.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Call<'a> {
+    /// What to send. Mark secret header values as sensitive, which keeps them from archives and mirrors.
+    pub request: Request,
+    /// The page that linked to it.
+    pub referrer: Option<&'a str>,
+    /// Whether it fetches robots.txt.
+    pub is_robots: bool,
+    /// The proxy to use instead of `--proxy`.
+    pub proxy: Option<Url>,
+    /// Exported cookies to merge into the crawl's jar first.
+    pub(crate) cookies: Vec<u8>,
+}
+
+impl Call<'_> {
+    /// A call for a page without a referrer.
+    pub fn new(request: Request) -> Self {
+        Self { request, referrer: None, is_robots: false, proxy: None, cookies: Vec::new() }
+    }
+}
+
+/// The result of a call.
+#[non_exhaustive]
+pub struct Reply {
+    /// The response, or why there is none.
+    pub result: Result<Fetched, FetchFailure>,
+    /// The URL that served it, if that is not the URL of the record.
+    pub source: Option<Url>,
+    /// Added to the politeness delay before the host's next request.
+    pub extra_delay: Duration,
+    pub(crate) cookies_changed: bool,
+}
+
+impl Reply {
+    /// A reply from the requested URL.
+    pub fn new(result: Result<Fetched, FetchFailure>) -> Self {
+        Self { result, source: None, extra_delay: Duration::ZERO, cookies_changed: false }
+    }
+
+    /// A failure without a request. The kind decides whether the URL is retried.
+    pub fn unsent(kind: FailureKind, message: String) -> Self {
+        Self::new(Err(FetchFailure { kind, message, timings: Timings::default() }))
+    }
+
+    /// The time from the request to the response headers, or to the failure.
+    pub fn latency(&self) -> Duration {
+        let timings =
+            self.result.as_ref().map_or_else(|failure| &failure.timings, |response| &response.timings);
+        timings.first_byte.unwrap_or(timings.total)
+    }
+}
+
+/// What follows the last step.
+pub(crate) trait Transport: Sync {
+    fn send<'a>(&'a self, call: Call<'a>) -> BoxFuture<'a, Reply>;
+    fn announce(&self, text: String);
+}
+
+/// The rest of the chain.
+#[derive(Clone, Copy)]
+pub struct Next<'a> {
+    steps: &'a [Step],
+    transport: &'a dyn Transport,
+}
+
+impl<'a> Next<'a> {
+    /// Passes the call to the next step that applies to its host, or sends it.
+    pub fn run(mut self, call: Call<'a>) -> BoxFuture<'a, Reply> {
+        while let Some((step, rest)) = self.steps.split_first() {
+            self.steps = rest;
+            if step.hosts.is_empty()
+                || step.hosts.iter().any(|host| host_pattern::matches(host, &call.request.url))
+            {
+                return step.middleware.handle(call, self);
+            }
+        }
+        self.transport.send(call)
+    }
+
+    /// Reports an event on the terminal and in the job's log.
+    pub fn announce(self, text: String) {
+        self.transport.announce(text);
+    }
+}
+
+#[derive(Clone)]
+struct Step {
+    /// Normalized host patterns; empty for all hosts.
+    hosts: Vec<String>,
+    middleware: Arc<dyn Middleware>,
+}
+
+/// Middleware in order: the first sees a request first and its reply last.
+#[derive(Clone, Default)]
+pub struct Chain {
+    steps: Vec<Step>,
+}
+
+impl Chain {
+    /// Appends a step for all hosts.
+    pub fn push(&mut self, middleware: impl Middleware) {
+        self.push_for(&[], middleware);
+    }
+
+    fn push_for(&mut self, hosts: &[String], middleware: impl Middleware) {
+        self.steps.push(Step { hosts: hosts.to_vec(), middleware: Arc::new(middleware) });
+    }
+
+    pub(crate) fn run<'a>(&'a self, call: Call<'a>, transport: &'a dyn Transport) -> BoxFuture<'a, Reply> {
+        Next { steps: &self.steps, transport }.run(call)
+    }
+}
+
+impl fmt::Debug for Chain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Chain({} steps)", self.steps.len())
+    }
+}

@@ -1,0 +1,38 @@
+//! Seed files: lists of start URLs, streamed in bounded memory.
+//!
+//! `lines` decompresses and decodes the input, `table` finds the URL column of a CSV file, `field` turns one value
+//! into a URL, and `reader` combines them. The accepted formats are described in docs/seeds.md.
+
+mod field;
+mod lines;
+mod reader;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use dolomedes_document::url::{
+    canonical::{CanonicalError, CanonicalRules, canonicalize},
+    fingerprint::fingerprint,
+    host_key::host_key,
+};
+use dolomedes_raft::command::NewMessage;
+use url::Url;
+
+pub use self::reader::{BadLine, SeedLine, SeedReader};
+use crate::crawl::Task;
+
+/// Builds the queue message of a seed, for a job whose fingerprints are keyed with `hash_seed`.
+///
+/// # Errors
+/// If the URL has no canonical form.
+pub fn message(url: Url, rules: &CanonicalRules, hash_seed: u64) -> Result<NewMessage, CanonicalError> {
+    let url = canonicalize(url, rules)?;
+    let task = Task::page(url.as_str().to_owned(), 0);
+    Ok(NewMessage {
+        key: host_key(&url).into_owned().into(),
+        priority: task.priority(),
+        delay_ms: 0,
+        fingerprint: Some(fingerprint(url.as_str(), hash_seed)),
+        payload: task.encode().into(),
+    })
+}

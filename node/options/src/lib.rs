@@ -1,0 +1,22 @@
+//! Options before validation: [`options`] (flags and file keys, which share names), the files that hold them, and their
+//! units and secrets. Also the process's [`clock`].
+//!
+//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
+
+pub mod clock;
+pub mod document;
+pub mod file;
+pub mod host_pattern;
+pub mod options;
+pub mod redact;
+mod secret;
+pub mod units;
+pub mod versions;
+
+pub use options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, PolitenessBy, Switch};
+pub use secret::SecretPem;
+
+/// A usage error, as opposed to a runtime failure. The exit code is 2.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:#}")]
+pub struct Usage(pub anyhow::Error);

@@ -1,0 +1,443 @@
+//! The flags of `crawl`, which are also the keys of the options file. This module only parses values;
+//! the crawl crate's `config` validates them and applies defaults.
+//!
+//! `[since N]` after a job option is the cluster version that introduced it; see [`crate::versions`].
+
+use std::{net::IpAddr, path::PathBuf};
+
+use clap::{Args, ValueEnum};
+use dolomedes_document::url::scope::ScopeKind;
+use dolomedes_rules::ContentFormat;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::units;
+
+/// The HTTP versions to use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+pub enum HttpChoice {
+    /// The newest version that the server offers.
+    #[value(name = "auto")]
+    #[serde(rename = "auto")]
+    Auto,
+    /// HTTP/1.1 only.
+    #[value(name = "1")]
+    #[serde(rename = "1")]
+    Http1,
+    /// HTTP/2 only, also without TLS (prior knowledge).
+    #[value(name = "2")]
+    #[serde(rename = "2")]
+    Http2,
+    /// HTTP/3 only, for https URLs.
+    #[value(name = "3")]
+    #[serde(rename = "3")]
+    Http3,
+    /// HTTP/2 where TLS negotiates it, else HTTP/1.1.
+    #[value(name = "tcp")]
+    #[serde(rename = "tcp")]
+    Tcp,
+}
+
+/// What shares one politeness budget.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PolitenessBy {
+    /// Each host has its own limits.
+    #[default]
+    Host,
+    /// All hosts of a registered domain share the limits.
+    Domain,
+    /// All hosts at one IP address share the limits.
+    Ip,
+}
+
+/// An option that is `on` or `off`. Files may also use a boolean.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase", try_from = "serde_json::Value")]
+pub enum Switch {
+    /// Enabled.
+    On,
+    /// Disabled.
+    Off,
+}
+
+impl TryFrom<serde_json::Value> for Switch {
+    type Error = &'static str;
+
+    fn try_from(value: serde_json::Value) -> Result<Self, Self::Error> {
+        match (value.as_bool(), value.as_str()) {
+            (Some(true), _) | (_, Some("on")) => Ok(Self::On),
+            (Some(false), _) | (_, Some("off")) => Ok(Self::Off),
+            _ => Err("expected `on` or `off`"),
+        }
+    }
+}
+
+/// A static host mapping `NAME=ADDR`, where NAME may start with `*.`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct StaticName {
+    /// The name or pattern.
+    pub pattern: String,
+    /// Its address.
+    pub address: IpAddr,
+}
+
+impl std::str::FromStr for StaticName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (pattern, address) =
+            text.split_once('=').ok_or_else(|| format!("`{text}` is not of the form NAME=ADDRESS"))?;
+        let address = address.parse().map_err(|_| format!("`{address}` is not an IP address"))?;
+        if pattern.is_empty() {
+            return Err(format!("`{text}` has no host name"));
+        }
+        Ok(Self { pattern: pattern.to_ascii_lowercase(), address })
+    }
+}
+
+impl TryFrom<String> for StaticName {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<StaticName> for String {
+    fn from(name: StaticName) -> Self {
+        format!("{}={}", name.pattern, name.address)
+    }
+}
+
+/// Leaves parsing for later, because clap would quote a malformed value, secrets included.
+pub fn yaml_text(text: &str) -> Result<serde_json::Value, std::convert::Infallible> {
+    Ok(text.into())
+}
+
+macro_rules! options {
+    ($(#[$about:meta])* $group:ident { $($(#[$attr:meta])* $name:ident: $type:ty $([since $since:literal])?,)* }) => {
+        $(#[$about])*
+        #[derive(Args, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+        #[serde(rename_all = "kebab-case", default)]
+        pub struct $group {
+            $($(#[$attr])* pub $name: $type,)*
+        }
+
+        impl $group {
+            /// The fields that travel with a job, each with the cluster version that introduced it.
+            pub const VERSIONS: &[(&str, u32)] = &[$($((stringify!($name), $since),)?)*];
+        }
+
+        impl MergeDefaults for $group {
+            fn or_else_from(self, other: Self) -> Self {
+                Self { $($name: self.$name.or_else_from(other.$name),)* }
+            }
+        }
+    };
+}
+
+/// Fills unset options from another source. A list or switch that is set replaces the other value.
+pub trait MergeDefaults {
+    /// This value, or `other` where this one is missing.
+    fn or_else_from(self, other: Self) -> Self;
+}
+
+impl<T> MergeDefaults for Option<T> {
+    fn or_else_from(self, other: Self) -> Self {
+        self.or(other)
+    }
+}
+
+impl<T> MergeDefaults for Vec<T> {
+    fn or_else_from(self, other: Self) -> Self {
+        if self.is_empty() { other } else { self }
+    }
+}
+
+impl MergeDefaults for bool {
+    fn or_else_from(self, other: Self) -> Self {
+        self || other
+    }
+}
+
+options! {
+    /// Unresolved network options.
+    NetworkOptions {
+    /// User-Agent header; its first word, up to a `/`, selects the robots.txt rules
+    #[arg(long, value_name = "TEXT", help_heading = "Politeness")]
+    user_agent: Option<String> [since 1],
+    /// Allow a private or reserved address range, such as 127.0.0.0/8 (repeatable)
+    #[arg(long, value_name = "CIDR", help_heading = "Network")]
+    allow_net: Vec<IpNet> [since 1],
+    /// Also trust the certificates in this PEM file
+    #[arg(long, value_name = "PEM", help_heading = "Network")]
+    ca_file: Option<PathBuf> [since 1],
+    /// Fetch through this proxy (http, https or socks5h URL)
+    #[arg(long, value_name = "URL", help_heading = "Network")]
+    proxy: Option<String> [since 1],
+    /// Resolve a host name or `*.` pattern to a fixed address (repeatable)
+    #[arg(long, value_name = "NAME=ADDR", help_heading = "Network")]
+    resolve: Vec<StaticName> [since 1],
+    /// HTTP version [default: auto]
+    #[arg(long, value_name = "VERSION", help_heading = "Network")]
+    http: Option<HttpChoice> [since 1],
+    /// Send requests as 0-RTT data when resuming an HTTP/3 session; they can be replayed
+    #[arg(long, help_heading = "Network")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    early_data: bool [since 2],
+    /// TLS versions, cipher suites, groups and ALPN: default, modern, aes128, nist or legacy
+    #[arg(long, value_name = "NAME", help_heading = "Network")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls_profile: Option<String> [since 2],
+    /// Present the certificate in this PEM file to servers that ask for one
+    #[arg(long, value_name = "FILE", allow_hyphen_values = true, help_heading = "Network")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_cert: Option<PathBuf> [since 2],
+    /// The private key of --client-cert, if it is in a separate PEM file
+    #[arg(long, value_name = "FILE", allow_hyphen_values = true, help_heading = "Network")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_key: Option<PathBuf> [since 2],
+    /// The PEM text of a client certificate and key, for job files and the API; used if --client-cert is not given
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, help_heading = "Network")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_pem: Option<super::SecretPem> [since 2],
+    /// Add a request header (repeatable); credentials, such as Authorization, Cookie or X-Api-Key, go only to the seeds' origins and --credentials-host
+    #[arg(long, value_name = "NAME: VALUE", help_heading = "Network")]
+    header: Vec<String> [since 1],
+    /// Also send credential headers to this host, *.domain, host:port or origin (repeatable)
+    #[arg(long, value_name = "HOST", help_heading = "Network")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    credentials_host: Vec<String> [since 2],
+    /// Send a W3C traceparent header to crawled sites
+    #[arg(long, help_heading = "Network")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    send_traceparent: bool [since 2],
+    /// Add a middleware step, such as '{hosts: example.com, random-delay: 2s}' (repeatable); other keys: headers,
+    /// user-agents, referer, basic-auth, bearer-token, cookies-file, adaptive-delay, proxies, mirrors
+    #[arg(long, value_name = "YAML", value_parser = yaml_text, help_heading = "Network")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    middleware: Vec<serde_json::Value> [since 2],
+
+    /// DNS lookup timeout [default: 5s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
+    dns_timeout: Option<u64> [since 1],
+    /// Connection timeout [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
+    connect_timeout: Option<u64> [since 1],
+    /// TLS handshake timeout [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
+    tls_timeout: Option<u64> [since 1],
+    /// Timeout for the response headers [default: 20s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
+    first_byte_timeout: Option<u64> [since 1],
+    /// Timeout between two reads of a body [default: 20s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
+    idle_timeout: Option<u64> [since 1],
+    /// Timeout for a whole request [default: 2m]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::millis")]
+    total_timeout: Option<u64> [since 1],
+    /// Minimum download rate per second, measured over 10s [default: 64B]
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::bytes")]
+    min_rate: Option<u64> [since 1],
+    /// Truncate bodies at this decoded size [default: 16MiB]
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Timeouts and limits")]
+    #[serde(deserialize_with = "units::de::bytes")]
+    max_body: Option<u64> [since 1],
+    }
+}
+
+options! {
+    /// Unresolved options shared by local crawls and cluster jobs. All are optional.
+    JobOptions {
+    /// Also write WARC 1.1 files with an index to OUT/warc
+    #[arg(long, help_heading = "Files")]
+    warc: bool [since 1],
+    /// Start a new WARC file at this size, rounded up to whole MiB; a bare number is MiB [default: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = units::mebibytes, help_heading = "Files")]
+    #[serde(deserialize_with = "units::de::mebibytes")]
+    warc_size: Option<u64> [since 1],
+    /// Also deliver records and items to parquet, csv, - (standard output), clickhouse://HOST/DATABASE or s3://BUCKET/PREFIX (repeatable)
+    #[arg(long, value_name = "SPEC", help_heading = "Files")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    sink: Vec<String> [since 2],
+    /// Disk space for records not yet delivered to every sink; fetching pauses when it is full [default: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Files")]
+    #[serde(deserialize_with = "units::de::bytes", skip_serializing_if = "Option::is_none")]
+    spool_size: Option<u64> [since 2],
+
+    /// Extract items into OUT/items.jsonl with this YAML rule file; `crawl` reloads it when it changes
+    #[arg(long, value_name = "FILE", help_heading = "Extraction")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rules: Option<PathBuf> [since 2],
+    /// The text of a rule file, used if --rules is not given
+    #[arg(long, value_name = "YAML", conflicts_with = "rules", help_heading = "Extraction")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rules_text: Option<String> [since 2],
+    /// Add each page's content to its record
+    #[arg(long, value_name = "FORMAT", help_heading = "Extraction")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content: Option<ContentFormat> [since 2],
+    /// Keep only the main content, without navigation; implies --content text unless a format is given
+    #[arg(long, help_heading = "Extraction")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    main_content: bool [since 2],
+
+    /// Delay between requests to a host, such as 500ms or 2s; a bare number is milliseconds [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]
+    #[serde(deserialize_with = "units::de::millis")]
+    delay: Option<u64> [since 1],
+    /// Maximum concurrent requests per host [default: 1]
+    #[arg(long, value_name = "N", help_heading = "Politeness")]
+    per_host: Option<u32> [since 1],
+    /// Also apply --delay and --per-host per registered domain or IP address; enforced per node and job [default: host]
+    #[arg(long, value_name = "KIND", help_heading = "Politeness")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    politeness_by: Option<PolitenessBy> [since 2],
+    /// Maximum concurrent requests in total [default: 64]
+    #[arg(long, value_name = "N", help_heading = "Politeness")]
+    concurrency: Option<u32> [since 1],
+    /// Ignore robots.txt, meta robots and nofollow; use only on your own sites
+    #[arg(long, help_heading = "Politeness")]
+    ignore_robots: bool [since 1],
+    /// Upper limit for a Crawl-delay in robots.txt [default: 1m]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]
+    #[serde(deserialize_with = "units::de::millis")]
+    max_crawl_delay: Option<u64> [since 1],
+    /// Open a host's circuit breaker after this many 403 or 429 responses in a row and a rejected probe; 0 disables it [default: 10]
+    #[arg(long, value_name = "N", help_heading = "Politeness")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    breaker_threshold: Option<u32> [since 2],
+    /// Time until an open circuit breaker probes its host again [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]
+    #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
+    breaker_cooldown: Option<u64> [since 2],
+    /// Fail a host's remaining URLs after this many rejected probes of an open circuit breaker [default: 3]
+    #[arg(long, value_name = "N", help_heading = "Politeness")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    breaker_probes: Option<u32> [since 2],
+
+    /// Which links to follow, relative to the seeds [default: host]
+    #[arg(long, value_name = "KIND", help_heading = "Scope")]
+    scope: Option<ScopeKind> [since 1],
+    /// Follow only URLs that match one of these regular expressions (repeatable)
+    #[arg(long, value_name = "RE", help_heading = "Scope")]
+    include: Vec<String> [since 1],
+    /// Skip URLs that match this regular expression (repeatable)
+    #[arg(long, value_name = "RE", help_heading = "Scope")]
+    exclude: Vec<String> [since 1],
+    /// Also follow images, style sheets, scripts and media
+    #[arg(long, help_heading = "Scope")]
+    assets: bool [since 1],
+    /// Do not read the sitemaps listed in robots.txt
+    #[arg(long, help_heading = "Scope")]
+    no_sitemaps: bool [since 1],
+    /// Keep session and tracking parameters in URLs
+    #[arg(long, help_heading = "Scope")]
+    keep_tracking: bool [since 1],
+    /// Ignore the order of query parameters when deduplicating URLs
+    #[arg(long, help_heading = "Scope")]
+    sort_query: bool [since 1],
+    /// Detect crawler traps, such as endless calendars, and stop following them [default: on]
+    #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = "Scope")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    traps: Option<Switch> [since 2],
+
+    /// Keep running, and revisit each URL this long after its last visit, such as 24h
+    #[arg(long, value_name = "DURATION", value_parser = units::duration, help_heading = "Recrawl")]
+    #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
+    every: Option<u64> [since 2],
+
+    /// Stop after this many pages; redirects do not count
+    #[arg(long, value_name = "N", help_heading = "Budgets")]
+    max_pages: Option<u64> [since 1],
+    /// Maximum link depth from a seed
+    #[arg(long, value_name = "N", help_heading = "Budgets")]
+    max_depth: Option<u32> [since 1],
+    /// Stop after this total size of decoded bodies, such as 10GiB
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Budgets")]
+    #[serde(deserialize_with = "units::de::bytes")]
+    max_bytes: Option<u64> [since 1],
+    /// Maximum pages per host
+    #[arg(long, value_name = "N", help_heading = "Budgets")]
+    max_pages_per_host: Option<u64> [since 1],
+    /// Maximum total size of decoded bodies per host
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Budgets")]
+    #[serde(deserialize_with = "units::de::bytes")]
+    max_bytes_per_host: Option<u64> [since 1],
+    /// Maximum attempts per URL [default: 5]
+    #[arg(long, value_name = "N", help_heading = "Budgets")]
+    max_attempts: Option<u32> [since 1],
+    /// Delay before the first retry; triples with each attempt [default: 2s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Budgets")]
+    #[serde(deserialize_with = "units::de::millis")]
+    retry_delay: Option<u64> [since 1],
+
+    /// Network options.
+    #[command(flatten)]
+    #[serde(flatten)]
+    network: NetworkOptions,
+    }
+}
+
+options! {
+    /// Unresolved options of a local crawl. All are optional.
+    CrawlOptions {
+    /// Start URLs (http or https); https is assumed without a scheme
+    #[arg(value_name = "URL")]
+    urls: Vec<String>,
+
+    /// Directory for the crawl state; reuse it to resume [default: dolomedes-data]
+    #[arg(long, value_name = "DIR", help_heading = "Files")]
+    data_dir: Option<PathBuf>,
+    /// Output directory for pages.jsonl and WARC files [default: dolomedes-out]
+    #[arg(long, value_name = "DIR", help_heading = "Files")]
+    out: Option<PathBuf>,
+    /// Read start URLs from a file, or from standard input with `-`: one per line or CSV, optionally gzipped
+    #[arg(long, value_name = "FILE", help_heading = "Files")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seeds: Option<PathBuf>,
+    /// Delete this crawl's state and output first, and start over
+    #[arg(long, help_heading = "Files")]
+    #[serde(skip)]
+    fresh: bool,
+    /// Fetch the URLs that failed in earlier runs of this crawl again
+    #[arg(long, help_heading = "Files")]
+    #[serde(skip)]
+    retry_failed: bool,
+    /// Revisit the URLs of this finished crawl with conditional requests, and mark each record new, changed, unchanged or gone
+    #[arg(long, conflicts_with = "fresh", help_heading = "Recrawl")]
+    #[serde(skip)]
+    refresh: bool,
+
+    /// The options shared with cluster jobs.
+    #[command(flatten)]
+    #[serde(flatten)]
+    job: JobOptions,
+
+    /// Print the summary as JSON
+    #[arg(long, help_heading = "Output")]
+    #[serde(skip)]
+    json: bool,
+    /// Do not show progress
+    #[arg(long, short, help_heading = "Output")]
+    #[serde(skip)]
+    quiet: bool,
+    /// Show the busiest hosts with the progress; SIGUSR1 prints them once
+    #[arg(long, help_heading = "Output")]
+    #[serde(skip)]
+    hosts: bool,
+    /// Read options from a TOML file whose keys are the flag names; flags take precedence
+    #[arg(long, value_name = "FILE", help_heading = "Files")]
+    #[serde(skip)]
+    config: Option<PathBuf>,
+    }
+}

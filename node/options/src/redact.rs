@@ -1,0 +1,78 @@
+//! Removes credentials from option values before they are shown.
+
+use url::{Position, Url};
+
+/// What is shown in place of a secret.
+pub const MASK: &str = "REDACTED";
+/// Characters of a value that an error message quotes.
+const EXCERPT_CHARS: usize = 120;
+/// A header counts as a credential if its name contains one of these.
+const SECRET_WORDS: [&str; 10] =
+    ["auth", "cookie", "token", "key", "secret", "pass", "session", "signature", "credential", "jwt"];
+
+/// Masks the user name and password of a URL. The user name may be a token.
+pub fn url(text: &str) -> String {
+    match Url::parse(text) {
+        Ok(url) if url.has_host() && url.username().is_empty() && url.password().is_none() => text.to_owned(),
+        Ok(url) if url.has_host() => format!("{}://{MASK}@{}", url.scheme(), &url[Position::BeforeHost..]),
+        _ => mask(text),
+    }
+}
+
+/// Makes malformed input safe to quote: no credentials, no control characters, bounded length.
+pub fn excerpt(text: &str) -> String {
+    let masked = mask(text);
+    let mut chars = masked.chars().map(|c| if c.is_control() { ' ' } else { c });
+    let mut shown: String = chars.by_ref().take(EXCERPT_CHARS).collect();
+    shown.extend(chars.next().map(|_| '…'));
+    shown
+}
+
+/// Masks everything between the scheme and the last `@`, because a password may contain any character.
+fn mask(text: &str) -> String {
+    let Some((before, after)) = text.rsplit_once('@') else { return text.to_owned() };
+    match before.split_once("://").filter(|(scheme, _)| !scheme.contains(':')) {
+        Some((scheme, _)) => format!("{scheme}://{MASK}@{after}"),
+        None => format!("{MASK}@{after}"),
+    }
+}
+
+/// Whether the name of a header suggests a credential.
+pub fn is_credential(name: &str) -> bool {
+    SECRET_WORDS.iter().any(|word| name.to_ascii_lowercase().contains(word))
+}
+
+/// Masks the value of a `Name: value` line if the name suggests a credential.
+pub fn header(line: &str) -> String {
+    match line.split_once(':') {
+        Some((name, _)) if is_credential(name) => {
+            format!("{name}: {MASK}")
+        }
+        _ => line.to_owned(),
+    }
+}
+
+/// Whether `url` has a user name or a password.
+pub fn has_credentials(url: &Url) -> bool {
+    !url.username().is_empty() || url.password().is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_credentials_are_masked() {
+        for (text, shown) in [
+            ("http://u:p@a.test/@x", "http://REDACTED@a.test/@x"),
+            ("socks5h://token@a.test:1080", "socks5h://REDACTED@a.test:1080"),
+            ("http://u:p/#@x@a.test/", "http://REDACTED@a.test/"),
+            ("u:p@a.test", "REDACTED@a.test"),
+            ("https://a.test/@x", "https://a.test/@x"),
+        ] {
+            assert_eq!(url(text), shown);
+        }
+        assert_eq!(header("X-Api-Key:1"), "X-Api-Key: REDACTED");
+        assert_eq!(header("Accept-Language: de"), "Accept-Language: de");
+    }
+}

@@ -1,0 +1,43 @@
+//! The cluster version that introduced each job option. A node that predates an option would crawl without it, so a job
+//! may only use the option once every node has it.
+
+use crate::{JobOptions, NetworkOptions};
+
+fn all() -> impl Iterator<Item = &'static (&'static str, u32)> {
+    JobOptions::VERSIONS.iter().chain(NetworkOptions::VERSIONS)
+}
+
+/// The newest version that added an option.
+pub fn latest() -> u32 {
+    all().map(|(_, version)| *version).fold(1, u32::max)
+}
+
+/// The version that introduced `option`, or `None` if this release does not know it.
+pub fn of(option: &str) -> Option<u32> {
+    all().find(|(field, _)| field.replace('_', "-") == option).map(|(_, version)| *version)
+}
+
+/// The version that introduced `option` with this `value`, and how to name it in a message.
+pub fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, String)> {
+    match (option.as_str(), value.as_str()) {
+        ("http", Some(value @ ("3" | "tcp"))) => Some((2, format!("http {value}"))),
+        _ => Some((of(&option)?, option)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_option_has_exactly_one_version() {
+        let defined = crate::file::job_keys();
+        for option in &defined {
+            assert!(
+                of(option).is_some(),
+                "mark `{option}` with `[since N]`, where N is the next cluster version"
+            );
+        }
+        assert_eq!(all().count(), defined.len());
+    }
+}

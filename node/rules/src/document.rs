@@ -1,0 +1,303 @@
+//! A page and its parsed forms. Each form is built on first use and shared by all rules.
+
+use std::borrow::Cow;
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::LazyLock;
+
+use dolomedes_document::scan::resolve::{MAX_URL, join};
+use dolomedes_document::scan::{CharsetHints, ContentType, Decoded, DocumentKind, Syntax, decode};
+use ego_tree::NodeRef;
+use scraper::{ElementRef, Html};
+use serde_json::Value;
+use typed_arena::Arena;
+use url::Url;
+
+use super::budget::{Budget, MAX_OUTPUT, MAX_WORK};
+use super::json::Projection;
+use super::{html, json, xpath};
+
+const MAX_NOTES: usize = 16;
+
+/// A fetched page.
+#[derive(Clone, Copy, Debug)]
+pub struct Page<'a> {
+    /// The URL that it was fetched from.
+    pub url: &'a Url,
+    /// Its `Content-Type` header.
+    pub content_type: Option<&'a ContentType>,
+    /// Its body, decompressed but not decoded.
+    pub body: &'a [u8],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    Html,
+    Xml,
+    Json,
+    Text,
+    Binary,
+}
+
+impl Page<'_> {
+    pub(super) fn essence(&self) -> &str {
+        self.content_type.map_or("", |content_type| &content_type.essence)
+    }
+
+    pub(super) fn format(&self) -> Format {
+        let essence = self.essence();
+        // Many APIs leave their server's default content type in place.
+        let generic = matches!(essence, "" | "text/plain" | "text/html") || essence.ends_with("javascript");
+        if essence.ends_with("/json") || essence.ends_with("+json") || (generic && self.looks_like_json()) {
+            return Format::Json;
+        }
+        match DocumentKind::of(self.content_type, self.body) {
+            DocumentKind::Html | DocumentKind::Xhtml => Format::Html,
+            DocumentKind::Sitemap | DocumentKind::Feed | DocumentKind::Xml => Format::Xml,
+            DocumentKind::Text => Format::Text,
+            DocumentKind::Other => Format::Binary,
+        }
+    }
+
+    fn looks_like_json(&self) -> bool {
+        let body = self.body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(self.body);
+        matches!(body.trim_ascii(), [b'{', .., b'}'] | [b'[', .., b']'])
+    }
+}
+
+/// A match of a selector, and the context of nested selectors.
+pub(super) enum Node<'a> {
+    Html(NodeRef<'a, scraper::Node>),
+    XPath(&'a xpath::Document, xpath::Node),
+    Json(&'a Value),
+    Text(Cow<'a, str>),
+    /// A number or boolean from an XPath expression.
+    Computed(Value),
+}
+
+impl<'a> Node<'a> {
+    pub(super) fn is_null(&self) -> bool {
+        matches!(self, Self::Json(Value::Null))
+    }
+
+    /// Whether this is JSON's `null`, `[]` or `{}`.
+    pub(super) fn is_empty(&self) -> bool {
+        match self {
+            Self::Json(Value::Array(values)) => values.is_empty(),
+            Self::Json(Value::Object(members)) => members.is_empty(),
+            _ => self.is_null(),
+        }
+    }
+
+    pub(super) fn is_element(&self) -> bool {
+        static TEST: LazyLock<Option<xpath::XPath>> =
+            LazyLock::new(|| xpath::XPath::compile("boolean(self::*)", &BTreeMap::new()).ok());
+        match self {
+            Self::Html(_) => true,
+            Self::XPath(tree, node) => TEST
+                .as_ref()
+                .is_some_and(|test| test.evaluate(tree, *node) == Ok(xpath::Value::Boolean(true))),
+            _ => false,
+        }
+    }
+
+    pub(super) fn attribute(&self, name: &str) -> Option<Cow<'a, str>> {
+        match self {
+            Self::Html(node) => html::attribute(node.value(), name).map(Cow::Borrowed),
+            Self::XPath(tree, node) => tree.attr(*node, name).map(Cow::Owned),
+            _ => None,
+        }
+    }
+}
+
+/// Owns the parsed forms, so that a [`Document`] can cache references to them.
+#[derive(Default)]
+pub(super) struct Storage {
+    html: OnceCell<Html>,
+    xpath: OnceCell<Result<xpath::Document, String>>,
+    json: Arena<Value>,
+}
+
+pub(super) struct Document<'a> {
+    pub page: Page<'a>,
+    pub format: Format,
+    pub work: Budget,
+    pub output: Budget,
+    json_memory: Budget,
+    storage: &'a Storage,
+    decoded: OnceCell<Decoded<'a>>,
+    base: OnceCell<Url>,
+    embedded: RefCell<HashMap<String, Result<&'a Value, String>>>,
+    notes: RefCell<Vec<String>>,
+}
+
+impl<'a> Document<'a> {
+    pub(super) fn new(page: Page<'a>, storage: &'a Storage) -> Self {
+        Self {
+            page,
+            format: page.format(),
+            work: Budget::new(
+                MAX_WORK,
+                "the selectors exceeded the work limit for one page; make them more specific",
+            ),
+            output: Budget::new(MAX_OUTPUT, "the page's output exceeded 16 MiB; the rest was dropped"),
+            json_memory: Budget::new(json::MAX_MEMORY, "the selected values need more than 128 MiB"),
+            storage,
+            decoded: OnceCell::new(),
+            base: OnceCell::new(),
+            embedded: RefCell::default(),
+            notes: RefCell::default(),
+        }
+    }
+
+    pub(super) fn note(&self, note: &str) {
+        let mut notes = self.notes.borrow_mut();
+        if notes.len() < MAX_NOTES && !notes.iter().any(|known| known == note) {
+            notes.push(note.to_owned());
+        }
+    }
+
+    pub(super) fn take_notes(&self) -> Vec<String> {
+        self.notes.take()
+    }
+
+    pub(super) fn decoded(&self) -> &Decoded<'a> {
+        self.decoded.get_or_init(|| {
+            let hints = CharsetHints {
+                header: self.page.content_type.and_then(|content_type| content_type.charset.as_deref()),
+                tld: self.page.url.domain().and_then(|domain| domain.rsplit('.').next()),
+                // Like XML, JSON is UTF-8 unless stated otherwise.
+                is_xml: matches!(self.format, Format::Xml | Format::Json) || self.syntax() == Syntax::Xml,
+            };
+            decode(self.page.body, hints)
+        })
+    }
+
+    fn syntax(&self) -> Syntax {
+        if self.page.essence().ends_with("xml") { Syntax::Xml } else { Syntax::Html }
+    }
+
+    pub(super) fn html(&self) -> &'a Html {
+        self.storage.html.get_or_init(|| {
+            let (html, limit) = html::parse(&self.decoded().text, self.syntax());
+            if let Some(limit) = limit {
+                self.note(limit);
+            }
+            html
+        })
+    }
+
+    fn xpath(&self) -> Result<&'a xpath::Document, String> {
+        let tree = self.storage.xpath.get_or_init(|| {
+            let tree = match self.format {
+                Format::Html => xpath::Document::from_html(self.html()),
+                _ => xpath::Document::from_xml(&self.decoded().text),
+            };
+            tree.map_err(|error| error.to_string()).inspect_err(|error| self.note(error))
+        });
+        tree.as_ref().map_err(String::clone)
+    }
+
+    /// Parses the page and returns the context of top-level selectors.
+    pub(super) fn root(&self, projection: &Projection) -> Result<Node<'a>, String> {
+        match self.format {
+            Format::Html => Ok(Node::Html(self.html().tree.root())),
+            Format::Json => {
+                let value = json::parse(&self.decoded().text, projection, &self.json_memory)?;
+                Ok(Node::Json(self.storage.json.alloc(value)))
+            }
+            _ => self.xpath().map(|tree| Node::XPath(tree, tree.root())),
+        }
+    }
+
+    pub(super) fn as_html(&self, node: &Node<'a>) -> Option<NodeRef<'a, scraper::Node>> {
+        match node {
+            Node::Html(node) => Some(*node),
+            Node::XPath(tree, node) => tree.html_id(*node).and_then(|id| self.html().tree.get(id)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn as_xpath(
+        &self,
+        node: &Node<'a>,
+    ) -> Result<Option<(&'a xpath::Document, xpath::Node)>, String> {
+        Ok(match node {
+            Node::Html(node) => {
+                let tree = self.xpath()?;
+                let node =
+                    if node.value().is_document() { Some(tree.root()) } else { tree.node_of(node.id()) };
+                node.map(|node| (tree, node))
+            }
+            Node::XPath(tree, node) => Some((tree, *node)),
+            _ => None,
+        })
+    }
+
+    pub(super) fn embedded_json(&self, node: &Node<'a>) -> Result<&'a Value, String> {
+        let text = self.text(node)?;
+        let mut cache = self.embedded.borrow_mut();
+        if let Some(parsed) = cache.get(&*text) {
+            return parsed.clone();
+        }
+        // The cache key and the parsed strings each hold a copy.
+        self.json_memory.spend(2 * text.len())?;
+        let parsed =
+            json::parse_embedded(&text, &self.json_memory).map(|value| &*self.storage.json.alloc(value));
+        cache.insert(text.into_owned(), parsed.clone());
+        parsed
+    }
+
+    /// All text in a node, with its whitespace.
+    pub(super) fn text(&self, node: &Node<'a>) -> Result<Cow<'a, str>, String> {
+        self.work.check()?;
+        let text = match node {
+            Node::Html(node) => {
+                let mut text = Cow::Borrowed("");
+                for node in node.descendants() {
+                    self.work.spend(1)?;
+                    text += node.value().as_text().map_or("", |text| text);
+                }
+                text
+            }
+            Node::XPath(tree, node) => tree.text(*node).into(),
+            Node::Json(Value::String(text)) => text.into(),
+            Node::Json(value) => value.to_string().into(),
+            Node::Computed(value) => value.to_string().into(),
+            Node::Text(text) => text.clone(),
+        };
+        self.work.spend(text.len())?;
+        Ok(text)
+    }
+
+    /// An element with its tags, or the text of any other node.
+    pub(super) fn markup(&self, node: &Node<'a>) -> Result<Cow<'a, str>, String> {
+        let markup = match (self.as_html(node).and_then(ElementRef::wrap), node) {
+            (Some(element), _) => element.html(),
+            (None, Node::XPath(tree, node)) => tree.markup(*node),
+            _ => return self.text(node),
+        };
+        self.work.spend(markup.len())?;
+        Ok(markup.into())
+    }
+
+    /// The URL that references resolve against: the first `<base href>`, or the page's URL.
+    pub(super) fn base(&self) -> &Url {
+        if self.format != Format::Html {
+            return self.page.url;
+        }
+        self.base.get_or_init(|| {
+            let nodes = self.html().tree.values();
+            nodes
+                .filter(|node| node.as_element().is_some_and(|element| element.name() == "base"))
+                .find_map(|node| html::attribute(node, "href"))
+                .and_then(|href| self.page.url.join(href).ok())
+                .filter(|base| !base.cannot_be_a_base() && base.as_str().len() <= MAX_URL)
+                .unwrap_or_else(|| self.page.url.clone())
+        })
+    }
+
+    pub(super) fn resolve(&self, reference: &str) -> Result<Url, url::ParseError> {
+        join(reference, self.base(), self.decoded().encoding)
+    }
+}

@@ -1,0 +1,249 @@
+//! HTML parsing within limits. html5ever is quadratic in nesting and in attributes per tag, and can create many
+//! nodes per tag, so a guard between its tokenizer and its tree builder ends the document at the first limit.
+
+use std::cell::{Cell, RefCell};
+
+use dolomedes_document::scan::Syntax;
+use dolomedes_document::scan::tokenizer::MAX_ATTRIBUTES;
+use ego_tree::NodeId;
+use ego_tree::iter::Edge;
+use html5ever::TokenizerResult;
+use html5ever::tokenizer::{
+    BufferQueue, Tag, TagKind, Token, TokenSink, TokenSinkResult, Tokenizer, TokenizerOpts,
+};
+use html5ever::tree_builder::{Tracer, TreeBuilder, TreeBuilderOpts, TreeSink};
+use scraper::{Html, HtmlTreeSink, Node};
+
+const MAX_DEPTH: usize = 500;
+/// Nodes and attributes.
+const MAX_NODES: usize = 1_000_000;
+/// A long attribute counts as one more node per this many bytes, since the tree builder can repeat it.
+const BYTES_PER_NODE: usize = 32;
+/// Open elements, summed over all tokens.
+const MAX_STEPS: usize = 200_000_000;
+const CHUNK: usize = 16 << 10;
+/// Tokens between two measurements of the open elements.
+const SAMPLE_INTERVAL: usize = 64;
+
+const TOO_DEEP: &str = "the HTML is nested more than 500 levels deep; part of the page was ignored";
+const TOO_LARGE: &str = "the HTML has more than 1,000,000 nodes; the rest of the page was ignored";
+const TOO_SLOW: &str = "the HTML has too many unclosed elements; the rest of the page was ignored";
+const TOO_WIDE: &str = "an HTML tag has more than 512 attributes; the rest of the page was ignored";
+
+/// Returns the tree, and the limit that truncated it, if any.
+pub(super) fn parse(text: &str, syntax: Syntax) -> (Html, Option<&'static str>) {
+    // Without scripting, the content of `noscript` is markup.
+    let options = TreeBuilderOpts { scripting_enabled: false, ..Default::default() };
+    let builder = TreeBuilder::new(HtmlTreeSink::new(Html::new_document()), options);
+    let guard = Guard { builder, syntax, usage: RefCell::default(), limit: Cell::new(None) };
+    let tokenizer = Tokenizer::new(guard, TokenizerOpts { discard_bom: false, ..Default::default() });
+    let guard = &tokenizer.sink;
+    let input = BufferQueue::default();
+    let (mut at, mut counted, mut counter) = (0, 0, AttributeCounter::default());
+    while at < text.len() && guard.limit.get().is_none() {
+        let end = text.ceil_char_boundary(at + CHUNK);
+        let tokens = guard.usage.borrow().tokens;
+        input.push_back(text[at..end].into());
+        while !matches!(tokenizer.feed(&input), TokenizerResult::Done) {}
+        if guard.usage.borrow().tokens != tokens {
+            (counted, counter) = (at, AttributeCounter::default());
+        } else if counter.feed(&text.as_bytes()[counted..end]) > CHUNK {
+            guard.limit.set(Some(TOO_WIDE));
+        } else {
+            counted = end;
+        }
+        at = end;
+    }
+    tokenizer.end();
+    let limit = guard.limit.get();
+    let mut html = tokenizer.sink.builder.sink.finish();
+    let pruned = prune(&mut html);
+    (html, limit.or(pruned.then_some(TOO_DEEP)))
+}
+
+/// Removes the nodes below [`MAX_DEPTH`] and returns whether there were any.
+fn prune(html: &mut Html) -> bool {
+    let (mut depth, mut deep) = (0, Vec::new());
+    for edge in html.tree.root().traverse() {
+        match edge {
+            Edge::Open(node) => {
+                if depth == MAX_DEPTH + 1 {
+                    deep.push(node.id());
+                }
+                depth += 1;
+            }
+            Edge::Close(_) => depth -= 1,
+        }
+    }
+    for id in &deep {
+        if let Some(mut node) = html.tree.get_mut(*id) {
+            node.detach();
+        }
+    }
+    !deep.is_empty()
+}
+
+/// The value of an attribute. Unlike scraper's method, this does not intern `name` under a global lock.
+pub(super) fn attribute<'a>(node: &'a Node, name: &str) -> Option<&'a str> {
+    let found = node.as_element()?.attrs.iter().find(|(key, _)| {
+        let local = key.prefix.as_ref().and_then(|prefix| name.strip_prefix(&**prefix)?.strip_prefix(':'));
+        local.unwrap_or(name).eq_ignore_ascii_case(&key.local)
+    });
+    found.map(|(_, value)| &**value)
+}
+
+struct Guard {
+    builder: TreeBuilder<NodeId, HtmlTreeSink>,
+    syntax: Syntax,
+    usage: RefCell<Usage>,
+    limit: Cell<Option<&'static str>>,
+}
+
+#[derive(Default)]
+struct Usage {
+    tokens: usize,
+    steps: usize,
+    counted_nodes: usize,
+    size: usize,
+    /// Attributes of all `html` and `body` tags, which the tree builder merges.
+    merged_attributes: usize,
+}
+
+impl Guard {
+    fn admit(&self, token: &Token) -> Result<(), &'static str> {
+        let usage = &mut *self.usage.borrow_mut();
+        usage.tokens += 1;
+        if let Token::TagToken(tag) = token {
+            if matches!(&*tag.name, "html" | "body") {
+                usage.merged_attributes += tag.attrs.len();
+            }
+            if tag.attrs.len() > MAX_ATTRIBUTES || usage.merged_attributes > 16 * MAX_ATTRIBUTES {
+                return Err(TOO_WIDE);
+            }
+        }
+        let html = self.builder.sink.0.borrow();
+        let nodes = html.tree.values();
+        let created = nodes.len() - usage.counted_nodes;
+        usage.counted_nodes += created;
+        let attributes =
+            nodes.rev().take(created).filter_map(Node::as_element).flat_map(|element| &element.attrs);
+        usage.size += created
+            + attributes
+                .map(|(key, value)| 1 + (key.local.len() + value.len()) / BYTES_PER_NODE)
+                .sum::<usize>();
+        if usage.size > MAX_NODES {
+            return Err(TOO_LARGE);
+        }
+        if usage.tokens.is_multiple_of(SAMPLE_INTERVAL) {
+            let open = OpenElements { html: &html, count: Cell::new(0), attributes: Cell::new(0) };
+            self.builder.trace_handles(&open);
+            // Formatting elements are traced twice.
+            if open.count.get() > 2 * MAX_DEPTH {
+                return Err(TOO_DEEP);
+            }
+            usage.steps += SAMPLE_INTERVAL * (open.count.get() + open.attributes.get());
+        }
+        if usage.steps > MAX_STEPS { Err(TOO_SLOW) } else { Ok(()) }
+    }
+}
+
+impl TokenSink for Guard {
+    type Handle = NodeId;
+
+    fn process_token(&self, token: Token, line: u64) -> TokenSinkResult<NodeId> {
+        if self.limit.get().is_some() || matches!(token, Token::ParseError(_)) {
+            return TokenSinkResult::Continue;
+        }
+        if let Err(limit) = self.admit(&token) {
+            self.limit.set(Some(limit));
+            return TokenSinkResult::Continue;
+        }
+        match token {
+            // In XHTML, `<script/>` is an empty element. `</br>` would add a second line break.
+            Token::TagToken(tag) if self.syntax == Syntax::Xml && tag.self_closing && &*tag.name != "br" => {
+                let start = Tag { self_closing: false, ..tag };
+                let end = Tag { kind: TagKind::EndTag, attrs: Vec::new(), ..start.clone() };
+                let _ = self.builder.process_token(Token::TagToken(start), line);
+                self.builder.process_token(Token::TagToken(end), line)
+            }
+            token => self.builder.process_token(token, line),
+        }
+    }
+
+    fn end(&self) {
+        self.builder.end();
+    }
+
+    fn adjusted_current_node_present_but_not_in_html_namespace(&self) -> bool {
+        self.builder.adjusted_current_node_present_but_not_in_html_namespace()
+    }
+}
+
+struct OpenElements<'a> {
+    html: &'a Html,
+    count: Cell<usize>,
+    attributes: Cell<usize>,
+}
+
+impl Tracer for OpenElements<'_> {
+    type Handle = NodeId;
+
+    fn trace_handle(&self, id: &NodeId) {
+        let element = self.html.tree.get(*id).and_then(|node| node.value().as_element());
+        self.count.update(|count| count + 1);
+        self.attributes.update(|count| count + element.map_or(0, |element| element.attrs.len()));
+    }
+}
+
+/// An upper bound on the attributes of a tag that the tokenizer has not finished. It tells a flood of attributes
+/// from one long value. The tag's start is unknown, so every `<` is tried at once: each tokenizer state holds the
+/// highest count that reaches it.
+#[derive(Default)]
+struct AttributeCounter {
+    counts: [Option<usize>; 7],
+    previous: u8,
+}
+
+impl AttributeCounter {
+    fn feed(&mut self, bytes: &[u8]) -> usize {
+        const BEFORE_NAME: usize = 0;
+        const NAME: usize = 1;
+        const BEFORE_VALUE: usize = 2;
+        const UNQUOTED: usize = 3;
+        const DOUBLE_QUOTED: usize = 4;
+        const SINGLE_QUOTED: usize = 5;
+        const TAG_NAME: usize = 6;
+        let Self { counts, previous } = self;
+        for &byte in bytes {
+            let space = byte.is_ascii_whitespace();
+            let mut next = [None; 7];
+            if byte.is_ascii_alphabetic() && *previous == b'<' {
+                next[TAG_NAME] = Some(0);
+            }
+            for (state, count) in counts.iter().copied().enumerate() {
+                let Some(count) = count else { continue };
+                let (state, added) = match (state, byte) {
+                    (DOUBLE_QUOTED, b'"') | (SINGLE_QUOTED, b'\'') => (BEFORE_NAME, 0),
+                    (DOUBLE_QUOTED | SINGLE_QUOTED, _) => (state, 0),
+                    (_, b'>') => continue,
+                    (TAG_NAME | UNQUOTED, _) if space => (BEFORE_NAME, 0),
+                    _ if space => (state, 0),
+                    (TAG_NAME | BEFORE_NAME | NAME, b'/') => (BEFORE_NAME, 0),
+                    (BEFORE_NAME, _) => (NAME, 1),
+                    (NAME, b'=') => (BEFORE_VALUE, 0),
+                    (NAME, _) => (NAME, usize::from(previous.is_ascii_whitespace())),
+                    (BEFORE_VALUE, b'"') => (DOUBLE_QUOTED, 0),
+                    (BEFORE_VALUE, b'\'') => (SINGLE_QUOTED, 0),
+                    (BEFORE_VALUE, _) => (UNQUOTED, 0),
+                    _ => (state, 0),
+                };
+                next[state] = next[state].max(Some(count + added));
+            }
+            *counts = next;
+            if byte != b'/' {
+                *previous = byte;
+            }
+        }
+        counts.iter().copied().flatten().max().unwrap_or(0)
+    }
+}

@@ -1,0 +1,159 @@
+//! JSON parsing that builds only the values that rules can read, within a memory budget.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
+
+use super::budget::Budget;
+
+/// Estimated bytes of JSON arrays and objects per page.
+pub(super) const MAX_MEMORY: usize = 128 << 20;
+const VALUE_BYTES: usize = 64;
+const OBJECT_BYTES: usize = 640;
+
+/// The parts of a value to keep. The parser checks the syntax of the rest and skips it.
+#[derive(Debug, Default)]
+pub(super) struct Projection {
+    all: bool,
+    members: Vec<(String, Projection)>,
+    children: Option<Box<Projection>>,
+}
+
+static EVERYTHING: Projection = Projection { all: true, members: Vec::new(), children: None };
+
+impl Projection {
+    pub(super) fn keep_all(&mut self) {
+        self.all = true;
+    }
+
+    /// Keeps one member of an object.
+    pub(super) fn member(&mut self, name: &str) -> &mut Self {
+        let at = self.members.iter().position(|(known, _)| known == name).unwrap_or_else(|| {
+            self.members.push((name.to_owned(), Self::default()));
+            self.members.len() - 1
+        });
+        &mut self.members[at].1
+    }
+
+    /// Keeps every element of an array or member of an object.
+    pub(super) fn children(&mut self) -> &mut Self {
+        self.children.get_or_insert_default()
+    }
+
+    fn of_children(&self) -> Option<&Self> {
+        if self.all { Some(self) } else { self.children.as_deref() }
+    }
+
+    fn of_member(&self, name: &str) -> Option<&Self> {
+        let named = self.members.iter().find(|(known, _)| known == name).map(|(_, member)| member);
+        match (named, self.of_children()) {
+            (Some(_), Some(_)) => Some(&EVERYTHING),
+            (named, children) => named.or(children),
+        }
+    }
+}
+
+/// Parses a JSON page. A blank page is null.
+pub(super) fn parse(text: &str, projection: &Projection, memory: &Budget) -> Result<Value, String> {
+    if text.trim_ascii().is_empty() {
+        return Ok(Value::Null);
+    }
+    let mut parser = serde_json::Deserializer::from_str(text);
+    Builder { projection, memory }
+        .deserialize(&mut parser)
+        .and_then(|value| parser.end().map(|()| value))
+        .map_err(|error| format!("cannot parse the page as JSON: {error}"))
+}
+
+/// Parses the first object or array in a script or attribute, ignoring wrappers such as `window.state = ...;`.
+pub(super) fn parse_embedded(text: &str, memory: &Budget) -> Result<Value, String> {
+    let start = text
+        .match_indices(['{', '['])
+        .map(|(at, _)| at)
+        .find(|at| !text[..*at].ends_with("<!") && !text[..*at].ends_with("CDATA"));
+    // JSON-LD from templates often has raw line breaks inside strings.
+    let text = text[start.unwrap_or(0)..].replace(['\n', '\r', '\t'], " ");
+    Builder { projection: &EVERYTHING, memory }
+        .deserialize(&mut serde_json::Deserializer::from_str(&text))
+        .map_err(|error| format!("cannot parse the selected text as JSON: {error}"))
+}
+
+/// Implements the scalar methods of a `Visitor`, given a function from `serde_json::Value` to its output.
+macro_rules! visit_scalars {
+    ($wrap:expr) => {
+        $crate::json::visit_scalars!($wrap; visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64, visit_str: &str);
+
+        fn visit_unit<E>(self) -> std::result::Result<Self::Value, E> {
+            Ok($wrap(serde_json::Value::Null))
+        }
+    };
+    ($wrap:expr; $($method:ident: $scalar:ty),*) => {
+        $(fn $method<E>(self, value: $scalar) -> std::result::Result<Self::Value, E> {
+            Ok($wrap(serde_json::Value::from(value)))
+        })*
+    };
+}
+pub(super) use visit_scalars;
+
+#[derive(Clone, Copy)]
+struct Builder<'a> {
+    projection: &'a Projection,
+    memory: &'a Budget,
+}
+
+#[derive(serde::Deserialize)]
+struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl<'de> DeserializeSeed<'de> for Builder<'_> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        self.memory.spend(VALUE_BYTES).map_err(Error::custom)?;
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Builder<'_> {
+    type Value = Value;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a JSON value")
+    }
+
+    visit_scalars!(std::convert::identity);
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
+        // With `all`, nested fields apply to the elements of a selected array, so they need its members too.
+        let projection = match self.projection.of_children() {
+            Some(children) if self.projection.members.is_empty() => children,
+            Some(_) => &EVERYTHING,
+            None => self.projection,
+        };
+        let mut values = Vec::new();
+        while let Some(value) = seq.next_element_seed(Builder { projection, ..self })? {
+            values.push(value);
+        }
+        Ok(Value::Array(values))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+        self.memory.spend(OBJECT_BYTES).map_err(Error::custom)?;
+        let mut members = Map::new();
+        let mut skipped = None;
+        while let Some(Key(name)) = map.next_key()? {
+            if let Some(projection) = self.projection.of_member(&name) {
+                members.insert(name.into_owned(), map.next_value_seed(Builder { projection, ..self })?);
+            } else {
+                map.next_value::<IgnoredAny>()?;
+                skipped = Some(name);
+            }
+        }
+        // An object whose members were all skipped must not look like an empty reply.
+        if members.is_empty() {
+            members.extend(skipped.map(|name| (name.into_owned(), Value::Null)));
+        }
+        Ok(Value::Object(members))
+    }
+}

@@ -1,0 +1,167 @@
+//! JSONPath (RFC 9535). Leading names, indexes and wildcards are walked here, which tells the JSON parser what it
+//! can skip. `serde_json_path` validates the whole query and evaluates the remainder.
+
+use serde_json::Value;
+
+use super::{Flow, Selector, Visit, structure, visit_all};
+use crate::budget::Budget;
+use crate::document::{Document, Format, Node};
+use crate::json::Projection;
+
+#[derive(Clone, Debug)]
+pub(crate) struct JsonPath {
+    steps: Vec<Step>,
+    remainder: Option<Query>,
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Name(String),
+    Index(usize),
+    Wildcard,
+}
+
+impl JsonPath {
+    pub(crate) fn compile(text: &str) -> Result<Self, String> {
+        let whole = Query::compile(text)?;
+        // A filter that refers to `$` needs the whole document.
+        let Some(mut rest) = text.strip_prefix('$').filter(|rest| !rest.contains('$')) else {
+            return Ok(Self { steps: Vec::new(), remainder: Some(whole) });
+        };
+        let mut steps = Vec::new();
+        while let Some((step, after)) = Step::parse(rest) {
+            steps.push(step);
+            rest = after;
+        }
+        let remainder = (!rest.is_empty()).then(|| Query::compile(&format!("${rest}"))).transpose()?;
+        Ok(Self { steps, remainder })
+    }
+
+    fn walk<'a>(
+        &self,
+        steps: &[Step],
+        value: &'a Value,
+        work: &Budget,
+        visit: Visit<'_, 'a>,
+    ) -> Result<Flow, String> {
+        work.spend(1)?;
+        let Some((step, rest)) = steps.split_first() else {
+            return match &self.remainder {
+                Some(query) => visit_all(query.run(value, work)?, |value| visit(Node::Json(value))),
+                None => visit(Node::Json(value)),
+            };
+        };
+        let descend = |child| self.walk(rest, child, work, visit);
+        match step {
+            Step::Name(name) => visit_all(value.get(name), descend),
+            Step::Index(index) => visit_all(value.get(index), descend),
+            Step::Wildcard => visit_all(children(value), descend),
+        }
+    }
+}
+
+fn children(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten().chain(value.as_object().into_iter().flat_map(|map| map.values()))
+}
+
+impl Step {
+    /// Splits a simple segment off the front of a valid query.
+    fn parse(text: &str) -> Option<(Self, &str)> {
+        if let Some(rest) = text.strip_prefix(".*").or_else(|| text.strip_prefix("[*]")) {
+            return Some((Self::Wildcard, rest));
+        }
+        if let Some(text) = text.strip_prefix('.') {
+            let (name, rest) =
+                text.split_at(text.find(['.', '[', ' ', '\t', '\r', '\n']).unwrap_or(text.len()));
+            return (!name.is_empty()).then(|| (Self::Name(name.to_owned()), rest));
+        }
+        let (inner, rest) = text.strip_prefix('[')?.split_once(']')?;
+        match ['\'', '"'].into_iter().find_map(|quote| inner.strip_prefix(quote)?.strip_suffix(quote)) {
+            Some(name) => (!name.contains(['\\', '\'', '"'])).then(|| (Self::Name(name.to_owned()), rest)),
+            None => Some((Self::Index(inner.parse().ok()?), rest)),
+        }
+    }
+}
+
+impl Selector for JsonPath {
+    fn reads(&self, format: Format) -> bool {
+        format == Format::Json
+    }
+
+    fn yields(&self) -> Format {
+        Format::Json
+    }
+
+    fn select<'a>(
+        &self,
+        document: &'a Document<'a>,
+        context: &Node<'a>,
+        visit: Visit<'_, 'a>,
+    ) -> Result<Flow, String> {
+        match context {
+            Node::Json(value) => self.walk(&self.steps, value, &document.work, visit),
+            _ => Ok(Flow::Continue),
+        }
+    }
+
+    fn project<'p>(&self, context: &'p mut Projection) -> Option<&'p mut Projection> {
+        let end = self.steps.iter().fold(context, |projection, step| match step {
+            Step::Name(name) => projection.member(name),
+            Step::Index(_) | Step::Wildcard => projection.children(),
+        });
+        if self.remainder.is_some() {
+            end.keep_all();
+            return None;
+        }
+        Some(end)
+    }
+}
+
+/// A query for the library. It cannot be interrupted, so an estimate of its cost is charged before it runs.
+#[derive(Clone, Debug)]
+struct Query {
+    path: serde_json_path::JsonPath,
+    /// Descendant segments. Each can visit a value once per ancestor.
+    descents: u32,
+    /// Searches from `$`. Each one inside a filter is repeated for every candidate.
+    scans: u32,
+    regex_steps: usize,
+}
+
+impl Query {
+    fn compile(text: &str) -> Result<Self, String> {
+        let shape: String =
+            structure(text)?.into_iter().map(|(_, c, _)| c).filter(|c| !c.is_whitespace()).collect();
+        let path = serde_json_path::JsonPath::parse(text).map_err(|error| {
+            format!("invalid JSONPath `{text}`: {error}; write a query such as `$.items[*]['unit-price']`")
+        })?;
+        let inner_scans =
+            shape.split('$').skip(2).filter(|query| query.contains(['*', '?', ':']) || query.contains(".."));
+        // The library compiles a regex for every candidate. A pattern taken from the page can be very large.
+        let has_regex = shape.contains("match(") || shape.contains("search(");
+        let regex_steps = match has_regex {
+            true if [",$", ",@", ",value("].iter().any(|argument| shape.contains(argument)) => 2_000_000,
+            true => 1000,
+            false => 0,
+        };
+        Ok(Self {
+            path,
+            descents: shape.matches("..").count() as u32,
+            scans: 1 + inner_scans.count() as u32,
+            regex_steps,
+        })
+    }
+
+    fn run<'a>(&self, value: &'a Value, work: &Budget) -> Result<Vec<&'a Value>, String> {
+        let visits = self.visits(value, 1);
+        work.spend(visits.saturating_pow(self.scans).saturating_mul(2))?;
+        work.spend(visits.saturating_mul(self.regex_steps))?;
+        Ok(self.path.query(value).all())
+    }
+
+    fn visits(&self, value: &Value, depth: usize) -> usize {
+        children(value)
+            .map(|child| self.visits(child, depth + 1))
+            .fold(depth.saturating_pow(self.descents), usize::saturating_add)
+    }
+}

@@ -1,0 +1,50 @@
+//! The types of the items that a rule file produces, for sinks with typed columns.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{RuleSet, convert::Type, rule::Field};
+
+/// The top-level fields of each rule that has any, by rule name.
+pub type ItemTypes = BTreeMap<String, Vec<FieldType>>;
+
+/// A field of a rule's items.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FieldType {
+    /// The field's key.
+    pub name: String,
+    /// The type of its values.
+    pub value: ValueType,
+    /// Whether it holds a list of them.
+    pub list: bool,
+}
+
+/// The type of a field's values.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ValueType {
+    /// Also nested fields and fields without a type.
+    Text,
+    /// A number.
+    Number,
+    /// A date or a time.
+    Date,
+}
+
+impl RuleSet {
+    #[doc(hidden)]
+    pub fn item_types(&self) -> ItemTypes {
+        let describe = |field: &Field| FieldType {
+            name: field.name.to_string(),
+            value: match field.conversion.kind {
+                Some(Type::Number) => ValueType::Number,
+                Some(Type::Date) => ValueType::Date,
+                Some(Type::String | Type::Url | Type::Html) | None => ValueType::Text,
+            },
+            list: field.all,
+        };
+        let with_fields = self.rules.iter().filter(|rule| !rule.fields.is_empty());
+        with_fields.map(|rule| (rule.name.clone(), rule.fields.iter().map(describe).collect())).collect()
+    }
+}

@@ -1,0 +1,192 @@
+//! YAML values that know their position, so that every error in a rule file has a line and a column.
+
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::Value;
+use serde_saphyr::{Location, Spanned};
+
+/// The largest rule file, in bytes.
+pub const MAX_FILE: usize = 256 << 10;
+const MAX_DEPTH: usize = 24;
+
+/// An invalid rule file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}, column {column}: {message}")]
+pub struct RuleError {
+    line: u64,
+    column: u64,
+    message: String,
+}
+
+impl RuleError {
+    fn new(location: Option<Location>, message: impl Into<String>) -> Self {
+        let (line, column) = location.map_or((1, 1), |at| (at.line().max(1), at.column().max(1)));
+        Self { line, column, message: message.into() }
+    }
+}
+
+pub(super) type Result<T> = std::result::Result<T, RuleError>;
+
+#[derive(serde::Deserialize)]
+#[serde(transparent)]
+pub(super) struct Yaml(Spanned<Shape>);
+
+enum Shape {
+    Scalar(Value),
+    List(Vec<Yaml>),
+    Map(Vec<(Spanned<String>, Yaml)>),
+}
+
+impl Yaml {
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        if text.len() > MAX_FILE {
+            return Err(RuleError::new(None, "the rule file is larger than 256 KiB; remove some rules"));
+        }
+        let text = text.trim_start_matches('\u{feff}');
+        if text.lines().map(str::trim).all(|line| line.is_empty() || line == "---" || line.starts_with('#')) {
+            return Err(RuleError::new(None, "the rule file is empty; add a `rules:` list"));
+        }
+        // Otherwise `locale: no` and `attr: y` would be booleans.
+        let options = serde_saphyr::options! { strict_booleans: true, budget: serde_saphyr::budget! { max_depth: MAX_DEPTH } };
+        serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+            let cause = error.without_snippet().render_with_formatter(&serde_saphyr::UserMessageFormatter);
+            let cause = cause.split(" at line ").next().unwrap_or_default();
+            RuleError::new(
+                error.location(),
+                format!("invalid YAML: {cause}; check the indentation, and put selectors and regexes in single quotes"),
+            )
+        })
+    }
+
+    pub(super) fn error(&self, message: impl Into<String>) -> RuleError {
+        RuleError::new(Some(self.0.referenced), message)
+    }
+
+    /// Requires a mapping with only the `known` keys.
+    pub(super) fn check_keys(&self, known: &[&str]) -> Result<()> {
+        let Shape::Map(entries) = &self.0.value else {
+            return Err(self.error(format!("expected a mapping such as `{{{}: ...}}`", known[0])));
+        };
+        match entries.iter().find(|(key, _)| !known.contains(&key.value.as_str())) {
+            Some((key, _)) => Err(RuleError::new(Some(key.referenced), unknown("key", &key.value, known))),
+            None => Ok(()),
+        }
+    }
+
+    /// The entries of a mapping; none for any other value.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&str, &Yaml)> {
+        let entries = if let Shape::Map(entries) = &self.0.value { entries.as_slice() } else { &[] };
+        entries.iter().map(|(key, value)| (key.value.as_str(), value))
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<&Yaml> {
+        self.entries().find(|(name, _)| *name == key).map(|(_, value)| value)
+    }
+
+    pub(super) fn is_list(&self) -> bool {
+        matches!(self.0.value, Shape::List(_))
+    }
+
+    /// The entries of a list. A single value counts as a list of one.
+    pub(super) fn list(&self) -> Result<&[Yaml]> {
+        match &self.0.value {
+            Shape::List(values) if values.is_empty() => Err(self.error("the list is empty; add an entry")),
+            Shape::List(values) => Ok(values),
+            _ => Ok(std::slice::from_ref(self)),
+        }
+    }
+
+    pub(super) fn list_at(&self, key: &str) -> Result<&[Yaml]> {
+        self.get(key).map_or(Ok(&[]), Yaml::list)
+    }
+
+    /// Compiles a string, and reports a failure at its position.
+    pub(super) fn compile<T>(
+        &self,
+        compile: impl FnOnce(&str) -> std::result::Result<T, String>,
+    ) -> Result<T> {
+        match &self.0.value {
+            Shape::Scalar(Value::String(text)) if !text.is_empty() => {
+                compile(text).map_err(|cause| self.error(cause))
+            }
+            _ => Err(self.error("expected a non-empty string; put the value in quotes")),
+        }
+    }
+
+    pub(super) fn compile_at<T>(
+        &self,
+        key: &str,
+        compile: impl FnOnce(&str) -> std::result::Result<T, String>,
+    ) -> Result<Option<T>> {
+        self.get(key).map(|value| value.compile(compile)).transpose()
+    }
+
+    pub(super) fn string_at(&self, key: &str) -> Result<Option<String>> {
+        self.compile_at(key, |text| Ok(text.to_owned()))
+    }
+
+    pub(super) fn flag_at(&self, key: &str) -> Result<Option<bool>> {
+        self.get(key)
+            .map(|value| {
+                value.json().as_bool().ok_or_else(|| value.error(format!("`{key}` must be true or false")))
+            })
+            .transpose()
+    }
+
+    pub(super) fn json(&self) -> Value {
+        match &self.0.value {
+            Shape::Scalar(value) => value.clone(),
+            Shape::List(values) => values.iter().map(Yaml::json).collect(),
+            Shape::Map(_) => self.entries().map(|(key, value)| (key, value.json())).collect(),
+        }
+    }
+}
+
+/// The message for a word that is not among the `known` ones.
+pub(super) fn unknown(what: &str, word: &str, known: &[&str]) -> String {
+    let word: String = word.chars().take(60).collect();
+    let nearest = known
+        .iter()
+        .map(|name| (strsim::jaro_winkler(name, &word.to_lowercase()), name))
+        .filter(|(similarity, _)| *similarity > 0.8)
+        .max_by(|a, b| a.0.total_cmp(&b.0));
+    match nearest {
+        Some((_, name)) => format!("unknown {what} `{word}`; did you mean `{name}`?"),
+        None => format!("unknown {what} `{word}`; use one of: {}", known.join(", ")),
+    }
+}
+
+impl<'de> Deserialize<'de> for Shape {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        deserializer.deserialize_any(ShapeVisitor)
+    }
+}
+
+struct ShapeVisitor;
+
+impl<'de> Visitor<'de> for ShapeVisitor {
+    type Value = Shape;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a YAML value")
+    }
+
+    super::json::visit_scalars!(Shape::Scalar);
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> std::result::Result<Shape, A::Error> {
+        let mut values = Vec::new();
+        while let Some(value) = seq.next_element()? {
+            values.push(value);
+        }
+        Ok(Shape::List(values))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> std::result::Result<Shape, A::Error> {
+        let mut entries = Vec::new();
+        while let Some(entry) = map.next_entry()? {
+            entries.push(entry);
+        }
+        Ok(Shape::Map(entries))
+    }
+}

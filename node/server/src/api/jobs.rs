@@ -1,0 +1,410 @@
+//! The gRPC service for crawl jobs. A job's queue and metadata are in the group that its name hashes to. Its
+//! records are on the nodes that fetched them.
+
+mod lifecycle;
+mod listing;
+mod seeds;
+
+use std::{io::Read as _, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use dolomedes_crawl::crawl::queue_rules;
+use dolomedes_netproto::wire::v1::{self, jobs_client::JobsClient, jobs_server::Jobs as JobsApi};
+use dolomedes_raft::{
+    cluster::META,
+    command::{Command, QueueState, Reply},
+    group::Group,
+    machine::read::{QueueInfo, State},
+};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::{Api, MESSAGE_BYTES, read, submit, unexpected};
+use crate::jobs::{
+    Jobs, Spec,
+    files::{Deliverable, deliverables},
+    spec::{PREFIX, check_name, newest_option},
+};
+
+/// The cluster version that introduced the AddSeeds call.
+const ADD_SEEDS_VERSION: u32 = 2;
+/// A job retains its completed messages indefinitely, so that they can be requeued if records are lost.
+const RETAIN_FOREVER_MS: u64 = u64::MAX / 4;
+/// Bytes of a file in one chunk of an export.
+const CHUNK: usize = 256 << 10;
+/// Number of export chunks buffered for sending.
+const CHUNKS_AHEAD: usize = 4;
+/// Timeout for another node's job status.
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of log lines per response.
+const MAX_LINES: u32 = 500;
+
+pub(super) struct JobService {
+    pub(super) api: Api,
+    pub(super) jobs: Arc<Jobs>,
+}
+
+/// A client for forwarding calls.
+fn client(channel: tonic::transport::Channel) -> JobsClient<tonic::transport::Channel> {
+    JobsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
+}
+
+/// Forwards a call unchanged.
+macro_rules! there {
+    ($method:ident) => {
+        |channel, request| async move { client(channel).$method(request).await }
+    };
+}
+
+impl JobService {
+    fn group_of(&self, job: &str) -> u32 {
+        self.api.node.group_of(&queue_name(job))
+    }
+
+    /// Refuses options that some node does not know.
+    async fn require_options(&self, json: &str) -> Result<(), Status> {
+        match Spec::options(json).and_then(|options| newest_option(&options)).map_err(bad)? {
+            Some((version @ 2.., name)) => self.api.require(version, &format!("--{name}")).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Reports a running job as failed if no node can run it.
+    async fn check(&self, job: &mut v1::Job) {
+        if job.state() == v1::JobState::Running && self.is_stuck(&job.name).await {
+            job.set_state(v1::JobState::Failed);
+        }
+    }
+
+    /// Whether the job is failing on every reachable node. Other nodes are asked only if it fails on this
+    /// one.
+    async fn is_stuck(&self, job: &str) -> bool {
+        if !self.jobs.on_node(job, 0).stuck {
+            return false;
+        }
+        let own = self.api.node.number();
+        let others = self.api.node.members().into_keys().filter(|node| *node != own);
+        let asked = others.map(|node| async move {
+            let request = v1::JobOnNodeRequest { name: job.to_owned(), node, lines: 0 };
+            let asking = self.job_on_node(Request::new(request));
+            match tokio::time::timeout(NODE_TIMEOUT, asking).await {
+                Ok(Ok(reply)) => reply.get_ref().stuck,
+                Ok(Err(_)) | Err(_) => true,
+            }
+        });
+        futures_util::future::join_all(asked).await.into_iter().all(|stuck| stuck)
+    }
+}
+
+#[tonic::async_trait]
+impl JobsApi for JobService {
+    async fn submit_job(
+        &self,
+        request: Request<v1::SubmitJobRequest>,
+    ) -> Result<Response<v1::SubmitJobReply>, Status> {
+        let group = self.group_of(&request.get_ref().name);
+        self.require_options(&request.get_ref().options).await?;
+        self.api.serve(group, request, submit_job, there!(submit_job)).await
+    }
+
+    async fn add_seeds(
+        &self,
+        request: Request<v1::AddSeedsRequest>,
+    ) -> Result<Response<v1::AddSeedsReply>, Status> {
+        let group = self.group_of(&request.get_ref().name);
+        self.api.require(ADD_SEEDS_VERSION, "--seeds").await?;
+        if let Some(definition) = &request.get_ref().definition {
+            self.require_options(&definition.options).await?;
+        }
+        self.api.serve(group, request, seeds::add, there!(add_seeds)).await
+    }
+
+    async fn list_jobs(
+        &self,
+        request: Request<v1::ListJobsRequest>,
+    ) -> Result<Response<v1::ListJobsReply>, Status> {
+        // Each group stores its own jobs, so ask every group's leader.
+        let (metadata, _, v1::ListJobsRequest { group: only }) = request.into_parts();
+        let mut jobs = Vec::new();
+        for group in self.api.node.queue_groups().filter(|group| only == 0 || only == *group) {
+            let here = |group: Group, _: v1::ListJobsRequest| async move {
+                let number = group.number();
+                Ok(v1::ListJobsReply {
+                    jobs: read(&group, move |state| listing::of_group(state, number)).await?,
+                })
+            };
+            let mut one = Request::new(v1::ListJobsRequest { group });
+            *one.metadata_mut() = metadata.clone();
+            jobs.extend(self.api.serve(group, one, here, there!(list_jobs)).await?.into_inner().jobs);
+        }
+        futures_util::future::join_all(jobs.iter_mut().map(|job| self.check(job))).await;
+        listing::abridge(&mut jobs);
+        Ok(Response::new(v1::ListJobsReply { jobs }))
+    }
+
+    async fn show_job(&self, request: Request<v1::ShowJobRequest>) -> Result<Response<v1::Job>, Status> {
+        let group = self.group_of(&request.get_ref().name);
+        let here = |group: Group, request: v1::ShowJobRequest| async move {
+            let (info, spec) = find(&group, &request.name).await?;
+            let queue = info.id;
+            let blocked =
+                read(&group, move |state| dolomedes_crawl::crawl::status::blocked::stored(state, queue, 0))
+                    .await?;
+            let breakers = blocked.into_iter().map(|it| v1::OpenBreaker {
+                host: it.host,
+                reason: it.reason,
+                next_probe_in_ms: it.until_ms,
+            });
+            Ok(v1::Job { open_breakers: breakers.collect(), ..describe(group.number(), info, spec.as_ref()) })
+        };
+        let mut shown = self.api.serve(group, request, here, there!(show_job)).await?;
+        self.check(shown.get_mut()).await;
+        Ok(shown)
+    }
+
+    async fn set_job_state(
+        &self,
+        request: Request<v1::SetJobStateRequest>,
+    ) -> Result<Response<v1::SetJobStateReply>, Status> {
+        let group = self.group_of(&request.get_ref().name);
+        let here = |group: Group, request: v1::SetJobStateRequest| async move {
+            let state = match request.state() {
+                v1::JobState::Running => QueueState::Running,
+                v1::JobState::Paused => QueueState::Paused,
+                v1::JobState::Cancelled => QueueState::Cancelled,
+                other => {
+                    return Err(Status::invalid_argument(format!(
+                        "state cannot be set to {}; expected RUNNING, PAUSED or CANCELLED",
+                        other.as_str_name()
+                    )));
+                }
+            };
+            let (info, _) = find(&group, &request.name).await?;
+            if info.state == QueueState::Cancelled && state != info.state {
+                return Err(cancelled(&request.name));
+            }
+            submit(&group, Command::SetQueueState { queue: info.id, state }, None).await?;
+            Ok(v1::SetJobStateReply {})
+        };
+        self.api.serve(group, request, here, there!(set_job_state)).await
+    }
+
+    async fn update_job(&self, request: Request<v1::UpdateJobRequest>) -> Result<Response<v1::Job>, Status> {
+        let group = self.group_of(&request.get_ref().name);
+        self.api.require(lifecycle::SINCE, "job update").await?;
+        self.api.serve(group, request, lifecycle::update, there!(update_job)).await
+    }
+
+    async fn delete_job(
+        &self,
+        request: Request<v1::DeleteJobRequest>,
+    ) -> Result<Response<v1::DeleteJobReply>, Status> {
+        self.api.require(lifecycle::SINCE, "job delete").await?;
+        let here = |meta, request| lifecycle::delete(&self.api.node, meta, request);
+        self.api.serve(META, request, here, there!(delete_job)).await
+    }
+
+    async fn job_on_node(
+        &self,
+        request: Request<v1::JobOnNodeRequest>,
+    ) -> Result<Response<v1::JobOnNodeReply>, Status> {
+        let jobs = self.jobs.clone();
+        let here = |request: v1::JobOnNodeRequest| async move {
+            let found = jobs.on_node(&request.name, request.lines.min(MAX_LINES) as usize);
+            Ok(v1::JobOnNodeReply {
+                working: found.working,
+                in_flight: found.in_flight,
+                limit: found.limit,
+                weight: found.weight as f64 / 100.0,
+                hosts: found.hosts,
+                pages: found.pages,
+                trouble: found.trouble,
+                stuck: found.stuck,
+                sinks: found.sinks.into_iter().map(sink_status).collect(),
+                delivered: found.delivered,
+                log: found.log.into_iter().map(|(at_ms, text)| v1::LogLine { at_ms, text }).collect(),
+            })
+        };
+        let node = request.get_ref().node;
+        self.api.serve_on(node, request, here, there!(job_on_node)).await
+    }
+
+    type ExportStream = ReceiverStream<Result<v1::ExportChunk, Status>>;
+
+    async fn export(
+        &self,
+        request: Request<v1::ExportRequest>,
+    ) -> Result<Response<Self::ExportStream>, Status> {
+        let node = request.get_ref().node;
+        let group = self.group_of(&request.get_ref().name);
+        let (jobs, queue) = (self.jobs.clone(), queue_name(&request.get_ref().name));
+        let own = self.api.node.clone();
+        let here = |request: v1::ExportRequest| async move {
+            let found = own.queue(group, &queue).await;
+            let found = found.map_err(|error| Status::unavailable(error.to_string()))?;
+            let (info, _) = found.ok_or_else(|| no_job(&request.name))?;
+            let id = (group, info.id);
+            if !matches!(info.state, QueueState::Running | QueueState::Paused) {
+                jobs.written_down(&request.name, id).await.map_err(|why| {
+                    Status::unavailable(format!("some of the job's records are not written yet: {why}"))
+                })?;
+            }
+            let dir = jobs.place(&request.name, id);
+            let files = tokio::task::spawn_blocking(move || deliverables(&dir))
+                .await
+                .map_err(|error| Status::internal(error.to_string()))?
+                .map_err(|error| Status::internal(format!("{error:#}")))?;
+            let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
+            // The task ends after the last file, or when the client disconnects.
+            tokio::task::spawn_blocking(move || send_files(&files, &sender));
+            Ok(ReceiverStream::new(receiver))
+        };
+        let there = |channel, request| async move {
+            let stream = client(channel).export(request).await?.into_inner();
+            Ok(Response::new(super::pass_stream_on(stream, CHUNKS_AHEAD)))
+        };
+        self.api.serve_on(node, request, here, there).await
+    }
+}
+
+fn queue_name(job: &str) -> String {
+    format!("{PREFIX}{job}")
+}
+
+fn bad(error: anyhow::Error) -> Status {
+    Status::invalid_argument(format!("{error:#}"))
+}
+
+/// Validates a job and creates it unless its name is taken. Returns the requested spec and whether it was created.
+async fn create(group: &Group, request: v1::SubmitJobRequest) -> Result<(Spec, bool), Status> {
+    check_name(&request.name).map_err(bad)?;
+    let options = Spec::options(&request.options).map_err(bad)?;
+    let spec = Spec::new(&request.seeds, options, request.ca).map_err(bad)?;
+    let nowhere = std::path::PathBuf::from("/");
+    let config =
+        dolomedes_crawl::config::resolve::job(spec.seeds.clone(), &spec.options, nowhere.clone(), nowhere)
+            .map_err(bad)?;
+    dolomedes_crawl::crawl::check(&config).map_err(bad)?;
+    if !spec.options.sink.is_empty() && find(group, &request.name).await.is_err() {
+        let checked = dolomedes_sink::sink::check_job(config.sink_settings(), &spec.ca).await;
+        checked.map_err(|error| Status::failed_precondition(format!("on the cluster's nodes: {error:#}")))?;
+    }
+    let bytes = spec.bytes().map_err(|error| Status::internal(format!("{error:#}")))?;
+    let create = Command::CreateQueue {
+        name: queue_name(&request.name),
+        config: queue_rules(&config, RETAIN_FOREVER_MS),
+        spec: bytes.into(),
+    };
+    let reply = submit(group, create, None).await?;
+    let Reply::Queue { created, .. } = reply else { return Err(unexpected(&reply)) };
+    Ok((spec, created))
+}
+
+async fn submit_job(group: Group, request: v1::SubmitJobRequest) -> Result<v1::SubmitJobReply, Status> {
+    let name = request.name.clone();
+    let (spec, created) = create(&group, request).await?;
+    if !created {
+        let (info, stored) = find(&group, &name).await?;
+        let stored = stored.and_then(|stored| Spec::read(&stored).ok());
+        if !stored.is_some_and(|stored| stored.is_same(&spec)) {
+            if info.state == QueueState::Cancelled {
+                return Err(Status::already_exists(cancelled(&name).message()));
+            }
+            return Err(Status::already_exists(format!(
+                "a different job named `{name}` already exists; choose another --name, or use `job \
+                 add-seeds`, `job update` or `job delete`"
+            )));
+        }
+    }
+    Ok(v1::SubmitJobReply { created })
+}
+
+async fn find(group: &Group, job: &str) -> Result<(QueueInfo, Option<Bytes>), Status> {
+    let name = queue_name(job);
+    let look = move |state: &State<'_>| {
+        let Some(queue) = state.queue_by_name(&name)? else { return Ok(None) };
+        let spec = state.spec(queue)?;
+        Ok(state.queue(queue)?.map(|info| (info, spec)))
+    };
+    read(group, look).await?.ok_or_else(|| no_job(job))
+}
+
+fn cancelled(name: &str) -> Status {
+    Status::failed_precondition(format!(
+        "job `{name}` is cancelled, which is final; choose another name, or free this one with `dolomedes job delete {name}`"
+    ))
+}
+
+fn sink_status(
+    dolomedes_sink::sink::SinkStatus { name, lag, rejected, error }: dolomedes_sink::sink::SinkStatus,
+) -> v1::SinkStatus {
+    v1::SinkStatus { name, lag, rejected, error: error.unwrap_or_default() }
+}
+
+fn no_job(name: &str) -> Status {
+    Status::not_found(format!("there is no job `{name}`"))
+}
+
+/// A job's queue as the API shows it.
+pub fn describe(group: u32, info: QueueInfo, spec: Option<&Bytes>) -> v1::Job {
+    let state = match info.state {
+        QueueState::Running => v1::JobState::Running,
+        QueueState::Paused => v1::JobState::Paused,
+        QueueState::Cancelled => v1::JobState::Cancelled,
+        QueueState::Finished | QueueState::BudgetReached => v1::JobState::Finished,
+    };
+    let counters = info.counters;
+    let spec = spec.and_then(|spec| Spec::read(spec).ok()).map(Spec::redacted);
+    v1::Job {
+        name: info.name.strip_prefix(PREFIX).unwrap_or(&info.name).to_owned(),
+        state: state as i32,
+        budget_reached: info.state == QueueState::BudgetReached,
+        counts: Some(v1::JobCounts {
+            urls: counters.accepted,
+            ready: counters.ready,
+            delayed: counters.delayed,
+            leased: counters.leased,
+            done: counters.done,
+            dead: counters.dead,
+            pages: counters.units,
+            bytes: counters.bytes,
+            retries: counters.retries,
+            lost: counters.lost,
+            hosts: counters.keys,
+            hosts_leased: info.leased_keys,
+        }),
+        group,
+        open_breakers: Vec::new(),
+        options: spec.as_ref().and_then(|spec| spec.options_json().ok()).unwrap_or_default(),
+        seeds: spec.map(|spec| spec.seeds).unwrap_or_default(),
+    }
+}
+
+/// Reads files into chunks.
+fn send_files(files: &[Deliverable], to: &mpsc::Sender<Result<v1::ExportChunk, Status>>) {
+    for file in files {
+        if let Err(error) = send_file(file, to) {
+            let text = format!("cannot read `{}`: {error}", file.path.display());
+            let _ = to.blocking_send(Err(Status::data_loss(text)));
+            return;
+        }
+    }
+}
+
+fn send_file(file: &Deliverable, to: &mpsc::Sender<Result<v1::ExportChunk, Status>>) -> std::io::Result<()> {
+    let mut from = std::fs::File::open(&file.path)?;
+    let mut left = file.bytes;
+    // An empty file also gets a chunk.
+    loop {
+        let mut data = vec![0; usize::try_from(left).unwrap_or(CHUNK).min(CHUNK)];
+        from.read_exact(&mut data)?;
+        left -= data.len() as u64;
+        let chunk = v1::ExportChunk { file: file.name.clone(), data: data.into() };
+        if left == 0 || to.is_closed() {
+            let _ = to.blocking_send(Ok(chunk));
+            return Ok(());
+        }
+        let _ = to.blocking_send(Ok(chunk));
+    }
+}

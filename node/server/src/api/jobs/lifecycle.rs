@@ -1,0 +1,85 @@
+//! The UpdateJob and DeleteJob calls.
+
+use dolomedes_crawl::{config::resolve, crawl::queue_rules};
+use dolomedes_netproto::wire::v1;
+use dolomedes_raft::{
+    cluster::ClusterNode,
+    command::{Command, QueueState},
+    group::Group,
+};
+use tokio::sync::Mutex;
+use tonic::Status;
+
+use super::{bad, cancelled, describe, find, queue_name};
+use crate::{
+    api::{failed, read, submit},
+    jobs::Spec,
+};
+
+/// The cluster version whose nodes notice updated and deleted jobs.
+pub(super) const SINCE: u32 = 2;
+/// Checkpoints read at a time; each has up to 1 MiB.
+const CHECKPOINT_BATCH: usize = 32;
+
+/// Serializes the read-modify-write of specs on the leader.
+static UPDATING: Mutex<()> = Mutex::const_new(());
+
+/// Runs on the leader of the job's group.
+pub(super) async fn update(group: Group, request: v1::UpdateJobRequest) -> Result<v1::Job, Status> {
+    let _turn = UPDATING.lock().await;
+    let (info, stored) = find(&group, &request.name).await?;
+    if info.state == QueueState::Cancelled {
+        return Err(cancelled(&request.name));
+    }
+    let mut spec = Spec::read(&stored.unwrap_or_default())
+        .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
+    spec.update(&request.options).map_err(bad)?;
+    let config = resolve::job(spec.seeds.clone(), &spec.options, "/".into(), "/".into()).map_err(bad)?;
+    let configure = Command::ConfigureQueue {
+        queue: info.id,
+        config: queue_rules(&config, info.config.retention_ms),
+        spec: Some(spec.bytes().map_err(bad)?.into()),
+    };
+    submit(&group, configure, None).await?;
+    let (info, stored) = find(&group, &request.name).await?;
+    Ok(describe(group.number(), info, stored.as_ref()))
+}
+
+/// Runs on the leader of group 0. The queue goes last, so an interrupted call leaves a cancelled job that can be deleted
+/// again, and a new job of the same name never inherits checkpoints.
+pub(super) async fn delete(
+    node: &ClusterNode,
+    meta: Group,
+    request: v1::DeleteJobRequest,
+) -> Result<v1::DeleteJobReply, Status> {
+    let name = queue_name(&request.name);
+    let group = node.group_of(&name);
+    let Some((info, _)) = node.queue(group, &name).await.map_err(failed)? else {
+        return Ok(v1::DeleteJobReply { deleted: false });
+    };
+    // Both commands are refused only if a concurrent call has already dropped the queue.
+    let cancel = Command::SetQueueState { queue: info.id, state: QueueState::Cancelled };
+    node.submit(group, cancel).await.map_err(failed)?;
+    delete_checkpoints(&meta, &name).await?;
+    node.submit(group, Command::DropQueue { queue: info.id }).await.map_err(failed)?;
+    Ok(v1::DeleteJobReply { deleted: true })
+}
+
+async fn delete_checkpoints(meta: &Group, queue: &str) -> Result<(), Status> {
+    loop {
+        let prefix = format!("{queue}/");
+        let found = read(meta, move |state| state.checkpoints(&prefix, None, CHECKPOINT_BATCH)).await?;
+        let last = found.len() < CHECKPOINT_BATCH;
+        for (name, _) in found {
+            submit(
+                meta,
+                Command::SetCheckpoint { name, expect: None, value: None, keep: 0, guard: None },
+                None,
+            )
+            .await?;
+        }
+        if last {
+            return Ok(());
+        }
+    }
+}

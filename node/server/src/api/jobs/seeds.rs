@@ -1,0 +1,107 @@
+//! The AddSeeds call, as run by the leader of the job's group.
+
+use std::collections::HashSet;
+
+use anyhow::ensure;
+use dolomedes_crawl::{config::resolve, seeds};
+use dolomedes_netproto::wire::v1;
+use dolomedes_options::redact;
+use dolomedes_raft::{
+    command::{Command, NewMessage, PutStatus, QueueState, Reply},
+    group::Group,
+    machine::limits::{KEY_BYTES, PUT_MESSAGES},
+};
+use tonic::Status;
+
+use super::{cancelled, create, find};
+use crate::{
+    api::{submit, unexpected},
+    jobs::Spec,
+};
+
+/// Seeds per call.
+const MAX_SEEDS: usize = PUT_MESSAGES;
+/// Bytes of messages per command.
+const PUT_BYTES: usize = 256 << 10;
+
+pub(super) async fn add(group: Group, request: v1::AddSeedsRequest) -> Result<v1::AddSeedsReply, Status> {
+    let v1::AddSeedsRequest { name, seeds, definition } = request;
+    if seeds.len() > MAX_SEEDS {
+        return Err(Status::invalid_argument(format!("send at most {MAX_SEEDS} seeds per call")));
+    }
+    let (mut created, mut wanted) = (false, None);
+    if let Some(v1::JobDefinition { options, ca }) = definition {
+        let request = v1::SubmitJobRequest { name: name.clone(), seeds: seeds.clone(), options, ca };
+        let (spec, is_new) = create(&group, request).await?;
+        (created, wanted) = (is_new, Some(spec));
+    }
+    let (info, stored) = find(&group, &name).await?;
+    let spec = Spec::read(&stored.unwrap_or_default())
+        .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
+    if wanted.is_some_and(|wanted| wanted.options != spec.options || wanted.ca != spec.ca) {
+        return Err(Status::already_exists(format!(
+            "job `{name}` exists with other options; repeat its options to add seeds to it, or choose another name"
+        )));
+    }
+    if info.state == QueueState::Cancelled {
+        return Err(cancelled(&name));
+    }
+
+    let total = seeds.len();
+    let (mut messages, rejected) = tokio::task::spawn_blocking(move || messages(&spec, &seeds))
+        .await
+        .map_err(|error| Status::internal(error.to_string()))?;
+    let mut added = 0;
+    while !messages.is_empty() {
+        let batch = take_batch(&mut messages);
+        let spans = dolomedes_crawl::observe::Enqueue::begin(&batch);
+        let put = Command::Put { queue: info.id, messages: batch };
+        let reply = submit(&group, put, None).await?;
+        let Reply::Put(statuses) = reply else { return Err(unexpected(&reply)) };
+        spans.end(&statuses);
+        for status in statuses {
+            match status {
+                PutStatus::Accepted => added += 1,
+                // Workers queue a new job's stored seeds too, and may be first.
+                PutStatus::Duplicate => added += u64::from(created),
+                PutStatus::Full => return Err(Status::resource_exhausted("the job's queue is full")),
+                PutStatus::Invalid => return Err(Status::internal("the queue refused a validated seed")),
+            }
+        }
+    }
+    Ok(v1::AddSeedsReply { created, added, known: (total - rejected.len()) as u64 - added, rejected })
+}
+
+/// Builds one message per distinct valid seed.
+fn messages(spec: &Spec, urls: &[String]) -> (Vec<NewMessage>, Vec<v1::RejectedSeed>) {
+    let rules = spec.canonical_rules();
+    let stored: HashSet<&str> = spec.seeds.iter().map(String::as_str).collect();
+    let build = |text: &str| {
+        let url = resolve::seed(text)?;
+        ensure!(
+            !dolomedes_options::redact::has_credentials(&url) || stored.contains(url.as_str()),
+            "`{}`: credentials cannot be added to an existing job; submit this seed as a new job",
+            redact::excerpt(text)
+        );
+        let message = seeds::message(url, &rules, spec.hash_seed)?;
+        ensure!(message.key.len() <= KEY_BYTES, "`{}`: the host name is too long", redact::excerpt(text));
+        Ok(message)
+    };
+    let (mut messages, mut rejected, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
+    for (text, index) in urls.iter().zip(0..) {
+        match build(text) {
+            Ok(message) => messages.extend(seen.insert(message.fingerprint).then_some(message)),
+            Err(error) => rejected.push(v1::RejectedSeed { index, reason: format!("{error:#}") }),
+        }
+    }
+    (messages, rejected)
+}
+
+fn take_batch(messages: &mut Vec<NewMessage>) -> Vec<NewMessage> {
+    let mut bytes = 0;
+    let last = messages.iter().position(|message| {
+        bytes += message.key.len() + message.payload.len();
+        bytes >= PUT_BYTES
+    });
+    messages.drain(..last.map_or(messages.len(), |last| last + 1)).collect()
+}

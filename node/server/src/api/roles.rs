@@ -1,0 +1,91 @@
+//! Roles of access tokens: which one each RPC needs, and how a token's role is stored. A core.
+//!
+//! An admin token is stored under its hash. For any other, a marker replaces the last 8 of the hash's 32 bytes. A release
+//! without roles looks up only the plain hash, so it refuses a restricted token instead of granting it every right.
+
+use dolomedes_netproto::wire::v1::AccessRole;
+use dolomedes_raft::command::TokenHash;
+
+/// The cluster version that introduced roles.
+pub(super) const SINCE: u32 = 2;
+const MARKER_AT: usize = 24;
+
+/// Methods by service. Any that is not listed needs [`Role::Admin`].
+const METHODS: &[(Role, &str, &[&str])] = &[
+    (Role::Read, "Checkpoints", &["GetCheckpoint", "CheckpointHistory", "WatchCheckpoints"]),
+    (Role::Read, "Cluster", &["Status"]),
+    (Role::Read, "Jobs", &["ListJobs", "ShowJob", "JobOnNode", "Export"]),
+    (Role::Read, "Locks", &["DescribeLock"]),
+    (Role::Read, "Monitor", &["Health", "JobActivity"]),
+    (Role::Read, "Queues", &["DescribeQueue", "ListQueues", "ListQueuesPage", "Pending", "Dead"]),
+    (Role::Read, "Registry", &["Get", "List", "Watch"]),
+    (Role::Read, "Scaling", &["GetDemand", "GetNodeLoad"]),
+    (Role::Write, "Checkpoints", &["SetCheckpoint"]),
+    (Role::Write, "Jobs", &["SubmitJob", "AddSeeds", "SetJobState", "UpdateJob", "DeleteJob"]),
+    (Role::Write, "Locks", &["OpenSession", "KeepAlive", "CloseSession", "Acquire", "Release"]),
+    (Role::Write, "Queues", &["CreateQueue", "ConfigureQueue", "SetQueueState", "DropQueue"]),
+    (Role::Write, "Queues", &["Put", "PutStream", "Attach", "Claim", "Renew", "Complete", "Consume"]),
+    (Role::Write, "Queues", &["Redrive", "Replay", "Purge"]),
+    (Role::Write, "Registry", &["Txn"]),
+];
+
+/// What a caller may do. Each role includes those before it. The gate adds it to the extensions of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub enum Role {
+    /// Inspect, watch and export
+    Read,
+    /// Also change jobs, queues, locks, the registry and checkpoints
+    Write,
+    /// Also manage nodes, tokens and snapshots
+    Admin,
+}
+
+impl Role {
+    pub(super) const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
+
+    /// The lowest role that may call a gRPC path.
+    pub(super) fn required_for(path: &str) -> Self {
+        let called = path.strip_prefix("/dolomedes.v1.").and_then(|rest| rest.split_once('/'));
+        let (service, method) = called.unwrap_or_default();
+        let listed = METHODS.iter().find(|(_, name, methods)| *name == service && methods.contains(&method));
+        listed.map_or(Self::Admin, |(role, ..)| *role)
+    }
+
+    /// The key under which a token of this role is stored.
+    pub(super) fn key(self, mut hash: TokenHash) -> TokenHash {
+        match self {
+            Self::Read => hash[MARKER_AT..].copy_from_slice(b"role:ro\0"),
+            Self::Write => hash[MARKER_AT..].copy_from_slice(b"role:rw\0"),
+            Self::Admin => {}
+        }
+        hash
+    }
+
+    /// The role of the token that is stored under `key`.
+    pub(super) fn of_key(key: TokenHash) -> Self {
+        [Self::Read, Self::Write].into_iter().find(|role| role.key(key) == key).unwrap_or(Self::Admin)
+    }
+
+    /// The role's name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Admin => "admin",
+        }
+    }
+
+    /// The role in the API.
+    pub fn to_wire(self) -> AccessRole {
+        match self {
+            Self::Read => AccessRole::Read,
+            Self::Write => AccessRole::Write,
+            Self::Admin => AccessRole::Admin,
+        }
+    }
+
+    /// The role that an API value names, if any.
+    pub fn from_wire(role: AccessRole) -> Option<Self> {
+        Self::ALL.into_iter().find(|known| known.to_wire() == role)
+    }
+}

@@ -1,0 +1,174 @@
+//! The health of a cluster as one node sees it. Each second the node asks every member for its local status and makes a
+//! linearizable read in every group, so the result needs no leader and is as good on a worker as on a voter. The read
+//! is skipped while a group stays idle and all members respond: its Raft heartbeats already show that it has a quorum.
+
+mod assess;
+mod stall;
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use axum::{
+    extract::{Request, State},
+    middleware::Next,
+    response::Response,
+};
+use dolomedes_netproto::{
+    peer::{Member, Security},
+    wire::{
+        CALLING_NODE, node_channel,
+        v1::{self, cluster_client::ClusterClient},
+    },
+};
+use dolomedes_raft::cluster::{ClusterNode, META};
+use futures_util::future::join_all;
+use tokio::{sync::watch, time::timeout};
+use tonic::{Code, Status, transport::Channel};
+
+use self::assess::{Assessor, Probe, Round};
+pub use self::{
+    assess::{DISK_STALLED, NO_QUORUM, STARTING},
+    stall::StallDetector,
+};
+
+/// Time between two rounds of probes.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A busy leader, or one that is handing over, can refuse a single read.
+const READ_ATTEMPTS: u32 = 4;
+const READ_BACKOFF: Duration = Duration::from_millis(100);
+
+/// A handle to the latest result. Probing ends when the last handle is dropped.
+#[derive(Clone)]
+pub struct Monitor(watch::Receiver<Arc<v1::HealthReply>>);
+
+impl Monitor {
+    /// Starts checking `node` and its peers.
+    pub fn start(node: Arc<ClusterNode>, security: Security) -> Self {
+        let starting =
+            v1::HealthReply { summary: STARTING.into(), answered_by: node.number(), ..Default::default() };
+        let (publish, latest) = watch::channel(Arc::new(starting));
+        let mut assessor = Assessor::new(node.number());
+        let mut prober = Prober {
+            node,
+            security,
+            channels: BTreeMap::new(),
+            stalls: BTreeMap::new(),
+            read_at: BTreeMap::new(),
+        };
+        tokio::spawn(async move {
+            while publish.send(Arc::new(assessor.assess(&prober.round().await))).is_ok() {
+                dolomedes_raft::timer::next_tick(INTERVAL).await;
+            }
+        });
+        Self(latest)
+    }
+
+    pub(crate) fn current(&self) -> Arc<v1::HealthReply> {
+        self.0.borrow().clone()
+    }
+}
+
+/// Middleware for the gRPC API: while there is no quorum, `UNAVAILABLE` says so and names the nodes that are down.
+pub(crate) async fn explain_outage(State(monitor): State<Monitor>, request: Request, next: Next) -> Response {
+    let public = request.uri().path().starts_with("/dolomedes.v1.");
+    let response = next.run(request).await;
+    if public
+        && let Some(status) = Status::from_header_map(response.headers())
+        && status.code() == Code::Unavailable
+    {
+        let health = monitor.current();
+        if health.groups.iter().any(|group| !group.quorum) {
+            return Status::unavailable(health.summary.clone()).into_http();
+        }
+    }
+    response
+}
+
+struct Prober {
+    node: Arc<ClusterNode>,
+    security: Security,
+    /// By node and address. `None`: the address is invalid.
+    channels: BTreeMap<(u64, String), Option<Channel>>,
+    stalls: BTreeMap<u32, StallDetector>,
+    /// The idle index of each group before its last read, if that succeeded.
+    read_at: BTreeMap<u32, u64>,
+}
+
+impl Prober {
+    async fn round(&mut self) -> Round {
+        self.follow_membership();
+        let (node, read_at) = (&self.node, &self.read_at);
+        let groups = || std::iter::once(META).chain(node.queue_groups());
+        let probes = join_all(self.channels.iter().map(|((id, address), channel)| async move {
+            let view = match channel {
+                _ if *id == node.number() => Some(own_view(node)),
+                Some(channel) => remote_view(channel.clone(), node.number()).await,
+                None => None,
+            };
+            Probe { node: *id, address: address.clone(), view }
+        }));
+        let reads = join_all(groups().map(|group| async move {
+            let index = node.group(group).and_then(|group| group.idle_index());
+            let unchanged = index.is_some() && index.as_ref() == read_at.get(&group);
+            let served =
+                unchanged || timeout(PROBE_TIMEOUT, serves_reads(node, group)).await.unwrap_or(false);
+            (group, served, index)
+        }));
+        let (probes, reads) = tokio::join!(probes, reads);
+        let all_up = probes.iter().all(|probe| probe.view.is_some());
+        let confirmed = reads.iter().filter(|(_, served, _)| *served && all_up);
+        self.read_at = confirmed.filter_map(|&(group, _, index)| Some((group, index?))).collect();
+        let reads = reads.into_iter().map(|(group, served, _)| (group, served)).collect();
+        let mut disk_stalled = *node.disk_hangs().borrow();
+        for group in groups().filter_map(|group| node.group(group)) {
+            disk_stalled |= self.stalls.entry(group.number()).or_default().observe(&group.metrics());
+        }
+        Round { at: Instant::now(), probes, reads, disk_stalled }
+    }
+
+    fn follow_membership(&mut self) {
+        let members = self.node.members();
+        self.channels.retain(|(id, address), _| members.get(id) == Some(address));
+        for member in members {
+            self.channels.entry(member).or_insert_with_key(|(id, address)| {
+                let to = Member { cluster: self.node.cluster(), node: *id };
+                node_channel(address, to, &self.security, PROBE_TIMEOUT)
+            });
+        }
+    }
+}
+
+async fn serves_reads(node: &ClusterNode, group: u32) -> bool {
+    for _ in 0..READ_ATTEMPTS {
+        // Looking up a queue that cannot exist is the cheapest read that needs a quorum.
+        if node.queue(group, "").await.is_ok() {
+            return true;
+        }
+        tokio::time::sleep(READ_BACKOFF).await;
+    }
+    false
+}
+
+fn own_view(node: &ClusterNode) -> Vec<v1::Group> {
+    let groups = node.local_group_states().into_iter().map(|(group, state)| {
+        let members = state.voters.union(&state.learners).map(|id| v1::Member {
+            node: *id,
+            votes: state.voters.contains(id),
+            behind: state.behind.get(id).copied().unwrap_or(state.last),
+        });
+        let (leader, members) = (state.leader.unwrap_or(0), members.collect());
+        v1::Group { group, leader, members, term: state.term, last_index: state.last, ..Default::default() }
+    });
+    groups.collect()
+}
+
+async fn remote_view(channel: Channel, caller: u64) -> Option<Vec<v1::Group>> {
+    let mut request = tonic::Request::new(v1::StatusRequest { local: true });
+    request.metadata_mut().insert(CALLING_NODE, caller.into());
+    let reply = timeout(PROBE_TIMEOUT, ClusterClient::new(channel).status(request)).await.ok()?.ok()?;
+    Some(reply.into_inner().groups)
+}

@@ -1,0 +1,113 @@
+//! Deletes a node's files of deleted jobs. A job counts as deleted when a linearizable listing of its group lacks it, so a
+//! node that was down needs no tombstone.
+
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use dolomedes_raft::{command::QueueId, timer};
+
+use super::{JobId, Jobs, PREFIX, spec::check_name};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Jobs {
+    /// Stops the crawls of a group's jobs that no longer exist, and forgets those that have ended.
+    pub(super) fn forget_deleted(&self, group: u32, existing: &BTreeSet<QueueId>) {
+        self.table().retain(|(of, queue), entry| {
+            if *of != group || existing.contains(queue) {
+                return true;
+            }
+            let Some(working) = &entry.working else { return false };
+            working.stop.cancel();
+            !working.task.is_finished()
+        });
+    }
+
+    /// The job directories on this node.
+    pub(super) async fn directories(&self) -> io::Result<Vec<(JobId, PathBuf)>> {
+        let dir = self.dir.clone();
+        tokio::task::spawn_blocking(move || list(&dir)).await?
+    }
+}
+
+/// Runs until the node stops.
+pub(super) async fn run(jobs: Arc<Jobs>) {
+    let mut pause = INTERVAL;
+    while jobs.stopping.run_until_cancelled(timer::next_tick(pause)).await.is_some() {
+        pause = INTERVAL;
+        if let Err(error) = sweep(&jobs).await {
+            tracing::error!(%error, dir = %jobs.dir.display(), "cannot remove the files of deleted jobs");
+            pause = RETRY_INTERVAL;
+        }
+    }
+}
+
+async fn sweep(jobs: &Jobs) -> io::Result<()> {
+    // Directories first: the job of each one was then created before the listings below.
+    let mut unused = jobs.directories().await?;
+    unused.retain(|(id, _)| !jobs.table().contains_key(id));
+    let groups: BTreeSet<u32> = unused.iter().map(|((group, _), _)| *group).collect();
+    let mut result = Ok(());
+    for group in groups {
+        let Ok(existing) = jobs.node.queues(group, PREFIX).await else { continue };
+        for ((of, queue), path) in &unused {
+            if *of == group && existing.iter().all(|job| job.id != *queue) {
+                tracing::info!(dir = %path.display(), "removing the files of a deleted job");
+                result = result.and(tokio::fs::remove_dir_all(path).await);
+            }
+        }
+    }
+    result
+}
+
+fn list(dir: &Path) -> io::Result<Vec<(JobId, PathBuf)>> {
+    let mut found = Vec::new();
+    let entries = match fs::read_dir(dir) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(found);
+        }
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            found.extend(entry.file_name().to_str().and_then(job_id).map(|id| (id, entry.path())));
+        }
+    }
+    Ok(found)
+}
+
+/// Parses `NAME.GROUP.QUEUE`.
+fn job_id(directory: &str) -> Option<JobId> {
+    let (rest, queue) = directory.rsplit_once('.')?;
+    let (name, group) = rest.rsplit_once('.')?;
+    check_name(name).ok()?;
+    Some((group.parse().ok()?, queue.parse().ok()?))
+}
+
+/// For a node's first start. Job files from an earlier node would look like deleted jobs, so they are moved aside.
+pub fn keep_leftovers(data_dir: &Path, now_ms: u64) -> io::Result<()> {
+    let dir = data_dir.join("jobs");
+    let aside = dir.join(format!("earlier-{now_ms}"));
+    for (_, path) in list(&dir)? {
+        fs::create_dir_all(&aside)?;
+        fs::rename(&path, aside.join(path.file_name().unwrap_or_default()))?;
+        dolomedes_telemetry::notice!(
+            "moved `{}`, which an earlier node left, into `{}`",
+            path.display(),
+            aside.display()
+        );
+    }
+    Ok(())
+}
+
+/// Removes the files of all jobs from a data directory that is not in use.
+pub fn remove_directories(data_dir: &Path) -> io::Result<()> {
+    list(&data_dir.join("jobs"))?.into_iter().try_for_each(|(_, path)| fs::remove_dir_all(path))
+}

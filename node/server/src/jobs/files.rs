@@ -1,0 +1,60 @@
+//! Lists a node's output files of a job, up to their committed offsets.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use anyhow::Context as _;
+use dolomedes_sink::sink::{CommittedOffsets, finished_files};
+
+/// A file below the job's OUT.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Deliverable {
+    /// Its path below OUT, with `/`.
+    pub name: String,
+    /// Its path on this node.
+    pub path: PathBuf,
+    /// Its committed length.
+    pub bytes: u64,
+}
+
+/// The job's files in `dir`, sorted by name. Per-node indexes are omitted, because an export builds its own.
+pub(crate) fn deliverables(dir: &Path) -> anyhow::Result<Vec<Deliverable>> {
+    let sinks = dir.join("sinks");
+    if !sinks.exists() {
+        return Ok(Vec::new());
+    }
+    // Open files end at their committed offset. The others are complete.
+    let marked = CommittedOffsets::open(&sinks)?.lengths()?;
+    let out = dir.join("out");
+    let mut found = Vec::new();
+    for below in ["", "warc"] {
+        let folder = out.join(below);
+        let entries = match fs::read_dir(&folder) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            entries => entries.with_context(|| format!("cannot list `{}`", folder.display()))?,
+        };
+        for entry in entries {
+            let entry = entry.with_context(|| format!("cannot list `{}`", folder.display()))?;
+            let Ok(file) = entry.file_name().into_string() else { continue };
+            let name = if below.is_empty() { file.clone() } else { format!("{below}/{file}") };
+            let wanted = match below {
+                "" => file == "pages.jsonl" || file == dolomedes_sink::items::FILE,
+                _ => file.ends_with(".warc.gz") || (file.ends_with(".cdxj") && file != "index.cdxj"),
+            };
+            if !wanted {
+                continue;
+            }
+            let path = entry.path();
+            let length = entry.metadata().with_context(|| format!("cannot read `{}`", path.display()))?.len();
+            let bytes = marked.get(&name).copied().unwrap_or(length);
+            found.push(Deliverable { name, path, bytes });
+        }
+    }
+    for (name, bytes) in finished_files(&sinks, &out)? {
+        found.push(Deliverable { path: out.join(&name), name, bytes });
+    }
+    found.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(found)
+}

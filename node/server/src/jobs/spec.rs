@@ -1,0 +1,265 @@
+//! The job spec stored with a job's queue: the submitted options and the fingerprint key. Each node derives its
+//! [`CrawlConfig`] from it.
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use dolomedes_crawl::{
+    config::{CrawlConfig, resolve},
+    crawl::random_seed,
+};
+use dolomedes_document::url::canonical::CanonicalRules;
+use dolomedes_options::{JobOptions, document::Document, file, redact, versions};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// The name prefix of job queues.
+pub const PREFIX: &str = "job/";
+/// Maximum size of a job's CA certificates.
+const MAX_CA_BYTES: usize = 256 << 10;
+/// The options that can change after a job is submitted.
+pub const UPDATABLE: [&str; 7] = [
+    "delay",
+    "per-host",
+    "concurrency",
+    "max-pages",
+    "max-bytes",
+    "max-pages-per-host",
+    "max-bytes-per-host",
+];
+
+/// The replicated definition of a job.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Spec {
+    /// The version of its newest option. 0.1.0 ignores unknown options, but refuses any version other than 1.
+    version: u32,
+    /// Start URLs, parsed.
+    pub seeds: Vec<String>,
+    /// As written.
+    pub options: JobOptions,
+    /// PEM.
+    pub ca: String,
+    /// Key of the fingerprint hash.
+    pub hash_seed: u64,
+}
+
+impl Spec {
+    /// Validates a submitted job and builds its spec.
+    pub fn new(seeds: &[String], options: JobOptions, ca: String) -> anyhow::Result<Self> {
+        ensure!(
+            options.network.ca_file.is_none(),
+            "ca-file names a file on the submitting machine; pass the certificates themselves as `ca`"
+        );
+        ensure!(
+            ca.len() <= MAX_CA_BYTES,
+            "the certificates have {} bytes; the limit is {MAX_CA_BYTES}",
+            ca.len()
+        );
+        ensure!(
+            options.rules.is_none(),
+            "rules names a file on the submitting machine; pass its text as `rules-text`"
+        );
+        dolomedes_crawl::middleware::spec::refuse_files(&options.network.middleware)?;
+        ensure!(
+            options.network.client_cert.is_none() && options.network.client_key.is_none(),
+            "client-cert and client-key name files on the submitting machine; pass their text as `client-pem`"
+        );
+        let seeds = resolve::seeds(seeds)?;
+        let config = resolve::job(seeds.clone(), &options, "/".into(), "/".into())?;
+        ensure!(
+            !config.sinks.uses_stdout(),
+            "--sink - works only with `crawl`; use another sink, or `job export`"
+        );
+        let version = newest_option(&options)?.map_or(1, |(version, _)| version);
+        Ok(Self { version, seeds, options, ca, hash_seed: random_seed()? })
+    }
+
+    /// The options in a JSON object; unknown keys are refused.
+    pub fn options(json: &str) -> anyhow::Result<JobOptions> {
+        if json.is_empty() {
+            return Ok(JobOptions::default());
+        }
+        let known = file::job_keys();
+        Document::json(json)?.parse(|key| file::check_key(key, &known)).context("in the options")
+    }
+
+    /// The options as a JSON object, without unset ones.
+    pub fn options_json(&self) -> anyhow::Result<String> {
+        Ok(serde_json::to_string(&set_options(&self.options)?)?)
+    }
+
+    /// Applies a JSON object of changed options. A null restores the default.
+    pub(crate) fn update(&mut self, json: &str) -> anyhow::Result<()> {
+        let changes: Map<String, Value> =
+            serde_json::from_str(json).context("the options are not a JSON object")?;
+        for key in changes.keys() {
+            ensure!(
+                UPDATABLE.contains(&key.as_str()),
+                "`{}` cannot be updated; these options can: {}",
+                redact::excerpt(key),
+                UPDATABLE.join(", ")
+            );
+        }
+        let mut options = set_options(&self.options)?;
+        options.extend(changes);
+        self.options = Self::options(&serde_json::to_string(&options)?)?;
+        Ok(())
+    }
+
+    /// Masks all credentials, for display.
+    pub(crate) fn redacted(mut self) -> Self {
+        self.options.sink.iter_mut().for_each(|sink| *sink = redact::url(sink));
+        let network = &mut self.options.network;
+        self.seeds.iter_mut().chain(&mut network.proxy).for_each(|url| *url = redact::url(url));
+        network.middleware.iter_mut().for_each(dolomedes_crawl::middleware::spec::redact);
+        network.client_pem.iter_mut().for_each(dolomedes_options::SecretPem::redact);
+        network.header.iter_mut().for_each(|line| *line = redact::header(line));
+        self
+    }
+
+    /// How the job's URLs are canonicalized.
+    pub(crate) fn canonical_rules(&self) -> CanonicalRules {
+        CanonicalRules::for_options(self.options.keep_tracking, self.options.sort_query)
+    }
+
+    /// Decodes the output of [`bytes`](Self::bytes). Refuses a job with options that this release does not know.
+    pub(crate) fn read(bytes: &[u8]) -> anyhow::Result<Self> {
+        const UNREADABLE: &str = "this release cannot read the job's spec";
+        let stored: Value = serde_json::from_slice(bytes).context(UNREADABLE)?;
+        for option in stored["options"].as_object().into_iter().flat_map(Map::keys) {
+            ensure!(
+                versions::of(option).is_some(),
+                "the job uses the option `{option}`, which this release does not know; upgrade this node"
+            );
+        }
+        let spec: Self = serde_json::from_value(stored).context(UNREADABLE)?;
+        ensure!(
+            (1..=versions::latest()).contains(&spec.version),
+            "the job has format {}, but this release supports up to {}; upgrade this node",
+            spec.version,
+            versions::latest()
+        );
+        Ok(spec)
+    }
+
+    /// Encodes the spec for storage.
+    pub(crate) fn bytes(&self) -> anyhow::Result<Vec<u8>> {
+        Ok(serde_json::to_vec(self)?)
+    }
+
+    /// Whether the specs are equal, ignoring random fields.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Self { hash_seed: 0, ..self.clone() } == Self { hash_seed: 0, ..other.clone() }
+    }
+
+    /// The crawl config for a node that keeps the job's files in `dir`. Writes the certificates there.
+    pub(crate) fn config(&self, dir: &Path) -> anyhow::Result<CrawlConfig> {
+        let mut options = self.options.clone();
+        if !self.ca.is_empty() {
+            let path = dir.join("ca.pem");
+            std::fs::write(&path, &self.ca).with_context(|| format!("cannot write `{}`", path.display()))?;
+            options.network.ca_file = Some(path);
+        }
+        let mut config = resolve::job(self.seeds.clone(), &options, dir.to_owned(), dir.join("out"))?;
+        config.job.hash_seed = self.hash_seed;
+        Ok(config)
+    }
+}
+
+/// The options that are set, by name.
+fn set_options(options: &JobOptions) -> anyhow::Result<Map<String, Value>> {
+    let mut map: Map<String, Value> = serde_json::from_value(serde_json::to_value(options)?)?;
+    map.retain(|_, value| {
+        !matches!(value, Value::Null | Value::Bool(false)) && !value.as_array().is_some_and(Vec::is_empty)
+    });
+    Ok(map)
+}
+
+/// The cluster version and name of the newest option that is set.
+pub(crate) fn newest_option(options: &JobOptions) -> anyhow::Result<Option<(u32, String)>> {
+    Ok(set_options(options)?.into_iter().filter_map(|(name, value)| versions::of_value(name, &value)).max())
+}
+
+/// Checks a job's name: it also names directories and files.
+pub fn check_name(name: &str) -> anyhow::Result<()> {
+    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    ensure!(
+        name.len() <= 64 && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(plain),
+        "`{name}` cannot be a job's name: use 1 to 64 letters, digits, dots, dashes and underscores, starting with a \
+         letter or digit"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_the_flags_of_crawl_and_others_are_refused() {
+        let options =
+            Spec::options(r#"{"max-depth": 3, "warc": true, "resolve": ["*.x=127.0.0.1"]}"#).unwrap();
+        assert_eq!((options.max_depth, options.warc), (Some(3), true));
+        let spec = Spec::new(&["http://a/".into()], options, String::new()).unwrap();
+        let json: serde_json::Value = serde_json::from_str(&spec.options_json().unwrap()).unwrap();
+        assert_eq!(json, serde_json::json!({"max-depth": 3, "warc": true, "resolve": ["*.x=127.0.0.1"]}));
+        for (json, says) in [
+            (r#"{"max-dept": 3}"#, "did you mean `max-depth`?"),
+            (r#"{"out": "x"}"#, "unknown key `out`"),
+            (r#"{"max-depth": "x"}"#, "invalid type"),
+            ("[]", "not a JSON object"),
+        ] {
+            let error = format!("{:#}", Spec::options(json).unwrap_err());
+            assert!(error.contains(says), "{json}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_spec_round_trips_and_equality_ignores_the_hash_seed() {
+        let make = || Spec::new(&["http://a/".into()], JobOptions::default(), String::new()).unwrap();
+        let (one, other) = (make(), make());
+        assert_eq!(Spec::read(&one.bytes().unwrap()).unwrap(), one);
+        assert!(one.is_same(&other) && one.hash_seed != other.hash_seed);
+        assert!(Spec::new(&["ftp://a/".into()], JobOptions::default(), String::new()).is_err());
+        assert!(Spec::read(b"{}").is_err());
+    }
+
+    #[test]
+    fn names_are_plain() {
+        for name in ["a", "Site.2-x_y", "0", &"x".repeat(64)] {
+            check_name(name).unwrap();
+        }
+        for name in ["", ".", "-a", "a/b", "a b", "ä", &"x".repeat(65)] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+    }
+
+    fn stored(options: &str) -> Value {
+        let spec = Spec::new(&["http://a/".into()], Spec::options(options).unwrap(), String::new()).unwrap();
+        assert_eq!(Spec::read(&spec.bytes().unwrap()).unwrap(), spec);
+        serde_json::to_value(spec).unwrap()
+    }
+
+    #[test]
+    fn only_new_options_change_the_stored_format() {
+        let old = stored(r#"{"delay": "2s"}"#);
+        assert_eq!((old["version"].as_u64(), old["options"]["delay"].as_u64()), (Some(1), Some(2_000)));
+        assert!(old["options"].as_object().unwrap().keys().all(|key| versions::of(key) == Some(1)), "{old}");
+        for (http, version) in [("auto", 1), ("2", 1), ("3", 2), ("tcp", 2)] {
+            assert_eq!(stored(&format!(r#"{{"http": "{http}"}}"#))["version"], version, "{http}");
+        }
+        for options in [r#"{"traps": false}"#, r#"{"politeness-by": "ip"}"#, r#"{"credentials-host": ["a"]}"#]
+        {
+            assert_eq!(stored(options)["version"], 2, "{options}");
+        }
+    }
+
+    #[test]
+    fn a_stored_job_with_an_unknown_option_is_refused() {
+        let mut job = stored("");
+        job["options"]["from-the-future"] = true.into();
+        let error = Spec::read(job.to_string().as_bytes()).unwrap_err().to_string();
+        assert!(error.contains("`from-the-future`") && error.contains("upgrade"), "{error}");
+    }
+}

@@ -1,0 +1,92 @@
+//! Watches a cluster node for its Raft and health metrics and for the events in its log.
+
+use dolomedes_crawl::observe::{observe_storage, read_queues};
+use dolomedes_netproto::wire::v1::HealthReply;
+use dolomedes_raft::{
+    cluster::{ClusterNode, META},
+    group::{Group, GroupMetrics},
+};
+use dolomedes_telemetry::metrics::sampler::{Sampler, Samples};
+use opentelemetry::KeyValue;
+
+use super::events::{ClusterEvents, JobEvents};
+use crate::health::Monitor;
+
+/// Watches `node` until the result is dropped.
+pub fn observe_node(node: &ClusterNode, monitor: Monitor) -> Vec<Sampler> {
+    dolomedes_telemetry::set_node(node.number());
+    let groups: Vec<Group> =
+        std::iter::once(META).chain(node.queue_groups()).filter_map(|group| node.group(group)).collect();
+    let storage = observe_storage(groups.clone(), node.dir().path());
+
+    let mut replicas: Vec<_> =
+        groups.iter().map(|group| (group.clone(), JobEvents::default(), None)).collect();
+    let jobs = Sampler::start(move |_| {
+        for (group, events, read_at) in &mut replicas {
+            let applied = Some(*group.applied().borrow());
+            if applied != *read_at
+                && let Some(queues) = read_queues(group)
+            {
+                *read_at = applied;
+                events.observe(&queues);
+            }
+        }
+    });
+
+    // On its own, because it has to keep running while reads from the disk hang.
+    let mut events = ClusterEvents::default();
+    let cluster = Sampler::start(move |samples| {
+        let health = monitor.current();
+        events.observe_health(&health);
+        health_gauges(samples, &health);
+        for group in &groups {
+            let metrics = group.metrics();
+            events.observe_snapshot(group.number(), metrics.snapshot);
+            raft_gauges(samples, group, &metrics);
+        }
+    });
+    storage.into_iter().flatten().chain([jobs, cluster]).collect()
+}
+
+fn health_gauges(samples: &mut Samples, health: &HealthReply) {
+    samples.gauge("crawler_ready", "1 if the node can serve requests", &[], health.ready.into());
+    samples.gauge(
+        "crawler_disk_stalled",
+        "1 while the disk does not respond",
+        &[],
+        health.disk_stalled.into(),
+    );
+    for node in &health.nodes {
+        samples.gauge("crawler_peer_up", "1 if a member answers this node", &[peer(node.id)], node.up.into());
+    }
+}
+
+fn raft_gauges(samples: &mut Samples, group: &Group, metrics: &GroupMetrics) {
+    let label = KeyValue::new("group", i64::from(group.number()));
+    let status = *group.watch().borrow();
+    for (name, help, value) in [
+        (
+            "crawler_raft_leader",
+            "1 if this node leads the group with a quorum",
+            u64::from(status.heard && status.settled),
+        ),
+        ("crawler_raft_term", "Current term", metrics.term),
+        ("crawler_raft_applied_index", "Index of the last applied entry", metrics.applied.unwrap_or(0)),
+        ("crawler_raft_log_bytes", "Size of the Raft log", metrics.log_bytes),
+    ] {
+        samples.gauge(name, help, std::slice::from_ref(&label), value as f64);
+    }
+    for (node, follower) in &metrics.followers {
+        let lag = metrics.last.unwrap_or(0).saturating_sub(follower.matched.unwrap_or(0));
+        samples.gauge(
+            "crawler_raft_lag_entries",
+            "Entries that a follower lacks",
+            &[label.clone(), peer(*node)],
+            lag as f64,
+        );
+    }
+}
+
+fn peer(node: u64) -> KeyValue {
+    KeyValue::new("peer", node.cast_signed())
+}

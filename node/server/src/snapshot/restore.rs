@@ -1,0 +1,186 @@
+//! Restores a snapshot as the first node of a new cluster. Files are prefetched, and their checksums are
+//! verified before use.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use dolomedes_options::clock::Clock;
+use dolomedes_raft::{
+    cluster::{GroupCut, NewCluster, Restore},
+    command::{Command, QueueState, Reply},
+};
+use dolomedes_storage::Error;
+use tokio::sync::mpsc;
+
+use super::{
+    file,
+    manifest::{FileInfo, Manifest},
+    store::SnapshotStore,
+};
+use crate::{
+    jobs::{PREFIX, requeue_restored},
+    keys::{Keys, random},
+};
+
+/// Number of files to prefetch.
+const AHEAD: usize = 2;
+
+/// The options of `snapshot restore`.
+#[derive(clap::Args, Clone, Copy)]
+pub struct RestoreOptions {
+    /// Restore as a cluster without TLS or tokens (loopback addresses only)
+    #[arg(long)]
+    pub insecure: bool,
+    /// Pause all jobs, so that the restored cluster fetches nothing until `job resume`
+    #[arg(long)]
+    paused: bool,
+    /// The old cluster's records are already exported, so do not fetch their pages again
+    #[arg(long)]
+    exported: bool,
+}
+
+/// The result of a restore.
+pub struct Restored {
+    /// The new cluster's id.
+    pub cluster: u128,
+    /// The number of its first node.
+    pub node: u64,
+    /// URLs that were requeued because their records were on the old cluster's nodes.
+    pub recalled: u64,
+    /// Jobs that were paused.
+    pub paused: u64,
+    /// Where the access token is; `None` in an insecure cluster.
+    pub token: Option<PathBuf>,
+}
+
+/// Restores the snapshot `name` into the data directory `dir`, which must not contain a node.
+pub async fn restore(
+    store: &SnapshotStore,
+    name: String,
+    manifest: Manifest,
+    dir: &Path,
+    options: RestoreOptions,
+) -> anyhow::Result<Restored> {
+    let (sender, receiver) = mpsc::channel(AHEAD);
+    let files: Vec<FileInfo> = manifest.groups.iter().flat_map(|group| group.files.clone()).collect();
+    let store = store.clone();
+    let fetching = tokio::spawn(async move {
+        for file in files {
+            let fetched = fetch(&store, &name, &file).await;
+            let last = fetched.is_err();
+            if sender.send(fetched).await.is_err() || last {
+                return;
+            }
+        }
+    });
+    let dir = dir.to_owned();
+    let built = tokio::task::spawn_blocking(move || build(&manifest, receiver, &dir, options)).await;
+    fetching.abort();
+    built.context("the restore was interrupted")?
+}
+
+async fn fetch(store: &SnapshotStore, name: &str, file: &FileInfo) -> anyhow::Result<Bytes> {
+    let bytes = store.get(name, &file.name).await?;
+    ensure!(
+        bytes.len() as u64 == file.bytes && blake3::hash(&bytes).to_hex().as_str() == file.blake3,
+        "`{}` is damaged: its checksum does not match; use another snapshot",
+        store.shown(name, &file.name)
+    );
+    Ok(bytes)
+}
+
+type Files = mpsc::Receiver<anyhow::Result<Bytes>>;
+
+fn build(
+    manifest: &Manifest,
+    mut files: Files,
+    dir: &Path,
+    options: RestoreOptions,
+) -> anyhow::Result<Restored> {
+    let RestoreOptions { insecure, paused, exported } = options;
+    let keys = Keys::of(dir);
+    ensure!(
+        !insecure || !keys.are_there(),
+        "`{}` has the keys of a secure node; pass an empty directory as --data-dir",
+        dir.display()
+    );
+    let mut restore = Restore::begin(dir)?;
+    for group in &manifest.groups {
+        let cut = GroupCut { group: group.group, term: group.term, index: group.index };
+        let mut chunks =
+            Chunks { files: &mut files, left: group.files.len(), file: Bytes::new(), failure: None };
+        let installed = restore.install(cut, &mut chunks);
+        if let Some(failure) = chunks.failure {
+            return Err(failure);
+        }
+        installed?;
+    }
+    restore.end_claims()?;
+    let recalled = if exported { 0 } else { requeue_restored(&mut restore)? };
+    let paused = if paused { pause_jobs(&mut restore)? } else { 0 };
+    let (cluster, node) = (random()?, restore.next_node()?);
+    let (mut uuid, mut access, mut token) = (random()?, None, None);
+    if !insecure {
+        uuid = keys.key()?.uuid();
+        keys.begin(cluster, node)?;
+        access = keys.operator_hash()?;
+        token = Some(keys.operator_token());
+    }
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    restore.finish(node, NewCluster { cluster, uuid, version, access, now_ms: Clock::start().now_ms() })?;
+    Ok(Restored { cluster, node, recalled, paused, token })
+}
+
+/// Pauses finished jobs too, because a schedule or new seeds could start them again.
+fn pause_jobs(restore: &mut Restore) -> anyhow::Result<u64> {
+    let mut paused = 0;
+    for group in restore.queue_groups() {
+        let jobs = restore.read(group, |state| state.queues_named(PREFIX, usize::MAX))?;
+        for job in jobs.iter().filter(|job| job.state != QueueState::Cancelled) {
+            let reply =
+                restore.apply(group, Command::SetQueueState { queue: job.id, state: QueueState::Paused })?;
+            ensure!(reply == Reply::Done, "cannot pause `{}`: {reply:?}", job.name);
+            paused += 1;
+        }
+    }
+    Ok(paused)
+}
+
+/// Iterates over the chunks of one group.
+struct Chunks<'a> {
+    files: &'a mut Files,
+    /// Files of the group that are still to be received.
+    left: usize,
+    /// The unread part of the current file.
+    file: Bytes,
+    /// The error that ended the iteration.
+    failure: Option<anyhow::Error>,
+}
+
+impl Chunks<'_> {
+    fn chunk(&mut self) -> anyhow::Result<Option<Bytes>> {
+        while self.file.is_empty() {
+            if self.left == 0 {
+                return Ok(None);
+            }
+            self.left -= 1;
+            self.file = self.files.blocking_recv().context("the snapshot download was interrupted")??;
+        }
+        file::take_first(&mut self.file).map(Some)
+    }
+}
+
+impl Iterator for Chunks<'_> {
+    type Item = dolomedes_storage::Result<Bytes>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.chunk().transpose().map(|chunk| {
+            chunk.map_err(|error| {
+                let text = format!("{error:#}");
+                self.failure = Some(error);
+                Error::Engine(text)
+            })
+        })
+    }
+}

@@ -1,0 +1,150 @@
+//! Joins an existing cluster, which assigns the node its number and certificate.
+
+use std::{net::SocketAddr, time::Duration};
+
+use anyhow::{Context as _, anyhow, ensure};
+use dolomedes_netproto::{
+    peer::identity::{NodeKey, fingerprint_of},
+    wire::{Access, Client, ClientOptions, Token, TokenKind, v1},
+};
+use dolomedes_options::Usage;
+use dolomedes_raft::{
+    cluster::{ClusterStart, FIRST_NODE, NodeConfig, worker},
+    version::{self, MAX_CLUSTER_VERSION},
+};
+use dolomedes_storage::directory::DataDir;
+
+use super::{Options, is_address, member, usage};
+use crate::keys::Keys;
+
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Checks that `--join` on an existing member names its own cluster. A service may pass the flag at every start.
+pub(super) fn check_same_cluster(options: &Options, dir: &DataDir, keys: &Keys) -> anyhow::Result<()> {
+    let place = options.data_dir.display();
+    let member = member(dir, ClusterStart::Again)?;
+    if let Some(token) = options.token.as_deref().map(parse_token).transpose()? {
+        let own = keys.access(member)?;
+        if fingerprint_of(&own.ca)? != *token.ca() {
+            return Err(usage(anyhow!(
+                "`{place}` and --token do not match: the token is for another cluster; to join it, start with an empty \
+                 --data-dir"
+            )));
+        }
+    }
+    if member.node == FIRST_NODE {
+        dolomedes_telemetry::notice!(
+            "`{place}` bootstrapped cluster {:032x} and stays in it: --join is for new directories",
+            member.cluster
+        );
+    }
+    Ok(())
+}
+
+/// Enrols the node through one of `members`. Safe to repeat after a crash.
+pub(super) async fn join(
+    options: &Options,
+    dir: &DataDir,
+    keys: &Keys,
+    config: &mut NodeConfig,
+    members: Vec<String>,
+) -> anyhow::Result<ClusterStart> {
+    ensure!(options.groups.is_none(), Usage(anyhow!("--groups applies only when bootstrapping a cluster")));
+    for address in &members {
+        if !is_address(address) {
+            return Err(usage(anyhow!("--join `{address}`: expected HOST:PORT")));
+        }
+        if is_itself(address, config).await {
+            return Err(usage(anyhow!("--join {address} is this node itself; name a member of the cluster")));
+        }
+    }
+    let credentials = match (options.insecure, &options.token) {
+        (true, _) => None,
+        (false, Some(text)) => Some(parse_token(text)?),
+        (false, None) => {
+            return Err(usage(anyhow!(
+                "joining {} requires a token: pass --token; `dolomedes cluster token create --join` creates one",
+                members.join(", ")
+            )));
+        }
+    };
+    let key = match &credentials {
+        None => None,
+        Some(_) => Some(keys.key()?),
+    };
+    if let Some(key) = &key {
+        config.uuid = key.uuid();
+    }
+    config.joining.clone_from(&members);
+    // Stores the UUID before enrolling, so that a retry gets the same node number.
+    config.save(dir.path())?;
+    enrol(options, config, keys, &members, credentials.zip(key)).await
+}
+
+/// Whether `address` is this node's own. A failed DNS lookup is not an error, since the name may resolve later.
+async fn is_itself(address: &str, config: &NodeConfig) -> bool {
+    let Ok(own) = config.listen.parse::<SocketAddr>() else { return address == config.advertise };
+    let found = tokio::net::lookup_host(address).await;
+    address == config.advertise || found.is_ok_and(|mut found| found.any(|found| found == own))
+}
+
+fn parse_token(text: &str) -> anyhow::Result<Token> {
+    let token: Token = text.parse().map_err(|error| usage(anyhow::Error::new(error).context("--token")))?;
+    match token.kind() {
+        TokenKind::Join => Ok(token),
+        TokenKind::Access => Err(usage(anyhow!(
+            "--token: this is an access token; `dolomedes cluster token create --join` creates a join token"
+        ))),
+    }
+}
+
+async fn enrol(
+    options: &Options,
+    config: &mut NodeConfig,
+    keys: &Keys,
+    members: &[String],
+    credentials: Option<(Token, NodeKey)>,
+) -> anyhow::Result<ClusterStart> {
+    let mut request = v1::EnrolRequest {
+        uuid: config.uuid.to_be_bytes().to_vec().into(),
+        address: config.advertise.clone(),
+        version: version::label(&options.release(), MAX_CLUSTER_VERSION),
+        ..v1::EnrolRequest::default()
+    };
+    let mut access = Access::Insecure;
+    if let Some((token, key)) = &credentials {
+        request.token = token.reveal();
+        request.public_key = key.public().to_vec().into();
+        request.proof = key.prove(token.ca(), &config.advertise)?.into();
+        // The token authenticates the cluster before it is sent as a credential.
+        access = Access::Token(token.clone());
+    }
+    let client_options = ClientOptions { deadline: JOIN_TIMEOUT, access, ..ClientOptions::default() };
+    let client = Client::new(members, client_options)?;
+    dolomedes_telemetry::notice!("joining through {}", members.join(", "));
+    let reply = client.enrol(request).await.context("cannot join the cluster")?;
+    // A leader of the first release enrols a worker like any other node, and could make it a voter.
+    ensure!(
+        !options.worker
+            || version::of_cluster(reply.members.iter().map(|member| &member.version)) >= worker::SINCE,
+        "--worker needs cluster version {}; run `dolomedes cluster remove {}`, upgrade all nodes and use an empty --data-dir",
+        worker::SINCE,
+        reply.node
+    );
+    let cluster = <[u8; 16]>::try_from(reply.cluster.as_ref())
+        .map(u128::from_be_bytes)
+        .ok()
+        .context("invalid enrolment reply: the cluster id is not 16 bytes")?;
+    if let Some((token, _)) = &credentials {
+        let issued_by = fingerprint_of(&reply.ca).context("invalid enrolment reply")?;
+        ensure!(issued_by == *token.ca(), "the cluster's CA certificate does not match --token");
+        keys.enrolled(&reply.ca, &reply.certificate)?;
+    }
+    config.groups = reply.groups;
+    if let Some(voters) = usize::try_from(reply.voters).ok().filter(|_| options.voters.is_none()) {
+        config.voters = voters;
+    }
+    config.joining.clear();
+    config.members = reply.members.into_iter().map(|member| (member.id, member.address)).collect();
+    Ok(ClusterStart::Enrolled { cluster, node: reply.node })
+}

@@ -1,0 +1,134 @@
+//! `node --worker`: remembers the mode in the data directory, and leaves the cluster on shutdown.
+
+use std::{collections::BTreeSet, fs, io::ErrorKind, path::Path, time::Duration};
+
+use anyhow::{Context as _, anyhow, ensure};
+use dolomedes_netproto::wire::{Access, Client, ClientError, ClientOptions};
+use dolomedes_options::Usage;
+use dolomedes_raft::cluster::{ClusterNode, ClusterStart, NodeConfig};
+use dolomedes_storage::{directory::DataDir, file};
+use dolomedes_telemetry::notice;
+
+use super::{Options, member};
+use crate::{api::CALLER_REMOVED, jobs::Jobs, keys::Keys};
+
+/// Marks the directory of a worker.
+const WORKER: &str = "WORKER";
+/// Marks the directory of a worker that has delivered everything and asked to be removed. The request may still take effect
+/// and requeues no pages, so the worker must not crawl under this identity again.
+const LEAVING: &str = "LEAVING";
+/// Marks the directory of a worker that has left. It holds nothing that the remote sinks lack.
+const LEFT: &str = "LEFT";
+/// With the next timeout, this fits the two minutes that the systemd unit and the Kubernetes manifests allow.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(80);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Opens the data directory, and sets `options.worker` if it is a worker's.
+pub async fn open_directory(options: &mut Options) -> anyhow::Result<DataDir> {
+    let (path, place) = (&options.data_dir, options.data_dir.display());
+    if path.join(LEAVING).exists() {
+        notice!("completing the interrupted departure of the worker in `{place}`");
+        remove_self(&DataDir::open(path)?, &options.join).await.context(
+            "cannot confirm that the worker has left; start it again when its cluster is reachable",
+        )?;
+    }
+    if path.join(LEFT).exists() {
+        ensure!(
+            !options.join.is_empty(),
+            Usage(anyhow!("the worker in `{place}` has left its cluster; pass --join to join as a new node"))
+        );
+        reset(path).with_context(|| format!("cannot clear `{place}`"))?;
+    }
+    let dir = DataDir::open(path)?;
+    if path.join(WORKER).exists() {
+        options.worker = true;
+    } else if options.worker {
+        ensure!(
+            dir.identity().is_none() && NodeConfig::load(path)?.is_none(),
+            Usage(anyhow!(
+                "`{place}` was first used without --worker; start a worker with an empty --data-dir"
+            ))
+        );
+        ensure!(!options.join.is_empty(), needs_join());
+        file::replace(&path.join(WORKER), b"this node never votes\n")?;
+    }
+    Ok(dir)
+}
+
+pub(super) fn needs_join() -> Usage {
+    Usage(anyhow!("a worker cannot bootstrap a cluster; pass --join with the address of a member"))
+}
+
+/// Removes the former identity. The marker goes last, so an interrupted reset is repeated.
+fn reset(dir: &Path) -> anyhow::Result<()> {
+    DataDir::clear(dir, |_| Ok(()))?;
+    crate::jobs::remove_directories(dir)?;
+    for removed in [fs::remove_dir_all(dir.join("tls")), fs::remove_file(dir.join("NODE"))] {
+        match removed {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            other => other?,
+        }
+    }
+    fs::File::open(dir)?.sync_all()?;
+    fs::remove_file(dir.join(LEFT))?;
+    Ok(fs::File::open(dir)?.sync_all()?)
+}
+
+/// Stops crawling, and leaves the cluster unless that would lose records.
+pub async fn leave(node: &ClusterNode, jobs: &Jobs) {
+    let id = node.number();
+    if let Err(error) = prepare_departure(node, jobs).await {
+        notice!(
+            "worker {id} stays a member: {error:#}; start it again, or run `dolomedes cluster remove {id}` to have its \
+             pages fetched again"
+        );
+        return;
+    }
+    let members: Vec<String> = node.members().into_values().collect();
+    // Without TLS it takes two calls, each with its own deadline.
+    let removed = tokio::time::timeout(REMOVAL_TIMEOUT, remove_self(node.dir(), &members)).await;
+    match removed.unwrap_or_else(|_| Err(anyhow!("the cluster did not answer in time"))) {
+        Ok(()) => notice!("worker {id} has delivered its records and left the cluster"),
+        Err(error) => notice!(
+            "worker {id} has delivered its records, but its removal was not confirmed: {error:#}; its next start \
+             completes it, as does `dolomedes cluster remove {id} --exported`"
+        ),
+    }
+}
+
+async fn prepare_departure(node: &ClusterNode, jobs: &Jobs) -> anyhow::Result<()> {
+    let delivered = tokio::time::timeout(DELIVERY_TIMEOUT, jobs.deliver_all()).await;
+    delivered.ok().context("the sinks or the cluster did not answer in time")??;
+    Ok(file::replace(&node.dir().path().join(LEAVING), b"the next start joins as a new node\n")?)
+}
+
+/// Removes the worker from its cluster, through the stored members or `more_members`, and marks it as left. Idempotent.
+async fn remove_self(dir: &DataDir, more_members: &[String]) -> anyhow::Result<()> {
+    let (path, worker) = (dir.path(), member(dir, ClusterStart::Again)?);
+    let config = NodeConfig::load(path)?.context("the NODE file is missing")?;
+    let mut members: BTreeSet<String> =
+        config.members.into_values().chain(more_members.iter().cloned()).collect();
+    let keys = Keys::of(path);
+    let mut options = ClientOptions { deadline: REMOVAL_TIMEOUT, ..ClientOptions::default() };
+    if keys.are_there() {
+        options.access = Access::Node(Box::new(keys.access(worker)?));
+    } else {
+        // Without TLS, the addresses could now belong to another cluster that has a node with the same number.
+        let status = Client::new(&Vec::from_iter(members), options.clone())?.status().await?;
+        ensure!(
+            status.cluster == format!("{:032x}", worker.cluster),
+            "its members' addresses now belong to another cluster; to join that one, use an empty --data-dir"
+        );
+        members = status.nodes.into_iter().map(|node| node.address).collect();
+    }
+    members.remove(&config.advertise);
+    // Everything is delivered, so the cluster need not search for pages to requeue.
+    match Client::new(&Vec::from_iter(members), options)?.remove_node(worker.node, true).await {
+        Ok(_) => {}
+        // An earlier attempt succeeded, so the certificate is no longer accepted.
+        Err(ClientError::Refused(status)) if status.message() == CALLER_REMOVED => {}
+        Err(error) => return Err(error.into()),
+    }
+    fs::rename(path.join(LEAVING), path.join(LEFT))?;
+    Ok(fs::File::open(path)?.sync_all()?)
+}

@@ -1,0 +1,108 @@
+//! What the dashboard needs from a cluster node or an embedded crawl, and the JSON that it gets.
+
+use dolomedes_crawl::crawl::Task;
+use dolomedes_netproto::wire::v1;
+use dolomedes_options::redact;
+use http::{HeaderMap, header};
+use serde::Serialize;
+use tonic::{Request, Status, metadata::MetadataMap};
+
+use super::merge::Merged;
+
+/// Dead letters that a job's page lists.
+pub(super) const DEAD_LETTERS: u32 = 50;
+
+#[tonic::async_trait]
+pub trait Backend: Send + Sync + 'static {
+    /// Whether the calls below check the caller's access token.
+    fn needs_token(&self) -> bool;
+    /// For `/readyz`. Must not wait for the disk or the network.
+    fn health(&self) -> v1::HealthReply;
+    async fn overview(&self, caller: &Caller) -> Result<Overview, Status>;
+    async fn job(&self, caller: &Caller, name: &str) -> Result<JobDetail, Status>;
+    async fn set_paused(&self, caller: &Caller, name: &str, paused: bool) -> Result<(), Status>;
+    /// Requeues one batch of dead letters and returns its size.
+    async fn redrive(&self, caller: &Caller, name: &str) -> Result<u64, Status>;
+}
+
+/// The browser's `Authorization` header. No other header reaches the gRPC API.
+#[derive(Clone)]
+pub struct Caller(MetadataMap);
+
+impl Caller {
+    pub(super) fn of(headers: &HeaderMap) -> Self {
+        let token = headers.get(header::AUTHORIZATION).map(|value| (header::AUTHORIZATION, value.clone()));
+        Self(MetadataMap::from_headers(token.into_iter().collect()))
+    }
+
+    pub(super) fn request<T>(&self, message: T) -> Request<T> {
+        Request::from_parts(self.0.clone(), http::Extensions::new(), message)
+    }
+}
+
+#[derive(Serialize)]
+pub struct Overview {
+    pub(super) embedded: bool,
+    /// Only disables the buttons; the API enforces the role.
+    pub(super) read_only: bool,
+    pub(super) health: v1::HealthReply,
+    /// `None` while a group is unavailable.
+    pub(super) jobs: Option<Vec<JobSummary>>,
+}
+
+#[derive(Serialize)]
+pub(super) struct JobSummary {
+    name: String,
+    state: String,
+    budget_reached: bool,
+    seed: Option<String>,
+    counts: v1::JobCounts,
+    open_breakers: Vec<v1::OpenBreaker>,
+}
+
+impl From<v1::Job> for JobSummary {
+    fn from(job: v1::Job) -> Self {
+        Self {
+            state: job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase(),
+            name: job.name,
+            budget_reached: job.budget_reached,
+            seed: job.seeds.into_iter().next(),
+            counts: job.counts.unwrap_or_default(),
+            open_breakers: job.open_breakers,
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub struct JobDetail {
+    #[serde(flatten)]
+    pub(super) summary: JobSummary,
+    #[serde(flatten)]
+    pub(super) activity: Merged,
+    pub(super) dead_letters: Vec<DeadLetter>,
+    /// Empty for an embedded crawl.
+    pub(super) nodes: Vec<JobNode>,
+}
+
+#[derive(Serialize)]
+pub(super) struct JobNode {
+    pub id: u64,
+    /// `None`: the node did not answer.
+    pub status: Option<v1::JobOnNodeReply>,
+    /// Whether its part of the activity is current.
+    pub reporting: bool,
+}
+
+#[derive(Serialize)]
+pub(super) struct DeadLetter {
+    url: String,
+    reason: String,
+    attempts: u32,
+}
+
+impl DeadLetter {
+    pub(super) fn new(payload: &[u8], reason: String, attempts: u32) -> Self {
+        let url = Task::decode(payload).map_or_else(|error| error.to_string(), |task| redact::url(&task.url));
+        Self { url, reason, attempts }
+    }
+}

@@ -1,0 +1,149 @@
+//! Counts per rule, and warnings for rules that never match or have stopped working. A core.
+
+use std::collections::BTreeMap;
+
+use dolomedes_rules::RuleCounts;
+
+/// Matching pages over which a rule's success rate is measured.
+const SAMPLE: u32 = 50;
+/// Pages after which rules without a result are reported, before the end of the run.
+const FIRST_REVIEW: u64 = 500;
+/// The number of rules remembered across reloads. Beyond it, removed rules are forgotten.
+const MAX_RULES: usize = 4_096;
+
+/// Counts what each rule yields, to notice rules that stop matching.
+#[derive(Debug, Default)]
+pub struct Health {
+    rules: BTreeMap<String, Rule>,
+}
+
+#[derive(Debug, Default)]
+struct Rule {
+    /// Whether it is in the current version.
+    active: bool,
+    counts: RuleCounts,
+    /// Pages fetched while it was active.
+    offered: u64,
+    /// Pages of the current sample, and those of them with a complete item.
+    sampled: u32,
+    successes: u32,
+    /// The highest number of successes in a sample since the last warning.
+    best: u32,
+}
+
+impl Health {
+    /// Sets the rules of the current version.
+    pub fn set_rules<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
+        self.rules.values_mut().for_each(|rule| rule.active = false);
+        names.for_each(|name| self.rules.entry(name.to_owned()).or_default().active = true);
+        if self.rules.len() > MAX_RULES {
+            self.rules.retain(|_, rule| rule.active);
+        }
+    }
+
+    /// Counts a page with the results of the rules that matched it, and returns new warnings.
+    pub fn count(&mut self, matched: &[(String, RuleCounts)]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (name, page) in matched {
+            warnings.extend(self.rules.get_mut(name).and_then(|rule| rule.count(name, page)));
+        }
+        for (name, rule) in self.rules.iter_mut().filter(|(_, rule)| rule.active) {
+            rule.offered += 1;
+            if rule.offered == FIRST_REVIEW {
+                warnings.extend(rule.review(name));
+            }
+        }
+        warnings
+    }
+
+    /// Warnings for the rules that have had no result so far.
+    pub fn review(&self) -> Vec<String> {
+        self.rules
+            .iter()
+            .filter(|(_, rule)| rule.active)
+            .filter_map(|(name, rule)| rule.review(name))
+            .collect()
+    }
+
+    /// The counts so far, by rule.
+    pub fn counts(&self) -> BTreeMap<String, RuleCounts> {
+        self.rules.iter().map(|(name, rule)| (name.clone(), rule.counts)).collect()
+    }
+}
+
+impl Rule {
+    fn count(&mut self, name: &str, page: &RuleCounts) -> Option<String> {
+        self.counts.pages += page.pages;
+        self.counts.items += page.items;
+        self.counts.empty += page.empty;
+        self.counts.missing_required += page.missing_required;
+        self.counts.errors += page.errors;
+        self.sampled += 1;
+        self.successes += u32::from(page.items > page.missing_required);
+        if self.sampled < SAMPLE {
+            return None;
+        }
+        let (best, now) = (self.best, self.successes);
+        let collapsed = best >= SAMPLE / 2 && now < best / 2;
+        (self.sampled, self.successes, self.best) = (0, 0, if collapsed { now } else { best.max(now) });
+        collapsed.then(|| format!(
+            "rule `{name}` now succeeds on {now} of {SAMPLE} pages, down from {best}; check it with `dolomedes rules try`"
+        ))
+    }
+
+    fn review(&self, name: &str) -> Option<String> {
+        let RuleCounts { pages, items, empty, missing_required, .. } = self.counts;
+        let problem = match (pages, items) {
+            _ if self.offered == 0 => return None,
+            (0, _) => "has matched no page; check its `match`",
+            _ if empty == pages => "has produced no item; check its selectors",
+            (_, 1..) if missing_required == items => {
+                "lacks a required field in every item; see their `errors`"
+            }
+            _ => return None,
+        };
+        Some(format!("rule `{name}` {problem}"))
+    }
+}
+
+/// A rule's counts as one line.
+pub fn describe(name: &str, counts: &RuleCounts) -> String {
+    let RuleCounts { pages, items, empty, missing_required, errors, .. } = counts;
+    format!(
+        "rule {name}: {items} items from {pages} pages ({empty} empty), {errors} with errors, {missing_required} missing a required field"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The warnings after runs of (pages, items per page, incomplete items per page).
+    fn warnings(runs: &[(usize, u64, u64)]) -> Vec<String> {
+        let mut health = Health::default();
+        health.set_rules(["a"].into_iter());
+        let mut warnings = health.count(&[]);
+        for &(pages, items, missing_required) in runs {
+            let page =
+                RuleCounts { pages: 1, items, empty: u64::from(items == 0), missing_required, errors: 0 };
+            warnings.extend((0..pages).flat_map(|_| health.count(&[("a".into(), page)])));
+        }
+        [warnings, health.review()].concat()
+    }
+
+    #[test]
+    fn each_problem_is_reported_once() {
+        for (runs, expected) in [
+            (&[][..], "matched no page"),
+            (&[(3, 0, 0)], "no item"),
+            (&[(3, 2, 2)], "required field"),
+            (&[(100, 1, 0), (300, 0, 0)], "0 of 50 pages, down from 50"),
+            (&[(100, 1, 0), (300, 1, 1)], "0 of 50 pages, down from 50"),
+        ] {
+            let found = warnings(runs);
+            assert!(found.len() == 1 && found[0].contains(expected), "{runs:?}: {found:?}");
+        }
+        assert!(warnings(&[(100, 1, 0), (10, 0, 0), (100, 5, 1)]).is_empty());
+        assert!(warnings(&[(5, 1, 0), (300, 0, 0)]).is_empty());
+    }
+}

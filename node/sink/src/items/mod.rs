@@ -1,0 +1,179 @@
+//! Runs the extraction engine ([`dolomedes_rules`]) for crawls and commands: versions of a rule file, the CPU pool, the lines
+//! of `items.jsonl`, and rule health.
+
+mod health;
+mod pool;
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use dolomedes_document::scan::ContentType;
+use dolomedes_options::document::read_text;
+use dolomedes_rules as rules;
+use dolomedes_rules::{Content, Extraction, FieldError, Page, RuleSet};
+use serde::Serialize;
+use tokio::sync::oneshot;
+use url::Url;
+
+pub use self::health::{Health, describe};
+pub use self::pool::EXTRACTION_THREAD;
+
+/// The name of the output file.
+pub const FILE: &str = "items.jsonl";
+const TRUNCATED: &str = "the page is incomplete, so values may be cut off or missing; see --max-body";
+/// Bytes of item lines per page. Each line repeats the URL, so the engine's limit on field data does not bound them.
+const MAX_ITEM_BYTES: usize = 32 << 20;
+
+/// One version of a rule file.
+#[derive(Debug)]
+pub struct RuleVersion {
+    /// The `rules_version` of its items.
+    pub id: String,
+    /// The rule file.
+    pub text: String,
+    /// Its compiled rules.
+    pub rules: RuleSet,
+}
+
+impl RuleVersion {
+    /// Compiles the text of a rule file.
+    pub fn parse(text: String) -> anyhow::Result<Self> {
+        Ok(Self { id: version_id(&text), rules: RuleSet::parse(&text)?, text })
+    }
+
+    /// Reads and compiles a rule file.
+    pub fn load(path: &Path) -> anyhow::Result<Self> {
+        Self::parse(read_rules(path)?).with_context(|| format!("in the rule file `{}`", path.display()))
+    }
+}
+
+/// Identifies a rule file by its text, so that the id is the same on every node and in every command.
+pub fn version_id(text: &str) -> String {
+    blake3::hash(text.as_bytes()).to_hex()[..12].to_owned()
+}
+
+/// The text of a rule file, with normalised encoding and line ends.
+pub fn read_rules(path: &Path) -> anyhow::Result<String> {
+    let read = || {
+        let limit = rules::MAX_FILE as u64;
+        ensure!(path.metadata()?.len() <= limit, "it is larger than {limit} bytes; remove some rules");
+        read_text(path, limit)
+    };
+    read().with_context(|| format!("cannot read the rule file `{}`", path.display()))
+}
+
+/// The checkpoint that holds the rules published for a job.
+pub fn checkpoint_name(job: &str) -> String {
+    format!("job/{job}/rules")
+}
+
+/// A fetched document.
+pub struct Input {
+    /// Where it was fetched from.
+    pub url: Url,
+    /// Its declared media type.
+    pub content_type: Option<ContentType>,
+    /// Its body, decompressed.
+    pub body: Bytes,
+    /// Whether the body is incomplete.
+    pub truncated: bool,
+    /// RFC 3339.
+    pub fetched_at: String,
+}
+
+impl Input {
+    /// The document as the engine takes it.
+    pub fn page(&self) -> Page<'_> {
+        Page { url: &self.url, content_type: self.content_type.as_ref(), body: &self.body }
+    }
+}
+
+/// What was extracted from a document.
+#[derive(Default)]
+pub struct Output {
+    /// The items, as JSON lines.
+    pub lines: Bytes,
+    /// Hash of the items' fields, if a rule with fields matched. It shows the trap detector what is new.
+    pub data_hash: Option<u64>,
+    /// Everything but the items.
+    pub rest: Extraction,
+}
+
+/// An extraction that is queued or running. Dropping it cancels a queued one.
+pub struct Pending(oneshot::Receiver<Output>);
+
+impl Pending {
+    /// Queues a document on the CPU pool. The caller bounds how many it has pending.
+    pub fn start(input: Input, version: Option<Arc<RuleVersion>>, content: Option<Content>) -> Self {
+        Self(pool::submit(move || extract(&input, version.as_deref(), content)))
+    }
+
+    /// Waits for the result.
+    pub async fn finish(self) -> Output {
+        self.0.await.unwrap_or_else(|_| failed())
+    }
+
+    /// The same outside a runtime.
+    pub fn wait(self) -> Output {
+        self.0.blocking_recv().unwrap_or_else(|_| failed())
+    }
+}
+
+fn failed() -> Output {
+    let mut output = Output::default();
+    output.rest.notes.push("extraction failed with an internal error; please report this page".to_owned());
+    output
+}
+
+#[derive(Serialize)]
+struct Line<'a, D> {
+    id: &'a str,
+    url: &'a str,
+    rule: &'a str,
+    rules_version: &'a str,
+    fetched_at: &'a str,
+    data: &'a D,
+    errors: &'a [FieldError],
+}
+
+fn extract(input: &Input, version: Option<&RuleVersion>, content: Option<Content>) -> Output {
+    let mut rest = rules::extract(&input.page(), version.map(|version| &version.rules), content);
+    let (mut lines, mut dropped) = (Vec::new(), 0);
+    let mut data = Vec::new();
+    let mut data_hash = rest.counts.iter().any(|(_, counts)| counts.items + counts.empty > 0).then_some(0);
+    if input.truncated {
+        rest.notes.push(TRUNCATED.to_owned());
+    }
+    for mut item in std::mem::take(&mut rest.items) {
+        if input.truncated {
+            item.errors.push(FieldError { field: String::new(), message: TRUNCATED.to_owned() });
+        }
+        data.clear();
+        if serde_json::to_writer(&mut data, &item.data).is_ok() {
+            data_hash = data_hash.map(|hash| xxhash_rust::xxh3::xxh3_64_with_seed(&data, hash));
+        }
+        let id = blake3::hash(format!("{} {} {}", input.url, item.index, item.rule).as_bytes()).to_hex();
+        let line = Line {
+            id: &id[..32],
+            url: input.url.as_str(),
+            rule: &item.rule,
+            rules_version: version.map_or("", |version| &version.id),
+            fetched_at: &input.fetched_at,
+            data: &item.data,
+            errors: &item.errors,
+        };
+        let start = lines.len();
+        if start < MAX_ITEM_BYTES && serde_json::to_writer(&mut lines, &line).is_ok() {
+            lines.push(b'\n');
+        } else {
+            lines.truncate(start);
+            dropped += 1;
+        }
+    }
+    if dropped > 0 {
+        rest.notes
+            .push(format!("{dropped} items exceed the output limit of one page; narrow the `each` selector"));
+    }
+    Output { lines: lines.into(), data_hash, rest }
+}

@@ -1,0 +1,11 @@
+//! The output of a crawl: records and items, and their delivery to files, databases and object stores.
+//!
+//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
+
+pub mod archive;
+pub mod compat;
+pub mod items;
+pub mod record;
+pub mod s3;
+pub mod sink;
+pub mod totals;

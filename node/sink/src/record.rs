@@ -1,0 +1,13 @@
+//! The output of a crawl for one URL. [`PageRecord`] is its line in pages.jsonl. [`Envelope`] wraps that line in the spool, with
+//! the [`Exchange`] for a WARC file and the data for crash recovery. This module only encodes; [`crate::sink`] writes.
+
+mod envelope;
+mod outcome;
+mod page;
+
+pub use self::page::OptionalKeys;
+pub use self::{
+    envelope::{Envelope, Exchange, Truncated},
+    outcome::UrlOutcome,
+    page::{LinkCounts, PageRecord, RobotsFlags, Timings, Word, blake3_digest, millis},
+};

@@ -1,0 +1,381 @@
+//! The binary format of a record in the spool.
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use dolomedes_raft::command::{
+    Completion, Consumer, LeaseRef, MessageId, MessageResult, Outcome, PolitenessUpdate, QueueId,
+};
+use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
+use prost::Message as _;
+
+use crate::totals::Class;
+
+/// A spool record: the output for the sinks, and the data to resubmit its completion after a crash.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Envelope {
+    /// The queue of the job.
+    pub queue: QueueId,
+    /// The incarnation that did the work.
+    pub consumer: Consumer,
+    /// The lease that it worked under.
+    pub lease: LeaseRef,
+    /// The URL's message in the frontier.
+    pub message: MessageId,
+    /// Its attempt, from 1.
+    pub attempt: u32,
+    /// The total that the record counts towards.
+    pub class: Class,
+    /// The outcome that its completion reports.
+    pub outcome: Outcome,
+    /// The host's politeness delay, hold and state.
+    pub pace: Option<PolitenessUpdate>,
+    /// The line of pages.jsonl, without its line feed.
+    pub line: Bytes,
+    /// The request and response, if they are archived.
+    pub exchange: Option<Exchange>,
+}
+
+/// One HTTP exchange as a WARC describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exchange {
+    /// The requested URL.
+    pub url: String,
+    /// When the request began, milliseconds since the UNIX epoch.
+    pub fetched_at_ms: u64,
+    /// How long it took, in milliseconds.
+    pub took_ms: u64,
+    /// The server.
+    pub remote_ip: Option<IpAddr>,
+    /// Protocols of the exchange, as named by the WARC-Protocol proposal: `h2`, `http/1.1`, `tls/1.3`.
+    pub protocols: Vec<String>,
+    /// Request line and headers, made by [`crate::sink::request_head`].
+    pub request_head: Bytes,
+    /// Status line and headers, made by [`crate::sink::response_head`].
+    pub response_head: Bytes,
+    /// The body without transfer codings, but still with its content codings.
+    pub body: Bytes,
+    /// Why the body is incomplete.
+    pub truncated: Option<Truncated>,
+    /// [`super::PageRecord::digest`].
+    pub decoded_digest: Option<String>,
+    /// URL of the page that led here.
+    pub via: Option<String>,
+    /// Link depth from a seed.
+    pub depth: u32,
+}
+
+/// The reasons for a truncated body, from WARC 1.1 section 5.13.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Truncated {
+    /// The size limit was reached.
+    Length,
+    /// The time limit was reached.
+    Time,
+    /// The connection ended early.
+    Disconnect,
+    /// Any other reason.
+    Unspecified,
+}
+
+impl Truncated {
+    /// The value of WARC-Truncated.
+    pub fn word(self) -> &'static str {
+        match self {
+            Truncated::Length => "length",
+            Truncated::Time => "time",
+            Truncated::Disconnect => "disconnect",
+            Truncated::Unspecified => "unspecified",
+        }
+    }
+}
+
+const FORMAT: u8 = 1;
+/// The format of records with items: this byte, then [`WithItems`].
+const ITEMS_FORMAT: u8 = 2;
+
+#[derive(prost::Message)]
+struct WithItems {
+    /// In format 1.
+    #[prost(bytes = "bytes", tag = "1")]
+    envelope: Bytes,
+    /// Lines of items.jsonl.
+    #[prost(bytes = "bytes", tag = "2")]
+    items: Bytes,
+}
+
+impl Envelope {
+    /// The completion to resubmit for this record, whose sequence number is `sequence`.
+    pub fn completion(&self, sequence: u64) -> Completion {
+        let (id, attempt) = (self.message, self.attempt);
+        let result = MessageResult { id, attempt, outcome: self.outcome.clone(), sequence };
+        Completion {
+            lease: self.lease.clone(),
+            results: vec![result],
+            pace: self.pace.clone(),
+            release: false,
+        }
+    }
+
+    /// The bytes of the spool record.
+    pub fn encode(&self) -> Vec<u8> {
+        let archived = self
+            .exchange
+            .as_ref()
+            .map_or(0, |it| it.body.len() + it.request_head.len() + it.response_head.len() + it.url.len());
+        let mut out = Encoder::with_capacity(256 + self.line.len() + archived);
+        out.u8(FORMAT).uint(self.queue).uint(self.consumer.node).uint(self.consumer.epoch);
+        out.bytes(&self.lease.key).uint(self.lease.fence);
+        out.uint(self.message.index).uint(self.message.ordinal.into()).uint(self.attempt.into());
+        out.u8(self.class.number());
+        encode_outcome(&mut out, &self.outcome);
+        out.option(self.pace.as_ref(), |out, pace| {
+            out.uint(pace.hold_ms).uint(pace.delay_ms);
+            out.option(pace.note.as_ref(), |out, note| {
+                out.bytes(note);
+            });
+        });
+        out.bytes(&self.line);
+        out.option(self.exchange.as_ref(), encode_exchange);
+        out.finish()
+    }
+
+    /// Decodes a spool record. Large fields share `bytes` instead of copying it.
+    pub fn decode(bytes: &Bytes) -> dolomedes_storage::Result<Self> {
+        Ok(Self::decode_with_items(bytes)?.0)
+    }
+
+    /// The bytes of a spool record that also holds the page's items, so that both are committed together.
+    #[doc(hidden)]
+    pub fn encode_with_items(&self, items: Bytes) -> Vec<u8> {
+        if items.is_empty() {
+            return self.encode();
+        }
+        [&[ITEMS_FORMAT][..], &WithItems { envelope: self.encode().into(), items }.encode_to_vec()].concat()
+    }
+
+    /// Reads a spool record and its items, if it has any.
+    pub(crate) fn decode_with_items(bytes: &Bytes) -> dolomedes_storage::Result<(Self, Bytes)> {
+        use dolomedes_storage::Error;
+        const PLACE: &str = "a spool record";
+        match bytes.first() {
+            Some(&ITEMS_FORMAT) => {
+                let record = WithItems::decode(bytes.slice(1..))
+                    .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
+                Ok((Self::decode_current(&record.envelope)?, record.items))
+            }
+            Some(&found) if found > ITEMS_FORMAT => Err(Error::UnknownFormat {
+                place: PLACE.into(),
+                found: found.into(),
+                known: ITEMS_FORMAT.into(),
+            }),
+            _ => Ok((Self::decode_current(bytes)?, Bytes::new())),
+        }
+    }
+
+    fn decode_current(bytes: &Bytes) -> Result<Self, DecodeError> {
+        let mut from = Decoder::new("spool record", bytes);
+        if from.u8()? != FORMAT {
+            return Err(from.error("unknown format"));
+        }
+        let share = |part: &[u8]| bytes.slice_ref(part);
+        let envelope = Self {
+            queue: from.uint()?,
+            consumer: Consumer { node: from.uint()?, epoch: from.uint()? },
+            lease: LeaseRef { key: share(from.bytes()?), fence: from.uint()? },
+            message: MessageId { index: from.uint()?, ordinal: from.uint32()? },
+            attempt: from.uint32()?,
+            class: Class::from_number(from.u8()?).ok_or_else(|| from.error("unknown class"))?,
+            outcome: decode_outcome(&mut from)?,
+            pace: from.option(|from| {
+                Ok(PolitenessUpdate {
+                    hold_ms: from.uint()?,
+                    delay_ms: from.uint()?,
+                    note: from.option(|from| Ok(share(from.bytes()?)))?,
+                })
+            })?,
+            line: share(from.bytes()?),
+            exchange: from.option(|from| decode_exchange(from, share))?,
+        };
+        from.finish()?;
+        Ok(envelope)
+    }
+}
+
+fn encode_outcome(out: &mut Encoder, outcome: &Outcome) {
+    match outcome {
+        Outcome::Done { units, bytes } => out.u8(0).uint((*units).into()).uint(*bytes),
+        Outcome::Retry { after_ms, reason, free } => out.u8(1).uint(*after_ms).str(reason).bool(*free),
+        Outcome::Dead { reason, units, bytes } => out.u8(2).str(reason).uint((*units).into()).uint(*bytes),
+    };
+}
+
+fn decode_outcome(from: &mut Decoder<'_>) -> Result<Outcome, DecodeError> {
+    Ok(match from.u8()? {
+        0 => Outcome::Done { units: from.uint32()?, bytes: from.uint()? },
+        1 => Outcome::Retry { after_ms: from.uint()?, reason: from.str()?.to_owned(), free: from.bool()? },
+        2 => Outcome::Dead { reason: from.str()?.to_owned(), units: from.uint32()?, bytes: from.uint()? },
+        _ => return Err(from.error("unknown outcome")),
+    })
+}
+
+fn encode_exchange(out: &mut Encoder, exchange: &Exchange) {
+    out.str(&exchange.url).uint(exchange.fetched_at_ms).uint(exchange.took_ms);
+    out.option(exchange.remote_ip, |out, ip| {
+        match ip {
+            IpAddr::V4(ip) => out.bytes(&ip.octets()),
+            IpAddr::V6(ip) => out.bytes(&ip.octets()),
+        };
+    });
+    out.list(&exchange.protocols, |out, protocol| {
+        out.str(protocol);
+    });
+    out.bytes(&exchange.request_head).bytes(&exchange.response_head).bytes(&exchange.body);
+    out.u8(match exchange.truncated {
+        None => 0,
+        Some(Truncated::Length) => 1,
+        Some(Truncated::Time) => 2,
+        Some(Truncated::Disconnect) => 3,
+        Some(Truncated::Unspecified) => 4,
+    });
+    for text in [&exchange.decoded_digest, &exchange.via] {
+        out.option(text.as_deref(), |out, text| {
+            out.str(text);
+        });
+    }
+    out.uint(exchange.depth.into());
+}
+
+fn decode_exchange(from: &mut Decoder<'_>, share: impl Fn(&[u8]) -> Bytes) -> Result<Exchange, DecodeError> {
+    Ok(Exchange {
+        url: from.str()?.to_owned(),
+        fetched_at_ms: from.uint()?,
+        took_ms: from.uint()?,
+        remote_ip: from.option(|from| {
+            let bytes = from.bytes()?;
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+                .map_err(|_| from.error("an IP address must have 4 or 16 bytes"))
+        })?,
+        protocols: from.list(|from| Ok(from.str()?.to_owned()))?,
+        request_head: share(from.bytes()?),
+        response_head: share(from.bytes()?),
+        body: share(from.bytes()?),
+        truncated: match from.u8()? {
+            0 => None,
+            1 => Some(Truncated::Length),
+            2 => Some(Truncated::Time),
+            3 => Some(Truncated::Disconnect),
+            4 => Some(Truncated::Unspecified),
+            _ => return Err(from.error("unknown truncation reason")),
+        },
+        decoded_digest: from.option(|from| Ok(from.str()?.to_owned()))?,
+        via: from.option(|from| Ok(from.str()?.to_owned()))?,
+        depth: from.uint32()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn outcomes() -> impl Strategy<Value = Outcome> {
+        prop_oneof![
+            (any::<u32>(), any::<u64>()).prop_map(|(units, bytes)| Outcome::Done { units, bytes }),
+            (any::<u64>(), ".*", any::<bool>()).prop_map(|(after_ms, reason, free)| Outcome::Retry {
+                after_ms,
+                reason,
+                free
+            }),
+            (".*", any::<u32>(), any::<u64>()).prop_map(|(reason, units, bytes)| Outcome::Dead {
+                reason,
+                units,
+                bytes
+            }),
+        ]
+    }
+
+    fn blobs() -> impl Strategy<Value = Bytes> {
+        prop::collection::vec(any::<u8>(), 0..50).prop_map(Bytes::from)
+    }
+
+    fn exchanges() -> impl Strategy<Value = Exchange> {
+        let truncated = prop::option::of(prop::sample::select(vec![
+            Truncated::Length,
+            Truncated::Time,
+            Truncated::Disconnect,
+            Truncated::Unspecified,
+        ]));
+        let small =
+            (".*", any::<u64>(), any::<u64>(), any::<Option<IpAddr>>(), any::<Vec<String>>(), any::<u32>());
+        let optional = (any::<Option<String>>(), any::<Option<String>>(), truncated);
+        (small, blobs(), blobs(), blobs(), optional).prop_map(
+            |(small, request_head, response_head, body, optional)| {
+                let (url, fetched_at_ms, took_ms, remote_ip, protocols, depth) = small;
+                let (decoded_digest, via, truncated) = optional;
+                Exchange {
+                    url,
+                    fetched_at_ms,
+                    took_ms,
+                    remote_ip,
+                    protocols,
+                    request_head,
+                    response_head,
+                    body,
+                    truncated,
+                    decoded_digest,
+                    via,
+                    depth,
+                }
+            },
+        )
+    }
+
+    fn envelopes() -> impl Strategy<Value = Envelope> {
+        let pace = (any::<u64>(), any::<u64>(), prop::option::of(blobs()))
+            .prop_map(|(hold_ms, delay_ms, note)| PolitenessUpdate { hold_ms, delay_ms, note });
+        let numbers = (any::<[u64; 5]>(), any::<u32>(), any::<u32>(), 0u8..6);
+        (numbers, blobs(), outcomes(), prop::option::of(pace), blobs(), prop::option::of(exchanges()))
+            .prop_map(|((numbers, ordinal, attempt, class_number), key, outcome, pace, line, exchange)| {
+                Envelope {
+                    queue: numbers[0],
+                    consumer: Consumer { node: numbers[1], epoch: numbers[2] },
+                    lease: LeaseRef { key, fence: numbers[3] },
+                    message: MessageId { index: numbers[4], ordinal },
+                    attempt,
+                    class: Class::from_number(class_number).unwrap(),
+                    outcome,
+                    pace,
+                    line,
+                    exchange,
+                }
+            })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(128))]
+
+        #[test]
+        fn envelopes_round_trip(envelope in envelopes(), cut in any::<prop::sample::Index>()) {
+            let bytes = Bytes::from(envelope.encode());
+            prop_assert_eq!(&Envelope::decode(&bytes).unwrap(), &envelope);
+            let short = bytes.slice(..cut.index(bytes.len()));
+            prop_assert!(Envelope::decode(&short).is_err());
+        }
+
+        #[test]
+        fn decoding_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+            let mut bytes = bytes;
+            bytes.insert(0, FORMAT);
+            let _ = Envelope::decode(&Bytes::from(bytes));
+        }
+    }
+
+    #[test]
+    fn a_newer_format_is_named() {
+        let error = Envelope::decode(&Bytes::from_static(&[9, 1])).unwrap_err();
+        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 2, .. }));
+    }
+}

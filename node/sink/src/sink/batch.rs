@@ -1,0 +1,156 @@
+//! A range of spool records, decoded for one sink.
+
+use std::{borrow::Cow, collections::BTreeMap, ops::RangeInclusive, path::PathBuf};
+
+use bytes::Bytes;
+use dolomedes_storage::spool::SpoolEntry;
+use serde::Deserialize;
+
+use super::{
+    Catalog,
+    destination::Columns,
+    spec::Spec,
+    table::{Schema, Source, Table},
+};
+use crate::record::Envelope;
+
+/// The records of one job on one node.
+#[derive(Clone, Debug)]
+pub(super) struct Stream {
+    /// Random, and the same for the life of the spool.
+    pub id: i64,
+    pub job: String,
+    /// `JOB-nNODE` in a cluster.
+    pub node: Option<String>,
+    pub out: PathBuf,
+    pub catalog: Catalog,
+}
+
+/// The part of a file name that identifies the stream `id`.
+pub(super) fn stream_tag(id: i64) -> String {
+    format!("-{id:012x}-")
+}
+
+pub(super) struct Record {
+    pub envelope: Envelope,
+    /// The page's line without a line feed, unless the sink takes only items.
+    pub page: Option<Bytes>,
+    /// The items' lines, unless the sink takes only pages.
+    pub items: Bytes,
+}
+
+/// A line that a sink will never accept.
+pub(super) struct Rejection {
+    pub line: Bytes,
+    pub reason: String,
+}
+
+pub(super) struct Batch {
+    /// Sequence numbers, including those of records that the state machine refused.
+    pub range: RangeInclusive<u64>,
+    /// The stem of the batch's file names.
+    pub name: String,
+    /// Empty if the sink needs only `tables`.
+    pub records: Vec<Record>,
+    /// The records as rows, if the sink has columns. No table is empty.
+    pub tables: Vec<Table>,
+    /// Lines that could not be made into rows.
+    pub rejected: Vec<Rejection>,
+}
+
+impl Batch {
+    pub(super) fn decode(
+        range: RangeInclusive<u64>,
+        entries: Vec<SpoolEntry>,
+        spec: &Spec,
+        stream: &Stream,
+    ) -> anyhow::Result<Self> {
+        let input = spec.target.input();
+        let mut tables = Tables::new(stream, input.columns != Some(Columns::Text));
+        let mut records = Vec::new();
+        for entry in entries {
+            let (envelope, items) = Envelope::decode_with_items(&entry.body)?;
+            let page = spec.pages.then(|| envelope.line.clone());
+            let record = Record { envelope, page, items: if spec.items { items } else { Bytes::new() } };
+            if input.columns.is_some() {
+                tables.add(entry.seq.cast_signed(), &record)?;
+            }
+            if input.records {
+                records.push(record);
+            }
+        }
+        let Tables { pages, items, rejected, .. } = tables;
+        let tables = [pages].into_iter().chain(items);
+        let tables = tables.filter(|table| !table.sources.is_empty()).collect();
+        let origin = stream.node.as_ref().unwrap_or(&stream.job);
+        let name = format!("{origin}{}{:012}", stream_tag(stream.id), range.start());
+        Ok(Self { range, name, records, tables, rejected })
+    }
+}
+
+/// The keys of an item that select its table.
+#[derive(Deserialize)]
+struct Origin<'a> {
+    #[serde(borrow)]
+    rule: Cow<'a, str>,
+    rules_version: &'a str,
+}
+
+struct Tables<'a> {
+    stream: &'a Stream,
+    typed: bool,
+    pages: Table,
+    /// In order of appearance, so that the older type of a field is seen first.
+    items: Vec<Table>,
+    /// Indexes into `items` by rule and version.
+    positions: BTreeMap<(String, String), usize>,
+    rejected: Vec<Rejection>,
+}
+
+impl<'a> Tables<'a> {
+    fn new(stream: &'a Stream, typed: bool) -> Self {
+        let pages = table(Schema::pages(), stream, typed);
+        Self { stream, typed, pages, items: Vec::new(), positions: BTreeMap::new(), rejected: Vec::new() }
+    }
+
+    fn add(&mut self, sequence: i64, record: &Record) -> anyhow::Result<()> {
+        if let Some(line) = &record.page {
+            let pushed = self.pages.push(Source { key: [self.stream.id, sequence, 0], line: line.clone() });
+            self.reject_on_error(line, pushed);
+        }
+        let lines = record.items.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+        for (line, item) in lines.map(|line| record.items.slice_ref(line)).zip(0..) {
+            let source = Source { key: [self.stream.id, sequence, item], line: line.clone() };
+            let pushed = match serde_json::from_slice(&line) {
+                Ok(origin) => match self.table_of(origin)? {
+                    Some(table) => table.push(source),
+                    None => Err(anyhow::anyhow!("the field types of its rules version are unknown")),
+                },
+                Err(error) => Err(error.into()),
+            };
+            self.reject_on_error(&line, pushed);
+        }
+        Ok(())
+    }
+
+    fn table_of(&mut self, origin: Origin<'_>) -> anyhow::Result<Option<&mut Table>> {
+        let key = (origin.rule.into_owned(), origin.rules_version.to_owned());
+        if let Some(&position) = self.positions.get(&key) {
+            return Ok(self.items.get_mut(position));
+        }
+        let (rule, version) = &key;
+        let Some(fields) = self.stream.catalog.load(version)?.remove(rule) else { return Ok(None) };
+        self.items.push(table(Schema::items(rule, version, &fields), self.stream, self.typed));
+        self.positions.insert(key, self.items.len() - 1);
+        Ok(self.items.last_mut())
+    }
+
+    fn reject_on_error(&mut self, line: &Bytes, result: anyhow::Result<()>) {
+        self.rejected
+            .extend(result.err().map(|error| Rejection { line: line.clone(), reason: error.to_string() }));
+    }
+}
+
+fn table(schema: Schema, stream: &Stream, typed: bool) -> Table {
+    Table::new(if typed { schema } else { schema.untyped() }, &stream.job)
+}

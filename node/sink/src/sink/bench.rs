@@ -1,0 +1,118 @@
+//! Measures delivery from a spool to ClickHouse, through the same pipeline as a crawl.
+
+use std::{
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::bail;
+use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_raft::command::{Consumer, LeaseRef, MessageId, Outcome};
+use dolomedes_storage::spool::{Spool, SpoolOptions};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Catalog, Progress, SinkConfig,
+    batch::Stream,
+    check,
+    offset::{Offset, State},
+    pipeline::Pipeline,
+    progress::SinkProgress,
+};
+use crate::{
+    record::{Envelope, LinkCounts, PageRecord, Timings, blake3_digest},
+    totals::Class,
+};
+
+/// Keeps the generated rows out of the tables of real crawls.
+const TABLE_PREFIX: &str = "bench_";
+const POLL: Duration = Duration::from_millis(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Spools `rows` page records in `dir`. Returns how long it then takes to deliver and commit them.
+pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Result<Duration> {
+    let Some(mut spec) = sinks.specs.pop() else { bail!("name a sink") };
+    let Some(target) = spec.target.with_table_prefix(TABLE_PREFIX) else {
+        bail!("expected clickhouse://HOST/DATABASE")
+    };
+    spec.target = target;
+    check::check_one(&spec, None, &[]).await?;
+
+    eprintln!("writing {rows} records to a spool");
+    let (mut spool, _) = Spool::open(&dir.join("spool"), SpoolOptions::default())?;
+    for number in 0..rows {
+        spool.append(&record(number)?.encode())?;
+        tokio::task::coop::consume_budget().await;
+    }
+    spool.sync()?;
+
+    let id = fastrand::i64(0..1 << 48);
+    let stream = Stream { id, job: "bench".into(), node: None, out: dir.into(), catalog: Catalog::new(dir) };
+    let offset = Offset { path: Offset::path(dir, &spec), state: State::default() };
+    let destination = spec.target.open(&stream, &offset, &[])?;
+    let sink = SinkProgress { name: spec.name.clone(), remote: true, committed: 0, rejected: 0, error: None };
+    let progress = Progress::new(spool.reader(), Arc::new(rows.into()), vec![sink]);
+    progress.lock().decided = rows;
+    progress.flush();
+    let hold = spool.hold(0);
+    spool.release(rows)?;
+    let (cancel, started) = (CancellationToken::new(), Instant::now());
+    let _stop = cancel.clone().drop_guard();
+    Pipeline { spec, stream, destination, offset, hold, progress: progress.clone(), index: 0 }
+        .spawn(spool.reader(), cancel)?;
+    let mut reported = started;
+    while progress.released() < rows {
+        tokio::time::sleep(POLL).await;
+        let shared = progress.lock();
+        if let Some(error) = shared.failure.as_ref().or(shared.sinks[0].error.as_ref()) {
+            bail!("{error}");
+        }
+        if reported.elapsed() >= REPORT_INTERVAL {
+            eprintln!("{} rows delivered", shared.sinks[0].committed);
+            reported = Instant::now();
+        }
+    }
+    Ok(started.elapsed())
+}
+
+/// A typical record of about 900 bytes.
+fn record(number: u64) -> anyhow::Result<Envelope> {
+    let mut random = fastrand::Rng::with_seed(number);
+    let site = format!("https://shop{}.example", random.u32(..1_000));
+    let mut millis = || Some(f64::from(random.u32(..900_000)) / 1_000.0);
+    let page = PageRecord {
+        timings: Timings { first_byte: millis(), total: millis(), ..Timings::default() },
+        url: format!("{site}/catalogue/product-{number}.html"),
+        status: Some(200),
+        outcome: "fetched".into(),
+        attempt: 1,
+        depth: random.u32(..8),
+        title: Some(format!("Product {number} in the catalogue")),
+        content_type: Some("text/html".into()),
+        charset: Some("utf-8".into()),
+        protocol: Some("HTTP/2".into()),
+        digest: Some(blake3_digest(&number.to_le_bytes())),
+        bytes_wire: random.u64(..30_000),
+        bytes_decoded: random.u64(30_000..200_000),
+        links: LinkCounts { found: random.u32(50..200), followed: random.u32(..50), ..LinkCounts::default() },
+        referrer: Some(format!("{site}/catalogue/")),
+        remote_addr: Some(format!("192.0.2.{}:443", random.u8(..))),
+        fetched_at: rfc3339_ms(1_800_000_000_000 + number),
+        job: "bench".into(),
+        trace_id: format!("{:032x}", random.u128(..)),
+        ..PageRecord::default()
+    };
+    Ok(Envelope {
+        queue: 1,
+        consumer: Consumer { node: 1, epoch: 1 },
+        lease: LeaseRef { key: site.into(), fence: 1 },
+        message: MessageId { index: number, ordinal: 0 },
+        attempt: 1,
+        class: Class::Ok,
+        outcome: Outcome::Done { units: 1, bytes: page.bytes_decoded },
+        pace: None,
+        line: page.to_line()?.into(),
+        exchange: None,
+    })
+}

@@ -1,0 +1,84 @@
+//! What each kind of `--sink` implements: a [`Target`], which describes it, and a [`Destination`], which writes to it.
+
+use std::{fmt::Debug, panic::RefUnwindSafe, sync::Arc};
+
+use async_trait::async_trait;
+
+use super::{
+    batch::{Batch, Rejection, Stream},
+    offset::Offset,
+    table::Schema,
+};
+
+/// A parsed `--sink`. Its `Debug` form must not show credentials.
+#[async_trait]
+pub(super) trait Target: Debug + Send + Sync + RefUnwindSafe {
+    /// For display. Has no credentials.
+    fn name(&self) -> String;
+
+    /// Selects the stored offset. Leave out whatever may change while the data stays, such as a server's address.
+    fn identity(&self) -> String {
+        self.name()
+    }
+
+    fn location(&self) -> Location;
+
+    fn input(&self) -> Input;
+
+    /// Does not connect yet. `ca` holds further trusted certificates as PEM, or is empty.
+    fn open(&self, stream: &Stream, offset: &Offset, ca: &[u8]) -> anyhow::Result<Box<dyn Destination>>;
+
+    /// Finds wrong addresses and missing permissions before a job starts.
+    async fn check(&self, _schemas: &[Schema], _ca: &[u8]) -> anyhow::Result<()> {
+        Ok(())
+    }
+
+    /// The same database with other table names, for `bench sink`. `None` if this is not a database.
+    fn with_table_prefix(&self, _prefix: &str) -> Option<Arc<dyn Target>> {
+        None
+    }
+}
+
+/// Where a sink's data goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Location {
+    /// Into the output directory. An error ends the run.
+    Files,
+    /// To standard output, which only `crawl` has.
+    Stdout,
+    /// To a server, where it outlives the node. Errors are retried.
+    Remote,
+}
+
+/// What a sink needs of each [`Batch`].
+#[derive(Clone, Copy)]
+pub(super) struct Input {
+    /// Whether it reads [`Batch::records`].
+    pub records: bool,
+    /// The form of [`Batch::tables`], if it reads them.
+    pub columns: Option<Columns>,
+    /// Whether it stores the records' exchanges as WARC.
+    pub warc: bool,
+}
+
+/// The cells of a table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Columns {
+    /// Numbers, times and lists keep their types.
+    Typed,
+    /// Everything is text.
+    Text,
+}
+
+/// Runs on its own thread, so it may block on the disk.
+#[async_trait]
+pub(super) trait Destination: Send {
+    /// Delivers a batch durably, apart from the lines that it returns. After an error or a crash, the next call has the
+    /// same batch. Changes to `offset` are committed together with the batch.
+    async fn write(&mut self, batch: &Batch, offset: &mut Offset) -> anyhow::Result<Vec<Rejection>>;
+}
+
+/// Marks an error as a possible outage, as opposed to a refusal by the server.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot reach the server")]
+pub(super) struct Unreachable;

@@ -1,0 +1,101 @@
+//! Runs the generated statements and blocks on a current ClickHouse engine, the Python package `chdb`.
+
+use std::process::Command;
+
+use dolomedes_rules::RuleSet;
+
+use super::*;
+use crate::{record::PageRecord, sink::table::Source};
+
+/// Runs its arguments as statements and prints their results.
+const CHDB: &str = "import sys, chdb.session
+session = chdb.session.Session('db')
+for statement in sys.argv[1:]:
+    sys.stdout.buffer.write(session.query(statement, 'TSVRaw').bytes())
+session.close()";
+
+struct Engine(tempfile::TempDir);
+
+impl Engine {
+    fn run(&self, statements: &[String]) -> String {
+        let mut python = Command::new(std::env::var("DOLOMEDES_PYTHON").unwrap_or_else(|_| "python3".into()));
+        let settings = connection::SETTINGS.map(|(name, value)| format!("SET {name} = '{value}'"));
+        let output = python
+            .current_dir(self.0.path())
+            .args(["-c", CHDB])
+            .args(settings)
+            .args(statements)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{statements:?}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Delivers one line as a session would. Returns the keys that the table then has for it, and the `selected` values.
+    async fn deliver(&self, schema: Schema, sequence: i64, line: &[u8], selected: &str) -> String {
+        let (host, user, prefix) = Default::default();
+        let server =
+            Server { host, port: 0, tls: false, user, password: None, database: "it's".into(), prefix };
+        let mut table = Table::new(schema, "job");
+        table.push(Source { key: [7, sequence, 3], line: line.to_vec().into() }).unwrap();
+        let sql = TableSql::new(&server, &table.schema);
+        let created = self.run(&[
+            sql::VERSION.into(),
+            sql.create_database(),
+            sql.find_database(),
+            sql.create(Dialect::Current),
+            sql.columns(),
+        ]);
+        let (version, columns) = created.split_once("\nit's\n").unwrap();
+        assert!(Dialect::of(version) == Dialect::Current);
+        let existing = columns
+            .lines()
+            .filter_map(|line| line.split_once('\t'))
+            .map(|(name, kind)| (name.into(), kind.into()))
+            .collect();
+        let layout = sql.layout(&existing, Dialect::Current).unwrap();
+        let mut native = Vec::new();
+        block::block(&table, &[0], &layout).write(&mut native, 0).await.unwrap();
+        std::fs::write(self.0.path().join("block"), native).unwrap();
+        let mut statements = Vec::from_iter(sql.add_columns(&layout, &existing));
+        statements.extend([
+            sql.insert(&layout, 7).replace("VALUES", "SELECT * FROM file('block', Native)"),
+            sql::running_inserts(7),
+            sql.keys(7, sequence, sequence),
+            format!("SELECT {selected} FROM {} WHERE _sequence = {sequence}", sql.name()),
+        ]);
+        self.run(&statements)
+    }
+}
+
+fn items(fields: &str) -> Schema {
+    let rules = RuleSet::parse(&format!("rules: [{{name: a-b, fields: {{{fields}}}}}]")).unwrap();
+    Schema::items("a-b", "", &rules.item_types()["a-b"])
+}
+
+#[tokio::test]
+async fn a_current_clickhouse_accepts_statements_and_blocks_needs_python() {
+    let engine = Engine(tempfile::tempdir().unwrap());
+    let page = PageRecord {
+        fetched_at: "2026-01-02T03:04:05.678Z".into(),
+        status: Some(200),
+        ..PageRecord::default()
+    };
+    let found = engine
+        .deliver(Schema::pages(), 1, &page.to_line().unwrap(), "fetched_at, status, isNull(change)")
+        .await;
+    assert_eq!(found, "1\t0\n2026-01-02 03:04:05.678\t200\t1\n");
+
+    let first = items(r"'a`\ b': {css: a}, born: {css: a, type: date}");
+    let line = br#"{"data": {"a`\\ b": "x", "born": "1950-06-01"}}"#;
+    assert_eq!(
+        engine.deliver(first, 1, line, r"`a\`\\ b`, born").await,
+        "1\t3\nx\t1950-06-01 00:00:00.000\n"
+    );
+
+    let retyped = items("born: {css: a, type: number, all: true}");
+    let found = engine
+        .deliver(retyped, 2, br#"{"data": {"born": [1.5, 2]}}"#, "born__number_list, isNull(born)")
+        .await;
+    assert_eq!(found, "2\t3\n[1.5,2]\t1\n");
+}

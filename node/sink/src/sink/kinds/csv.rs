@@ -1,0 +1,160 @@
+//! `--sink csv`: files for spreadsheets. Like the default files, they are truncated to the committed offset on resume.
+
+use std::{borrow::Cow, path::PathBuf, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+
+use super::Kind;
+use crate::sink::{
+    Result,
+    batch::{Batch, Rejection, Stream},
+    destination::{Columns, Destination, Input, Location, Target},
+    offset::{Offset, TableFile},
+    output::{refuse_foreign, sync_dir},
+    table::{Cell, Table},
+};
+
+/// Without it, Excel assumes a legacy encoding.
+const BOM: &str = "\u{feff}";
+/// Spreadsheets end at row 1,048,576.
+const MAX_ROWS: u64 = 1_000_000;
+/// In UTF-16 units. Excel spills what exceeds 32,767 into new cells, where it could become a formula.
+const MAX_CELL: usize = 32_000;
+/// Where a new cell begins in a spreadsheet that expects semicolons, and so misreads the quotes.
+const BREAKS: [char; 3] = [';', '\n', '\r'];
+
+pub(super) const KIND: Kind = Kind {
+    names: &["csv"],
+    form: "csv",
+    directory: None,
+    batch_bytes: 4 << 20,
+    interval: Duration::from_secs(1),
+    parse: |_, _, _| Ok(Arc::new(CsvFiles)),
+};
+
+#[derive(Debug)]
+struct CsvFiles;
+
+impl Target for CsvFiles {
+    fn name(&self) -> String {
+        "csv".to_owned()
+    }
+
+    fn location(&self) -> Location {
+        Location::Files
+    }
+
+    fn input(&self) -> Input {
+        Input { records: false, columns: Some(Columns::Text), warc: false }
+    }
+
+    fn open(&self, stream: &Stream, offset: &Offset, _: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
+        Ok(Box::new(Csv::open(stream, offset)?))
+    }
+}
+
+struct Csv {
+    out: PathBuf,
+    /// Keeps the files of different nodes apart in an export.
+    suffix: String,
+}
+
+impl Csv {
+    fn open(stream: &Stream, offset: &Offset) -> Result<Self> {
+        for file in &offset.state.files {
+            file.resume(&stream.out, offset.state.committed)?;
+        }
+        let suffix = stream.node.as_ref().map(|node| format!(".{node}")).unwrap_or_default();
+        Ok(Self { out: stream.out.clone(), suffix })
+    }
+
+    /// The index of the file that takes `table`. A new file is recorded before it is created.
+    fn choose(&self, table: &Table, offset: &mut Offset) -> Result<usize> {
+        let header: Vec<String> = table.schema.columns.iter().map(|column| column.name.clone()).collect();
+        let (path, files) = (table.schema.path(), &mut offset.state.files);
+        let has_room =
+            |file: &TableFile| file.rows == 0 || file.rows + table.sources.len() as u64 <= MAX_ROWS;
+        let newest = files.iter().rposition(|file| file.table == path && file.header == header);
+        if let Some(index) = newest.filter(|&index| has_room(&files[index])) {
+            return Ok(index);
+        }
+        let name = match files.iter().filter(|file| file.table == path).count() {
+            0 => format!("csv/{path}{}.csv", self.suffix),
+            earlier => format!("csv/{path}{}.{}.csv", self.suffix, earlier + 1),
+        };
+        refuse_foreign(&self.out.join(&name), true)?;
+        files.push(TableFile { name, table: path, header, ..TableFile::default() });
+        offset.store()?;
+        Ok(offset.state.files.len() - 1)
+    }
+}
+
+#[async_trait]
+impl Destination for Csv {
+    async fn write(&mut self, batch: &Batch, offset: &mut Offset) -> anyhow::Result<Vec<Rejection>> {
+        // All files are chosen first, since choosing stores the offset and must not commit any new length.
+        let chosen =
+            batch.tables.iter().map(|table| self.choose(table, offset)).collect::<Result<Vec<_>>>()?;
+        for (table, index) in batch.tables.iter().zip(chosen) {
+            let file = &mut offset.state.files[index];
+            let mut output = file.resume(&self.out, offset.state.committed)?;
+            output.append(&encode(table, file.bytes == 0)?)?;
+            output.sync()?;
+            if file.bytes == 0 {
+                self.out.join(&file.name).parent().map_or(Ok(()), sync_dir)?;
+            }
+            let marked = output.committed_file(file.name.clone())?;
+            (file.bytes, file.tail_crc) = (marked.bytes, marked.tail_crc);
+            file.rows += table.sources.len() as u64;
+        }
+        Ok(Vec::new())
+    }
+}
+
+fn encode(table: &Table, with_header: bool) -> anyhow::Result<Vec<u8>> {
+    let start = Vec::from(if with_header { BOM } else { "" });
+    let mut writer = csv::WriterBuilder::new()
+        .terminator(csv::Terminator::CRLF)
+        .quote_style(csv::QuoteStyle::NonNumeric)
+        .from_writer(start);
+    if with_header {
+        writer.write_record(table.schema.columns.iter().map(|column| escape(&column.name).into_owned()))?;
+    }
+    for row in table.rows() {
+        for cell in row {
+            let text = if let Cell::Text(range) = cell { table.text(range) } else { "" };
+            writer.write_field(escape(text).as_bytes())?;
+        }
+        writer.write_record(None::<&[u8]>)?;
+    }
+    Ok(writer.into_inner().map_err(csv::IntoInnerError::into_error)?)
+}
+
+/// Makes text safe for a spreadsheet cell.
+pub(in crate::sink) fn escape(text: &str) -> Cow<'_, str> {
+    if text.len() < 32 && text.parse::<serde_json::Number>().is_ok() {
+        return text.into();
+    }
+    let mut escaped = Cow::Borrowed(text);
+    if text.contains(BREAKS) || starts_formula(text) {
+        let quote = |part: &str| format!("{}{part}", if starts_formula(part) { "'" } else { "" });
+        escaped = text.split_inclusive(BREAKS).map(quote).collect::<String>().into();
+    }
+    if escaped.len() <= MAX_CELL {
+        return escaped;
+    }
+    let mut units = 0;
+    let over = escaped.char_indices().find(|(_, c)| {
+        units += c.len_utf16();
+        units > MAX_CELL
+    });
+    match over {
+        Some((end, _)) => format!("{}…", &escaped[..end]).into(),
+        None => escaped,
+    }
+}
+
+fn starts_formula(text: &str) -> bool {
+    let visible = text.trim_start_matches(|c: char| c.is_whitespace() || c.is_control() || c == '"');
+    visible.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+}

@@ -1,0 +1,151 @@
+//! `--sink s3://…`: each batch as a few objects. A repeated batch overwrites them with the same records.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context as _, anyhow, ensure};
+use async_trait::async_trait;
+use dolomedes_options::JobOptions;
+use object_store::{Error, ObjectStore, ObjectStoreExt as _, path::Path};
+
+use super::{Kind, parquet};
+use crate::sink::{
+    batch::{Batch, Rejection, Stream},
+    destination::{Columns, Destination, Input, Location, Target, Unreachable},
+    offset::Offset,
+    spec::Parameters,
+    table::Schema,
+    warc,
+};
+
+const PROBE: &str = ".dolomedes-check";
+
+pub(super) const KIND: Kind = Kind {
+    names: &["s3://"],
+    form: "s3://BUCKET/PREFIX",
+    directory: None,
+    batch_bytes: 32 << 20,
+    interval: Duration::from_secs(60),
+    parse: |text, parameters, options| Ok(Arc::new(Bucket::parse(text, parameters, options)?)),
+};
+
+#[derive(Clone, Debug)]
+struct Bucket {
+    /// `s3://BUCKET/PREFIX`.
+    url: String,
+    name: String,
+    prefix: Path,
+    jsonl: bool,
+    parquet: bool,
+    warc: bool,
+}
+
+impl Bucket {
+    fn parse(text: &str, parameters: &mut Parameters, options: &JobOptions) -> anyhow::Result<Self> {
+        let url = text.trim_end_matches('/').to_owned();
+        let path = text.strip_prefix("s3://").unwrap_or(text);
+        let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
+        ensure!(
+            !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)),
+            "expected s3://BUCKET/PREFIX; the endpoint and keys come from the AWS_* environment variables"
+        );
+        let mut formats = [true, options.sink.iter().any(|sink| sink.starts_with("parquet")), options.warc];
+        if let Some(list) = parameters.take("format") {
+            const KNOWN: [&str; 3] = ["jsonl", "parquet", "warc"];
+            let listed: Vec<&str> = list.split(',').collect();
+            ensure!(
+                listed.iter().all(|format| KNOWN.contains(format))
+                    && listed.iter().any(|format| *format != "warc"),
+                "`format` must list jsonl, parquet or both, and may add warc"
+            );
+            formats = KNOWN.map(|format| listed.contains(&format));
+        }
+        let [jsonl, parquet, warc] = formats;
+        ensure!(options.warc || !warc, "`format` lists warc; add --warc");
+        let prefix = Path::parse(prefix).context("invalid prefix")?;
+        Ok(Self { url, name: name.to_owned(), prefix, jsonl, parquet, warc })
+    }
+}
+
+#[async_trait]
+impl Target for Bucket {
+    fn name(&self) -> String {
+        self.url.clone()
+    }
+
+    fn location(&self) -> Location {
+        Location::Remote
+    }
+
+    fn input(&self) -> Input {
+        Input { records: true, columns: self.parquet.then_some(Columns::Typed), warc: self.warc }
+    }
+
+    fn open(&self, _: &Stream, _: &Offset, _: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
+        Ok(Box::new(S3::open(self)?))
+    }
+
+    async fn check(&self, _: &[Schema], _: &[u8]) -> anyhow::Result<()> {
+        let s3 = S3::open(self)?;
+        s3.put(PROBE, b"Dolomedes checks that it can write here.\n".to_vec()).await?;
+        // Delivery does not need the permission to delete.
+        let _ = s3.store.delete(&s3.path(PROBE)?).await;
+        Ok(())
+    }
+}
+
+struct S3 {
+    store: Arc<dyn ObjectStore>,
+    bucket: Bucket,
+}
+
+impl S3 {
+    fn open(bucket: &Bucket) -> anyhow::Result<Self> {
+        Ok(Self { store: crate::s3::open(&bucket.name)?, bucket: bucket.clone() })
+    }
+
+    fn path(&self, name: &str) -> anyhow::Result<Path> {
+        Ok(Path::parse(format!("{}/{name}", self.bucket.prefix))?)
+    }
+
+    /// Uploads an object unless it is empty.
+    async fn put(&self, name: &str, bytes: Vec<u8>) -> anyhow::Result<()> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        self.store.put(&self.path(name)?, bytes.into()).await.map(drop).map_err(|error| match error {
+            Error::NotFound { .. } => anyhow!("the bucket `{}` does not exist; create it", self.bucket.name),
+            Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
+                anyhow!("access is denied; check the AWS credentials and the permission s3:PutObject")
+            }
+            other => anyhow!("{other}").context(Unreachable),
+        })
+    }
+}
+
+#[async_trait]
+impl Destination for S3 {
+    async fn write(&mut self, batch: &Batch, _: &mut Offset) -> anyhow::Result<Vec<Rejection>> {
+        let name = &batch.name;
+        if self.bucket.jsonl {
+            let (mut pages, mut items) = (Vec::new(), Vec::new());
+            for record in &batch.records {
+                if let Some(page) = &record.page {
+                    pages.extend_from_slice(page);
+                    pages.push(b'\n');
+                }
+                items.extend_from_slice(&record.items);
+            }
+            self.put(&format!("jsonl/pages/{name}.jsonl"), pages).await?;
+            self.put(&format!("jsonl/items/{name}.jsonl"), items).await?;
+        }
+        for table in &batch.tables {
+            self.put(&parquet::file_name(batch, table), parquet::encode(table)?).await?;
+        }
+        if self.bucket.warc {
+            let (archive, index) = warc::whole::encode(&format!("{name}.warc.gz"), &batch.records)?;
+            self.put(&format!("warc/{name}.warc.gz"), archive).await?;
+            self.put(&format!("warc/{name}.cdxj"), index).await?;
+        }
+        Ok(Vec::new())
+    }
+}

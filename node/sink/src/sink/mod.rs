@@ -1,0 +1,148 @@
+//! Record output. A [`Sink`] writes records in order to files in the output directory, OUT. [`Delivery`] passes it each
+//! accepted record of the spool exactly once, even across crashes: the sink's committed offset includes the lengths of
+//! its files, and they are truncated to those lengths at startup.
+//!
+//! Each `--sink` is one of the `kinds`, behind a `pipeline` with its own thread, spool reader and `offset`. `outputs` joins
+//! both groups.
+//!
+//! The state machine decides which records are accepted, and [`crate::record`] defines their content.
+
+mod batch;
+pub mod bench;
+mod catalog;
+mod check;
+mod committed;
+mod delivery;
+mod destination;
+mod head;
+mod items;
+mod jsonl;
+mod kinds;
+mod offset;
+mod offset_file;
+mod output;
+mod outputs;
+mod owner;
+mod pipeline;
+mod progress;
+mod spec;
+mod table;
+#[cfg(test)]
+mod tests;
+mod warc;
+
+use std::path::PathBuf;
+
+pub use catalog::Catalog;
+pub use check::{check_crawl, check_job};
+pub use committed::CommittedOffsets;
+pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
+pub use head::{request_head, response_head};
+pub use items::Items;
+pub use jsonl::JsonLines;
+pub use offset::finished_files;
+pub use output::files_below;
+pub use outputs::{Origin, Outputs};
+pub use owner::OutDir;
+pub use progress::Progress;
+pub use progress::SinkStatus;
+pub use spec::{SinkConfig, SinkSettings};
+pub use warc::{Warc, WarcOptions, merge_indexes};
+
+use crate::{record::Envelope, totals::Totals};
+
+/// Receives records in the order of their sequence numbers.
+///
+/// Errors are not retried: the process ends, and the next run truncates the files to the committed offset.
+pub trait Sink: Send {
+    /// A short name for messages and for the offset file.
+    fn name(&self) -> &'static str;
+
+    /// The committed offset: every record up to this sequence number is durable in the sink.
+    fn delivered_upto(&self) -> u64;
+
+    /// Writes a record. `seq` increases with each call and is above [`delivered_upto`](Self::delivered_upto). Returns
+    /// the bytes added to the sink's files.
+    fn write(&mut self, seq: u64, record: &Envelope) -> Result<u64>;
+
+    /// Takes the items of the record just written, as JSON lines. Returns the bytes added to its files.
+    fn write_items(&mut self, _lines: &[u8]) -> Result<u64> {
+        Ok(0)
+    }
+
+    /// Makes everything written durable, then commits the offset `upto`.
+    fn sync(&mut self, upto: u64) -> Result<()>;
+
+    /// The totals of the records written so far, if this sink counts them.
+    fn totals(&self) -> Option<Totals> {
+        None
+    }
+
+    /// Writes output that needs the whole job, such as a sorted index. Called after the last [`sync`](Self::sync) of a
+    /// finished job.
+    fn finish(&mut self) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// Result with [`SinkError`].
+pub type Result<T, E = SinkError> = std::result::Result<T, E>;
+
+/// Why records cannot be delivered. In every case they stay in the spool.
+#[derive(Debug, thiserror::Error)]
+pub enum SinkError {
+    /// An output file, the spool or an offset cannot be read or written.
+    #[error(transparent)]
+    Storage(#[from] dolomedes_storage::Error),
+    /// There is a file that this crawl did not write.
+    #[error("`{}` exists and is not from this crawl; move it or choose another --out", path.display())]
+    Foreign {
+        /// The file.
+        path: PathBuf,
+    },
+    /// A file that records were delivered to is gone.
+    #[error("`{}` is missing: records up to {delivered} of this crawl were written under `{}`; pass that directory, or its new location, as --out, or start over with --fresh", path.display(), written_to.display())]
+    Missing {
+        /// The file.
+        path: PathBuf,
+        /// The newest record in it.
+        delivered: u64,
+        /// OUT of the last run.
+        written_to: PathBuf,
+    },
+    /// A file is shorter than its committed length.
+    #[error("`{}` has {found} bytes, but {expected} were written to it; restore it, or start over with --fresh", path.display())]
+    Shortened {
+        /// The file.
+        path: PathBuf,
+        /// Its length.
+        found: u64,
+        /// Its committed length.
+        expected: u64,
+    },
+    /// A file was modified or replaced.
+    #[error("`{}` was modified (the bytes before offset {expected} differ); restore it, choose another --out if it is from another crawl, or start over with --fresh", path.display())]
+    Changed {
+        /// The file.
+        path: PathBuf,
+        /// Its committed length.
+        expected: u64,
+    },
+    /// A verdict arrived for a record far beyond the oldest undecided one.
+    #[error("internal error: record {ahead} was decided long before record {waiting}; restart to resume")]
+    Gap {
+        /// The oldest undecided record.
+        waiting: u64,
+        /// The record whose verdict arrived.
+        ahead: u64,
+    },
+    /// The delivery thread ended without reporting an error.
+    #[error("the delivery of records has stopped; restart to resume")]
+    Stopped,
+}
+
+impl SinkError {
+    fn io(action: &'static str, path: impl Into<PathBuf>, source: std::io::Error) -> Self {
+        Self::Storage(dolomedes_storage::Error::io(action, path, source))
+    }
+}

@@ -1,0 +1,139 @@
+//! The committed offset of a `--sink`: `NAME.offset`, next to the offsets of the default files. The body of this
+//! [`offset_file`] is a protobuf message.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use prost::Message as _;
+
+use super::{
+    Result, SinkError,
+    batch::stream_tag,
+    committed::{Committed, CommittedFile, remove},
+    kinds, offset_file,
+    output::{Output, create_parents, files_below},
+    spec::Spec,
+};
+
+const EXTENSION: &str = "offset";
+
+#[derive(prost::Message)]
+pub(super) struct State {
+    /// The sink's display name in the last run.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(int64, tag = "2")]
+    pub stream: i64,
+    /// The sink has every record up to this one.
+    #[prost(uint64, tag = "3")]
+    pub committed: u64,
+    /// The end of the last batch that was started. After a crash, the same range is delivered again.
+    #[prost(uint64, tag = "4")]
+    pub begun: u64,
+    /// The number of rejected lines.
+    #[prost(uint64, tag = "5")]
+    pub rejected: u64,
+    #[prost(message, repeated, tag = "6")]
+    pub files: Vec<TableFile>,
+}
+
+/// A file that a sink appends a table to, as of the committed offset.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct TableFile {
+    /// The path below OUT.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint32, tag = "3")]
+    pub tail_crc: u32,
+    #[prost(uint64, tag = "4")]
+    pub rows: u64,
+    #[prost(string, tag = "5")]
+    pub table: String,
+    #[prost(string, repeated, tag = "6")]
+    pub header: Vec<String>,
+}
+
+impl TableFile {
+    pub(super) fn is_intact(&self, out: &Path) -> bool {
+        let (file, offset) = self.committed_file(out, 0);
+        Output::matches(out, &file, &offset)
+    }
+
+    pub(super) fn resume(&self, out: &Path, committed: u64) -> Result<Output> {
+        create_parents(out, &self.name)?;
+        let (file, offset) = self.committed_file(out, committed);
+        Output::resume(out, &file, &offset)
+    }
+
+    fn committed_file(&self, out: &Path, seq: u64) -> (CommittedFile, Committed) {
+        let file = CommittedFile { name: self.name.clone(), bytes: self.bytes, tail_crc: self.tail_crc };
+        (file, Committed { seq, out: out.display().to_string(), ..Committed::default() })
+    }
+}
+
+pub(super) struct Offset {
+    pub path: PathBuf,
+    pub state: State,
+}
+
+impl Offset {
+    pub(super) fn path(dir: &Path, spec: &Spec) -> PathBuf {
+        dir.join(spec.file_stem()).with_extension(EXTENSION)
+    }
+
+    pub(super) fn load_all(dir: &Path) -> Result<Vec<Self>> {
+        let mut offsets = Vec::new();
+        for path in files_below(dir)? {
+            if path.extension().is_some_and(|found| found == EXTENSION)
+                && let Some(body) = offset_file::load(&path)?
+            {
+                let state = State::decode(&body[..])
+                    .map_err(|error| offset_file::damaged(&path, error.to_string()))?;
+                offsets.push(Self { path, state });
+            }
+        }
+        Ok(offsets)
+    }
+
+    pub(super) fn store(&self) -> Result<()> {
+        offset_file::store(&self.path, &self.state.encode_to_vec())
+    }
+}
+
+/// The files below `out` that are named after batches.
+fn batch_files(out: &Path) -> Result<Vec<PathBuf>> {
+    let directories = kinds::directories().chain(["rejected"]);
+    Ok(directories.map(|name| files_below(&out.join(name))).collect::<Result<Vec<_>>>()?.concat())
+}
+
+/// Removes the files below `out` that the sinks with offsets in `dir` wrote. For a fresh start.
+pub(super) fn discard(dir: &Path, out: &Path) -> Result<()> {
+    for Offset { state, .. } in Offset::load_all(dir)? {
+        let tag = stream_tag(state.stream);
+        for path in batch_files(out)? {
+            if path.file_name().is_some_and(|name| name.to_string_lossy().contains(&tag)) {
+                remove(&path)?;
+            }
+        }
+        for file in state.files.iter().filter(|file| file.is_intact(out)) {
+            remove(&out.join(&file.name))?;
+        }
+    }
+    Ok(())
+}
+
+/// The finished files of the sinks with offsets in `dir`, by path below `out`, with their committed lengths.
+pub fn finished_files(dir: &Path, out: &Path) -> Result<Vec<(String, u64)>> {
+    let appended = Offset::load_all(dir)?.into_iter().flat_map(|offset| offset.state.files);
+    let mut found: Vec<_> =
+        appended.filter(|file| file.bytes > 0).map(|file| (file.name, file.bytes)).collect();
+    for path in batch_files(out)? {
+        let length = fs::metadata(&path).map_err(|source| SinkError::io("read", &path, source))?.len();
+        found.extend(path.strip_prefix(out).ok().map(|name| (name.display().to_string(), length)));
+    }
+    Ok(found)
+}

@@ -1,0 +1,230 @@
+//! Append-only output files that resume at a committed offset, and helpers for durable file operations.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+};
+
+use super::{
+    Result, SinkError,
+    committed::{Committed, CommittedFile},
+};
+
+/// Bytes collected before they are written.
+const BUFFER: usize = 256 << 10;
+/// The number of bytes before the committed offset that are verified when a file is reopened.
+const TAIL: u64 = 4096;
+
+/// An append-only file with a buffer. Dropping it loses the buffer, as a crash does.
+#[derive(Debug)]
+pub(super) struct Output {
+    path: PathBuf,
+    file: File,
+    buffer: Vec<u8>,
+    bytes: u64,
+}
+
+impl Output {
+    /// Creates a file. It must not exist, unless it is empty and `adopt_empty` is set.
+    pub(super) fn create(path: &Path, adopt_empty: bool) -> Result<Self> {
+        refuse_foreign(path, adopt_empty)?;
+        let file = open(path, true)?;
+        Ok(Self::new(path, file, 0))
+    }
+
+    /// Opens a file below `out` and truncates it to its committed length.
+    pub(super) fn resume(out: &Path, expected: &CommittedFile, committed: &Committed) -> Result<Self> {
+        // A new file is listed in the offset before it is created.
+        let (output, found) = Self::check(out, expected, committed, expected.bytes == 0)?;
+        if found > expected.bytes {
+            let path = &output.path;
+            tracing::info!(file = %path.display(), bytes = found - expected.bytes, "truncated to the committed offset");
+            output.file.set_len(expected.bytes).map_err(|source| SinkError::io("truncate", path, source))?;
+        }
+        Ok(output)
+    }
+
+    /// Whether the file below `out` matches its committed state.
+    pub(super) fn matches(out: &Path, expected: &CommittedFile, committed: &Committed) -> bool {
+        Self::check(out, expected, committed, false).is_ok()
+    }
+
+    fn check(
+        out: &Path,
+        expected: &CommittedFile,
+        committed: &Committed,
+        create: bool,
+    ) -> Result<(Self, u64)> {
+        let path = out.join(&expected.name);
+        let file = match open(&path, create) {
+            Err(SinkError::Storage(dolomedes_storage::Error::Io { source, .. }))
+                if source.kind() == io::ErrorKind::NotFound =>
+            {
+                return Err(SinkError::Missing {
+                    path,
+                    delivered: committed.seq,
+                    written_to: committed.out.clone().into(),
+                });
+            }
+            other => other?,
+        };
+        let found =
+            file.metadata().map_err(|source| SinkError::io("read the metadata of", &path, source))?.len();
+        if found < expected.bytes {
+            return Err(SinkError::Shortened { path, found, expected: expected.bytes });
+        }
+        // An empty file has no checksum to identify it.
+        if expected.bytes == 0 && found > 0 && Path::new(&committed.out) != out {
+            return Err(SinkError::Foreign { path });
+        }
+        let output = Self::new(&path, file, expected.bytes);
+        if output.tail_crc()? != expected.tail_crc {
+            return Err(SinkError::Changed { path, expected: expected.bytes });
+        }
+        Ok((output, found))
+    }
+
+    fn new(path: &Path, file: File, bytes: u64) -> Self {
+        Self { path: path.to_path_buf(), file, buffer: Vec::with_capacity(BUFFER), bytes }
+    }
+
+    /// Bytes of the file, buffered ones included.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn append(&mut self, bytes: &[u8]) -> Result<()> {
+        self.bytes += bytes.len() as u64;
+        if self.buffer.len() + bytes.len() > BUFFER {
+            self.flush()?;
+        }
+        if bytes.len() >= BUFFER {
+            return self.write_out(bytes);
+        }
+        self.buffer.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    pub(super) fn sync(&mut self) -> Result<()> {
+        self.flush()?;
+        self.file.sync_data().map_err(|source| SinkError::io("sync", &self.path, source))
+    }
+
+    /// The file's entry in a committed offset. Call it after [`sync`](Self::sync).
+    pub(super) fn committed_file(&self, name: String) -> Result<CommittedFile> {
+        Ok(CommittedFile { name, bytes: self.bytes, tail_crc: self.tail_crc()? })
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        let buffer = std::mem::take(&mut self.buffer);
+        self.write_out(&buffer)?;
+        self.buffer = buffer;
+        self.buffer.clear();
+        Ok(())
+    }
+
+    fn write_out(&mut self, bytes: &[u8]) -> Result<()> {
+        self.file.write_all(bytes).map_err(|source| SinkError::io("write to", &self.path, source))
+    }
+
+    fn tail_crc(&self) -> Result<u32> {
+        let from = self.bytes.saturating_sub(TAIL);
+        let mut tail = vec![0; (self.bytes - from) as usize];
+        self.file
+            .read_exact_at(&mut tail, from)
+            .map_err(|source| SinkError::io("read back", &self.path, source))?;
+        Ok(crc32fast::hash(&tail))
+    }
+}
+
+fn open(path: &Path, create: bool) -> Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).append(true).create(create);
+    options.open(path).map_err(|source| SinkError::io("open for writing", path, source))
+}
+
+/// Fails if `path` exists, unless it is an empty file and `allow_empty` is set.
+pub(super) fn refuse_foreign(path: &Path, allow_empty: bool) -> Result<()> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(source) => Err(SinkError::io("read the metadata of", path, source)),
+        Ok(found) if allow_empty && found.is_file() && found.len() == 0 => Ok(()),
+        Ok(_) => Err(SinkError::Foreign { path: path.to_path_buf() }),
+    }
+}
+
+/// Creates the directory `out` if needed, and returns its absolute path.
+pub(super) fn open_out(out: &Path) -> Result<PathBuf> {
+    create_dir(out)?;
+    fs::canonicalize(out).map_err(|source| SinkError::io("resolve", out, source))
+}
+
+/// Creates the directory `dir` if needed.
+pub(super) fn create_dir(dir: &Path) -> Result<()> {
+    fs::create_dir_all(dir).map_err(|source| SinkError::io("create the directory", dir, source))
+}
+
+/// Makes creations, renames and removals in `dir` survive a crash.
+pub(super) fn sync_dir(dir: &Path) -> Result<()> {
+    File::open(dir)
+        .and_then(|dir| dir.sync_all())
+        .map_err(|source| SinkError::io("sync the directory", dir, source))
+}
+
+/// Replaces the file at `path` atomically and durably.
+pub(super) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".new");
+    let temporary = PathBuf::from(name);
+    let make = || -> io::Result<()> {
+        let mut file = File::create(&temporary)?;
+        write(&mut file)?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)
+    };
+    make().map_err(|source| SinkError::io("write", path, source))?;
+    path.parent().map_or(Ok(()), sync_dir)
+}
+
+/// Creates the directories that lead to the file `name` below `out`, durably.
+pub(super) fn create_parents(out: &Path, name: &str) -> Result<()> {
+    let path = out.join(name);
+    let Some(parent) = path.parent().filter(|parent| !parent.is_dir()) else { return Ok(()) };
+    create_dir(parent)?;
+    parent.ancestors().skip(1).take_while(|dir| dir.starts_with(out)).try_for_each(sync_dir)
+}
+
+/// Writes the file `name` below `out` atomically and durably. It is staged directly in `out` under the name of `sink`,
+/// where a reader of the target directory cannot see it.
+pub(super) fn publish(out: &Path, name: &str, sink: &str, bytes: &[u8]) -> Result<()> {
+    create_parents(out, name)?;
+    let (path, staged) = (out.join(name), out.join(format!(".dolomedes-{sink}")));
+    let write = || -> io::Result<()> {
+        let mut file = File::create(&staged)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(&staged, &path)
+    };
+    write().map_err(|source| SinkError::io("write", &path, source))?;
+    path.parent().map_or(Ok(()), sync_dir)
+}
+
+/// All files in `dir` and its subdirectories; none if it does not exist.
+pub fn files_below(dir: &Path) -> Result<Vec<PathBuf>> {
+    let failed = |source| SinkError::io("list the directory", dir, source);
+    let mut files = Vec::new();
+    if !dir.is_dir() {
+        return Ok(files);
+    }
+    for entry in fs::read_dir(dir).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        if entry.file_type().map_err(failed)?.is_dir() {
+            files.extend(files_below(&entry.path())?);
+        } else {
+            files.push(entry.path());
+        }
+    }
+    Ok(files)
+}

@@ -1,0 +1,208 @@
+//! All sinks of a job on one node: the default files, and a pipeline for each `--sink`.
+
+use std::{
+    path::PathBuf,
+    sync::{Mutex, PoisonError},
+    thread::JoinHandle,
+};
+
+use anyhow::{Context as _, anyhow, ensure};
+use dolomedes_storage::spool::{Spool, SpoolOptions};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Catalog, CommittedOffsets, Delivery, DeliveryHandle, DeliveryOptions, Progress, Sink, SinkSettings,
+    batch::Stream,
+    check, committed,
+    offset::{Offset, State},
+    owner,
+    pipeline::Pipeline,
+    progress::SinkProgress,
+    spec::Spec,
+};
+use crate::totals::Totals;
+
+/// The job and node that produce the records.
+pub struct Origin {
+    /// The job's name.
+    pub job: String,
+    /// `JOB-nNODE` in a cluster.
+    pub node: Option<String>,
+    /// The directory of the spool.
+    pub spool: PathBuf,
+}
+
+/// Dropping it stops all delivery, as a crash would.
+pub struct Outputs {
+    /// How far each sink has come.
+    pub progress: Progress,
+    /// The sinks that are new in this run and lack the records of earlier ones.
+    pub late: Vec<String>,
+    files: DeliveryHandle,
+    spool: PathBuf,
+    cancel: CancellationToken,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Outputs {
+    /// Opens the spool and starts delivering from it. Every record above [`Progress::released`] needs its verdict.
+    pub fn open(
+        settings: SinkSettings<'_>,
+        origin: Origin,
+        file_offsets: &CommittedOffsets,
+        files: Vec<Box<dyn Sink>>,
+    ) -> anyhow::Result<(Self, Spool)> {
+        let defaults = SpoolOptions::default();
+        let max_bytes = settings.sinks.spool_bytes.unwrap_or(defaults.max_bytes);
+        let (mut spool, recovered) = Spool::open(&origin.spool, SpoolOptions { max_bytes, ..defaults })?;
+        if recovered.cut_bytes > 0 {
+            tracing::info!(bytes = recovered.cut_bytes, "truncated a torn write in the spool");
+        }
+        let files = DeliveryHandle::spawn(Delivery::new(
+            spool.reader(),
+            files,
+            file_offsets,
+            DeliveryOptions::default(),
+        )?)?;
+        let specs = &settings.sinks.specs;
+        let mut offsets = load_offsets(specs, file_offsets, files.released())?;
+        let (mut late, mut sinks) = (Vec::new(), Vec::new());
+        for (spec, Offset { state, .. }) in specs.iter().zip(&mut offsets) {
+            let (name, committed) = (spec.name.clone(), state.committed);
+            ensure!(
+                committed + 1 >= recovered.first_seq && committed.max(state.begun) <= recovered.last_seq,
+                "the data directory is damaged: the sink {name} is at record {committed}, but the spool holds {} to {}",
+                recovered.first_seq,
+                recovered.last_seq
+            );
+            if std::mem::replace(&mut state.name, name.clone()).is_empty() && committed > 0 {
+                late.push(name.clone());
+            }
+            sinks.push(SinkProgress {
+                name,
+                remote: spec.is_remote(),
+                committed,
+                rejected: state.rejected,
+                error: None,
+            });
+        }
+        let progress = Progress::new(spool.reader(), files.offset(), sinks);
+        let (cancel, threads) = (CancellationToken::new(), Mutex::default());
+        let outputs = Self { progress, late, files, spool: origin.spool, cancel, threads };
+        let ca = check::read_ca(settings)?;
+        for (index, (spec, offset)) in specs.iter().cloned().zip(offsets).enumerate() {
+            let stream = Stream {
+                id: offset.state.stream,
+                job: origin.job.clone(),
+                node: origin.node.clone(),
+                out: settings.out.to_owned(),
+                catalog: Catalog::new(file_offsets.dir()),
+            };
+            let destination =
+                spec.target.open(&stream, &offset, &ca).with_context(|| format!("--sink `{}`", spec.name))?;
+            offset.store()?;
+            let (hold, progress) = (spool.hold(offset.state.committed), outputs.progress.clone());
+            let pipeline = Pipeline { spec, stream, destination, offset, hold, progress, index };
+            let thread = pipeline.spawn(spool.reader(), outputs.cancel.clone())?;
+            outputs.threads.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
+        }
+        // The default files release only when they advance, which a spool that is already full would prevent.
+        spool.release(outputs.files.released())?;
+        Ok((outputs, spool))
+    }
+
+    /// Passes on whether the state machine accepted each record, in order and without gaps.
+    pub fn decide(&self, verdicts: Vec<(u64, bool)>) -> anyhow::Result<()> {
+        let released = self.progress.released();
+        let mut shared = self.progress.lock();
+        shared.refused = shared.refused.split_off(&released);
+        for &(seq, accepted) in &verdicts {
+            ensure!(
+                seq == shared.decided + 1,
+                "internal error: record {seq} was decided right after {}; restart to resume",
+                shared.decided
+            );
+            shared.decided = seq;
+            shared.refused.extend((!accepted).then_some(seq));
+        }
+        drop(shared);
+        self.files.decide(verdicts)?;
+        self.failure().map_or(Ok(()), Err)
+    }
+
+    /// The error that has ended delivery, if any.
+    pub fn failure(&self) -> Option<anyhow::Error> {
+        let of_files = self.files.failure().filter(|failure| !matches!(**failure, super::SinkError::Stopped));
+        of_files
+            .map(anyhow::Error::new)
+            .or_else(|| self.progress.lock().failure.clone().map(|text| anyhow!(text)))
+    }
+
+    /// The totals of the records in the default files.
+    pub fn totals(&self) -> Totals {
+        self.files.totals()
+    }
+
+    /// Flushes and closes the default files; see [`DeliveryHandle::close`]. Blocks.
+    pub fn close_files(&self, finished: bool) -> anyhow::Result<()> {
+        let released = self.files.close(finished)?;
+        let mut shared = self.progress.lock();
+        shared.files_closed = released == shared.spool.synced_upto();
+        Ok(())
+    }
+
+    /// Stops the pipelines where they are. Blocks.
+    pub fn stop(&self) {
+        self.cancel.cancel();
+        for thread in self.threads.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+            // The thread reports its own panic.
+            let _ = thread.join();
+        }
+    }
+
+    /// Deletes the delivered records, including those in the last segment. Nothing may append any more. Blocks.
+    pub fn trim_spool(&self) -> anyhow::Result<()> {
+        let (mut spool, _) = Spool::open(&self.spool, SpoolOptions::default())?;
+        spool.trim(self.progress.released())?;
+        self.progress.lock().spool = spool.reader();
+        Ok(())
+    }
+}
+
+impl Drop for Outputs {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// The offset of each spec. A new sink starts after record `start` and has no name yet.
+fn load_offsets(specs: &[Spec], file_offsets: &CommittedOffsets, start: u64) -> anyhow::Result<Vec<Offset>> {
+    let mut stored = Offset::load_all(file_offsets.dir())?;
+    let mut offsets = Vec::new();
+    for spec in specs {
+        let path = Offset::path(file_offsets.dir(), spec);
+        // The path changes when a second server with the same database is added.
+        let by_name = stored.iter().position(|offset| offset.state.name == spec.name);
+        offsets.push(match by_name.or_else(|| stored.iter().position(|offset| offset.path == path)) {
+            Some(at) => stored.swap_remove(at),
+            None => Offset {
+                path,
+                state: State {
+                    stream: owner::stream_id(file_offsets)?,
+                    committed: start,
+                    ..State::default()
+                },
+            },
+        });
+    }
+    for Offset { path, state } in stored {
+        ensure!(
+            state.name == "stdout",
+            "this crawl delivers to {}; resume it with that --sink, or delete `{}` to drop the sink",
+            state.name,
+            path.display()
+        );
+        committed::remove(&path)?;
+    }
+    Ok(offsets)
+}

@@ -1,0 +1,120 @@
+//! The state that a crawl, its sinks' threads and its observers share.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use dolomedes_storage::spool::SpoolReader;
+
+/// How far a sink is behind the crawl on this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct SinkStatus {
+    /// The sink's address without credentials; `files` for the default files.
+    pub name: String,
+    /// Committed page records that the sink does not have yet.
+    pub lag: u64,
+    /// Page records and items that the sink rejected, over all runs.
+    pub rejected: u64,
+    /// Why the last attempt failed, until one succeeds.
+    pub error: Option<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct SinkProgress {
+    pub name: String,
+    pub remote: bool,
+    pub committed: u64,
+    pub rejected: u64,
+    pub error: Option<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub spool: SpoolReader,
+    /// The state machine has accepted or refused every record up to this one.
+    pub decided: u64,
+    /// The refused ones among them that some sink has yet to pass.
+    pub refused: BTreeSet<u64>,
+    /// Records up to this one are to be delivered without waiting for a full batch.
+    pub flush_upto: u64,
+    /// The committed offset of the default files.
+    pub files: Arc<AtomicU64>,
+    pub files_closed: bool,
+    pub sinks: Vec<SinkProgress>,
+    /// An error that ends the run.
+    pub failure: Option<String>,
+}
+
+/// The delivery progress of all sinks. Cheap to clone, and keeps no thread or file alive.
+#[derive(Clone, Debug)]
+pub struct Progress(Arc<Mutex<Shared>>);
+
+impl Progress {
+    pub(super) fn new(spool: SpoolReader, files: Arc<AtomicU64>, sinks: Vec<SinkProgress>) -> Self {
+        let decided = sinks.iter().map(|sink| sink.committed).fold(files.load(Ordering::Acquire), u64::min);
+        let refused = BTreeSet::new();
+        let shared = Shared {
+            spool,
+            decided,
+            refused,
+            flush_upto: 0,
+            files,
+            files_closed: false,
+            sinks,
+            failure: None,
+        };
+        Self(Arc::new(Mutex::new(shared)))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The status of each sink, starting with the default files.
+    pub fn sinks(&self) -> Vec<SinkStatus> {
+        let shared = self.lock();
+        let lag = shared.decided.saturating_sub(shared.files.load(Ordering::Acquire));
+        let others = shared.sinks.iter().map(|sink| SinkStatus {
+            name: sink.name.clone(),
+            lag: shared.decided.saturating_sub(sink.committed),
+            rejected: sink.rejected,
+            error: sink.error.clone(),
+        });
+        [SinkStatus { name: "files".to_owned(), lag, ..SinkStatus::default() }]
+            .into_iter()
+            .chain(others)
+            .collect()
+    }
+
+    /// The size of the spool.
+    pub fn spool_bytes(&self) -> u64 {
+        self.lock().spool.total_bytes()
+    }
+
+    /// The lowest committed offset of all sinks.
+    pub fn released(&self) -> u64 {
+        let shared = self.lock();
+        shared.sinks.iter().map(|sink| sink.committed).fold(shared.files.load(Ordering::Acquire), u64::min)
+    }
+
+    /// The lowest committed offset of the remote sinks.
+    pub fn remote_offset(&self) -> u64 {
+        self.lock().sinks.iter().filter(|sink| sink.remote).map(|sink| sink.committed).min().unwrap_or(0)
+    }
+
+    /// Whether the run has ended and the output directory is complete. Remote sinks may still be behind.
+    pub fn files_complete(&self) -> bool {
+        let shared = self.lock();
+        shared.files_closed && shared.sinks.iter().all(|sink| sink.remote || sink.committed >= shared.decided)
+    }
+
+    /// Makes the sinks deliver all committed records now, without waiting for full batches.
+    pub fn flush(&self) {
+        let mut shared = self.lock();
+        shared.flush_upto = shared.decided;
+    }
+}

@@ -1,0 +1,276 @@
+//! Serializes WARC records. A deterministic core, so a record that is rewritten after a crash has the same id.
+
+use std::borrow::Cow;
+
+use dolomedes_options::clock::rfc3339_ms;
+use sha1::{Digest as _, Sha1};
+
+use super::{
+    cdxj::Entry,
+    seen::{Digest, Original, SeenPayloads},
+};
+use crate::record::{Envelope, Exchange};
+
+const REVISIT: &str = "http://netpreserve.org/warc/1.1/revisit/identical-payload-digest";
+const CONFORMS_TO: &str = "http://iipc.github.io/warc-specifications/specifications/warc-format/warc-1.1/";
+
+/// A record ready to be compressed.
+pub(super) struct WarcRecord<'a> {
+    header: Vec<u8>,
+    block: Block<'a>,
+    /// Present if the record is indexed.
+    pub(super) entry: Option<Entry<'a>>,
+}
+
+enum Block<'a> {
+    Own(Vec<u8>),
+    Shared(&'a [u8], &'a [u8]),
+}
+
+impl WarcRecord<'_> {
+    pub(super) fn parts(&self) -> [&[u8]; 4] {
+        match &self.block {
+            Block::Own(bytes) => [&self.header, bytes, &[], b"\r\n\r\n"],
+            Block::Shared(head, body) => [&self.header, head, body, b"\r\n\r\n"],
+        }
+    }
+}
+
+/// The first record of a file, and its id. It has the date of the first fetch, because sinks have no clock.
+pub(super) fn warcinfo(
+    file_name: &str,
+    first: &Exchange,
+    info: &[(String, String)],
+) -> (String, WarcRecord<'static>) {
+    let mut block = Vec::new();
+    push(&mut block, "software", concat!("dolomedes/", env!("CARGO_PKG_VERSION")));
+    push(&mut block, "format", "WARC File Format 1.1");
+    push(&mut block, "conformsTo", CONFORMS_TO);
+    for (name, value) in info {
+        push(&mut block, &one_line(name), one_line(value));
+    }
+    let id = urn(&uuid(&[file_name.as_bytes(), first.url.as_bytes(), &first.fetched_at_ms.to_be_bytes()]));
+    let mut header = begin("warcinfo", &id, &rfc3339_ms(first.fetched_at_ms));
+    push(&mut header, "WARC-Filename", file_name);
+    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&block])));
+    end(&mut header, "application/warc-fields", block.len());
+    (id, WarcRecord { header, block: Block::Own(block), entry: None })
+}
+
+/// The records of one fetch: response or revisit, request, metadata.
+pub(super) fn fetch<'a>(
+    envelope: &Envelope,
+    exchange: &'a Exchange,
+    info_id: Option<&str>,
+    seen: &mut SeenPayloads,
+) -> [WarcRecord<'a>; 3] {
+    let id_of = |kind: &str| {
+        uuid(&[
+            kind.as_bytes(),
+            &envelope.queue.to_be_bytes(),
+            &envelope.message.index.to_be_bytes(),
+            &envelope.message.ordinal.to_be_bytes(),
+            &envelope.attempt.to_be_bytes(),
+            &exchange.fetched_at_ms.to_be_bytes(),
+            exchange.url.as_bytes(),
+        ])
+    };
+    let response_id = id_of("response");
+    let about = CommonHeaders {
+        exchange,
+        url: escape_url(&exchange.url),
+        date: rfc3339_ms(exchange.fetched_at_ms),
+        ip: exchange.remote_ip.map(|ip| ip.to_string()),
+        info_id,
+        response: urn(&response_id),
+    };
+    let request_id = urn(&id_of("request"));
+    let metadata_id = urn(&id_of("metadata"));
+    let response = response(&about, response_id, &request_id, seen);
+    [response, request(&about, &request_id), metadata(&about, &metadata_id)]
+}
+
+/// The header values that the records of one fetch share.
+struct CommonHeaders<'a, 'b> {
+    exchange: &'a Exchange,
+    url: String,
+    date: String,
+    ip: Option<String>,
+    info_id: Option<&'b str>,
+    response: String,
+}
+
+impl CommonHeaders<'_, '_> {
+    fn begin(&self, kind: &str, id: &str) -> Vec<u8> {
+        let mut header = begin(kind, id, &self.date);
+        push(&mut header, "WARC-Target-URI", &self.url);
+        if let Some(ip) = &self.ip {
+            push(&mut header, "WARC-IP-Address", ip);
+        }
+        if let Some(id) = self.info_id {
+            push(&mut header, "WARC-Warcinfo-ID", id);
+        }
+        header
+    }
+
+    fn protocols(&self, header: &mut Vec<u8>) {
+        for protocol in &self.exchange.protocols {
+            push(header, "WARC-Protocol", one_line(protocol));
+        }
+    }
+}
+
+fn response<'a>(
+    about: &CommonHeaders<'a, '_>,
+    id: [u8; 16],
+    request_id: &str,
+    seen: &mut SeenPayloads,
+) -> WarcRecord<'a> {
+    let exchange = about.exchange;
+    let payload = sha1(&[&exchange.body]);
+    // Truncated payloads may differ in their missing part, and deduplicating an empty one saves nothing.
+    let comparable = exchange.truncated.is_none() && !exchange.body.is_empty();
+    let original = if comparable { seen.get(&payload).cloned() } else { None };
+    let mut header = about.begin(if original.is_some() { "revisit" } else { "response" }, &about.response);
+    about.protocols(&mut header);
+    push(&mut header, "WARC-Concurrent-To", request_id);
+    let digest = sha1_text(&payload);
+    push(&mut header, "WARC-Payload-Digest", &digest);
+    let body: &[u8] = if original.is_some() { &[] } else { &exchange.body };
+    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&exchange.response_head, body])));
+    match &original {
+        Some(original) => {
+            push(&mut header, "WARC-Profile", REVISIT);
+            push(&mut header, "WARC-Refers-To", urn(&original.record_id));
+            push(&mut header, "WARC-Refers-To-Target-URI", &original.url);
+            push(&mut header, "WARC-Refers-To-Date", rfc3339_ms(original.fetched_at_ms));
+        }
+        None if comparable => {
+            let url = about.url.as_str().into();
+            let fetched_at_ms = exchange.fetched_at_ms;
+            seen.insert(payload, Original { record_id: id, url, fetched_at_ms });
+        }
+        None => {}
+    }
+    if let Some(reason) = exchange.truncated {
+        push(&mut header, "WARC-Truncated", reason.word());
+    }
+    end(&mut header, "application/http; msgtype=response", exchange.response_head.len() + body.len());
+    let entry = Entry {
+        url: about.url.clone(),
+        fetched_at_ms: exchange.fetched_at_ms,
+        response_head: &exchange.response_head,
+        digest,
+        revisit: original.is_some(),
+    };
+    WarcRecord { header, block: Block::Shared(&exchange.response_head, body), entry: Some(entry) }
+}
+
+fn request<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> WarcRecord<'a> {
+    let head: &'a [u8] = &about.exchange.request_head;
+    let mut header = about.begin("request", id);
+    about.protocols(&mut header);
+    push(&mut header, "WARC-Concurrent-To", &about.response);
+    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[head])));
+    end(&mut header, "application/http; msgtype=request", head.len());
+    WarcRecord { header, block: Block::Shared(head, &[]), entry: None }
+}
+
+fn metadata<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> WarcRecord<'a> {
+    let exchange = about.exchange;
+    let mut block = Vec::with_capacity(256);
+    if let Some(via) = &exchange.via {
+        push(&mut block, "via", one_line(via));
+    }
+    push(&mut block, "depth", exchange.depth.to_string());
+    push(&mut block, "fetchTimeMs", exchange.took_ms.to_string());
+    if let Some(digest) = &exchange.decoded_digest {
+        push(&mut block, "decodedDigest", one_line(digest));
+    }
+    let mut header = about.begin("metadata", id);
+    push(&mut header, "WARC-Concurrent-To", &about.response);
+    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&block])));
+    end(&mut header, "application/warc-fields", block.len());
+    WarcRecord { header, block: Block::Own(block), entry: None }
+}
+
+fn begin(kind: &str, id: &str, date: &str) -> Vec<u8> {
+    let mut header = Vec::with_capacity(768);
+    header.extend_from_slice(b"WARC/1.1\r\n");
+    push(&mut header, "WARC-Type", kind);
+    push(&mut header, "WARC-Record-ID", id);
+    push(&mut header, "WARC-Date", date);
+    header
+}
+
+fn end(header: &mut Vec<u8>, content_type: &str, length: usize) {
+    push(header, "Content-Type", content_type);
+    push(header, "Content-Length", length.to_string());
+    header.extend_from_slice(b"\r\n");
+}
+
+fn push(out: &mut Vec<u8>, name: &str, value: impl AsRef<str>) {
+    for part in [name, ": ", value.as_ref(), "\r\n"] {
+        out.extend_from_slice(part.as_bytes());
+    }
+}
+
+/// Replaces control characters, including line breaks, so that the text is a valid field value.
+fn one_line(text: &str) -> Cow<'_, str> {
+    if is_printable_word(text) {
+        return text.into();
+    }
+    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+/// Escapes a URL for a header field or an index line. Canonical URLs pass unchanged.
+fn escape_url(url: &str) -> String {
+    if is_printable_word(url) {
+        return url.to_owned();
+    }
+    let mut word = String::with_capacity(url.len());
+    for c in url.chars() {
+        match c {
+            c if c.is_control() || c.is_whitespace() => {
+                let mut utf8 = [0; 4];
+                c.encode_utf8(&mut utf8).bytes().for_each(|byte| word.push_str(&format!("%{byte:02X}")));
+            }
+            c => word.push(c),
+        }
+    }
+    word
+}
+
+fn is_printable_word(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+fn sha1(parts: &[&[u8]]) -> Digest {
+    let mut hasher = Sha1::new();
+    parts.iter().for_each(|part| hasher.update(part));
+    hasher.finalize().into()
+}
+
+fn sha1_text(digest: &Digest) -> String {
+    ["sha1:", &data_encoding::BASE32.encode(digest)].concat()
+}
+
+/// A version 8 UUID (RFC 9562) hashed from the length-prefixed parts.
+fn uuid(parts: &[&[u8]]) -> [u8; 16] {
+    let mut hasher = blake3::Hasher::new_derive_key("dolomedes 2026-12 WARC record ids");
+    for part in parts {
+        hasher.update(&(part.len() as u64).to_be_bytes());
+        hasher.update(part);
+    }
+    let mut id = [0; 16];
+    hasher.finalize_xof().fill(&mut id);
+    id[6] = id[6] & 0x0f | 0x80;
+    id[8] = id[8] & 0x3f | 0x80;
+    id
+}
+
+fn urn(id: &[u8; 16]) -> String {
+    let hex = data_encoding::HEXLOWER.encode(id);
+    ["<urn:uuid:", &hex[..8], "-", &hex[8..12], "-", &hex[12..16], "-", &hex[16..20], "-", &hex[20..], ">"]
+        .concat()
+}
