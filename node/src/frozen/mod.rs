@@ -14,6 +14,7 @@ use dolomedes_crawl::{
     config::resolve as internal,
     crawl::{self, Summary, Watch},
 };
+use dolomedes_options::{file, options::MergeDefaults as _};
 use tokio_util::sync::CancellationToken;
 
 use self::{
@@ -70,10 +71,13 @@ fn defaults() -> anyhow::Result<dolomedes_crawl::config::CrawlConfig> {
 /// # Errors
 /// If the file is invalid, or sets an option that [`CrawlOptions`] has no field for.
 pub fn read(path: &Path) -> anyhow::Result<CrawlOptions> {
-    let all = dolomedes_options::file::read(path)?;
+    released_options(&file::read(path)?, path)
+}
+
+fn released_options(all: &dolomedes_options::CrawlOptions, path: &Path) -> anyhow::Result<CrawlOptions> {
     let known = CrawlOptions::from_internal(all.clone());
     ensure!(
-        over(known.clone(), dolomedes_options::CrawlOptions::default()) == all,
+        over(known.clone(), dolomedes_options::CrawlOptions::default()) == *all,
         "`{}` sets an option that only the `dolomedes` command has; remove it, or run that command",
         path.display()
     );
@@ -81,10 +85,14 @@ pub fn read(path: &Path) -> anyhow::Result<CrawlOptions> {
 }
 
 /// Merges the flags with the options file, if any, and resolves the result.
-pub fn resolve(flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
-    // The result could not carry a newer option of the file.
-    flags.config.as_deref().map(read).transpose()?;
-    internal::resolve(over(flags, dolomedes_options::CrawlOptions::default())).map(Frozen::from_internal)
+pub fn resolve(mut flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
+    let Some(path) = flags.config.take() else {
+        return internal::resolve(over(flags, dolomedes_options::CrawlOptions::default()))
+            .map(Frozen::from_internal);
+    };
+    let (all, document) = file::load(&path)?;
+    let merged = flags.or_else_from(released_options(&all, &path)?);
+    resolve(merged).map_err(|error| document.locate(error, &path, &internal::VALIDATOR))
 }
 
 /// Resolves the options of a job that starts from `seeds`.

@@ -34,6 +34,7 @@ use dolomedes_raft::{
     group::{Group, SubmitError},
     machine::read::State,
 };
+use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
@@ -78,84 +79,88 @@ pub(crate) struct Api {
 ///
 /// # Errors
 /// If the service descriptors are invalid.
-pub async fn services(
+pub fn services(
     node: Arc<ClusterNode>,
     (jobs, taker, monitor): (Arc<Jobs>, Snapshotter, Monitor),
     process: u128,
     security: Security,
     authority: Option<Arc<Authority>>,
     policy: crate::scaling::Policy,
-) -> anyhow::Result<Routes> {
-    let gate =
-        authority.as_ref().map(|own| Arc::new(auth::Authenticator::new(node.clone(), *own.fingerprint())));
-    let disk_guard = disk::DiskGuardLayer { hangs: node.disk_hangs() };
-    let peers = node.peer_service();
-    let wakes = Arc::new(queues::Wakes::new(process));
-    let api = Api { node, wakes, channels: Arc::default(), security, authority };
-    let queues = v1::queues_server::QueuesServer::new(queues::QueueService(api.clone()))
-        .max_decoding_message_size(MESSAGE_BYTES)
-        .max_encoding_message_size(MESSAGE_BYTES);
-    let cluster = cluster::ClusterService { api: api.clone(), jobs: jobs.clone() };
-    let cluster = v1::cluster_server::ClusterServer::new(cluster);
-    let explaining = axum::middleware::from_fn_with_state(monitor.clone(), explain_outage);
-    let monitor = monitor::MonitorService { api: api.clone(), jobs: jobs.clone(), monitor };
-    let scaling = scaling::ScalingService { api: api.clone(), jobs: jobs.clone() };
-    tokio::spawn(scaling.clone().publish(policy));
-    let feeds = feed::Feeds::new();
-    tokio::spawn(feeds.clone().run(api.node.clone()));
-    let locks = locks::LockService { api: api.clone(), feeds: feeds.clone() };
-    let locks = v1::locks_server::LocksServer::new(locks);
-    let registry = registry::RegistryService { api: api.clone(), feeds: feeds.clone() };
-    let registry = v1::registry_server::RegistryServer::new(registry)
-        .max_decoding_message_size(MESSAGE_BYTES)
-        .max_encoding_message_size(MESSAGE_BYTES);
-    let checkpoints = registry::CheckpointService { api: api.clone(), feeds };
-    let checkpoints = v1::checkpoints_server::CheckpointsServer::new(checkpoints)
-        .max_decoding_message_size(MESSAGE_BYTES)
-        .max_encoding_message_size(MESSAGE_BYTES);
-    let snapshots = snapshots::SnapshotService { api: api.clone(), taker };
-    let snapshots =
-        v1::snapshots_server::SnapshotsServer::new(snapshots).max_encoding_message_size(MESSAGE_BYTES);
-    let jobs = v1::jobs_server::JobsServer::new(jobs::JobService { api, jobs })
-        .max_decoding_message_size(MESSAGE_BYTES)
-        .max_encoding_message_size(MESSAGE_BYTES);
-    let (health, served) = tonic_health::server::health_reporter();
-    health.set_serving::<v1::queues_server::QueuesServer<queues::QueueService>>().await;
-    health.set_serving::<v1::locks_server::LocksServer<locks::LockService>>().await;
-    health.set_serving::<v1::registry_server::RegistryServer<registry::RegistryService>>().await;
-    health.set_serving::<v1::checkpoints_server::CheckpointsServer<registry::CheckpointService>>().await;
-    health.set_serving::<v1::jobs_server::JobsServer<jobs::JobService>>().await;
-    health.set_serving::<v1::snapshots_server::SnapshotsServer<snapshots::SnapshotService>>().await;
-    health.set_serving::<v1::cluster_server::ClusterServer<cluster::ClusterService>>().await;
-    health.set_serving::<v1::scaling_server::ScalingServer<scaling::ScalingService>>().await;
-    let described = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(wire::DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
-    // Older tools still use v1alpha.
-    let (reflection, first_reflection) = (described().build_v1()?, described().build_v1alpha()?);
-    let routes = Routes::new(queues)
-        .add_service(cluster)
-        .add_service(jobs)
-        .add_service(locks)
-        .add_service(registry)
-        .add_service(checkpoints)
-        .add_service(snapshots)
-        .add_service(v1::scaling_server::ScalingServer::new(scaling))
-        .add_service(v1::monitor_server::MonitorServer::new(monitor))
-        .add_service(served)
-        .add_service(reflection)
-        .add_service(first_reflection);
-    let (router, tracing) =
-        (routes.into_axum_router(), axum::middleware::from_fn(crate::observe::trace_call));
-    // One call to `layer`, because each one boxes and clones the service on every request.
-    let router = match gate {
-        Some(gate) => router.layer((disk_guard, explaining, auth::AuthLayer(gate), tracing)),
-        None => router.layer((disk_guard, explaining, tracing)),
-    };
-    // Outside the layers: the peer service authenticates its own callers, and must respond while the disk is stalled.
-    Ok(Routes::from(router).add_service(peers))
+) -> BoxFuture<'static, anyhow::Result<Routes>> {
+    // Boxing compiles the future in this crate and not in its caller, which is optimized less.
+    Box::pin(async move {
+        let gate = authority
+            .as_ref()
+            .map(|own| Arc::new(auth::Authenticator::new(node.clone(), *own.fingerprint())));
+        let disk_guard = disk::DiskGuardLayer { hangs: node.disk_hangs() };
+        let peers = node.peer_service();
+        let wakes = Arc::new(queues::Wakes::new(process));
+        let api = Api { node, wakes, channels: Arc::default(), security, authority };
+        let queues = v1::queues_server::QueuesServer::new(queues::QueueService(api.clone()))
+            .max_decoding_message_size(MESSAGE_BYTES)
+            .max_encoding_message_size(MESSAGE_BYTES);
+        let cluster = cluster::ClusterService { api: api.clone(), jobs: jobs.clone() };
+        let cluster = v1::cluster_server::ClusterServer::new(cluster);
+        let explaining = axum::middleware::from_fn_with_state(monitor.clone(), explain_outage);
+        let monitor = monitor::MonitorService { api: api.clone(), jobs: jobs.clone(), monitor };
+        let scaling = scaling::ScalingService { api: api.clone(), jobs: jobs.clone() };
+        tokio::spawn(scaling.clone().publish(policy));
+        let feeds = feed::Feeds::new();
+        tokio::spawn(feeds.clone().run(api.node.clone()));
+        let locks = locks::LockService { api: api.clone(), feeds: feeds.clone() };
+        let locks = v1::locks_server::LocksServer::new(locks);
+        let registry = registry::RegistryService { api: api.clone(), feeds: feeds.clone() };
+        let registry = v1::registry_server::RegistryServer::new(registry)
+            .max_decoding_message_size(MESSAGE_BYTES)
+            .max_encoding_message_size(MESSAGE_BYTES);
+        let checkpoints = registry::CheckpointService { api: api.clone(), feeds };
+        let checkpoints = v1::checkpoints_server::CheckpointsServer::new(checkpoints)
+            .max_decoding_message_size(MESSAGE_BYTES)
+            .max_encoding_message_size(MESSAGE_BYTES);
+        let snapshots = snapshots::SnapshotService { api: api.clone(), taker };
+        let snapshots =
+            v1::snapshots_server::SnapshotsServer::new(snapshots).max_encoding_message_size(MESSAGE_BYTES);
+        let jobs = v1::jobs_server::JobsServer::new(jobs::JobService { api, jobs })
+            .max_decoding_message_size(MESSAGE_BYTES)
+            .max_encoding_message_size(MESSAGE_BYTES);
+        let (health, served) = tonic_health::server::health_reporter();
+        health.set_serving::<v1::queues_server::QueuesServer<queues::QueueService>>().await;
+        health.set_serving::<v1::locks_server::LocksServer<locks::LockService>>().await;
+        health.set_serving::<v1::registry_server::RegistryServer<registry::RegistryService>>().await;
+        health.set_serving::<v1::checkpoints_server::CheckpointsServer<registry::CheckpointService>>().await;
+        health.set_serving::<v1::jobs_server::JobsServer<jobs::JobService>>().await;
+        health.set_serving::<v1::snapshots_server::SnapshotsServer<snapshots::SnapshotService>>().await;
+        health.set_serving::<v1::cluster_server::ClusterServer<cluster::ClusterService>>().await;
+        health.set_serving::<v1::scaling_server::ScalingServer<scaling::ScalingService>>().await;
+        let described = || {
+            tonic_reflection::server::Builder::configure()
+                .register_encoded_file_descriptor_set(wire::DESCRIPTORS)
+                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        };
+        // Older tools still use v1alpha.
+        let (reflection, first_reflection) = (described().build_v1()?, described().build_v1alpha()?);
+        let routes = Routes::new(queues)
+            .add_service(cluster)
+            .add_service(jobs)
+            .add_service(locks)
+            .add_service(registry)
+            .add_service(checkpoints)
+            .add_service(snapshots)
+            .add_service(v1::scaling_server::ScalingServer::new(scaling))
+            .add_service(v1::monitor_server::MonitorServer::new(monitor))
+            .add_service(served)
+            .add_service(reflection)
+            .add_service(first_reflection);
+        let (router, tracing) =
+            (routes.into_axum_router(), axum::middleware::from_fn(crate::observe::trace_call));
+        // One call to `layer`, because each one boxes and clones the service on every request.
+        let router = match gate {
+            Some(gate) => router.layer((disk_guard, explaining, auth::AuthLayer(gate), tracing)),
+            None => router.layer((disk_guard, explaining, tracing)),
+        };
+        // Outside the layers: the peer service authenticates its own callers, and must respond while the disk is stalled.
+        Ok(Routes::from(router).add_service(peers))
+    })
 }
 
 impl Api {

@@ -26,6 +26,7 @@ use dolomedes_raft::{
     command::{QueueId, QueueState},
     machine::read::QueueInfo,
 };
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -124,24 +125,27 @@ impl Jobs {
     }
 
     /// Polls the job list and runs the jobs until [`stop`](Self::stop).
-    pub async fn run(self: Arc<Self>) {
-        tokio::spawn(cleanup::run(self.clone()));
-        let mut every = dolomedes_raft::timer::interval(POLL_INTERVAL);
-        loop {
-            tokio::select! {
-                _ = every.tick() => {}
-                () = self.stopping.cancelled() => return,
-            }
-            for group in self.node.queue_groups() {
-                // An unavailable group is retried at the next poll.
-                if let Ok(found) = self.poll_listing(group).await {
-                    self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
-                    for info in found.iter() {
-                        self.reconcile(group, info);
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        // Boxing compiles the future in this crate and not in its caller, which is optimized less.
+        Box::pin(async move {
+            tokio::spawn(cleanup::run(self.clone()));
+            let mut every = dolomedes_raft::timer::interval(POLL_INTERVAL);
+            loop {
+                tokio::select! {
+                    _ = every.tick() => {}
+                    () = self.stopping.cancelled() => return,
+                }
+                for group in self.node.queue_groups() {
+                    // An unavailable group is retried at the next poll.
+                    if let Ok(found) = self.poll_listing(group).await {
+                        self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
+                        for info in found.iter() {
+                            self.reconcile(group, info);
+                        }
                     }
                 }
             }
-        }
+        })
     }
 
     /// Starts or stops the local crawl to match the job's state.
