@@ -13,11 +13,14 @@ use super::{harness::dump, transcripts::Scenario};
 const KEY_PREFIX: usize = 12;
 /// The highest table tag.
 const LAST_TABLE: u8 = 35;
+/// The tag that all extension commands share. The extension's number follows it.
+const EXTENSION: u8 = 44;
 
 /// The tags that the scenarios have produced.
 #[derive(Default)]
 struct Covered {
     commands: BTreeSet<u8>,
+    extensions: BTreeSet<u8>,
     replies: BTreeSet<u8>,
     tables: BTreeSet<u8>,
 }
@@ -38,7 +41,10 @@ fn render(scenario: &str, covered: &mut Covered) -> String {
         let bytes = encode_entry(&entry);
         writeln!(text, "  entry {}", hex(&bytes)).unwrap();
         assert_eq!(decode_entry(bytes.into()).unwrap(), entry);
-        covered.commands.insert(encode_entry(&Entry { stamp: 0, ..entry })[3]);
+        match encode_entry(&Entry { stamp: 0, ..entry })[3..] {
+            [EXTENSION, number, ..] => covered.extensions.insert(number),
+            ref command => covered.commands.insert(command[0]),
+        };
         for reply in replies {
             let bytes = encode_reply(&reply);
             writeln!(text, "  reply {}", hex(&bytes)).unwrap();
@@ -82,7 +88,13 @@ fn every_command_reply_and_row_keeps_its_bytes() {
         assert_eq!(actual.lines().count(), pinned.lines().count(), "{}", path.display());
     }
     let hint = "a new tag needs a new cluster version and a new file in tests/pinned; see docs/upgrading.md";
-    assert_eq!(covered.commands, known_tags(|tag| decode_entry(vec![1, 0, 1, tag].into())), "{hint}");
+    let mut commands = known_tags(|tag| decode_entry(vec![1, 0, 1, tag].into()));
+    assert!(commands.remove(&EXTENSION));
+    assert_eq!(covered.commands, commands, "{hint}");
+    // An empty body is a prost message with default values, so only a known extension decodes.
+    let extensions =
+        (0..128).filter(|number| decode_entry(vec![1, 0, 1, EXTENSION, *number, 0].into()).is_ok());
+    assert_eq!(covered.extensions, extensions.collect(), "{hint}");
     assert_eq!(covered.replies, known_tags(|tag| decode_reply(vec![1, tag].into())), "{hint}");
     assert_eq!(covered.tables, (1..=LAST_TABLE).collect(), "{hint}");
 }
