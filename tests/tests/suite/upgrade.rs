@@ -111,16 +111,16 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
     let worker = cluster.join().dir().display().to_string();
     let status = cluster.status().unwrap();
     assert_eq!(status["cluster_version"], 1);
-    assert_eq!([0, 1, 2].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [2, 1, 2]);
+    assert_eq!([0, 1, 2].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [3, 1, 3]);
     let old = &status["nodes"][1]["id"];
     assert!(stdout(&cluster, "cluster status").ends_with(&format!("upgrade node {old}")));
 
     stdout(&cluster, &format!("cluster remove {old}"));
-    assert_eq!(cluster.status().unwrap()["cluster_version"], 2);
+    assert_eq!(cluster.status().unwrap()["cluster_version"], 3);
     eventually("a worker without a replica learns the version", TIMEOUT, || {
         let local = run(["cluster", "status", "--local", "--json", "--data-dir", &worker]);
         let local = local.expect_code(0).summary();
-        let learned = local["answered_by"] == cluster.nodes[1].id && local["cluster_version"] == 2;
+        let learned = local["answered_by"] == cluster.nodes[1].id && local["cluster_version"] == 3;
         if learned { Ok(()) } else { Err(local) }
     });
     let old_binary = v1::EnrolRequest {
@@ -130,7 +130,7 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
         ..v1::EnrolRequest::default()
     };
     let refusal = runtime().block_on(async { client(&cluster).enrol(old_binary).await }).unwrap_err();
-    assert!(refusal.to_string().contains("the cluster is at version 2"), "{refusal}");
+    assert!(refusal.to_string().contains("the cluster is at version 3"), "{refusal}");
 
     let out = root.join("out");
     cluster.command(&["job", "export", "site", "--out", out.to_str().unwrap()]).expect_code(0);
@@ -142,7 +142,7 @@ fn a_snapshot_of_the_first_release_restores_at_the_newest_version() {
     let dir = tempfile::tempdir().unwrap();
     unpack(1, "snapshot.tar.gz", dir.path());
     let cluster = Cluster::restored("latest", &dir.path().join("snapshot"));
-    assert_eq!(json(&cluster, "cluster status --local")["cluster_version"], 2);
+    assert_eq!(json(&cluster, "cluster status --local")["cluster_version"], 3);
     assert_replicated_state(&cluster);
     // A snapshot holds no records, so the fetched pages are queued again.
     assert_eq!(job_counts(&cluster), (0, PAGES));

@@ -62,9 +62,11 @@ impl JobService {
         self.api.node.group_of(&queue_name(job))
     }
 
-    /// Refuses options that some node does not know.
+    /// Refuses options that some node does not know, or that the operator does not allow.
     async fn require_options(&self, json: &str) -> Result<(), Status> {
-        match Spec::options(json).and_then(|options| newest_option(&options)).map_err(bad)? {
+        let options = Spec::options(json).map_err(bad)?;
+        self.jobs.policy.check(&options).map_err(forbidden)?;
+        match newest_option(&options).map_err(bad)? {
             Some((version @ 2.., name)) => self.api.require(version, &format!("--{name}")).await,
             _ => Ok(()),
         }
@@ -270,6 +272,10 @@ impl JobsApi for JobService {
 
 fn queue_name(job: &str) -> String {
     format!("{PREFIX}{job}")
+}
+
+fn forbidden(error: anyhow::Error) -> Status {
+    Status::permission_denied(format!("{error:#}"))
 }
 
 fn bad(error: anyhow::Error) -> Status {

@@ -10,6 +10,7 @@ mod locks;
 mod monitor;
 mod page;
 mod queues;
+mod records;
 mod registry;
 mod roles;
 mod scaling;
@@ -120,6 +121,7 @@ pub fn services(
         let snapshots = snapshots::SnapshotService { api: api.clone(), taker };
         let snapshots =
             v1::snapshots_server::SnapshotsServer::new(snapshots).max_encoding_message_size(MESSAGE_BYTES);
+        let records = records::service(api.clone(), jobs.clone());
         let jobs = v1::jobs_server::JobsServer::new(jobs::JobService { api, jobs })
             .max_decoding_message_size(MESSAGE_BYTES)
             .max_encoding_message_size(MESSAGE_BYTES);
@@ -142,6 +144,7 @@ pub fn services(
         let routes = Routes::new(queues)
             .add_service(cluster)
             .add_service(jobs)
+            .add_service(records)
             .add_service(locks)
             .add_service(registry)
             .add_service(checkpoints)

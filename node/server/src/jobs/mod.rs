@@ -7,6 +7,7 @@ mod departure;
 pub(crate) mod files;
 mod listing;
 mod load;
+mod policy;
 mod requeue;
 mod runner;
 pub mod spec;
@@ -32,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::{
     cleanup::{keep_leftovers, remove_directories},
+    policy::Policy,
     requeue::{requeue, requeue_restored},
     spec::{PREFIX, Spec},
 };
@@ -58,6 +60,7 @@ pub(crate) type JobId = (u32, QueueId);
 pub struct Jobs {
     node: Arc<ClusterNode>,
     clock: Clock,
+    pub(crate) policy: Arc<Policy>,
     /// Where the jobs' files are.
     dir: PathBuf,
     table: Mutex<BTreeMap<JobId, Entry>>,
@@ -112,10 +115,17 @@ pub(crate) struct LocalStatus {
 impl Jobs {
     /// The jobs of `node`. None is running yet.
     pub fn new(node: Arc<ClusterNode>, clock: Clock) -> Arc<Self> {
+        Self::with_policy(node, clock, Policy::default())
+    }
+
+    /// Like [`new`](Self::new), with the operator's limits.
+    #[doc(hidden)]
+    pub fn with_policy(node: Arc<ClusterNode>, clock: Clock, policy: Policy) -> Arc<Self> {
         let dir = node.dir().path().join("jobs");
         Arc::new(Self {
             node,
             clock,
+            policy: Arc::new(policy),
             dir,
             table: Mutex::default(),
             listings: listing::Listings::default(),
@@ -211,6 +221,7 @@ impl Jobs {
             node: self.node.number(),
             dir: self.place(name, id),
             clock: self.clock,
+            policy: self.policy.clone(),
             watch,
             stop: stop.clone(),
         };

@@ -10,7 +10,7 @@ use dolomedes_options::clock::Clock;
 use dolomedes_raft::command::QueueId;
 use tokio_util::sync::CancellationToken;
 
-use super::Spec;
+use super::{Policy, Spec};
 
 /// Host lease TTL: how long a dead node blocks its hosts.
 const LEASE_MS: u64 = 15_000;
@@ -24,6 +24,7 @@ pub(super) struct Run {
     pub node: u64,
     pub dir: PathBuf,
     pub clock: Clock,
+    pub policy: Arc<Policy>,
     pub watch: Arc<Watch>,
     pub stop: CancellationToken,
 }
@@ -33,6 +34,7 @@ impl Run {
     pub(super) async fn work(self, queue: QueueId) -> anyhow::Result<()> {
         let (info, spec) = self.frontier.described(queue).await?;
         let spec = Spec::read(&spec)?;
+        self.policy.admit(&self.job, &spec.options)?;
         let dir = self.dir.clone();
         dolomedes_storage::private::create_dir(&dir)
             .with_context(|| format!("cannot create `{}`", dir.display()))?;
