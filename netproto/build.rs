@@ -5,11 +5,12 @@ use std::{env, error::Error, fs, path::PathBuf};
 /// The node-to-node protocol, relative to `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The public API.
-const API: [&str; 10] = [
+const API: [&str; 11] = [
     "dolomedes/v1/queue.proto",
     "dolomedes/v1/cluster.proto",
     "dolomedes/v1/jobs.proto",
     "dolomedes/v1/records.proto",
+    "dolomedes/v1/problems.proto",
     "dolomedes/v1/lock.proto",
     "dolomedes/v1/registry.proto",
     "dolomedes/v1/checkpoint.proto",
@@ -18,7 +19,7 @@ const API: [&str; 10] = [
     "dolomedes/v1/monitor.proto",
 ];
 /// Messages that the dashboard and `cluster health` show as JSON.
-const AS_JSON: [&str; 13] = [
+const AS_JSON: [&str; 15] = [
     "HealthReply",
     "NodeHealth",
     "GroupHealth",
@@ -32,6 +33,8 @@ const AS_JSON: [&str; 13] = [
     "JobCounts",
     "JobOnNodeReply",
     "LogLine",
+    "Problem",
+    "SnapshotSchedule",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -23,6 +23,11 @@ tests:
       - {series: 'crawler_disk_available_bytes', values: 11+0x20}
       - {series: 'crawler_disk_size_bytes', values: 100+0x20}
       - {series: 'crawler_disk_stalled', values: 0+0x20}
+      - {series: 'up{job="kubernetes-pods", instance="another-program"}', values: 0+0x20}
+      - {series: 'crawler_snapshot_failing', values: 0+0x20}
+      - {series: 'crawler_snapshot_age_seconds{instance="a"}', values: 200+0x20}
+      - {series: 'crawler_snapshot_age_seconds{instance="b"}', values: 900+0x20}
+      - {series: 'crawler_snapshot_interval_seconds', values: 100+0x20}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -48,6 +53,12 @@ tests:
       - {series: 'crawler_disk_available_bytes', values: 9+0x20}
       - {series: 'crawler_disk_size_bytes', values: 100+0x20}
       - {series: 'crawler_disk_stalled', values: 1+0x20}
+      - {series: 'up{job="kubernetes-pods", instance="a"}', values: 1 1 0+0x18}
+      - {series: 'crawler_ready{job="kubernetes-pods", instance="a"}', values: 1 1}
+      - {series: 'crawler_sink_blocked_records{crawl_job="paused"}', values: 5+0x20}
+      - {series: 'crawler_snapshot_failing', values: 1+0x20}
+      - {series: 'crawler_snapshot_age_seconds', values: 201+0x20}
+      - {series: 'crawler_snapshot_interval_seconds', values: 100+0x20}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -55,10 +66,12 @@ tests:
           - {labels: '{alertname="DolomedesSuccessRateLow"}', value: 1}
           - {labels: '{alertname="DolomedesLatencyHigh"}', value: 1}
           - {labels: '{alertname="DolomedesBacklogHigh"}', value: 1}
-          - {labels: '{alertname="DolomedesSinkFailing"}', value: 1}
+          - {labels: '{alertname="DolomedesSinkFailing"}', value: 2}
           - {labels: '{alertname="DolomedesNoLeader"}', value: 1}
-          - {labels: '{alertname="DolomedesNodeDown"}', value: 1}
+          - {labels: '{alertname="DolomedesNodeDown"}', value: 2}
           - {labels: '{alertname="DolomedesPeerDown"}', value: 1}
           - {labels: '{alertname="DolomedesNodeWeightLow"}', value: 1}
           - {labels: '{alertname="DolomedesDiskLow"}', value: 1}
           - {labels: '{alertname="DolomedesDiskStalled"}', value: 1}
+          - {labels: '{alertname="DolomedesSnapshotFailing"}', value: 1}
+          - {labels: '{alertname="DolomedesSnapshotOld"}', value: 1}

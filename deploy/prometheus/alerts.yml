@@ -34,13 +34,13 @@ groups:
           description: Add consumers or raise the capacity. A full queue rejects messages.
 
       - alert: DolomedesSinkFailing
-        expr: crawler_sink_failing == 1
+        expr: crawler_sink_blocked_records > 0 or crawler_sink_failing == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: Sink {{ $labels.sink }} of job {{ $labels.crawl_job }} fails on {{ $labels.instance }}
-          description: Records wait in the spool, and fetching pauses when it is full. The log has the error.
+          summary: Job {{ $labels.crawl_job }} waits for its {{ $labels.sink }} sink on {{ $labels.instance }}
+          description: Records wait in the spool, and fetching pauses when it is full. `dolomedes job show` has the error.
 
       - alert: DolomedesNoLeader
         expr: max by (job, group) (crawler_raft_leader) == 0
@@ -52,7 +52,10 @@ groups:
           description: The group accepts no writes. `dolomedes cluster health` names the nodes to bring back.
 
       - alert: DolomedesNodeDown
-        expr: up{job=~".*dolomedes.*"} == 0
+        # A node is any target that had the metric in the last day, or has Dolomedes in its `job` or `app` label.
+        expr: |
+          up == 0 and on (job, instance)
+            (last_over_time(crawler_ready[1d]) or up{job=~".*dolomedes.*"} or up{app="dolomedes"})
         for: 1m
         labels:
           severity: critical
@@ -95,3 +98,21 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} does not respond
           description: The node refuses calls until it does. Check the device.
+
+      - alert: DolomedesSnapshotFailing
+        expr: max by (job) (crawler_snapshot_failing) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Scheduled snapshots fail
+          description: '`dolomedes cluster health` has the error.'
+
+      - alert: DolomedesSnapshotOld
+        expr: min by (job) (crawler_snapshot_age_seconds) > 2 * max by (job) (crawler_snapshot_interval_seconds)
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: The newest snapshot is older than two intervals
+          description: See `dolomedes cluster health`, and check that every voter has --snapshots.

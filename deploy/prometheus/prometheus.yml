@@ -1,4 +1,4 @@
-# Scrapes three nodes that run with --http-listen. alerts.yml expects the job name `dolomedes`.
+# Scrapes three nodes that run with --http-listen.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

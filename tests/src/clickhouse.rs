@@ -97,6 +97,20 @@ impl ClickHouse {
         format!("clickhouse://127.0.0.1:{}/{database}", self.port)
     }
 
+    /// Like [`sink`](Self::sink), as the user `crawler`.
+    pub fn sink_with(&self, database: &str, password: &str) -> String {
+        let password: String = password.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        format!("clickhouse://crawler:{password}@127.0.0.1:{}/{database}", self.port)
+    }
+
+    /// Replaces [`PASSWORD`], and restarts the server to end its sessions.
+    pub fn set_password(&mut self, password: &str) {
+        let path = self.dir().join("config.xml");
+        self.kill();
+        fs::write(&path, fs::read_to_string(&path).unwrap().replace(PASSWORD, password)).unwrap();
+        self.restart();
+    }
+
     /// `clickhouse-client` with a statement.
     pub fn client(&self, sql: &str) -> Command {
         let mut command = Command::new("clickhouse-client");

@@ -1,6 +1,6 @@
 //! `dolomedes cluster`: inspects a cluster and changes its membership through any member.
 
-mod health;
+pub(super) mod health;
 mod node_ref;
 mod remove;
 mod status;

@@ -15,6 +15,7 @@ mod job;
 mod lock;
 mod node;
 mod outdated;
+mod problems;
 mod progress;
 mod queue;
 mod redundancy;

@@ -57,6 +57,8 @@ pub enum NotRequested {
     HostBlocked,
     /// The process has crashed too often with this URL leased.
     Crashes,
+    /// It matches an `--exclude` that was added after it was queued.
+    Excluded,
 }
 
 impl NotRequested {
@@ -68,13 +70,20 @@ impl NotRequested {
             Self::HostUnreachable => "host_unreachable",
             Self::HostBlocked => "host_blocked",
             Self::Crashes => "crashes",
+            Self::Excluded => "excluded",
         }
     }
 
     /// The inverse of [`as_str`](Self::as_str), for the released [`Start::Settle`](super::Start::Settle), which holds text.
     pub fn parse(text: &str) -> Option<Self> {
-        let all =
-            [Self::Robots, Self::RobotsUnreachable, Self::HostUnreachable, Self::HostBlocked, Self::Crashes];
+        let all = [
+            Self::Robots,
+            Self::RobotsUnreachable,
+            Self::HostUnreachable,
+            Self::HostBlocked,
+            Self::Crashes,
+            Self::Excluded,
+        ];
         all.into_iter().find(|reason| reason.as_str() == text)
     }
 }

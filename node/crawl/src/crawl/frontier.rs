@@ -85,7 +85,8 @@ impl Frontier {
     }
 
     /// A checkpoint of the cluster; an embedded crawl has none.
-    pub(super) async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
+    #[doc(hidden)]
+    pub async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
         match self {
             Self::Embedded(_) => Ok(None),
             Self::Cluster(shared) => shared.with_retries(true, || shared.node.checkpoint(name)).await,

@@ -21,6 +21,7 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow};
+use dolomedes_document::url::scope::{Scope, ScopeKind};
 use dolomedes_options::{PolitenessBy, clock::Clock};
 use dolomedes_raft::{command::QueueState, embedded::Embedded};
 use dolomedes_sink::{sink::WarcOptions, totals::Totals};
@@ -233,10 +234,14 @@ async fn work_on(
 ) -> anyhow::Result<RunResult> {
     let queue = attached.queue;
     let mut requester = requester.with_seeds(&config.job.seeds, &attached.spec.seeds).for_job(&dirs.job);
-    let _metrics = crate::observe::observe_job(&dirs.job, watch.clone());
+    // A run that only delivers may be beside one that crawls, whose gauges it would overwrite.
+    let _metrics = (!stop.is_cancelled()).then(|| crate::observe::observe_job(&dirs.job, watch.clone()));
     let (listener, job) = (watch.clone(), dirs.job.clone());
     requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
     let embedded = matches!(frontier, Frontier::Embedded(_));
+    let exclusions = (!embedded && !config.job.exclude.is_empty())
+        .then(|| Scope::new(ScopeKind::Any, &[], &[], &config.job.exclude))
+        .transpose()?;
     let extractor = Arc::new(
         parse::extractor::Extractor::open(&config.extract, frontier, dirs, watch.clone(), clock).await?,
     );
@@ -274,6 +279,9 @@ async fn work_on(
         scheduler.set_rejection_rules(config.run.breaker);
         if embedded {
             scheduler.set_run(consumer.epoch);
+        }
+        if let Some(exclusions) = exclusions {
+            scheduler.set_exclusions(exclusions);
         }
         if config.run.politeness_by != PolitenessBy::Host {
             scheduler.enable_groups();

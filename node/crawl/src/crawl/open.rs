@@ -1,7 +1,7 @@
 //! Opens a job's spool and sinks, and recovers the records that an earlier run left undecided. An embedded crawl also
 //! creates or reconfigures its queue here.
 
-use std::{collections::HashSet, path::PathBuf, sync::Arc};
+use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use dolomedes_storage::{
 use super::{
     Ended, RunResult, Stats, Summary, Watch,
     commit::{
-        deliver::{Replica, Supervisor},
+        deliver::{Replica, SLOW_TIMEOUT, Supervisor},
         finisher::enqueue,
         recovery,
     },
@@ -171,6 +171,8 @@ pub(super) async fn open(
         outputs: Arc::new(outputs),
         replica,
         failing: HashSet::new(),
+        // A node would start the same slow batch again and again.
+        slow_timeout: if in_cluster { Duration::MAX } else { SLOW_TIMEOUT },
         watch: watch.clone(),
         job: dirs.job.clone(),
         clock,

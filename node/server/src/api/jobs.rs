@@ -5,10 +5,13 @@ mod lifecycle;
 mod listing;
 mod seeds;
 
-use std::{io::Read as _, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dolomedes_crawl::crawl::queue_rules;
+use dolomedes_crawl::{
+    config::{CrawlConfig, resolve},
+    crawl::queue_rules,
+};
 use dolomedes_netproto::wire::v1::{self, jobs_client::JobsClient, jobs_server::Jobs as JobsApi};
 use dolomedes_raft::{
     cluster::META,
@@ -16,14 +19,12 @@ use dolomedes_raft::{
     group::Group,
     machine::read::{QueueInfo, State},
 };
-use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{Api, MESSAGE_BYTES, read, submit, unexpected};
+use super::{Api, MESSAGE_BYTES, export, read, submit, unexpected};
 use crate::jobs::{
-    Jobs, Spec,
-    files::{Deliverable, deliverables},
+    Changes, Jobs, Policy, Spec,
     spec::{PREFIX, check_name, newest_option},
 };
 
@@ -31,10 +32,6 @@ use crate::jobs::{
 const ADD_SEEDS_VERSION: u32 = 2;
 /// A job retains its completed messages indefinitely, so that they can be requeued if records are lost.
 const RETAIN_FOREVER_MS: u64 = u64::MAX / 4;
-/// Bytes of a file in one chunk of an export.
-const CHUNK: usize = 256 << 10;
-/// Number of export chunks buffered for sending.
-const CHUNKS_AHEAD: usize = 4;
 /// Timeout for another node's job status.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of log lines per response.
@@ -107,7 +104,8 @@ impl JobsApi for JobService {
     ) -> Result<Response<v1::SubmitJobReply>, Status> {
         let group = self.group_of(&request.get_ref().name);
         self.require_options(&request.get_ref().options).await?;
-        self.api.serve(group, request, submit_job, there!(submit_job)).await
+        let here = |group, request| submit_job(&self.jobs.policy, group, request);
+        self.api.serve(group, request, here, there!(submit_job)).await
     }
 
     async fn add_seeds(
@@ -119,7 +117,8 @@ impl JobsApi for JobService {
         if let Some(definition) = &request.get_ref().definition {
             self.require_options(&definition.options).await?;
         }
-        self.api.serve(group, request, seeds::add, there!(add_seeds)).await
+        let here = |group, request| seeds::add(&self.jobs.policy, group, request);
+        self.api.serve(group, request, here, there!(add_seeds)).await
     }
 
     async fn list_jobs(
@@ -195,7 +194,11 @@ impl JobsApi for JobService {
     async fn update_job(&self, request: Request<v1::UpdateJobRequest>) -> Result<Response<v1::Job>, Status> {
         let group = self.group_of(&request.get_ref().name);
         self.api.require(lifecycle::SINCE, "job update").await?;
-        self.api.serve(group, request, lifecycle::update, there!(update_job)).await
+        if let Some((version, name)) = Changes::parse(&request.get_ref().options).map_err(bad)?.since() {
+            self.api.require(version, &format!("job update --{name}")).await?;
+        }
+        let here = |group, request| lifecycle::update(&self.jobs.policy, group, request);
+        self.api.serve(group, request, here, there!(update_job)).await
     }
 
     async fn delete_job(
@@ -246,31 +249,19 @@ impl JobsApi for JobService {
             let found = own.queue(group, &queue).await;
             let found = found.map_err(|error| Status::unavailable(error.to_string()))?;
             let (info, _) = found.ok_or_else(|| no_job(&request.name))?;
-            let id = (group, info.id);
-            if !matches!(info.state, QueueState::Running | QueueState::Paused) {
-                jobs.written_down(&request.name, id).await.map_err(|why| {
-                    Status::unavailable(format!("some of the job's records are not written yet: {why}"))
-                })?;
-            }
-            let dir = jobs.place(&request.name, id);
-            let files = tokio::task::spawn_blocking(move || deliverables(&dir))
-                .await
-                .map_err(|error| Status::internal(error.to_string()))?
-                .map_err(|error| Status::internal(format!("{error:#}")))?;
-            let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
-            // The task ends after the last file, or when the client disconnects.
-            tokio::task::spawn_blocking(move || send_files(&files, &sender));
-            Ok(ReceiverStream::new(receiver))
+            let has_ended = !matches!(info.state, QueueState::Running | QueueState::Paused);
+            let dirs = jobs.exportable(&request.name, (group, info.id), has_ended).await;
+            export::stream(dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?).await
         };
         let there = |channel, request| async move {
             let stream = client(channel).export(request).await?.into_inner();
-            Ok(Response::new(super::pass_stream_on(stream, CHUNKS_AHEAD)))
+            Ok(Response::new(super::pass_stream_on(stream, export::CHUNKS_AHEAD)))
         };
         self.api.serve_on(node, request, here, there).await
     }
 }
 
-fn queue_name(job: &str) -> String {
+pub(super) fn queue_name(job: &str) -> String {
     format!("{PREFIX}{job}")
 }
 
@@ -282,19 +273,31 @@ fn bad(error: anyhow::Error) -> Status {
     Status::invalid_argument(format!("{error:#}"))
 }
 
+/// The validated crawl config of a spec, without directories.
+fn config_of(spec: &Spec) -> Result<CrawlConfig, Status> {
+    let config = resolve::job(spec.seeds.clone(), &spec.options, "/".into(), "/".into()).map_err(bad)?;
+    dolomedes_crawl::crawl::check(&config).map_err(bad)?;
+    Ok(config)
+}
+
+async fn check_sinks(config: &CrawlConfig, spec: &Spec) -> Result<(), Status> {
+    let checked = dolomedes_sink::sink::check_job(config.sink_settings(), &spec.ca).await;
+    checked.map_err(|error| Status::failed_precondition(format!("on the cluster's nodes: {error:#}")))
+}
+
 /// Validates a job and creates it unless its name is taken. Returns the requested spec and whether it was created.
-async fn create(group: &Group, request: v1::SubmitJobRequest) -> Result<(Spec, bool), Status> {
+async fn create(
+    policy: &Policy,
+    group: &Group,
+    request: v1::SubmitJobRequest,
+) -> Result<(Spec, bool), Status> {
     check_name(&request.name).map_err(bad)?;
     let options = Spec::options(&request.options).map_err(bad)?;
     let spec = Spec::new(&request.seeds, options, request.ca).map_err(bad)?;
-    let nowhere = std::path::PathBuf::from("/");
-    let config =
-        dolomedes_crawl::config::resolve::job(spec.seeds.clone(), &spec.options, nowhere.clone(), nowhere)
-            .map_err(bad)?;
-    dolomedes_crawl::crawl::check(&config).map_err(bad)?;
+    let config = config_of(&spec)?;
     if !spec.options.sink.is_empty() && find(group, &request.name).await.is_err() {
-        let checked = dolomedes_sink::sink::check_job(config.sink_settings(), &spec.ca).await;
-        checked.map_err(|error| Status::failed_precondition(format!("on the cluster's nodes: {error:#}")))?;
+        policy.admit(&request.name, &spec.options).map_err(forbidden)?;
+        check_sinks(&config, &spec).await?;
     }
     let bytes = spec.bytes().map_err(|error| Status::internal(format!("{error:#}")))?;
     let create = Command::CreateQueue {
@@ -307,9 +310,13 @@ async fn create(group: &Group, request: v1::SubmitJobRequest) -> Result<(Spec, b
     Ok((spec, created))
 }
 
-async fn submit_job(group: Group, request: v1::SubmitJobRequest) -> Result<v1::SubmitJobReply, Status> {
+async fn submit_job(
+    policy: &Policy,
+    group: Group,
+    request: v1::SubmitJobRequest,
+) -> Result<v1::SubmitJobReply, Status> {
     let name = request.name.clone();
-    let (spec, created) = create(&group, request).await?;
+    let (spec, created) = create(policy, &group, request).await?;
     if !created {
         let (info, stored) = find(&group, &name).await?;
         let stored = stored.and_then(|stored| Spec::read(&stored).ok());
@@ -348,7 +355,7 @@ fn sink_status(
     v1::SinkStatus { name, lag, rejected, error: error.unwrap_or_default() }
 }
 
-fn no_job(name: &str) -> Status {
+pub(super) fn no_job(name: &str) -> Status {
     Status::not_found(format!("there is no job `{name}`"))
 }
 
@@ -384,33 +391,5 @@ pub fn describe(group: u32, info: QueueInfo, spec: Option<&Bytes>) -> v1::Job {
         open_breakers: Vec::new(),
         options: spec.as_ref().and_then(|spec| spec.options_json().ok()).unwrap_or_default(),
         seeds: spec.map(|spec| spec.seeds).unwrap_or_default(),
-    }
-}
-
-/// Reads files into chunks.
-fn send_files(files: &[Deliverable], to: &mpsc::Sender<Result<v1::ExportChunk, Status>>) {
-    for file in files {
-        if let Err(error) = send_file(file, to) {
-            let text = format!("cannot read `{}`: {error}", file.path.display());
-            let _ = to.blocking_send(Err(Status::data_loss(text)));
-            return;
-        }
-    }
-}
-
-fn send_file(file: &Deliverable, to: &mpsc::Sender<Result<v1::ExportChunk, Status>>) -> std::io::Result<()> {
-    let mut from = std::fs::File::open(&file.path)?;
-    let mut left = file.bytes;
-    // An empty file also gets a chunk.
-    loop {
-        let mut data = vec![0; usize::try_from(left).unwrap_or(CHUNK).min(CHUNK)];
-        from.read_exact(&mut data)?;
-        left -= data.len() as u64;
-        let chunk = v1::ExportChunk { file: file.name.clone(), data: data.into() };
-        if left == 0 || to.is_closed() {
-            let _ = to.blocking_send(Ok(chunk));
-            return Ok(());
-        }
-        let _ = to.blocking_send(Ok(chunk));
     }
 }

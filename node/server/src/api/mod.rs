@@ -4,11 +4,13 @@
 mod auth;
 mod cluster;
 mod disk;
+mod export;
 mod feed;
 mod jobs;
 mod locks;
 mod monitor;
 mod page;
+mod problems;
 mod queues;
 mod records;
 mod registry;
@@ -118,6 +120,7 @@ pub fn services(
         let checkpoints = v1::checkpoints_server::CheckpointsServer::new(checkpoints)
             .max_decoding_message_size(MESSAGE_BYTES)
             .max_encoding_message_size(MESSAGE_BYTES);
+        let problems = problems::service(api.clone(), jobs.clone(), taker.clone());
         let snapshots = snapshots::SnapshotService { api: api.clone(), taker };
         let snapshots =
             v1::snapshots_server::SnapshotsServer::new(snapshots).max_encoding_message_size(MESSAGE_BYTES);
@@ -145,6 +148,7 @@ pub fn services(
             .add_service(cluster)
             .add_service(jobs)
             .add_service(records)
+            .add_service(problems)
             .add_service(locks)
             .add_service(registry)
             .add_service(checkpoints)

@@ -1,16 +1,282 @@
 //! The gRPC service for the records that jobs keep on the nodes.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use dolomedes_netproto::wire::v1::records_server::{Records, RecordsServer};
+use anyhow::{Context as _, anyhow, ensure};
+use dolomedes_netproto::wire::v1::{
+    self,
+    receive_request::Content,
+    records_client::RecordsClient,
+    records_server::{Records, RecordsServer},
+};
+use dolomedes_raft::{
+    cluster::META,
+    command::QueueState,
+    group::Group,
+    machine::read::{QueueInfo, State},
+};
+use tokio::{
+    sync::{mpsc, watch},
+    time::{Instant, timeout},
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming, transport::Channel};
 
-use super::Api;
-use crate::jobs::Jobs;
+use super::{
+    Api, MESSAGE_BYTES, export, failed,
+    jobs::{no_job, queue_name},
+    pass_stream_on, read,
+};
+use crate::jobs::{Jobs, PREFIX, Part, files::read_chunks, handover, holders, spec::check_name, worker};
 
-pub(super) struct RecordService {}
+/// How long a hand-over may go without progress. That includes the fsync of a large file.
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn service(_api: Api, _jobs: Arc<Jobs>) -> RecordsServer<RecordService> {
-    RecordsServer::new(RecordService {})
+#[derive(Clone)]
+pub(super) struct RecordService {
+    api: Api,
+    jobs: Arc<Jobs>,
 }
 
-impl Records for RecordService {}
+pub(super) fn service(api: Api, jobs: Arc<Jobs>) -> RecordsServer<RecordService> {
+    RecordsServer::new(RecordService { api, jobs }).max_decoding_message_size(MESSAGE_BYTES)
+}
+
+fn client(channel: Channel) -> RecordsClient<Channel> {
+    RecordsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES)
+}
+
+fn unavailable(error: anyhow::Error) -> Status {
+    Status::unavailable(format!("{error:#}"))
+}
+
+/// Clients do not retry this code.
+fn given_up(error: anyhow::Error) -> Status {
+    Status::failed_precondition(format!("{error:#}"))
+}
+
+#[tonic::async_trait]
+impl Records for RecordService {
+    async fn list_held(
+        &self,
+        request: Request<v1::ListHeldRequest>,
+    ) -> Result<Response<v1::ListPartsReply>, Status> {
+        let here = |meta: Group, request: v1::ListHeldRequest| async move {
+            meta.linearizable().await.map_err(failed)?;
+            let mut parts = Vec::new();
+            for group in self.api.node.queue_groups() {
+                for info in self.api.node.queues(group, PREFIX).await.map_err(failed)? {
+                    parts.extend(self.held(group, &info, request.node).await.map_err(unavailable)?);
+                }
+            }
+            Ok(v1::ListPartsReply { parts })
+        };
+        let there = |channel, request| async move { client(channel).list_held(request).await };
+        self.api.serve(META, request, here, there).await
+    }
+
+    async fn list_handed_over(
+        &self,
+        request: Request<v1::ListHandedOverRequest>,
+    ) -> Result<Response<v1::ListPartsReply>, Status> {
+        let here = |meta: Group, v1::ListHandedOverRequest { job }| async move {
+            let (name, queue) = (job.clone(), self.part(&job, 0).await?.job.1);
+            let recorded = read(&meta, move |state| holders::recorded(state, &name, queue)).await?;
+            let moved = recorded.into_iter().filter(|(origin, holder)| holder.node != *origin);
+            let part = |(origin, holder): (u64, holders::Holder)| v1::JobPart {
+                job: job.clone(),
+                origin,
+                holder: holder.node,
+                ..Default::default()
+            };
+            Ok(v1::ListPartsReply { parts: moved.map(part).collect() })
+        };
+        let there = |channel, request| async move { client(channel).list_handed_over(request).await };
+        self.api.serve(META, request, here, there).await
+    }
+
+    type HandOverStream = ReceiverStream<Result<v1::HandOverProgress, Status>>;
+
+    async fn hand_over(
+        &self,
+        request: Request<v1::HandOverRequest>,
+    ) -> Result<Response<Self::HandOverStream>, Status> {
+        self.api.require(handover::SINCE, "handing over records").await?;
+        let here = |request: v1::HandOverRequest| async move {
+            if !self.api.node.is_draining() {
+                return Err(Status::unavailable(format!("node {} is not draining", request.holder)));
+            }
+            let part = self.part(&request.job, request.origin).await?;
+            let (updates, stream) = mpsc::channel(1);
+            // Goes on if the client disconnects.
+            tokio::spawn(self.clone().send_with_progress(request, part, updates));
+            Ok(ReceiverStream::new(stream))
+        };
+        let there = |channel, request| async move {
+            Ok(Response::new(pass_stream_on(client(channel).hand_over(request).await?.into_inner(), 1)))
+        };
+        self.api.serve_on(request.get_ref().holder, request, here, there).await
+    }
+
+    async fn receive(
+        &self,
+        request: Request<Streaming<v1::ReceiveRequest>>,
+    ) -> Result<Response<v1::ReceiveReply>, Status> {
+        self.api.require(handover::SINCE, "handing over records").await?;
+        // A task of its own, so that a broken connection cannot interrupt it between two steps.
+        let received = tokio::spawn(self.clone().accept(request.into_inner())).await;
+        received.map_err(anyhow::Error::new).flatten().map_err(given_up)?;
+        Ok(Response::new(v1::ReceiveReply {}))
+    }
+
+    type ExportStoredStream = export::Chunks;
+
+    async fn export_stored(
+        &self,
+        request: Request<v1::ExportRequest>,
+    ) -> Result<Response<export::Chunks>, Status> {
+        let here = |request: v1::ExportRequest| async move {
+            export::stream(self.jobs.stored(&request.name).await.map_err(given_up)?).await
+        };
+        let there = |channel, request| async move {
+            let stream = client(channel).export_stored(request).await?.into_inner();
+            Ok(Response::new(pass_stream_on(stream, export::CHUNKS_AHEAD)))
+        };
+        self.api.serve_on(request.get_ref().node, request, here, there).await
+    }
+}
+
+impl RecordService {
+    async fn part(&self, job: &str, origin: u64) -> Result<Part, Status> {
+        let name = queue_name(job);
+        let group = self.api.node.group_of(&name);
+        let (info, _) =
+            self.api.node.queue(group, &name).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
+        Ok(Part { job: (group, info.id), origin })
+    }
+
+    /// The parts of a job that `holder` has and that are not empty.
+    async fn held(&self, group: u32, info: &QueueInfo, holder: u64) -> anyhow::Result<Vec<v1::JobPart>> {
+        let (job, mut parts) = (info.name.trim_start_matches(PREFIX), Vec::new());
+        for origin in holders::held_by(&self.jobs.recorded_holders(job, info.id).await?, holder) {
+            let worker = worker(origin, (group, info.id));
+            let consumer = self.api.node.consumer(group, worker).await?;
+            let Some(records @ 1..) = consumer.map(|consumer| consumer.judged_upto) else { continue };
+            // The leader of group 0 votes in every group. A replica that lags only makes the estimate more careful.
+            let replica = self.api.node.group(group).context("this node is stopping")?;
+            let read =
+                move || replica.view(|reader, at| State::new(reader, group, at).delivered_upto(worker));
+            let delivered = tokio::task::spawn_blocking(read).await??.min(records);
+            let cancelled = info.state == QueueState::Cancelled;
+            parts.push(v1::JobPart { job: job.to_owned(), origin, holder, records, delivered, cancelled });
+        }
+        Ok(parts)
+    }
+
+    async fn send_with_progress(
+        self,
+        request: v1::HandOverRequest,
+        part: Part,
+        updates: mpsc::Sender<Result<v1::HandOverProgress, Status>>,
+    ) {
+        let (report, progress) = watch::channel(v1::HandOverProgress::default());
+        let mut sending = std::pin::pin!(self.send(&request, part, report));
+        let sent = loop {
+            match timeout(PROGRESS_INTERVAL, &mut sending).await {
+                Ok(sent) => break sent,
+                Err(_) => _ = updates.try_send(Ok(*progress.borrow())),
+            }
+        };
+        let last = *progress.borrow();
+        let _ = updates.send(sent.map(|()| last).map_err(given_up)).await;
+    }
+
+    async fn send(
+        &self,
+        v1::HandOverRequest { job, to, .. }: &v1::HandOverRequest,
+        part: Part,
+        report: watch::Sender<v1::HandOverProgress>,
+    ) -> anyhow::Result<()> {
+        let own = self.api.node.number();
+        let address = self.api.address_of(*to).await.filter(|_| *to != own);
+        let channel =
+            self.api.channel(*to, &address.with_context(|| format!("there is no other node {to}"))?)?;
+        let transit = self.jobs.begin_transit(job, part).await?;
+        if transit.settle().await? != own {
+            // An earlier call has succeeded.
+            return Ok(());
+        }
+        let (offer, files) = transit.offer().await?;
+        report.send_modify(|progress| progress.total_bytes = offer.bytes);
+        let (sender, messages) = mpsc::channel(export::CHUNKS_AHEAD);
+        let mut call = Request::new(ReceiverStream::new(messages));
+        self.api.vouch(call.metadata_mut());
+        let progress = report.subscribe();
+        let reading = tokio::task::spawn_blocking(move || {
+            let send = |content| sender.blocking_send(v1::ReceiveRequest { content: Some(content) }).is_ok();
+            send(Content::Offer(offer));
+            read_chunks(&files, |chunk| {
+                report.send_modify(|progress| progress.sent_bytes += chunk.data.len() as u64);
+                send(Content::Chunk(chunk))
+            })
+        });
+        let mut receiver = client(channel);
+        let received = tokio::select! {
+            received = receiver.receive(call) => received.map_err(|status| anyhow!("{}", status.message())),
+            () = stalled(progress) => Err(anyhow!("no progress for {} s", STALL_TIMEOUT.as_secs())),
+        };
+        // Only the checkpoint tells the outcome, since the reply can be lost.
+        if transit.settle().await? == *to {
+            tracing::info!(job, origin = part.origin, to, "handed over records");
+            return Ok(());
+        }
+        if reading.is_finished() {
+            reading.await??;
+        }
+        received.and(Err(anyhow!("the hand-over was overtaken by another change")))
+    }
+
+    async fn accept(self, mut messages: Streaming<v1::ReceiveRequest>) -> anyhow::Result<()> {
+        let node = &self.api.node;
+        ensure!(!node.is_draining(), "node {} is draining", node.number());
+        ensure!(
+            !crate::startup::worker::is_marked(node.dir().path()),
+            "node {} is a worker, whose disk may be discarded",
+            node.number()
+        );
+        let Some(Content::Offer(offer)) = next(&mut messages).await else {
+            anyhow::bail!("the first message must be an offer")
+        };
+        check_name(&offer.job)?;
+        let part =
+            self.part(&offer.job, offer.origin).await.map_err(|status| anyhow!("{}", status.message()))?;
+        ensure!(part.job.1 == offer.queue, "the job was deleted");
+        let transit = self.jobs.begin_transit(&offer.job, part).await?;
+        let (sender, chunks) = mpsc::channel(export::CHUNKS_AHEAD);
+        // A stream that breaks leaves the copy incomplete, which `accept` reports.
+        let forward = async move {
+            while let Some(Content::Chunk(chunk)) = next(&mut messages).await
+                && sender.send(chunk).await.is_ok()
+            {}
+        };
+        tokio::join!(transit.accept(offer, chunks), forward).0
+    }
+}
+
+/// Returns once the progress has not changed for [`STALL_TIMEOUT`].
+async fn stalled(progress: watch::Receiver<v1::HandOverProgress>) {
+    let (mut last, mut since) = (*progress.borrow(), Instant::now());
+    while since.elapsed() < STALL_TIMEOUT {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        let current = *progress.borrow();
+        if current != last {
+            (last, since) = (current, Instant::now());
+        }
+    }
+}
+
+/// `None` if the stream has ended, broken or stalled.
+async fn next(messages: &mut Streaming<v1::ReceiveRequest>) -> Option<Content> {
+    timeout(STALL_TIMEOUT, messages.message()).await.ok()?.ok()??.content
+}

@@ -17,6 +17,8 @@ const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Read, "Jobs", &["ListJobs", "ShowJob", "JobOnNode", "Export"]),
     (Role::Read, "Locks", &["DescribeLock"]),
     (Role::Read, "Monitor", &["Health", "JobActivity"]),
+    (Role::Read, "Problems", &["ListProblems", "NodeProblems"]),
+    (Role::Read, "Records", &["ListHeld", "ListHandedOver", "ExportStored"]),
     (Role::Read, "Queues", &["DescribeQueue", "ListQueues", "ListQueuesPage", "Pending", "Dead"]),
     (Role::Read, "Registry", &["Get", "List", "Watch"]),
     (Role::Read, "Scaling", &["GetDemand", "GetNodeLoad"]),

@@ -3,6 +3,7 @@
 //! is skipped while a group stays idle and all members respond: its Raft heartbeats already show that it has a quorum.
 
 mod assess;
+pub mod problems;
 mod stall;
 
 use std::{

@@ -11,15 +11,23 @@ use std::{
 
 use dolomedes_raft::{command::QueueId, timer};
 
-use super::{JobId, Jobs, PREFIX, spec::check_name};
+use super::{JobId, Jobs, PREFIX, Part, spec::check_name};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The directory of a part.
+pub(super) struct PartDir {
+    /// The job's name.
+    pub job: String,
+    pub part: Part,
+    pub path: PathBuf,
+}
+
 impl Jobs {
     /// Stops the crawls of a group's jobs that no longer exist, and forgets those that have ended.
     pub(super) fn forget_deleted(&self, group: u32, existing: &BTreeSet<QueueId>) {
-        self.table().retain(|(of, queue), entry| {
+        self.table().retain(|Part { job: (of, queue), .. }, entry| {
             if *of != group || existing.contains(queue) {
                 return true;
             }
@@ -30,9 +38,13 @@ impl Jobs {
     }
 
     /// The job directories on this node.
-    pub(super) async fn directories(&self) -> io::Result<Vec<(JobId, PathBuf)>> {
-        let dir = self.dir.clone();
-        tokio::task::spawn_blocking(move || list(&dir)).await?
+    pub(super) async fn directories(&self) -> io::Result<Vec<PartDir>> {
+        let (dir, own) = (self.dir.clone(), self.node.number());
+        let describe = move |path: PathBuf| {
+            let (name, job, origin) = parse(&path)?;
+            Some(PartDir { job: name.to_owned(), part: Part { job, origin: origin.unwrap_or(own) }, path })
+        };
+        Ok(tokio::task::spawn_blocking(move || list(&dir)).await??.into_iter().filter_map(describe).collect())
     }
 }
 
@@ -51,12 +63,12 @@ pub(super) async fn run(jobs: Arc<Jobs>) {
 async fn sweep(jobs: &Jobs) -> io::Result<()> {
     // Directories first: the job of each one was then created before the listings below.
     let mut unused = jobs.directories().await?;
-    unused.retain(|(id, _)| !jobs.table().contains_key(id));
-    let groups: BTreeSet<u32> = unused.iter().map(|((group, _), _)| *group).collect();
+    unused.retain(|found| !jobs.table().contains_key(&found.part));
+    let groups: BTreeSet<u32> = unused.iter().map(|found| found.part.job.0).collect();
     let mut result = Ok(());
     for group in groups {
         let Ok(existing) = jobs.node.queues(group, PREFIX).await else { continue };
-        for ((of, queue), path) in &unused {
+        for PartDir { part: Part { job: (of, queue), .. }, path, .. } in &unused {
             if *of == group && existing.iter().all(|job| job.id != *queue) {
                 tracing::info!(dir = %path.display(), "removing the files of a deleted job");
                 result = result.and(tokio::fs::remove_dir_all(path).await);
@@ -66,7 +78,7 @@ async fn sweep(jobs: &Jobs) -> io::Result<()> {
     result
 }
 
-fn list(dir: &Path) -> io::Result<Vec<(JobId, PathBuf)>> {
+fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let entries = match fs::read_dir(dir) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
@@ -77,25 +89,30 @@ fn list(dir: &Path) -> io::Result<Vec<(JobId, PathBuf)>> {
     for entry in entries {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            found.extend(entry.file_name().to_str().and_then(job_id).map(|id| (id, entry.path())));
+            found.extend(Some(entry.path()).filter(|path| parse(path).is_some()));
         }
     }
     Ok(found)
 }
 
-/// Parses `NAME.GROUP.QUEUE`.
-fn job_id(directory: &str) -> Option<JobId> {
+/// Parses `NAME.GROUP.QUEUE`, which `@ORIGIN` may follow.
+fn parse(path: &Path) -> Option<(&str, JobId, Option<u64>)> {
+    let directory = path.file_name()?.to_str()?;
+    let (directory, origin) = match directory.split_once('@') {
+        Some((directory, origin)) => (directory, Some(origin.parse().ok()?)),
+        None => (directory, None),
+    };
     let (rest, queue) = directory.rsplit_once('.')?;
     let (name, group) = rest.rsplit_once('.')?;
     check_name(name).ok()?;
-    Some((group.parse().ok()?, queue.parse().ok()?))
+    Some((name, (group.parse().ok()?, queue.parse().ok()?), origin))
 }
 
 /// For a node's first start. Job files from an earlier node would look like deleted jobs, so they are moved aside.
 pub fn keep_leftovers(data_dir: &Path, now_ms: u64) -> io::Result<()> {
     let dir = data_dir.join("jobs");
     let aside = dir.join(format!("earlier-{now_ms}"));
-    for (_, path) in list(&dir)? {
+    for path in list(&dir)? {
         fs::create_dir_all(&aside)?;
         fs::rename(&path, aside.join(path.file_name().unwrap_or_default()))?;
         dolomedes_telemetry::notice!(
@@ -109,5 +126,5 @@ pub fn keep_leftovers(data_dir: &Path, now_ms: u64) -> io::Result<()> {
 
 /// Removes the files of all jobs from a data directory that is not in use.
 pub fn remove_directories(data_dir: &Path) -> io::Result<()> {
-    list(&data_dir.join("jobs"))?.into_iter().try_for_each(|(_, path)| fs::remove_dir_all(path))
+    list(&data_dir.join("jobs"))?.into_iter().try_for_each(fs::remove_dir_all)
 }

@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 use anyhow::{bail, ensure};
 use dolomedes_raft::machine::read::QueueInfo;
 
-use super::{JobId, Jobs, PREFIX, Spec, worker};
+use super::{Jobs, PREFIX, Part, Spec, worker};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -24,9 +24,9 @@ impl Jobs {
                     Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
                 }
             };
-            for (id, dir) in &directories {
-                if let Some(info) = existing.iter().find(|info| (group, info.id) == *id) {
-                    self.check_delivered(*id, info, dir).await?;
+            for found in &directories {
+                if let Some(info) = existing.iter().find(|info| (group, info.id) == found.part.job) {
+                    self.check_delivered(found.part, info, &found.path).await?;
                 }
             }
         }
@@ -43,15 +43,15 @@ impl Jobs {
         table.values().any(|entry| entry.working.is_some())
     }
 
-    async fn check_delivered(&self, id: JobId, info: &QueueInfo, dir: &Path) -> anyhow::Result<()> {
+    async fn check_delivered(&self, part: Part, info: &QueueInfo, dir: &Path) -> anyhow::Result<()> {
         let name = info.name.trim_start_matches(PREFIX);
-        let frontier = self.frontier(id.0, info.name.clone());
-        let undelivered = match self.table().get(&id) {
-            Some(entry) if entry.ended_cleanly => None,
+        let frontier = self.frontier(part.job.0, info.name.clone());
+        let undelivered = match self.table().get(&part) {
+            Some(entry) if entry.is_done() => None,
             Some(entry) if !entry.trouble.is_empty() => Some(entry.trouble.clone()),
             _ => Some("the node has not opened it since it started".to_owned()),
         };
-        if frontier.judged_upto(worker(self.node.number(), id)).await?.unwrap_or(0) == 0 {
+        if frontier.judged_upto(worker(part.origin, part.job)).await?.unwrap_or(0) == 0 {
             return Ok(());
         }
         let config = Spec::read(&frontier.described(info.id).await?.1)?.config(dir)?;

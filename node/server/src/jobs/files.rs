@@ -1,12 +1,17 @@
-//! Lists a node's output files of a job, up to their committed offsets.
+//! Lists and reads a node's output files of a job, up to their committed offsets.
 
 use std::{
-    fs, io,
+    fs,
+    io::{self, Read as _},
     path::{Path, PathBuf},
 };
 
 use anyhow::Context as _;
+use dolomedes_netproto::wire::v1;
 use dolomedes_sink::sink::{CommittedOffsets, finished_files};
+
+/// Bytes of a file in one chunk.
+const CHUNK: usize = 256 << 10;
 
 /// A file below the job's OUT.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,4 +62,27 @@ pub(crate) fn deliverables(dir: &Path) -> anyhow::Result<Vec<Deliverable>> {
     }
     found.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(found)
+}
+
+/// Passes the files to `send` in chunks, until it returns false. An empty file also gets a chunk.
+pub(crate) fn read_chunks(
+    files: &[Deliverable],
+    mut send: impl FnMut(v1::ExportChunk) -> bool,
+) -> anyhow::Result<()> {
+    for file in files {
+        let unreadable = || format!("cannot read `{}`", file.path.display());
+        let (mut from, mut left) = (fs::File::open(&file.path).with_context(unreadable)?, file.bytes);
+        loop {
+            let mut data = vec![0; usize::try_from(left).unwrap_or(CHUNK).min(CHUNK)];
+            from.read_exact(&mut data).with_context(unreadable)?;
+            left -= data.len() as u64;
+            if !send(v1::ExportChunk { file: file.name.clone(), data: data.into() }) {
+                return Ok(());
+            }
+            if left == 0 {
+                break;
+            }
+        }
+    }
+    Ok(())
 }

@@ -1,20 +1,25 @@
 //! Runs cluster jobs on this node: polls the job list and starts a crawl for each running job. A job's spec and state
 //! are replicated with its queue. Only the spool and records are local, in `jobs/NAME.GROUP.QUEUE` of the data
-//! directory.
+//! directory. Those received from another node are beside it, in `NAME.GROUP.QUEUE@ORIGIN`.
 
+mod change;
 mod cleanup;
 mod departure;
 pub(crate) mod files;
+pub mod handover;
+pub(crate) mod holders;
 mod listing;
 mod load;
 mod policy;
 mod requeue;
 mod runner;
 pub mod spec;
+mod status;
 mod updates;
 
 use std::{
     collections::BTreeMap,
+    ops::RangeInclusive,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -27,11 +32,14 @@ use dolomedes_raft::{
     command::{QueueId, QueueState},
     machine::read::QueueInfo,
 };
+use dolomedes_sink::sink::SinkStatus;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::change::Changes;
 pub use self::{
+    change::{NOT_UNSETTABLE, UPDATABLE},
     cleanup::{keep_leftovers, remove_directories},
     policy::Policy,
     requeue::{requeue, requeue_restored},
@@ -46,15 +54,25 @@ const MAX_RUNNING: usize = 64;
 const MAX_REMEMBERED: usize = 1_024;
 /// Delay before a failed run is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Consecutive failures, while no node completes a URL, after which a job counts as stuck here.
-const STUCK_AFTER_FAILURES: u32 = 3;
-/// How long an export waits for a node's last records.
-const WRITING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long shutdown waits for crawls to release their leases.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A job's group and queue id. The pair is never reused.
 pub(crate) type JobId = (u32, QueueId);
+
+/// All that one node has fetched for a job: its output files and its spool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Part {
+    pub job: JobId,
+    /// The node that fetched it.
+    pub origin: u64,
+}
+
+impl Part {
+    fn all_of(job: JobId) -> RangeInclusive<Self> {
+        Self { job, origin: 0 }..=Self { job, origin: u64::MAX }
+    }
+}
 
 /// The jobs on this node.
 pub struct Jobs {
@@ -63,7 +81,7 @@ pub struct Jobs {
     pub(crate) policy: Arc<Policy>,
     /// Where the jobs' files are.
     dir: PathBuf,
-    table: Mutex<BTreeMap<JobId, Entry>>,
+    table: Mutex<BTreeMap<Part, Entry>>,
     listings: listing::Listings,
     /// Stops the crawls and prevents new ones.
     stopping: CancellationToken,
@@ -71,7 +89,7 @@ pub struct Jobs {
     closing: CancellationToken,
 }
 
-/// The local state of a job.
+/// The local state of a part.
 struct Entry {
     name: String,
     log: Arc<JobLog>,
@@ -79,7 +97,15 @@ struct Entry {
     working: Option<RunningJob>,
     /// The last run ended cleanly, so nothing is left to do unless the job is running.
     ended_cleanly: bool,
+    /// Its directory is being copied, so no run may start.
+    in_transit: bool,
+    /// False once a run has found that another node holds it.
+    held: bool,
+    job_has_ended: bool,
     trouble: String,
+    seed_warning: Option<String>,
+    /// When the current run started, and how the previous one left the sinks.
+    last_sinks: Option<(Instant, Vec<SinkStatus>)>,
     /// Consecutive failures while no node made progress.
     failures: u32,
     /// The job's done and dead URLs, across all nodes.
@@ -87,29 +113,17 @@ struct Entry {
     not_before: Instant,
 }
 
-struct RunningJob {
-    stop: CancellationToken,
-    task: tokio::task::JoinHandle<anyhow::Result<()>>,
+impl Entry {
+    /// Whether every record is in every sink, and no more are coming.
+    fn is_done(&self) -> bool {
+        self.ended_cleanly && self.working.is_none() && !self.in_transit
+    }
 }
 
-/// The status of a job on this node.
-#[derive(Debug, Default)]
-pub(crate) struct LocalStatus {
-    pub working: bool,
-    pub in_flight: u64,
-    /// The concurrency limit.
-    pub limit: u64,
-    /// In hundredths.
-    pub weight: u64,
-    pub hosts: u64,
-    pub pages: u64,
-    pub trouble: String,
-    /// Runs keep failing, and no node makes progress.
-    pub stuck: bool,
-    pub sinks: Vec<dolomedes_sink::sink::SinkStatus>,
-    /// The last run has ended with every record in every sink.
-    pub delivered: bool,
-    pub log: Vec<(u64, String)>,
+struct RunningJob {
+    stop: CancellationToken,
+    /// Returns whether this node holds the part.
+    task: tokio::task::JoinHandle<anyhow::Result<bool>>,
 }
 
 impl Jobs {
@@ -122,7 +136,7 @@ impl Jobs {
     #[doc(hidden)]
     pub fn with_policy(node: Arc<ClusterNode>, clock: Clock, policy: Policy) -> Arc<Self> {
         let dir = node.dir().path().join("jobs");
-        Arc::new(Self {
+        let jobs = Arc::new(Self {
             node,
             clock,
             policy: Arc::new(policy),
@@ -131,13 +145,21 @@ impl Jobs {
             listings: listing::Listings::default(),
             stopping: CancellationToken::new(),
             closing: CancellationToken::new(),
-        })
+        });
+        if let Err(error) = jobs.clear_scratch() {
+            tracing::warn!(%error, "cannot remove the files of an interrupted hand-over");
+        }
+        jobs
     }
 
     /// Polls the job list and runs the jobs until [`stop`](Self::stop).
     pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         // Boxing compiles the future in this crate and not in its caller, which is optimized less.
         Box::pin(async move {
+            while let Err(error) = self.find_received().await {
+                tracing::error!(%error, dir = %self.dir.display(), "cannot list the files of jobs; retrying");
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
             tokio::spawn(cleanup::run(self.clone()));
             let mut every = dolomedes_raft::timer::interval(POLL_INTERVAL);
             loop {
@@ -158,31 +180,57 @@ impl Jobs {
         })
     }
 
-    /// Starts or stops the local crawl to match the job's state.
+    /// Adds the parts on disk that came from other nodes.
+    async fn find_received(&self) -> std::io::Result<()> {
+        for found in self.directories().await?.iter().filter(|found| !self.is_own(found.part)) {
+            self.entry(&mut self.table(), &found.job, found.part);
+        }
+        Ok(())
+    }
+
+    /// Starts or stops the runs of a job's parts to match its state.
     fn reconcile(self: &Arc<Self>, group: u32, info: &QueueInfo) {
         let Some(name) = info.name.strip_prefix(spec::PREFIX) else { return };
-        let id = (group, info.id);
-        let mut table = self.table();
-        if info.state != QueueState::Running
-            && table.get(&id).is_some_and(|entry| entry.ended_cleanly && entry.working.is_none())
-        {
-            return;
+        let own = Part { job: (group, info.id), origin: self.node.number() };
+        let received: Vec<Part> = self.table().range(Part::all_of(own.job)).map(|(part, _)| *part).collect();
+        for part in received.into_iter().filter(|part| *part != own).chain([own]) {
+            self.reconcile_part(name, part, info);
         }
-        let at_work = table.values().filter(|entry| entry.working.is_some()).count();
-        if !table.contains_key(&id) && table.len() >= MAX_REMEMBERED {
-            table.retain(|_, entry| entry.working.is_some() || !entry.ended_cleanly);
+    }
+
+    /// The entry of a part, which is added if it is new.
+    fn entry<'a>(&self, table: &'a mut BTreeMap<Part, Entry>, name: &str, part: Part) -> &'a mut Entry {
+        if !table.contains_key(&part) && table.len() >= MAX_REMEMBERED {
+            table.retain(|part, entry| !self.is_own(*part) || !entry.is_done());
         }
-        let entry = table.entry(id).or_insert_with(|| Entry {
+        let log = table.range(Part::all_of(part.job)).next().map(|(_, entry)| entry.log.clone());
+        table.entry(part).or_insert_with(|| Entry {
             name: name.to_owned(),
-            log: Arc::default(),
+            log: log.unwrap_or_default(),
             watch: Arc::default(),
             working: None,
-            ended_cleanly: !self.place(name, id).exists(),
+            ended_cleanly: !self.place(name, part).exists(),
+            in_transit: false,
+            held: true,
+            job_has_ended: false,
             trouble: String::new(),
+            seed_warning: None,
+            last_sinks: None,
             failures: 0,
             settled: 0,
             not_before: Instant::now(),
-        });
+        })
+    }
+
+    fn reconcile_part(self: &Arc<Self>, name: &str, part: Part, info: &QueueInfo) {
+        let mut table = self.table();
+        let crawls = info.state == QueueState::Running && self.is_own(part);
+        if !crawls && table.get(&part).is_some_and(Entry::is_done) {
+            return;
+        }
+        let at_work = table.values().filter(|entry| entry.working.is_some()).count();
+        let entry = self.entry(&mut table, name, part);
+        entry.job_has_ended = !matches!(info.state, QueueState::Running | QueueState::Paused);
         let settled = info.counters.done + info.counters.dead;
         if std::mem::replace(&mut entry.settled, settled) != settled {
             entry.failures = 0;
@@ -201,32 +249,44 @@ impl Jobs {
             }
             return;
         }
-        let draining = self.node.is_draining();
-        let wanted = info.state == QueueState::Running && !draining || !entry.ended_cleanly;
-        let may = at_work < MAX_RUNNING && !self.stopping.is_cancelled();
+        let delivers_only = self.node.is_draining() || !self.is_own(part);
+        let wanted = crawls && entry.held && !delivers_only || !entry.ended_cleanly;
+        let may = at_work < MAX_RUNNING && !entry.in_transit && !self.stopping.is_cancelled();
         if !wanted || !may || Instant::now() < entry.not_before {
             return;
         }
         let watch = Arc::new(Watch::new(entry.log.clone()).continuing(&entry.watch));
+        entry.last_sinks = Some((Instant::now(), entry.watch.sinks()));
         entry.watch = watch.clone();
         let stop = self.stopping.child_token();
-        if draining {
-            // This run only delivers the spool.
+        if delivers_only {
             stop.cancel();
         }
         let run = runner::Run {
-            frontier: self.frontier(group, info.name.clone()),
+            frontier: self.frontier(part.job.0, info.name.clone()),
             job: name.to_owned(),
-            worker: worker(self.node.number(), id),
-            node: self.node.number(),
-            dir: self.place(name, id),
+            worker: worker(part.origin, part.job),
+            origin: part.origin,
+            received: !self.is_own(part),
+            dir: self.place(name, part),
             clock: self.clock,
             policy: self.policy.clone(),
             watch,
             stop: stop.clone(),
         };
-        entry.working =
-            Some(RunningJob { stop, task: tokio::spawn(updates::work_until_updated(run, info.id)) });
+        let jobs = self.clone();
+        let task = tokio::spawn(async move {
+            match jobs.settle(&run.job, part).await? {
+                holder if holder == jobs.node.number() => {
+                    updates::work_until_updated(run, part.job.1).await.map(|()| true)
+                }
+                holder => {
+                    run.say(format!("node {holder} holds the records of node {}", part.origin));
+                    Ok(false)
+                }
+            }
+        });
+        entry.working = Some(RunningJob { stop, task });
     }
 
     /// Records the result of a finished run.
@@ -237,8 +297,10 @@ impl Jobs {
             Some(Err(panicked)) => Err(anyhow::anyhow!("the crawl task failed: {panicked}")),
             None => return,
         };
+        entry.seed_warning = entry.watch.seed_warning().or(entry.seed_warning.take());
         match ended {
-            Ok(()) => {
+            Ok(held) => {
+                entry.held = held;
                 entry.ended_cleanly = true;
                 entry.trouble.clear();
                 entry.failures = 0;
@@ -252,56 +314,6 @@ impl Jobs {
                 entry.ended_cleanly = false;
                 entry.not_before = Instant::now() + RETRY_DELAY;
             }
-        }
-    }
-
-    /// The current or last run of a job on this node.
-    pub(crate) fn watch(&self, name: &str) -> Option<Arc<Watch>> {
-        self.table().values().rfind(|entry| entry.name == name).map(|entry| entry.watch.clone())
-    }
-
-    /// The status of a job on this node.
-    pub(crate) fn on_node(&self, name: &str, lines: usize) -> LocalStatus {
-        let table = self.table();
-        // The newest job with this name.
-        let Some(entry) = table.values().rfind(|entry| entry.name == name) else {
-            return LocalStatus::default();
-        };
-        let working = entry.working.as_ref().is_some_and(|working| !working.task.is_finished());
-        let stats = &entry.watch.stats;
-        LocalStatus {
-            working,
-            in_flight: if working { Stats::get(&stats.in_flight) } else { 0 },
-            limit: if working { Stats::get(&stats.limit) } else { 0 },
-            weight: if working { Stats::get(&stats.weight) } else { 0 },
-            hosts: if working { Stats::get(&stats.hosts) } else { 0 },
-            pages: Stats::get(&stats.pages),
-            trouble: entry.trouble.clone(),
-            stuck: entry.failures >= STUCK_AFTER_FAILURES,
-            sinks: entry.watch.sinks(),
-            delivered: entry.working.is_none() && entry.ended_cleanly,
-            log: entry.log.newest(lines),
-        }
-    }
-
-    /// Waits until this node has written its last records of a job that has ended.
-    ///
-    /// # Errors
-    /// On timeout, the reason for the delay.
-    pub(crate) async fn written_down(&self, name: &str, id: JobId) -> Result<(), String> {
-        let deadline = Instant::now() + WRITING_TIMEOUT;
-        loop {
-            let left = match self.table().get(&id) {
-                Some(entry) if entry.working.is_none() && entry.ended_cleanly => return Ok(()),
-                Some(entry) if entry.watch.files_complete() => return Ok(()),
-                Some(entry) if !entry.trouble.is_empty() => entry.trouble.clone(),
-                None if !self.place(name, id).exists() => return Ok(()),
-                Some(_) | None => "the last records are still being written".to_owned(),
-            };
-            if Instant::now() > deadline {
-                return Err(left);
-            }
-            tokio::time::sleep(POLL_INTERVAL / 10).await;
         }
     }
 
@@ -338,12 +350,18 @@ impl Jobs {
         })
     }
 
-    /// Where a job's files are on this node.
-    pub(crate) fn place(&self, name: &str, (group, queue): JobId) -> PathBuf {
-        self.dir.join(format!("{name}.{group}.{queue}"))
+    /// Where a part's files are on this node.
+    fn place(&self, name: &str, part: Part) -> PathBuf {
+        let (group, queue) = part.job;
+        let origin = if self.is_own(part) { String::new() } else { format!("@{}", part.origin) };
+        self.dir.join(format!("{name}.{group}.{queue}{origin}"))
     }
 
-    fn table(&self) -> MutexGuard<'_, BTreeMap<JobId, Entry>> {
+    fn is_own(&self, part: Part) -> bool {
+        part.origin == self.node.number()
+    }
+
+    fn table(&self) -> MutexGuard<'_, BTreeMap<Part, Entry>> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,17 +2,17 @@
 
 use anyhow::{Context as _, bail};
 use dolomedes_raft::{
-    cluster::Restore,
+    cluster::{META, Restore},
     command::{Command, QueueId, QueueState, Reply, RequeueFrom},
 };
 
-use super::{Jobs, spec, worker};
+use super::{Jobs, Part, holders, spec, worker};
 
 /// Maximum number of messages requeued per command.
 const BATCH_SIZE: u32 = 4_096;
 
-/// Requeues every page, in all jobs, that `node` completed but did not deliver to remote sinks. Returns their number.
-/// Safe to repeat.
+/// Requeues every page, in all jobs, whose record `node` holds and remote sinks lack. Returns their number.
+/// Safe to repeat. For the leader of group 0.
 pub async fn requeue(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
     let mut requeued = 0;
     for group in jobs.node.queue_groups() {
@@ -20,7 +20,19 @@ pub async fn requeue(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
         let found = found.with_context(|| format!("cannot list the jobs of group {group}"))?;
         // A cancelled job fetches nothing more. Its counters stay, so that an export can tell what is missing.
         for info in found.iter().filter(|info| info.state != QueueState::Cancelled) {
-            requeued += requeue_job(jobs, group, &info.name, info.id, node).await?;
+            let name = info.name.trim_start_matches(spec::PREFIX);
+            let recorded = jobs.recorded_holders(name, info.id).await?;
+            for origin in holders::held_by(&recorded, node) {
+                let part = Part { job: (group, info.id), origin };
+                if let Some(holder) = recorded.get(&origin) {
+                    // Another node may have a complete copy, and be about to become the holder.
+                    jobs.fence(name, part, *holder).await?;
+                    if jobs.holder(name, part).await? != node {
+                        continue;
+                    }
+                }
+                requeued += requeue_job(jobs, group, &info.name, info.id, origin).await?;
+            }
         }
     }
     Ok(requeued)
@@ -59,7 +71,10 @@ pub fn requeue_restored(restored: &mut Restore) -> anyhow::Result<u64> {
     let mut requeued = 0;
     for group in restored.queue_groups() {
         for info in restored.read(group, |state| state.queues_named(spec::PREFIX, usize::MAX))? {
-            for &node in nodes.iter().filter(|_| info.state != QueueState::Cancelled) {
+            let name = info.name.trim_start_matches(spec::PREFIX);
+            let recorded = restored.read(META, |state| holders::recorded(state, name, info.id))?;
+            let origins = nodes.iter().flat_map(|node| holders::held_by(&recorded, *node));
+            for node in origins.filter(|_| info.state != QueueState::Cancelled) {
                 let worker = worker(node, (group, info.id));
                 let known = restored.read(group, |state| state.consumer(worker))?;
                 if known.is_none_or(|known| known.judged_upto == 0) {

@@ -21,7 +21,10 @@ pub(super) struct Run {
     pub frontier: Frontier,
     pub job: String,
     pub worker: u64,
-    pub node: u64,
+    /// The node that fetched the records in `dir`.
+    pub origin: u64,
+    /// Whether that is another node.
+    pub received: bool,
     pub dir: PathBuf,
     pub clock: Clock,
     pub policy: Arc<Policy>,
@@ -46,7 +49,7 @@ impl Run {
             worker: self.worker,
             spool: dir.join("spool"),
             sinks: dir.join("sinks"),
-            warc_name: format!("{}-n{}", self.job, self.node),
+            warc_name: format!("{}-n{}", self.job, self.origin),
         };
         let limits = SchedulerLimits {
             lease_ms: LEASE_MS,
@@ -55,7 +58,9 @@ impl Run {
             ..crawl::limits(&config)
         };
         let taken = AttachedJob { queue, spec: config.job.clone(), before: Some(info.state) };
-        self.say(format!("started: {} URLs known, {} done", info.counters.accepted, info.counters.done));
+        if !self.received {
+            self.say(format!("started: {} URLs known, {} done", info.counters.accepted, info.counters.done));
+        }
         let (watch, stop) = (self.watch.clone(), self.stop.clone());
         let worked =
             crawl::work(&self.frontier, &place, taken, &config, limits, requester, watch, self.clock, stop);
@@ -65,11 +70,14 @@ impl Run {
             End::BudgetReached => "a budget of the job is used up",
             End::Stopped => "stopped",
         };
-        self.say(format!("ended: {why}; {} records are on this node", totals.all()));
+        self.say(match self.received {
+            true => format!("{} records of node {} are on this node", totals.all(), self.origin),
+            false => format!("ended: {why}; {} records are on this node", totals.all()),
+        });
         Ok(())
     }
 
-    fn say(&self, text: String) {
+    pub(super) fn say(&self, text: String) {
         self.watch.say(&self.job, self.clock.now_ms(), text);
     }
 }

@@ -17,23 +17,12 @@ use serde_json::{Map, Value};
 pub const PREFIX: &str = "job/";
 /// Maximum size of a job's CA certificates.
 const MAX_CA_BYTES: usize = 256 << 10;
-/// The options that can change after a job is submitted.
-pub const UPDATABLE: [&str; 7] = [
-    "delay",
-    "per-host",
-    "concurrency",
-    "max-pages",
-    "max-bytes",
-    "max-pages-per-host",
-    "max-bytes-per-host",
-];
-
 /// The replicated definition of a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Spec {
     /// The version of its newest option. 0.1.0 ignores unknown options, but refuses any version other than 1.
-    version: u32,
+    pub(super) version: u32,
     /// Start URLs, parsed.
     pub seeds: Vec<String>,
     /// As written.
@@ -87,24 +76,6 @@ impl Spec {
     /// The options as a JSON object, without unset ones.
     pub fn options_json(&self) -> anyhow::Result<String> {
         Ok(serde_json::to_string(&set_options(&self.options)?)?)
-    }
-
-    /// Applies a JSON object of changed options. A null restores the default.
-    pub(crate) fn update(&mut self, json: &str) -> anyhow::Result<()> {
-        let changes: Map<String, Value> =
-            serde_json::from_str(json).context("the options are not a JSON object")?;
-        for key in changes.keys() {
-            ensure!(
-                UPDATABLE.contains(&key.as_str()),
-                "`{}` cannot be updated; these options can: {}",
-                redact::excerpt(key),
-                UPDATABLE.join(", ")
-            );
-        }
-        let mut options = set_options(&self.options)?;
-        options.extend(changes);
-        self.options = Self::options(&serde_json::to_string(&options)?)?;
-        Ok(())
     }
 
     /// Masks all credentials, for display.
@@ -168,7 +139,7 @@ impl Spec {
 }
 
 /// The options that are set, by name.
-fn set_options(options: &JobOptions) -> anyhow::Result<Map<String, Value>> {
+pub(super) fn set_options(options: &JobOptions) -> anyhow::Result<Map<String, Value>> {
     let mut map: Map<String, Value> = serde_json::from_value(serde_json::to_value(options)?)?;
     map.retain(|_, value| {
         !matches!(value, Value::Null | Value::Bool(false)) && !value.as_array().is_some_and(Vec::is_empty)

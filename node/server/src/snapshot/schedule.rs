@@ -1,36 +1,100 @@
 //! Scheduled snapshots. The leader of group 0 takes one when the newest, from any source, is older than the
 //! interval.
 
-use std::time::Duration;
+use std::{sync::PoisonError, time::Duration};
 
+use dolomedes_netproto::wire::v1;
 use dolomedes_raft::cluster::META;
+use tokio::time::timeout;
 
 use super::{SnapshotStore, Snapshotter, Source, retention::MAX_CLOCK_SKEW_MS, save};
+use crate::health::problems::SNAPSHOT;
 
 /// Maximum time until a new schedule or a deleted snapshot is noticed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// The delay after a failed snapshot.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
+/// What a node knows about its schedule.
+#[derive(Clone, Default)]
+pub(super) struct Observed {
+    every: Duration,
+    /// When the newest snapshot in the store was taken.
+    newest_ms: Option<u64>,
+    /// Why the last attempt failed. Only the leader makes one.
+    error: Option<String>,
+}
+
+impl Snapshotter {
+    /// The age of the newest snapshot and the last failure. Empty without a schedule.
+    pub(crate) fn schedule_report(&self) -> v1::ProblemReport {
+        let observed = self.schedule.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(Observed { every, newest_ms, error }) = observed else {
+            return v1::ProblemReport::default();
+        };
+        let nodes = vec![self.node().number()];
+        let problem =
+            error.map(|cause| v1::Problem { kind: SNAPSHOT.to_owned(), cause, nodes, ..Default::default() });
+        let schedule = v1::SnapshotSchedule {
+            every_ms: u64::try_from(every.as_millis()).unwrap_or(u64::MAX),
+            age_ms: newest_ms.map(|at| self.node().now_ms().saturating_sub(at)),
+        };
+        v1::ProblemReport { problems: problem.into_iter().collect(), snapshots: Some(schedule) }
+    }
+
+    fn observe(&self, change: impl FnOnce(&mut Observed)) {
+        change(self.schedule.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_default());
+    }
+}
+
 /// Takes snapshots for as long as the node runs.
 pub async fn run(snapshotter: Snapshotter, store: SnapshotStore, every: Duration, keep: usize) {
     let Some(meta) = snapshotter.node().group(META) else { return };
     let mut status = meta.watch();
+    snapshotter.observe(|observed| observed.every = every);
     // Keeps the interval even if this node cannot read its own manifests back.
     let mut saved_at = None;
     loop {
-        if status.wait_for(|status| status.leads).await.is_err() {
-            return;
-        }
-        let pause = match next(&snapshotter, &store, every, keep, &mut saved_at).await {
-            Ok(pause) => pause,
-            Err(error) => {
-                tracing::error!(error = format!("{error:#}"), "cannot save the scheduled snapshot; retrying");
-                RETRY_DELAY.min(every)
+        if !status.borrow().leads {
+            // Voters watch the store too, so that a leader without a schedule is noticed.
+            snapshotter.observe(|observed| observed.error = None);
+            let _ = list(&snapshotter, &store, saved_at).await;
+            let leading = timeout(every.min(CHECK_INTERVAL), async {
+                status.wait_for(|status| status.leads).await.is_ok()
+            });
+            if leading.await == Ok(false) {
+                return;
             }
-        };
+            continue;
+        }
+        let taken = next(&snapshotter, &store, every, keep, &mut saved_at)
+            .await
+            .map_err(|error| format!("{error:#}"));
+        snapshotter.observe(|observed| observed.error = taken.clone().err());
+        let pause = taken.unwrap_or_else(|error| {
+            tracing::error!(error, "cannot save the scheduled snapshot; retrying");
+            RETRY_DELAY.min(every)
+        });
         tokio::time::sleep(pause).await;
     }
+}
+
+/// The times of this cluster's snapshots in the store. Publishes the newest.
+async fn list(
+    snapshotter: &Snapshotter,
+    store: &SnapshotStore,
+    saved_at: Option<u64>,
+) -> anyhow::Result<Vec<u64>> {
+    let cluster = format!("{:032x}", snapshotter.node().cluster());
+    let found = store.find().await?;
+    let own = found.iter().filter_map(|found| found.manifest.as_ref()?.as_ref().ok());
+    let mut at: Vec<u64> =
+        own.filter(|manifest| manifest.cluster == cluster).map(|manifest| manifest.taken_at_ms).collect();
+    snapshotter
+        .observe(|observed| observed.newest_ms = newest_of(at.iter().copied(), snapshotter.node().now_ms()));
+    let unreadable = found.last().is_some_and(|newest| matches!(newest.manifest, Some(Err(_))));
+    at.extend(saved_at.filter(|_| unreadable));
+    Ok(at)
 }
 
 /// Takes a snapshot if one is due. Returns the time until the next check.
@@ -41,12 +105,8 @@ async fn next(
     keep: usize,
     saved_at: &mut Option<u64>,
 ) -> anyhow::Result<Duration> {
-    let cluster = format!("{:032x}", snapshotter.node().cluster());
-    let found = store.find().await?;
-    let own = found.iter().filter_map(|found| found.manifest.as_ref()?.as_ref().ok());
-    let at = own.filter(|manifest| manifest.cluster == cluster).map(|manifest| manifest.taken_at_ms);
-    let unreadable = found.last().is_some_and(|newest| matches!(newest.manifest, Some(Err(_))));
-    let due = due_in(at.chain(saved_at.filter(|_| unreadable)), snapshotter.node().now_ms(), every);
+    let at = list(snapshotter, store, *saved_at).await?;
+    let due = due_in(at.into_iter(), snapshotter.node().now_ms(), every);
     if !due.is_zero() {
         return Ok(due.min(CHECK_INTERVAL));
     }
@@ -54,6 +114,7 @@ async fn next(
         snapshotter.take(Source::Cluster).await.map_err(|status| anyhow::anyhow!("{}", status.message()))?;
     let saved = save(store, parts, Some(keep)).await?;
     *saved_at = Some(saved.manifest.taken_at_ms);
+    snapshotter.observe(|observed| observed.newest_ms = *saved_at);
     tracing::info!(
         name = saved.name,
         bytes = saved.manifest.bytes(),
@@ -63,11 +124,14 @@ async fn next(
     Ok(every.min(CHECK_INTERVAL))
 }
 
-/// The time until the next snapshot, given the times `at` of the existing ones. Times in the future come from
-/// a wrong clock and are ignored.
+/// Times in the future come from a wrong clock and are ignored.
+fn newest_of(at: impl Iterator<Item = u64>, now_ms: u64) -> Option<u64> {
+    at.filter(|at| *at <= now_ms.saturating_add(MAX_CLOCK_SKEW_MS)).max()
+}
+
+/// The time until the next snapshot, given the times `at` of the existing ones.
 fn due_in(at: impl Iterator<Item = u64>, now_ms: u64, every: Duration) -> Duration {
-    let newest = at.filter(|at| *at <= now_ms.saturating_add(MAX_CLOCK_SKEW_MS)).max();
-    let Some(newest_ms) = newest else { return Duration::ZERO };
+    let Some(newest_ms) = newest_of(at, now_ms) else { return Duration::ZERO };
     every.saturating_sub(Duration::from_millis(now_ms.saturating_sub(newest_ms)))
 }
 

@@ -1,6 +1,9 @@
 //! Takes a snapshot on this node and streams it to the writer.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{
@@ -18,7 +21,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::file;
+use super::{file, schedule::Observed};
 
 /// Maximum concurrent snapshots. Each keeps old rows on disk.
 const MAX_CONCURRENT: usize = 2;
@@ -41,12 +44,13 @@ pub enum Source {
 pub struct Snapshotter {
     node: Arc<ClusterNode>,
     turns: Arc<Semaphore>,
+    pub(super) schedule: Arc<Mutex<Option<Observed>>>,
 }
 
 impl Snapshotter {
     /// Takes snapshots from the replicas of `node`.
     pub fn new(node: Arc<ClusterNode>) -> Self {
-        Self { node, turns: Arc::new(Semaphore::new(MAX_CONCURRENT)) }
+        Self { node, turns: Arc::new(Semaphore::new(MAX_CONCURRENT)), schedule: Arc::default() }
     }
 
     pub(crate) fn node(&self) -> &ClusterNode {

@@ -55,6 +55,11 @@ pub async fn open_directory(options: &mut Options) -> anyhow::Result<DataDir> {
     Ok(dir)
 }
 
+/// Whether `dir` is the data directory of a worker.
+pub(crate) fn is_marked(dir: &Path) -> bool {
+    dir.join(WORKER).exists()
+}
+
 pub(super) fn needs_join() -> Usage {
     Usage(anyhow!("a worker cannot bootstrap a cluster; pass --join with the address of a member"))
 }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use tonic::{Request, Status, metadata::MetadataMap};
 
 use super::merge::Merged;
+use crate::health::problems::describe;
 
 /// Dead letters that a job's page lists.
 pub(super) const DEAD_LETTERS: u32 = 50;
@@ -58,6 +59,23 @@ pub(super) struct JobSummary {
     seed: Option<String>,
     counts: v1::JobCounts,
     open_breakers: Vec<v1::OpenBreaker>,
+    problems: Vec<JobProblem>,
+}
+
+#[derive(Serialize)]
+struct JobProblem {
+    kind: String,
+    text: String,
+}
+
+impl JobSummary {
+    /// The job with those of the cluster's `problems` that are its own.
+    pub(super) fn with_problems(job: v1::Job, problems: &[v1::Problem]) -> Self {
+        let own = problems.iter().filter(|problem| problem.job == job.name);
+        let problems =
+            own.map(|problem| JobProblem { kind: problem.kind.clone(), text: describe(problem) }).collect();
+        Self { problems, ..job.into() }
+    }
 }
 
 impl From<v1::Job> for JobSummary {
@@ -69,6 +87,7 @@ impl From<v1::Job> for JobSummary {
             seed: job.seeds.into_iter().next(),
             counts: job.counts.unwrap_or_default(),
             open_breakers: job.open_breakers,
+            problems: Vec::new(),
         }
     }
 }

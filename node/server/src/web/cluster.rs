@@ -10,14 +10,17 @@ use std::{
 use dolomedes_crawl::crawl::status::activity::now_ms;
 use dolomedes_netproto::{
     peer::Security,
-    wire::v1::{self, jobs_client::JobsClient, monitor_client::MonitorClient, queues_client::QueuesClient},
+    wire::v1::{
+        self, jobs_client::JobsClient, monitor_client::MonitorClient, problems_client::ProblemsClient,
+        queues_client::QueuesClient,
+    },
 };
 use futures_util::future::join_all;
 use lru::LruCache;
 use tonic::{Response, Status, service::Routes};
 
 use super::{
-    backend::{Backend, Caller, DEAD_LETTERS, DeadLetter, JobDetail, JobNode, Overview},
+    backend::{Backend, Caller, DEAD_LETTERS, DeadLetter, JobDetail, JobNode, JobSummary, Overview},
     merge,
 };
 use crate::{api::Role, health::Monitor, jobs::PREFIX};
@@ -46,6 +49,14 @@ impl ClusterBackend {
 
     fn jobs(&self) -> JobsClient<Routes> {
         JobsClient::new(self.api.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    async fn problems(&self, caller: &Caller) -> Vec<v1::Problem> {
+        let mut client = ProblemsClient::new(self.api.clone());
+        optional(client.list_problems(caller.request(v1::ListProblemsRequest {})))
+            .await
+            .unwrap_or_default()
+            .problems
     }
 
     async fn on_node(
@@ -93,7 +104,9 @@ impl Backend for ClusterBackend {
             true => Some(self.jobs().list_jobs(caller.request(v1::ListJobsRequest::default())).await?),
             false => None,
         };
-        let jobs = listed.map(|listed| listed.into_inner().jobs.into_iter().map(Into::into).collect());
+        let problems = if listed.is_some() { self.problems(caller).await } else { Vec::new() };
+        let summarize = |job| JobSummary::with_problems(job, &problems);
+        let jobs = listed.map(|listed| listed.into_inner().jobs.into_iter().map(summarize).collect());
         let read_only = health.extensions().get() == Some(&Role::Read);
         Ok(Overview { embedded: false, read_only, health: health.into_inner(), jobs })
     }
@@ -103,10 +116,11 @@ impl Backend for ClusterBackend {
         let dead = v1::DeadRequest { queue: format!("{PREFIX}{name}"), limit: DEAD_LETTERS, after: None };
         let dead = QueuesClient::new(self.api.clone()).dead(caller.request(dead)).await?.into_inner().letters;
         let (health, asked_at) = (self.monitor.current(), now_ms());
-        let answers = join_all(health.nodes.iter().map(|member| self.on_node(caller, name, member))).await;
+        let answers = join_all(health.nodes.iter().map(|member| self.on_node(caller, name, member)));
+        let (answers, problems) = tokio::join!(answers, self.problems(caller));
         let (nodes, reports) = answers.into_iter().unzip();
         Ok(JobDetail {
-            summary: job.into_inner().into(),
+            summary: JobSummary::with_problems(job.into_inner(), &problems),
             activity: merge::merge(reports, asked_at),
             dead_letters: dead
                 .into_iter()

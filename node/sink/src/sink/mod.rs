@@ -10,6 +10,7 @@
 mod batch;
 pub mod bench;
 mod catalog;
+mod change;
 mod check;
 mod committed;
 mod delivery;
@@ -34,6 +35,7 @@ mod warc;
 use std::path::PathBuf;
 
 pub use catalog::Catalog;
+pub use change::replace_sinks;
 pub use check::{check_crawl, check_job};
 pub use committed::CommittedOffsets;
 pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};

@@ -1,4 +1,4 @@
-//! `dolomedes cluster health`: one line and an exit code, for scripts and probes.
+//! `dolomedes cluster health`: a summary line, any warnings and an exit code, for scripts and probes.
 
 use std::io::Write as _;
 
@@ -8,10 +8,13 @@ use dolomedes_netproto::wire::{
     Client, ClientError,
     v1::{self, monitor_client::MonitorClient},
 };
-use dolomedes_server::health::{NO_QUORUM, STARTING};
+use dolomedes_server::health::{
+    NO_QUORUM, STARTING,
+    problems::{NO_SEED, describe, describe_snapshots},
+};
 use tonic::{Code, Status};
 
-use crate::cli::{Exit, to::To};
+use crate::cli::{Exit, problems, to::To};
 
 #[derive(Args)]
 pub(super) struct HealthArgs {
@@ -26,7 +29,8 @@ pub(super) struct HealthArgs {
 }
 
 pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
-    let health = match fetch(&args.to.client()?).await {
+    let client = args.to.client()?;
+    let health = match fetch(&client).await {
         Err(error @ ClientError::NoAnswer { .. }) => not_ready(format!("unreachable: {error}")),
         Err(ClientError::Refused(status)) if status.code() == Code::Unimplemented => {
             anyhow::bail!(
@@ -35,14 +39,29 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
         }
         other => other?,
     };
-    let text = if args.json { serde_json::to_string(&health)? } else { health.summary };
+    let mut report = if health.ready { problems::fetch(&client).await } else { v1::ProblemReport::default() };
+    // A job that reached no seed stays until it is deleted, and says nothing about the cluster.
+    report.problems.retain(|problem| problem.kind != NO_SEED);
+    let text = if args.json {
+        let mut object = serde_json::to_value(&health)?;
+        object["problems"] = serde_json::to_value(report.problems)?;
+        object["snapshots"] = serde_json::to_value(report.snapshots)?;
+        object.to_string()
+    } else {
+        let warning = |problem: &v1::Problem| match problem.job.as_str() {
+            "" => format!("warning: {}", describe(problem)),
+            job => format!("warning: job {job}: {}", describe(problem)),
+        };
+        let more = report.problems.iter().map(warning).chain(report.snapshots.map(describe_snapshots));
+        [health.summary].into_iter().chain(more).collect::<Vec<_>>().join("\n")
+    };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
     let passed = health.ready && (!args.strict || health.nodes.iter().all(|node| node.up));
     Ok(if passed { Exit::Done } else { Exit::Failed })
 }
 
 /// The health report of the first member that returns one.
-pub(super) async fn fetch(client: &Client) -> Result<v1::HealthReply, ClientError> {
+pub(in crate::cli) async fn fetch(client: &Client) -> Result<v1::HealthReply, ClientError> {
     let call = |connection| async move {
         match MonitorClient::new(connection).health(v1::HealthRequest {}).await {
             Ok(reply) if reply.get_ref().groups.is_empty() => Err(Status::unavailable(STARTING)),

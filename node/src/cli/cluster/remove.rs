@@ -1,11 +1,14 @@
 //! `dolomedes cluster remove`.
 
+mod records;
+
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::Args;
 use dolomedes_netproto::wire::{Client, v1};
 
+use self::records::Plan;
 use super::node_ref::NodeRef;
 use crate::cli::{redundancy, to::To};
 
@@ -24,26 +27,62 @@ pub(super) struct RemoveArgs {
     /// The node's records are already exported, so do not fetch its pages again
     #[arg(long)]
     exported: bool,
+    /// Do not hand the records of a running node to another one; fetch its pages again
+    #[arg(long, conflicts_with = "exported")]
+    refetch: bool,
+    /// Only say what would happen to the node's records
+    #[arg(long)]
+    dry_run: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
     /// Node ID or address
     node: NodeRef,
 }
 
-pub(super) async fn run(RemoveArgs { to, exported, node }: RemoveArgs) -> anyhow::Result<String> {
+pub(super) async fn run(
+    RemoveArgs { to, exported, refetch, dry_run, json, node }: RemoveArgs,
+) -> anyhow::Result<String> {
     let client = to.client()?;
     let node = node.id(&client).await?;
-    let others = drain_for_removal(&client, node).await?;
-    let recalled = client.remove_node(node, exported).await?;
-    let again = match recalled {
-        0 => String::new(),
-        pages => format!("; {pages} URLs whose records were stored on it are queued again"),
-    };
-    Ok(match changing(&client, &others).await {
-        Some(groups) if groups.is_empty() => {
-            format!("node {node} is removed and has left all groups{again}")
+    let mut plan = Plan::make(&client, node, exported, refetch).await?;
+    if dry_run {
+        let nodes = client.status().await?.nodes;
+        ensure!(
+            nodes.iter().any(|known| known.id == node),
+            "there is no node {node}; see `dolomedes cluster members`"
+        );
+        if json {
+            return Ok(plan.json(None).to_string());
         }
-        _ => format!(
-            "node {node} is removed{again}; do not stop or remove another node while `dolomedes cluster status` shows a \
-                     membership change in progress"
+        let lines = plan.lines().into_iter().chain(redundancy::warning(&nodes, node).map(str::to_owned));
+        return Ok(lines
+            .chain([format!("dry run: node {node} is not removed")])
+            .collect::<Vec<_>>()
+            .join("\n"));
+    }
+    plan.lines().iter().for_each(|line| eprintln!("{line}"));
+    let others = drain_for_removal(&client, node).await?;
+    let moved = plan.hand_over(&client).await?;
+    let recalled = client.remove_node(node, exported).await?;
+    let settled = changing(&client, &others).await.is_some_and(|groups| groups.is_empty());
+    if json {
+        let mut object = plan.json(Some(recalled));
+        object["changing"] = (!settled).into();
+        return Ok(object.to_string());
+    }
+    let mut records = String::new();
+    if moved > 0 {
+        records += &format!("; {moved} records are handed over");
+    }
+    if recalled > 0 {
+        records += &format!("; {recalled} URLs whose records were stored on it are queued again");
+    }
+    Ok(match settled {
+        true => format!("node {node} is removed and has left all groups{records}"),
+        false => format!(
+            "node {node} is removed{records}; do not stop or remove another node while `dolomedes cluster status` shows a \
+             membership change in progress"
         ),
     })
 }

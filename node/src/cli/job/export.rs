@@ -5,14 +5,19 @@ mod superseded;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
-use dolomedes_netproto::wire::{Client, v1};
+use anyhow::{Context as _, bail, ensure};
+use dolomedes_netproto::wire::{
+    Client, ClientError,
+    v1::{self, records_client::RecordsClient},
+};
+use dolomedes_server::health::NO_QUORUM;
 use dolomedes_sink::{items::FILE as ITEMS, sink::OutDir};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
 use self::files::Files;
 use super::sinks::has_sinks;
+use crate::cli::cluster::health;
 
 const PAGES: &str = "pages.jsonl";
 /// `--partial` does not wait for a node that has sent no heartbeat for this long.
@@ -24,26 +29,51 @@ pub(super) struct ExportCounts {
     records: u64,
     bytes: u64,
     files: usize,
-    job: v1::Job,
+    /// `None` without a quorum.
+    job: Option<v1::Job>,
     /// The nodes that were left out, and why.
     missing: Vec<(u64, String)>,
 }
 
 impl ExportCounts {
     fn has_ended(&self) -> bool {
-        matches!(self.job.state(), v1::JobState::Finished | v1::JobState::Cancelled)
+        self.job
+            .as_ref()
+            .is_some_and(|job| matches!(job.state(), v1::JobState::Finished | v1::JobState::Cancelled))
     }
 
-    /// A lower bound on the records that are on missing nodes, or that removed nodes took with them.
+    /// A lower bound on the records that are on missing nodes, or that removed nodes took with them. The counters of a running
+    /// job are ahead of its files.
     fn missing_records(&self) -> u64 {
-        let expected = !self.missing.is_empty()
-            || self.job.state() == v1::JobState::Cancelled
-            || (self.has_ended() && has_sinks(&self.job));
-        self.job.counts.filter(|_| expected).map_or(0, |counts| counts.done.saturating_sub(self.records))
+        let counts = self
+            .job
+            .as_ref()
+            .and_then(|job| job.counts)
+            .filter(|_| self.has_ended() || !self.missing.is_empty());
+        counts.map_or(0, |counts| (counts.done + counts.dead).saturating_sub(self.records))
+    }
+
+    /// Whether only `cluster remove --exported` can have taken records away. Otherwise their pages were fetched again.
+    fn is_waived(&self) -> bool {
+        self.job.as_ref().is_some_and(|job| job.state() == v1::JobState::Finished && !has_sinks(job))
+    }
+
+    fn shortfall(&self) -> Option<String> {
+        let count = Some(self.missing_records()).filter(|count| *count > 0)?;
+        let hint = match (self.missing.is_empty(), self.job.as_ref().is_some_and(has_sinks)) {
+            (true, true) => "; they were on removed nodes, so look in the remote sinks",
+            (true, false) => "; they were on removed nodes",
+            (false, _) => "",
+        };
+        Some(format!("at least {} records are not in this export{hint}", HumanCount(count)))
     }
 
     pub(super) fn text(&self) -> String {
-        let note = if self.has_ended() { "" } else { "; the job has not ended, so more records will follow" };
+        let note = match &self.job {
+            None => "; the cluster has no quorum, so the number of missing records is unknown",
+            Some(_) if self.has_ended() => "",
+            Some(_) => "; the job has not ended, so more records will follow",
+        };
         let (records, bytes) = (HumanCount(self.records), HumanBytes(self.bytes));
         let mut lines = vec![format!(
             "{records} records, {bytes} in {} files under {}{note}",
@@ -53,14 +83,7 @@ impl ExportCounts {
         lines.extend(
             self.missing.iter().map(|(node, why)| format!("missing: the records of node {node}: {why}")),
         );
-        if let count @ 1.. = self.missing_records() {
-            let hint = match (self.missing.is_empty(), has_sinks(&self.job)) {
-                (true, true) => "; they were on removed nodes, so look in the remote sinks",
-                (true, false) => "; they were on removed nodes",
-                (false, _) => "",
-            };
-            lines.push(format!("at least {} records are not in this export{hint}", HumanCount(count)));
-        }
+        lines.extend(self.shortfall());
         lines.join("\n")
     }
 
@@ -75,7 +98,7 @@ impl ExportCounts {
     }
 }
 
-/// Gathers the records of the job `name` under `out`. With `partial`, nodes that fail are left out.
+/// Gathers the records of the job `name` under `out`. Unless `partial` is set, fails if some are missing.
 pub(super) async fn download(
     client: &Client,
     name: &str,
@@ -83,8 +106,8 @@ pub(super) async fn download(
     replace: bool,
     partial: bool,
 ) -> anyhow::Result<ExportCounts> {
-    let job = client.show_job(name).await?;
-    let nodes = client.status().await?.nodes;
+    let (job, nodes) = sources(client, name, partial).await?;
+    let holders = if job.is_some() { handed_over(client, name).await? } else { Vec::new() };
     let out = std::path::absolute(out).context("--out")?;
     let locked = OutDir::lock(&out)?;
     for file in [PAGES, ITEMS].map(|name| out.join(name)) {
@@ -96,11 +119,13 @@ pub(super) async fn download(
     }
     locked.claim_for_export(name)?;
     let (mut files, mut missing) = (Files::new(out.clone())?, Vec::new());
-    for node in nodes {
-        let (id, before) = (node.id, files.lengths.clone());
-        if partial && node.silent_ms > HEARTBEAT_TIMEOUT_MS {
-            missing.push((id, format!("no heartbeat for {} s", node.silent_ms / 1_000)));
-        } else if let Err(why) = receive(client, name, id, &mut files).await? {
+    for (id, down) in nodes {
+        let before = files.lengths.clone();
+        let received = match down.filter(|_| partial) {
+            Some(why) => Err(why),
+            None => receive(client, name, id, job.is_some(), &mut files).await?,
+        };
+        if let Err(why) = received {
             ensure!(
                 partial,
                 "the records of node {id} are unavailable: {why}; wait until it is back, or pass --partial \
@@ -112,14 +137,70 @@ pub(super) async fn download(
         }
     }
     ensure!(
-        missing.is_empty() || !out.join(PAGES).exists(),
-        "the earlier export may be the only copy of a missing node's records; choose another --out"
+        job.is_none() || holders == handed_over(client, name).await?,
+        "records moved between nodes during the export; run it again"
     );
-    let (records, bytes) = files.complete()?;
+    let records = files.count_records()?;
+    ensure!(
+        job.is_some() || records > 0,
+        "the cluster has no quorum, and no node that is up has records of a job `{name}`"
+    );
+    let mut counts = ExportCounts { out, records, bytes: 0, files: files.lengths.len(), job, missing };
+    if let Some(shortfall) = counts.shortfall().filter(|_| !partial && !counts.is_waived()) {
+        bail!("{shortfall}; pass --partial to export the rest");
+    }
+    let lacks_records = counts.job.is_none() || !counts.missing.is_empty() || counts.missing_records() > 0;
+    ensure!(
+        !lacks_records || !counts.out.join(PAGES).exists(),
+        "the earlier export may be the only copy of records that this one lacks; choose another --out"
+    );
+    counts.bytes = files.complete()?;
     if replace {
         files.remove_stale(name)?;
     }
-    Ok(ExportCounts { out, records, bytes, files: files.lengths.len(), job, missing })
+    Ok(counts)
+}
+
+/// The job, unless `partial` has to do without a quorum, and the members, each with the reason if it is down.
+async fn sources(
+    client: &Client,
+    name: &str,
+    partial: bool,
+) -> anyhow::Result<(Option<v1::Job>, Vec<(u64, Option<String>)>)> {
+    let silence = |ms: u64| format!("no heartbeat for {} s", ms / 1_000);
+    let error = match client.show_job(name).await {
+        Ok(job) => {
+            let down = |node: v1::Node| {
+                (node.id, (node.silent_ms > HEARTBEAT_TIMEOUT_MS).then(|| silence(node.silent_ms)))
+            };
+            return Ok((Some(job), client.status().await?.nodes.into_iter().map(down).collect()));
+        }
+        Err(error @ ClientError::NoAnswer { .. }) if partial || error.to_string().contains(NO_QUORUM) => {
+            error
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let advice = "without a quorum, pass --partial and the --data-dir of a node that is up";
+    let nodes = if partial {
+        health::fetch(client).await.map(|health| health.nodes).unwrap_or_default()
+    } else {
+        Vec::new()
+    };
+    ensure!(!nodes.is_empty(), "{error}; {advice}");
+    Ok((None, nodes.into_iter().map(|node| (node.id, (!node.up).then(|| silence(node.silent_ms)))).collect()))
+}
+
+/// The parts that have changed their holder. A release without this call has none.
+async fn handed_over(client: &Client, job: &str) -> anyhow::Result<Vec<v1::JobPart>> {
+    let call = |connection| async move {
+        RecordsClient::new(connection)
+            .list_handed_over(v1::ListHandedOverRequest { job: job.to_owned() })
+            .await
+    };
+    match client.with_members(call).await {
+        Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => Ok(Vec::new()),
+        reply => Ok(reply?.into_inner().parts),
+    }
 }
 
 /// Downloads a node's files. The outer error is local; the inner one is the node's.
@@ -127,9 +208,16 @@ async fn receive(
     client: &Client,
     name: &str,
     node: u64,
+    has_quorum: bool,
     files: &mut Files,
 ) -> anyhow::Result<Result<(), String>> {
-    let mut stream = match client.export_job(name, node).await {
+    let stored = |connection| async move {
+        let request = v1::ExportRequest { name: name.to_owned(), node };
+        Ok(RecordsClient::new(connection).export_stored(request).await?.into_inner())
+    };
+    let stream =
+        if has_quorum { client.export_job(name, node).await } else { client.with_members(stored).await };
+    let mut stream = match stream {
         Ok(stream) => stream,
         Err(error) => return Ok(Err(error.to_string())),
     };

@@ -7,7 +7,7 @@ use clap::Args;
 use dolomedes_crawl::config::resolve;
 use dolomedes_netproto::wire::v1::{self, JobState};
 use dolomedes_options::{Usage, units};
-use dolomedes_server::jobs::spec::UPDATABLE;
+use dolomedes_server::jobs::{NOT_UNSETTABLE, UPDATABLE};
 use serde_json::{Map, Value, json};
 
 use super::{say, seeds, show};
@@ -21,8 +21,8 @@ pub(super) struct UpdateArgs {
     name: String,
     #[command(flatten)]
     changes: Changes,
-    /// Restore an option's default, which removes a budget (repeatable)
-    #[arg(long, value_name = "OPTION", value_parser = UPDATABLE)]
+    /// Restore an option's default, which removes a budget, the proxy or all headers (repeatable)
+    #[arg(long, value_name = "OPTION", value_parser = unsettable())]
     unset: Vec<String>,
     /// Print the updated job as one JSON object
     #[arg(long)]
@@ -53,6 +53,25 @@ struct Changes {
     /// Maximum total size of decoded bodies per host
     #[arg(long, value_name = "SIZE", value_parser = units::bytes)]
     max_bytes_per_host: Option<u64>,
+    /// Give the job's sink for the same database or bucket a new address, credentials or batch settings (repeatable)
+    #[arg(long, value_name = "SPEC")]
+    sink: Option<Vec<String>>,
+    /// Add a request header, or replace the one with this name (repeatable)
+    #[arg(long, value_name = "NAME: VALUE")]
+    header: Option<Vec<String>>,
+    /// Fetch through this proxy (http, https or socks5h URL)
+    #[arg(long, value_name = "URL")]
+    proxy: Option<String>,
+    /// Replace the allowed private or reserved address ranges (repeatable)
+    #[arg(long, value_name = "CIDR")]
+    allow_net: Option<Vec<String>>,
+    /// Also skip URLs that match this regular expression, including queued ones; cannot be undone (repeatable)
+    #[arg(long, value_name = "RE")]
+    exclude: Option<Vec<String>>,
+}
+
+fn unsettable() -> Vec<&'static str> {
+    UPDATABLE.into_iter().map(|(name, _)| name).filter(|name| !NOT_UNSETTABLE.contains(name)).collect()
 }
 
 #[derive(Args)]
@@ -95,14 +114,20 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
     }
     ensure!(
         !changes.is_empty(),
-        Usage(anyhow!("nothing to update; pass one of --{}", UPDATABLE.join(", --")))
+        Usage(anyhow!("nothing to update; pass one of --{}", UPDATABLE.map(|(name, _)| name).join(", --")))
     );
     let job = args.to.client()?.update_job(&args.name, json!(changes).to_string()).await;
     let job = job.map_err(outdated::explain("job update"))?;
     if args.json {
-        return say(&show::json(&show::JobView { job, nodes: Vec::new() }).to_string());
+        return say(&show::json(&show::JobView::of(job, &[])).to_string());
     }
-    say(&format!("job {} is updated; {}", job.name, condition(&job)))
+    let mut text = format!("job {} is updated; {}", job.name, condition(&job));
+    let affects_requests =
+        ["header", "proxy", "allow-net"].iter().any(|option| changes.contains_key(*option));
+    if affects_requests && job.counts.is_some_and(|counts| counts.dead > 0) {
+        text += &format!("\nto try its failed URLs again, run `dolomedes queue redrive job/{}`", job.name);
+    }
+    say(&text)
 }
 
 pub(super) async fn add_seeds(args: AddSeedsArgs) -> anyhow::Result<Exit> {

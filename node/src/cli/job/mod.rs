@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_options::{JobOptions, options::MergeDefaults as _};
 
-use super::{Exit, Usage, to::To};
+use super::{Exit, Usage, problems, to::To};
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -75,7 +75,7 @@ enum JobCommand {
         /// Job name
         name: String,
     },
-    /// Change a job's delay, concurrency or budgets
+    /// Change a job's limits, sinks, headers, proxy, allowed networks or exclusions
     Update(Box<lifecycle::UpdateArgs>),
     /// Add start URLs to a job; a finished job runs again
     AddSeeds(lifecycle::AddSeedsArgs),
@@ -106,7 +106,7 @@ enum JobCommand {
         /// Overwrite an earlier export in the directory
         #[arg(long)]
         replace: bool,
-        /// Skip nodes that are down, and list them
+        /// Export what is available even if records are missing or the cluster has no quorum
         #[arg(long)]
         partial: bool,
         /// Print one JSON object at the end
@@ -154,8 +154,9 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
     match command {
         JobCommand::Submit(args) => submit(*args).await,
         JobCommand::List { to, json } => {
-            let jobs = to.client()?.list_jobs().await?;
-            say(&show::list(&jobs, json)?)
+            let client = to.client()?;
+            let jobs = client.list_jobs().await?;
+            say(&show::list(jobs, &problems::fetch(&client).await.problems, json)?)
         }
         JobCommand::Show { to, name, json } => {
             let client = to.client()?;
@@ -265,7 +266,10 @@ async fn wait(
         v1::JobState::Failed => show::on_nodes(client, name, 0).await?,
         _ => Vec::new(),
     };
-    let shown = show::JobView { job, nodes };
+    let unsuccessful =
+        job.state() != v1::JobState::Finished || job.counts.is_some_and(|counts| counts.pages == 0);
+    let report = if unsuccessful { problems::fetch(client).await } else { v1::ProblemReport::default() };
+    let shown = show::JobView { nodes, ..show::JobView::of(job, &report.problems) };
     say(&if json { with_upload(show::json(&shown), upload) } else { show::text(&shown) })?;
     let finished = shown.job.state() == v1::JobState::Finished;
     if finished && shown.job.counts.is_some_and(|counts| counts.pages == 0 && counts.dead > 0) {

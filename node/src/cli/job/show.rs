@@ -4,10 +4,12 @@ use std::{fmt::Write as _, time::Duration};
 
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_server::health::problems::{NO_SEED, SINK, describe};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
 use super::sinks;
+use crate::cli::problems;
 
 /// How often to poll the job's status.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,12 +27,38 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct JobView {
     pub job: v1::Job,
     pub nodes: Vec<(u64, Result<v1::JobOnNodeReply, String>)>,
+    pub problems: Vec<v1::Problem>,
+}
+
+impl JobView {
+    /// The job without its nodes, with those of the cluster's `problems` that are its own.
+    pub(super) fn of(job: v1::Job, problems: &[v1::Problem]) -> Self {
+        let problems = problems.iter().filter(|problem| problem.job == job.name).cloned().collect();
+        Self { job, nodes: Vec::new(), problems }
+    }
+
+    /// The state and counters, then a line for each problem.
+    fn summary(&self) -> String {
+        let has = |kind| self.problems.iter().any(|problem| problem.kind == kind);
+        let state = match state(&self.job) {
+            _ if has(NO_SEED) => "reached no seed".to_owned(),
+            state if has(SINK) => format!("waiting for a sink ({state})"),
+            state => state.to_owned(),
+        };
+        let mut text = line(&self.job, &state);
+        if self.job.budget_reached {
+            text.push_str("; budget reached");
+        }
+        text.extend(self.problems.iter().map(|problem| format!("\n  {}", describe(problem))));
+        text
+    }
 }
 
 /// Fetches a job's status from all nodes.
 pub(super) async fn fetch_status(client: &Client, name: &str) -> anyhow::Result<JobView> {
     let job = client.show_job(name).await?;
-    Ok(JobView { job, nodes: on_nodes(client, name, 0).await? })
+    let (nodes, report) = tokio::join!(on_nodes(client, name, 0), problems::fetch(client));
+    Ok(JobView { nodes: nodes?, ..JobView::of(job, &report.problems) })
 }
 
 pub(super) async fn on_nodes(
@@ -72,7 +100,8 @@ pub(super) async fn wait_for_end(client: &Client, name: &str) -> anyhow::Result<
         }
         if said.elapsed() >= PROGRESS_INTERVAL {
             said = tokio::time::Instant::now();
-            eprintln!("{}{note}", line(&job));
+            let shown = JobView::of(job, &problems::fetch(client).await.problems);
+            eprintln!("{}{}", shown.summary(), if shown.problems.is_empty() { &note } else { "" });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -89,12 +118,12 @@ fn state(job: &v1::Job) -> &'static str {
     }
 }
 
-fn line(job: &v1::Job) -> String {
+fn line(job: &v1::Job, state: &str) -> String {
     let counts = job.counts.unwrap_or_default();
     format!(
         "{} {}: {} pages, {}, {} URLs known, {} queued, {} leased, {} failed, {} hosts{}",
         job.name,
-        state(job),
+        state,
         HumanCount(counts.pages),
         HumanBytes(counts.bytes),
         HumanCount(counts.urls),
@@ -107,12 +136,11 @@ fn line(job: &v1::Job) -> String {
 }
 
 pub(super) fn text(shown: &JobView) -> String {
-    let mut text = line(&shown.job);
-    if shown.job.budget_reached {
-        text.push_str("; budget reached");
-    }
+    let mut text = shown.summary();
     if shown.job.state() == v1::JobState::Failed {
-        text.push_str("; it fails on every node. The nodes keep retrying: fix the cause, or cancel the job");
+        text.push_str(
+            "\n  it fails on every node. The nodes keep retrying: fix the cause, or cancel the job",
+        );
     }
     for v1::OpenBreaker { host, reason, next_probe_in_ms } in
         shown.job.open_breakers.iter().take(MAX_BREAKERS)
@@ -177,6 +205,7 @@ pub(super) fn json(shown: &JobView) -> Value {
         "hosts": counts.hosts,
         "hosts_leased": counts.hosts_leased,
         "open_breakers": shown.job.open_breakers.iter().map(breaker).collect::<Value>(),
+        "problems": shown.problems,
         "group": group,
         "seeds": seeds,
         "options": serde_json::from_str(options).unwrap_or(Value::Null),
@@ -184,15 +213,14 @@ pub(super) fn json(shown: &JobView) -> Value {
     })
 }
 
-pub(super) fn list(jobs: &[v1::Job], as_json: bool) -> anyhow::Result<String> {
+pub(super) fn list(jobs: Vec<v1::Job>, problems: &[v1::Problem], as_json: bool) -> anyhow::Result<String> {
+    let jobs: Vec<JobView> = jobs.into_iter().map(|job| JobView::of(job, problems)).collect();
     if as_json {
-        let jobs: Vec<Value> =
-            jobs.iter().map(|job| json(&JobView { job: job.clone(), nodes: Vec::new() })).collect();
-        return Ok(serde_json::to_string(&jobs)?);
+        return Ok(serde_json::to_string(&jobs.iter().map(json).collect::<Value>())?);
     }
-    Ok(match jobs {
+    Ok(match &jobs[..] {
         [] => "there are no jobs".to_owned(),
-        jobs => jobs.iter().map(line).collect::<Vec<_>>().join("\n"),
+        jobs => jobs.iter().map(JobView::summary).collect::<Vec<_>>().join("\n"),
     })
 }
 

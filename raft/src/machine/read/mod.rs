@@ -362,6 +362,12 @@ impl<'a> State<'a> {
             refused,
         }))
     }
+
+    /// The sequence number up to which remote sinks have a worker's results.
+    pub fn delivered_upto(&self, node: u64) -> Result<u64> {
+        let found = self.record::<Receipts>(&self.tables.consumer(node))?;
+        Ok(found.and_then(|receipts| receipts.delivered_upto).unwrap_or(0))
+    }
 }
 
 /// The first key following `row`.

@@ -5,6 +5,8 @@ mod backups;
 mod install;
 mod jobs;
 mod limits;
+mod problems;
+mod records;
 mod s3;
 mod workers;
 

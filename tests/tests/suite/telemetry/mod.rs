@@ -2,7 +2,7 @@
 
 mod logs;
 mod otlp;
-mod prometheus;
+pub(crate) mod prometheus;
 
 use std::path::{Path, PathBuf};
 

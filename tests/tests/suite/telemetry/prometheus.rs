@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::repository;
 use crate::jobs::Lab;
 
-fn get(address: &str, path: &str) -> String {
+pub(crate) fn get(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
@@ -26,7 +26,7 @@ fn get(address: &str, path: &str) -> String {
 }
 
 /// The address that follows `prefix` in a process's log.
-fn logged_address(process: &Process, prefix: &str) -> String {
+pub(crate) fn logged_address(process: &Process, prefix: &str) -> String {
     eventually("an address is logged", TIMEOUT, || {
         let log = process.stderr();
         let address = log.split_once(prefix).and_then(|(_, rest)| rest.split_once(['/', '\n']));
@@ -111,9 +111,10 @@ fn check_crawl(lab: &Lab, prometheus: &Prometheus) {
         prometheus.wait_until(&query, |values| values.iter().any(|value| value.is_finite()));
     }
     let alerts = fs::read_to_string(repository("deploy/prometheus/alerts.yml")).unwrap();
-    for metric in
-        alerts.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| word.starts_with("crawler_"))
-    {
+    // The others exist only with a schedule or a failing sink, which `operations::problems` has.
+    let always =
+        |word: &&str| word.starts_with("crawler_") && !word.contains("snapshot") && !word.contains("blocked");
+    for metric in alerts.split(|c: char| !c.is_alphanumeric() && c != '_').filter(always) {
         prometheus.wait_until(metric, |values| !values.is_empty());
     }
     prometheus.expect("sum(crawler_dead_letters_total)", 1);

@@ -19,7 +19,7 @@ use crate::crawl::{End, Frontier, Watch};
 const POLL: Duration = Duration::from_millis(50);
 /// How long a stopping run waits without progress for a sink that reports errors, and for one that is only slow.
 const FAILING_TIMEOUT: Duration = Duration::from_secs(5);
-const SLOW_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const SLOW_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Supervisor {
     pub outputs: Arc<Outputs>,
@@ -27,6 +27,8 @@ pub(crate) struct Supervisor {
     pub replica: Option<Replica>,
     /// The sinks whose current outage has been reported.
     pub failing: HashSet<String>,
+    /// [`SLOW_TIMEOUT`] if a user waits for the run to stop.
+    pub slow_timeout: Duration,
     pub watch: Arc<Watch>,
     pub job: String,
     pub clock: Clock,
@@ -103,8 +105,11 @@ impl Supervisor {
             if std::mem::replace(&mut lag, total) != total {
                 advanced = Instant::now();
             }
-            let timeout =
-                if behind.iter().all(|sink| sink.error.is_some()) { FAILING_TIMEOUT } else { SLOW_TIMEOUT };
+            let timeout = if behind.iter().all(|sink| sink.error.is_some()) {
+                FAILING_TIMEOUT
+            } else {
+                self.slow_timeout
+            };
             if (stopped || stop.is_cancelled()) && advanced.elapsed() >= timeout {
                 let cause = first.error.as_deref().unwrap_or("it does not respond");
                 bail!(

@@ -179,6 +179,9 @@ impl Visitor {
             );
             return self.refuse(&work, record, code);
         }
+        if reason == NotRequested::Excluded {
+            return self.refuse(&work, record, code);
+        }
         self.watch.stats.error(reason.as_str());
         record.page.notes.extend(self.causes.get(&work.url).map(|cause| cause.to_string()));
         self.give_up(&work, record, None, UrlOutcome::Failed, code)

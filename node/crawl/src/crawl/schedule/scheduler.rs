@@ -16,6 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use dolomedes_document::url::scope::Scope;
 use dolomedes_raft::command::LeaseRef;
 
 pub(crate) use self::feedback::Feedback;
@@ -109,6 +110,8 @@ pub struct HostScheduler {
     groups: Option<Groups>,
     run: u64,
     rejection_rules: RejectionRules,
+    /// Queued links outside this scope are not requested.
+    exclusions: Option<Scope>,
 }
 
 impl HostScheduler {
@@ -140,6 +143,7 @@ impl HostScheduler {
             groups: None,
             run: 0,
             rejection_rules: RejectionRules::default(),
+            exclusions: None,
             limits,
         }
     }
@@ -314,18 +318,29 @@ impl HostScheduler {
                 (!verdict.allows(&work.url)).then_some(NotRequested::Robots)
             };
             let suspect = (work.lost >= self.limits.max_lost).then_some(NotRequested::Crashes);
-            let start = match given_up.or(suspect).or_else(forbidden) {
-                Some(reason) => Start::Settle { host: id, lease, work, reason: reason.as_str() },
-                None => {
-                    host.pace.on_start(now);
-                    let paced = host.pace.delay_ms() > 0;
-                    self.update_group(id, GroupEvent::Started, now);
-                    Start::Fetch { host: id, lease, work, paced }
-                }
-            };
+            // Seeds, sitemaps and redirects have exemptions, which were decided when they were queued.
+            let is_link =
+                work.task.kind == TaskKind::Page && !work.task.is_seed() && work.task.via.is_empty();
+            let excluded =
+                self.exclusions.as_ref().filter(|scope| is_link && !scope.check(&work.url).is_in());
+            let start =
+                match excluded.map(|_| NotRequested::Excluded).or(given_up).or(suspect).or_else(forbidden) {
+                    Some(reason) => Start::Settle { host: id, lease, work, reason: reason.as_str() },
+                    None => {
+                        host.pace.on_start(now);
+                        let paced = host.pace.delay_ms() > 0;
+                        self.update_group(id, GroupEvent::Started, now);
+                        Start::Fetch { host: id, lease, work, paced }
+                    }
+                };
             self.reschedule(id, now);
             return Some(start);
         }
+    }
+
+    /// Skips the queued links that are outside `scope`, for a job whose `--exclude` can grow.
+    pub(crate) fn set_exclusions(&mut self, scope: Scope) {
+        self.exclusions = Some(scope);
     }
 
     /// Records that the host's latest request was written to its connection.

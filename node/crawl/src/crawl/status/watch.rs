@@ -92,6 +92,13 @@ impl Watch {
         self.log.say(at_ms, text);
     }
 
+    /// One of this run's warnings about seeds.
+    #[doc(hidden)]
+    pub fn seed_warning(&self) -> Option<String> {
+        let warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        warned.get("seeds")?.iter().min().map(|text| text.replace(char::is_control, ""))
+    }
+
     /// Reports an event on the terminal and in the job's log.
     pub(crate) fn announce(&self, job: &str, at_ms: u64, text: String) {
         if !dolomedes_telemetry::logs_json() {

@@ -1,19 +1,20 @@
 //! The UpdateJob and DeleteJob calls.
 
-use dolomedes_crawl::{config::resolve, crawl::queue_rules};
+use dolomedes_crawl::crawl::queue_rules;
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
     cluster::ClusterNode,
     command::{Command, QueueState},
     group::Group,
+    machine::read::QueueInfo,
 };
 use tokio::sync::Mutex;
 use tonic::Status;
 
-use super::{bad, cancelled, describe, find, queue_name};
+use super::{bad, cancelled, check_sinks, config_of, describe, find, forbidden, queue_name};
 use crate::{
     api::{failed, read, submit},
-    jobs::Spec,
+    jobs::{Changes, Policy, Spec},
 };
 
 /// The cluster version whose nodes notice updated and deleted jobs.
@@ -25,16 +26,24 @@ const CHECKPOINT_BATCH: usize = 32;
 static UPDATING: Mutex<()> = Mutex::const_new(());
 
 /// Runs on the leader of the job's group.
-pub(super) async fn update(group: Group, request: v1::UpdateJobRequest) -> Result<v1::Job, Status> {
-    let _turn = UPDATING.lock().await;
-    let (info, stored) = find(&group, &request.name).await?;
-    if info.state == QueueState::Cancelled {
-        return Err(cancelled(&request.name));
+pub(super) async fn update(
+    policy: &Policy,
+    group: Group,
+    request: v1::UpdateJobRequest,
+) -> Result<v1::Job, Status> {
+    let changes = Changes::parse(&request.options).map_err(bad)?;
+    let given = changes.given().map_err(bad)?;
+    policy.check(&given).map_err(forbidden)?;
+    if !given.sink.is_empty() {
+        // Only the given sinks: the others may be down, or wait for their own update.
+        let (_, mut spec) = changed(&group, &request.name, &changes).await?;
+        spec.options.sink = given.sink;
+        policy.admit(&request.name, &spec.options).map_err(forbidden)?;
+        check_sinks(&config_of(&spec)?, &spec).await?;
     }
-    let mut spec = Spec::read(&stored.unwrap_or_default())
-        .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
-    spec.update(&request.options).map_err(bad)?;
-    let config = resolve::job(spec.seeds.clone(), &spec.options, "/".into(), "/".into()).map_err(bad)?;
+    let _turn = UPDATING.lock().await;
+    let (info, spec) = changed(&group, &request.name, &changes).await?;
+    let config = config_of(&spec)?;
     let configure = Command::ConfigureQueue {
         queue: info.id,
         config: queue_rules(&config, info.config.retention_ms),
@@ -43,6 +52,19 @@ pub(super) async fn update(group: Group, request: v1::UpdateJobRequest) -> Resul
     submit(&group, configure, None).await?;
     let (info, stored) = find(&group, &request.name).await?;
     Ok(describe(group.number(), info, stored.as_ref()))
+}
+
+/// The job, and its spec with the changes.
+async fn changed(group: &Group, name: &str, changes: &Changes) -> Result<(QueueInfo, Spec), Status> {
+    let (info, stored) = find(group, name).await?;
+    // A cancelled job still delivers its records.
+    if info.state == QueueState::Cancelled && !changes.only_sinks() {
+        return Err(cancelled(name));
+    }
+    let mut spec = Spec::read(&stored.unwrap_or_default())
+        .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
+    changes.apply(&mut spec).map_err(bad)?;
+    Ok((info, spec))
 }
 
 /// Runs on the leader of group 0. The queue goes last, so an interrupted call leaves a cancelled job that can be deleted

@@ -14,6 +14,7 @@ use dolomedes_raft::{
 use tonic::Status;
 
 use super::{cancelled, create, find};
+use crate::jobs::Policy;
 use crate::{
     api::{submit, unexpected},
     jobs::Spec,
@@ -24,7 +25,11 @@ const MAX_SEEDS: usize = PUT_MESSAGES;
 /// Bytes of messages per command.
 const PUT_BYTES: usize = 256 << 10;
 
-pub(super) async fn add(group: Group, request: v1::AddSeedsRequest) -> Result<v1::AddSeedsReply, Status> {
+pub(super) async fn add(
+    policy: &Policy,
+    group: Group,
+    request: v1::AddSeedsRequest,
+) -> Result<v1::AddSeedsReply, Status> {
     let v1::AddSeedsRequest { name, seeds, definition } = request;
     if seeds.len() > MAX_SEEDS {
         return Err(Status::invalid_argument(format!("send at most {MAX_SEEDS} seeds per call")));
@@ -32,7 +37,7 @@ pub(super) async fn add(group: Group, request: v1::AddSeedsRequest) -> Result<v1
     let (mut created, mut wanted) = (false, None);
     if let Some(v1::JobDefinition { options, ca }) = definition {
         let request = v1::SubmitJobRequest { name: name.clone(), seeds: seeds.clone(), options, ca };
-        let (spec, is_new) = create(&group, request).await?;
+        let (spec, is_new) = create(policy, &group, request).await?;
         (created, wanted) = (is_new, Some(spec));
     }
     let (info, stored) = find(&group, &name).await?;

@@ -125,6 +125,7 @@ export function jobPage(job, { pointer, locked }) {
   const current = { ...job.current, backlog: backlog(job.counts) };
   return [
     heading(job, button),
+    job.problems.length > 0 && card("Problems", table(job.problems, [["Problem", (problem) => problem.text, "grow.wrap"]])),
     h("div.grid.four", CHARTS.map((spec) => chart(spec, job.series, current, pointer))),
     h("div.grid.three", errors(job), slowHosts(job), blockedHosts(job)),
     h(

@@ -27,7 +27,7 @@ function jobTable(jobs) {
   return table(
     jobs.toSorted((a, b) => STATE_ORDER.indexOf(a.state) - STATE_ORDER.indexOf(b.state)),
     [
-      ["Job", (job) => [link(job), clipped(job.seed, "sub")], "grow"],
+      ["Job", (job) => [link(job), clipped(job.problems[0]?.text ?? job.seed, "sub")], "grow"],
       ["State", stateBadge],
       ["Known URLs finished", done, "wide"],
       ["Pages", (job) => count(job.counts.pages), "num"],

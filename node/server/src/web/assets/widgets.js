@@ -25,10 +25,14 @@ export function bytes(size) {
 }
 
 const STATE_TONES = { running: "good", paused: "warn", failed: "bad", finished: "info" };
+const PROBLEM_LABELS = { sink: "waiting for a sink", no_seed: "reached no seed" };
 
 export const badge = (tone, text) => h(`span.badge.${tone}`, text);
-export const stateBadge = (job) =>
-  badge(STATE_TONES[job.state] ?? "", job.budget_reached ? "budget reached" : job.state);
+export function stateBadge(job) {
+  const problem = PROBLEM_LABELS[job.problems[0]?.kind];
+  if (problem) return badge("bad", problem);
+  return badge(STATE_TONES[job.state] ?? "", job.budget_reached ? "budget reached" : job.state);
+}
 export const empty = (...content) => h("div.empty", content);
 /** One line of text that may be too long for its place. */
 export const clipped = (text, style = "") => h(`div.clip.${style}`, { title: text }, text);

@@ -85,11 +85,14 @@ impl Files {
         Ok(())
     }
 
-    /// Moves all files into place, durably, and builds the WARC index. Returns the number of records and bytes.
-    pub(super) fn complete(&self) -> anyhow::Result<(u64, u64)> {
+    /// Removes the superseded records and counts the others.
+    pub(super) fn count_records(&self) -> anyhow::Result<u64> {
         let pages = self.staged(PAGES);
-        let records =
-            superseded::remove(&pages).with_context(|| format!("cannot rewrite `{}`", pages.display()))?;
+        superseded::remove(&pages).with_context(|| format!("cannot rewrite `{}`", pages.display()))
+    }
+
+    /// Moves all files into place, durably, and builds the WARC index. Returns the number of bytes.
+    pub(super) fn complete(&self) -> anyhow::Result<u64> {
         let (mut bytes, mut indexes) = (0, Vec::new());
         for name in self.lengths.keys() {
             let path = self.out.join(name);
@@ -105,7 +108,7 @@ impl Files {
         if let Some(dir) = indexes.first().and_then(|index| index.parent()) {
             merge_indexes(&indexes, &dir.join(INDEX))?;
         }
-        Ok((records, bytes))
+        Ok(bytes)
     }
 
     /// Files are not kept open, because a job can have thousands.

@@ -1,0 +1,147 @@
+//! The service for problems that need an operator, and the gauges that publish them.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use dolomedes_crawl::crawl::Task;
+use dolomedes_netproto::wire::v1::{
+    self,
+    problems_client::ProblemsClient,
+    problems_server::{Problems, ProblemsServer},
+};
+use dolomedes_options::redact;
+use dolomedes_raft::{
+    command::QueueState,
+    machine::read::{QueueInfo, State},
+};
+use dolomedes_telemetry::metrics::sampler::{Sampler, Samples};
+use futures_util::future::join_all;
+use opentelemetry::KeyValue;
+use tokio::time::timeout;
+use tonic::{Request, Response, Status};
+
+use super::Api;
+use crate::{
+    health::problems::{MAX_PROBLEMS, SINK, SNAPSHOT, merge},
+    jobs::{Jobs, PREFIX},
+    snapshot::Snapshotter,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct ProblemService {
+    api: Api,
+    local: Local,
+    _gauges: Sampler,
+}
+
+#[derive(Clone)]
+struct Local {
+    jobs: Arc<Jobs>,
+    snapshots: Snapshotter,
+}
+
+pub(super) fn service(api: Api, jobs: Arc<Jobs>, snapshots: Snapshotter) -> ProblemsServer<ProblemService> {
+    let local = Local { jobs, snapshots };
+    let sampled = local.clone();
+    let _gauges = Sampler::start(move |samples| gauges(samples, &sampled.report()));
+    ProblemsServer::new(ProblemService { api, local, _gauges })
+}
+
+impl Local {
+    fn report(&self) -> v1::ProblemReport {
+        let mut report = self.snapshots.schedule_report();
+        report.problems.extend(self.jobs.problems());
+        report.problems.sort_by_key(|problem| problem.kind != SNAPSHOT && problem.kind != SINK);
+        report.problems.truncate(MAX_PROBLEMS);
+        report
+    }
+}
+
+#[tonic::async_trait]
+impl Problems for ProblemService {
+    async fn list_problems(
+        &self,
+        _: Request<v1::ListProblemsRequest>,
+    ) -> Result<Response<v1::ProblemReport>, Status> {
+        let reports = join_all(self.api.node.members().into_keys().map(|node| async move {
+            let asking = self.node_problems(Request::new(v1::NodeProblemsRequest { node }));
+            Some(timeout(TIMEOUT, asking).await.ok()?.ok()?.into_inner())
+        }));
+        let groups =
+            join_all(self.api.node.queue_groups().map(|group| timeout(TIMEOUT, self.without_pages(group))));
+        let (reports, groups) = tokio::join!(reports, groups);
+        Ok(Response::new(merge(
+            reports.into_iter().flatten().collect(),
+            groups.into_iter().flatten().flatten().collect(),
+        )))
+    }
+
+    async fn node_problems(
+        &self,
+        request: Request<v1::NodeProblemsRequest>,
+    ) -> Result<Response<v1::ProblemReport>, Status> {
+        let here = |_| std::future::ready(Ok(self.local.report()));
+        let there =
+            |channel, request| async move { ProblemsClient::new(channel).node_problems(request).await };
+        self.api.serve_on(request.get_ref().node, request, here, there).await
+    }
+}
+
+impl ProblemService {
+    /// The jobs of a group that finished without a page, each with its first failure. Empty if the group is unavailable.
+    async fn without_pages(&self, group: u32) -> Vec<(String, String)> {
+        let mut jobs = self.api.node.queues(group, PREFIX).await.unwrap_or_default();
+        jobs.retain(|job| {
+            job.state == QueueState::Finished && job.counters.units == 0 && job.counters.accepted > 0
+        });
+        let replica = self.api.node.group(group);
+        let describe = move |job: QueueInfo| {
+            let failure = replica.as_ref().and_then(|replica| {
+                let first =
+                    replica.view(|reader, at| State::new(reader, group, at).dead_letters(job.id, None, 1));
+                let letter = first.ok()?.pop()?;
+                Some(format!("{}: {}", redact::url(&Task::decode(&letter.payload).ok()?.url), letter.reason))
+            });
+            let cause = failure.unwrap_or_else(|| "the records of `job export` have the cause".to_owned());
+            (job.name.trim_start_matches(PREFIX).to_owned(), cause)
+        };
+        tokio::task::spawn_blocking(move || jobs.into_iter().map(describe).collect())
+            .await
+            .unwrap_or_default()
+    }
+}
+
+fn gauges(samples: &mut Samples, report: &v1::ProblemReport) {
+    // By kind, because a sink's name contains its address.
+    let mut blocked = BTreeMap::<_, u64>::new();
+    for problem in report.problems.iter().filter(|problem| problem.kind == SINK && !problem.cause.is_empty())
+    {
+        let kind = problem.sink.split(':').next().unwrap_or_default();
+        *blocked.entry((&problem.job, kind)).or_default() += problem.records;
+    }
+    for ((job, kind), records) in blocked {
+        let labels = [KeyValue::new("crawl_job", job.clone()), KeyValue::new("sink", kind.to_owned())];
+        samples.gauge(
+            "crawler_sink_blocked_records",
+            "Records that wait for a failing sink",
+            &labels,
+            records as f64,
+        );
+    }
+    let Some(schedule) = report.snapshots else { return };
+    let failing = report.problems.iter().any(|problem| problem.kind == SNAPSHOT);
+    let age = schedule.age_ms.map_or(f64::INFINITY, |age| age as f64 / 1e3);
+    samples.gauge(
+        "crawler_snapshot_age_seconds",
+        "Age of the newest snapshot that this node knows of",
+        &[],
+        age,
+    );
+    samples.gauge(
+        "crawler_snapshot_interval_seconds",
+        "Interval of scheduled snapshots",
+        &[],
+        schedule.every_ms as f64 / 1e3,
+    );
+    samples.gauge("crawler_snapshot_failing", "1 if the last scheduled snapshot failed", &[], failing.into());
+}

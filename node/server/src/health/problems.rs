@@ -1,0 +1,131 @@
+//! Combines and words the problems that nodes report while the cluster is available. A core.
+
+use std::time::Duration;
+
+use dolomedes_netproto::wire::v1;
+
+/// Records wait for a sink.
+pub const SINK: &str = "sink";
+/// A job has ended without a page.
+pub const NO_SEED: &str = "no_seed";
+/// Scheduled snapshots fail or are overdue.
+pub const SNAPSHOT: &str = "snapshot";
+/// Problems in one report.
+pub(crate) const MAX_PROBLEMS: usize = 1_000;
+
+/// One report for the cluster. `without_pages` has the jobs that ended without a page, each with a cause for when no node
+/// remembers a better one.
+pub(crate) fn merge(
+    reports: Vec<v1::ProblemReport>,
+    without_pages: Vec<(String, String)>,
+) -> v1::ProblemReport {
+    // Each node may see only the snapshots on its own disk.
+    let schedules = reports.iter().filter_map(|report| report.snapshots);
+    let snapshots = schedules.min_by_key(|schedule| schedule.age_ms.unwrap_or(u64::MAX));
+    let mut problems: Vec<v1::Problem> = Vec::new();
+    for new in reports.into_iter().flat_map(|report| report.problems) {
+        if new.kind == NO_SEED && without_pages.iter().all(|(job, _)| *job != new.job) {
+            continue;
+        }
+        let same =
+            |old: &&mut v1::Problem| (&old.kind, &old.job, &old.sink) == (&new.kind, &new.job, &new.sink);
+        let Some(old) = problems.iter_mut().find(same) else {
+            problems.push(new);
+            continue;
+        };
+        old.records = old.records.saturating_add(new.records);
+        old.nodes.extend(new.nodes);
+        old.nodes.dedup();
+        if old.cause.is_empty() {
+            old.cause = new.cause;
+        }
+    }
+    let overdue = snapshots.is_some_and(|it| it.age_ms.is_some_and(|age| age / 2 > it.every_ms));
+    let overdue =
+        overdue.then(|| (SNAPSHOT, String::new(), "overdue; set --snapshots on every voter".to_owned()));
+    for (kind, job, cause) in
+        without_pages.into_iter().map(|(job, cause)| (NO_SEED, job, cause)).chain(overdue)
+    {
+        if problems.iter().all(|old| old.kind != kind || old.job != job) {
+            problems.push(v1::Problem { kind: kind.to_owned(), job, cause, ..Default::default() });
+        }
+    }
+    problems.truncate(MAX_PROBLEMS);
+    v1::ProblemReport { problems, snapshots }
+}
+
+/// One line about a problem, without the name of its job.
+pub fn describe(problem: &v1::Problem) -> String {
+    let v1::Problem { kind, sink, records, cause, .. } = problem;
+    let what = match kind.as_str() {
+        SINK if sink.is_empty() => "records cannot be delivered".to_owned(),
+        SINK if *records == 1 => format!("1 record waits for sink {sink}"),
+        SINK => format!("{records} records wait for sink {sink}"),
+        NO_SEED => "no seed could be reached".to_owned(),
+        SNAPSHOT => "scheduled snapshots are not being saved".to_owned(),
+        other => other.to_owned(),
+    };
+    if cause.is_empty() { what } else { format!("{what}: {cause}") }
+}
+
+/// One line about the newest snapshot.
+pub fn describe_snapshots(schedule: v1::SnapshotSchedule) -> String {
+    let Some(age) = schedule.age_ms else { return "last snapshot: none".to_owned() };
+    format!("last snapshot: {} ago", humantime::format_duration(Duration::from_secs(age / 1_000)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(node: u64, problems: &[(&str, &str, u64, &str)], age_ms: Option<u64>) -> v1::ProblemReport {
+        let problem = |&(kind, job, records, cause): &(&str, &str, u64, &str)| v1::Problem {
+            kind: kind.into(),
+            job: job.into(),
+            sink: if kind == SINK { "s3://b".into() } else { String::new() },
+            records,
+            cause: cause.into(),
+            nodes: vec![node],
+        };
+        let snapshots = Some(v1::SnapshotSchedule { every_ms: 10, age_ms });
+        v1::ProblemReport { problems: problems.iter().map(problem).collect(), snapshots }
+    }
+
+    fn lines(report: &v1::ProblemReport) -> Vec<String> {
+        report.problems.iter().map(|problem| format!("{} {}", problem.job, describe(problem))).collect()
+    }
+
+    #[test]
+    fn nodes_add_up_and_seed_warnings_count_only_for_jobs_without_pages() {
+        let reports = vec![
+            report(
+                1,
+                &[(SINK, "a", 2, ""), (NO_SEED, "a", 0, "one of many"), (NO_SEED, "b", 0, "no such host")],
+                None,
+            ),
+            report(2, &[(SINK, "a", 3, "denied")], None),
+        ];
+        let merged = merge(reports, vec![("b".into(), "dns".into()), ("c".into(), "timeout".into())]);
+        assert_eq!(merged.problems[0].nodes, [1, 2]);
+        assert_eq!(
+            lines(&merged),
+            [
+                "a 5 records wait for sink s3://b: denied",
+                "b no seed could be reached: no such host",
+                "c no seed could be reached: timeout"
+            ]
+        );
+    }
+
+    #[test]
+    fn the_newest_snapshot_of_any_node_counts() {
+        for (ages, age, overdue) in [
+            ([None, None], None, false),
+            ([Some(90), Some(5)], Some(5), false),
+            ([None, Some(30)], Some(30), true),
+        ] {
+            let merged = merge(ages.map(|age| report(1, &[], age)).into(), Vec::new());
+            assert_eq!((merged.snapshots.unwrap().age_ms, !merged.problems.is_empty()), (age, overdue));
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! What becomes of the records on a node that is removed: says it first, then hands them over if it can.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{anyhow, bail, ensure};
+use dolomedes_netproto::wire::{
+    Client, ClientError,
+    v1::{self, problems_client::ProblemsClient, records_client::RecordsClient},
+};
+use dolomedes_raft::cluster::worker::is_worker;
+use dolomedes_server::jobs::handover;
+use indicatif::{HumanBytes, HumanCount};
+use serde_json::{Value, json};
+
+use super::{CHANGE_TIMEOUT, GONE_MS, POLL_INTERVAL};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// A node reports the progress of a hand-over every second.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct Plan {
+    node: u64,
+    /// `None` if the cluster's release cannot list them.
+    parts: Option<Vec<v1::JobPart>>,
+    fate: Fate,
+}
+
+enum Fate {
+    /// To one of these nodes.
+    HandOver(Vec<u64>),
+    /// The user has them.
+    Exported,
+    /// They go with the node, for this reason.
+    Lost(&'static str),
+}
+
+impl Plan {
+    pub(super) async fn make(
+        client: &Client,
+        node: u64,
+        exported: bool,
+        refetch: bool,
+    ) -> anyhow::Result<Self> {
+        let fate = match (exported, refetch) {
+            (true, _) => Fate::Exported,
+            (_, true) => Fate::Lost("--refetch is given"),
+            _ => possible_fate(client, node).await?,
+        };
+        Ok(Self { node, parts: held(client, node).await?, fate })
+    }
+
+    /// What will happen, with a line for each part.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let node = self.node;
+        let mut lines = Vec::new();
+        match (&self.fate, self.parts.as_deref()) {
+            (_, Some([])) => lines.push(format!("node {node} holds no records")),
+            (Fate::Lost(why), None) => lines.push(format!(
+                "warning: the records of node {node} cannot be handed over: {why}. Its pages are fetched again, but those of \
+                 cancelled jobs are lost"
+            )),
+            (Fate::Lost(why), _) => lines.push(format!("warning: the records of node {node} are not handed over: {why}")),
+            _ => {}
+        }
+        for part in self.parts.iter().flatten() {
+            let [all, delivered, rest] = [part.records, part.delivered, undelivered(part)].map(HumanCount);
+            let mut line = format!("job {}: ", part.job);
+            line += &match self.fate {
+                Fate::HandOver(_) => format!("{all} records so far move to another node"),
+                Fate::Exported => format!("{all} records are dropped, because --exported is given"),
+                Fate::Lost(_) if part.cancelled => {
+                    format!("up to {rest} records are lost, because the job is cancelled")
+                }
+                Fate::Lost(_) => format!("up to {rest} pages are fetched again"),
+            };
+            if matches!(self.fate, Fate::Lost(_)) && part.delivered > 0 {
+                line += &format!("; {delivered} records stay in the remote sinks, but not in exports");
+            }
+            lines.push(line);
+        }
+        lines
+    }
+
+    /// `requeued` is `None` for a dry run.
+    pub(super) fn json(&self, requeued: Option<u64>) -> Value {
+        let describe = |part: &v1::JobPart| {
+            let action = match self.fate {
+                Fate::HandOver(_) => "hand_over",
+                Fate::Exported => "drop",
+                Fate::Lost(_) if part.cancelled => "lose",
+                Fate::Lost(_) => "refetch",
+            };
+            json!({"job": part.job, "origin": part.origin, "records": part.records, "delivered": part.delivered, "action": action})
+        };
+        let records = self.parts.as_ref().map(|parts| parts.iter().map(describe).collect::<Value>());
+        json!({"node": self.node, "removed": requeued.is_some(), "requeued": requeued, "records": records})
+    }
+
+    /// Moves the parts of the drained node if that is the plan. Returns the number of records.
+    pub(super) async fn hand_over(&mut self, client: &Client) -> anyhow::Result<u64> {
+        let (node, Fate::HandOver(receivers)) = (self.node, &self.fate) else { return Ok(0) };
+        // The node has crawled on since the plan was made.
+        let parts = self.parts.insert(held(client, node).await?.unwrap_or_default());
+        'parts: for (turn, part) in parts.iter().enumerate() {
+            let mut errors = Vec::new();
+            for &to in receivers.iter().cycle().skip(turn % receivers.len()).take(receivers.len()) {
+                match send(client, part, to).await {
+                    Ok(()) => continue 'parts,
+                    Err(error) => errors.push(format!("to node {to}: {error:#}")),
+                }
+            }
+            bail!(
+                "node {node} is not removed, and nothing is lost: cannot hand over the records of job {} {}. Run the command \
+                 again, pass --refetch to give them up, or keep the node with `dolomedes cluster drain {node} --undo`",
+                part.job,
+                errors.join("; ")
+            );
+        }
+        Ok(parts.iter().map(|part| part.records).sum())
+    }
+}
+
+fn undelivered(part: &v1::JobPart) -> u64 {
+    part.records.saturating_sub(part.delivered)
+}
+
+/// Waits until the node either answers or counts as down, so that a slow answer does not cost its records.
+async fn possible_fate(client: &Client, node: u64) -> anyhow::Result<Fate> {
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
+    loop {
+        let status = client.status().await?;
+        if !status.nodes.iter().any(|known| known.id == node && known.silent_ms < GONE_MS) {
+            return Ok(Fate::Lost("it is down"));
+        }
+        if status.cluster_version < handover::SINCE {
+            return Ok(Fate::Lost("that needs cluster version 3"));
+        }
+        let can_hold = |other: &&v1::Node| {
+            other.id != node && other.silent_ms < GONE_MS && !other.draining && !is_worker(&other.version)
+        };
+        let receivers: Vec<u64> = status.nodes.iter().filter(can_hold).map(|other| other.id).collect();
+        if receivers.is_empty() {
+            return Ok(Fate::Lost("every other node is a worker, draining or down"));
+        }
+        let probe = |connection| async move {
+            ProblemsClient::new(connection).node_problems(v1::NodeProblemsRequest { node }).await
+        };
+        if let Ok(Ok(_)) = tokio::time::timeout(PROBE_TIMEOUT, client.with_members(probe)).await {
+            return Ok(Fate::HandOver(receivers));
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "node {node} sends heartbeats but answers no call, so it cannot hand over its records; pass --refetch to remove it anyway"
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn held(client: &Client, node: u64) -> anyhow::Result<Option<Vec<v1::JobPart>>> {
+    let call = |connection| async move {
+        RecordsClient::new(connection).list_held(v1::ListHeldRequest { node }).await
+    };
+    match client.with_members(call).await {
+        Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
+        reply => Ok(Some(reply?.into_inner().parts)),
+    }
+}
+
+/// Hands one part over, and prints the progress.
+async fn send(client: &Client, part: &v1::JobPart, to: u64) -> anyhow::Result<()> {
+    let request =
+        &v1::HandOverRequest { job: part.job.clone(), origin: part.origin, holder: part.holder, to };
+    let call = |connection| async move { RecordsClient::new(connection).hand_over(request.clone()).await };
+    let (mut stream, mut said) = (client.with_members(call).await?.into_inner(), Instant::now());
+    loop {
+        let next = tokio::time::timeout(SILENCE_TIMEOUT, stream.message())
+            .await
+            .map_err(|_| anyhow!("no answer"))?;
+        let Some(progress) = next.map_err(|status| anyhow!("{}", status.message()))? else { break };
+        if said.elapsed() >= PROGRESS_INTERVAL {
+            said = Instant::now();
+            let [sent, total] = [progress.sent_bytes, progress.total_bytes].map(HumanBytes);
+            eprintln!("job {}: {sent} of {total} sent to node {to}", part.job);
+        }
+    }
+    // A node that shuts down also ends its streams without an error.
+    let left = held(client, part.holder).await?.unwrap_or_default();
+    ensure!(
+        left.iter().all(|held| (&held.job, held.origin) != (&part.job, part.origin)),
+        "the transfer was interrupted"
+    );
+    eprintln!("job {}: the records are handed over", part.job);
+    Ok(())
+}
