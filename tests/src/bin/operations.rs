@@ -2,12 +2,14 @@
 #![allow(clippy::print_stdout, reason = "the report goes to stdout")]
 
 use clap::Parser;
-use dolomedes_tests::operations::{disk, scaling};
+use dolomedes_tests::operations::{changes, disk, scaling};
 use serde_json::json;
 
 #[derive(Parser)]
 #[command(name = "dolomedes-operations")]
 enum Scenario {
+    /// Change addresses, a sink's password, the CA and the members during a job, and check that each page arrives once
+    Changes(changes::Options),
     /// Delete jobs and drain a queue, and check that the disk space comes back
     Disk(disk::Options),
     /// Submit a burst of URLs, and check that workers come and go without flapping or losing a record
@@ -16,6 +18,10 @@ enum Scenario {
 
 fn main() {
     let report = match Scenario::parse() {
+        Scenario::Changes(options) => {
+            let outcome = changes::run(&options);
+            json!({"records": outcome.records, "handed_over": outcome.handed_over, "repeated_requests": outcome.repeated_requests})
+        }
         Scenario::Disk(options) => {
             let usage = disk::run(&options);
             json!({"start_bytes": usage.start, "peak_bytes": usage.peak, "end_bytes": usage.end})

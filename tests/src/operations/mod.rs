@@ -1,6 +1,7 @@
-//! Operational scenarios of any size. The suite runs them small, and `dolomedes-operations` at full size.
+//! Operational scenarios of any size. `dolomedes-operations` runs them at full size, and the suite runs the short ones small.
 
 pub mod bucket;
+pub mod changes;
 pub mod disk;
 pub mod scaling;
 

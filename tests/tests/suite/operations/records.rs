@@ -5,7 +5,9 @@ use std::time::Duration;
 use dolomedes_tests::{
     cluster::{Cluster, TIMEOUT},
     outcome::Records,
-    process::run,
+    process::{Finished, run},
+    shop::Shop,
+    site::Site,
     wait::eventually,
     warc,
 };
@@ -26,7 +28,7 @@ fn wait_until_all_have_records(lab: &Lab) {
     });
 }
 
-fn remove(lab: &mut Lab, place: usize) -> dolomedes_tests::process::Finished {
+fn remove(lab: &mut Lab, place: usize) -> Finished {
     let removed = ok(&lab.cluster, &format!("cluster remove {}", lab.cluster.nodes[place].id));
     lab.cluster.nodes.remove(place);
     removed
@@ -74,11 +76,11 @@ fn records_follow_removals_from_node_to_node_and_nothing_is_fetched_again() {
 #[test]
 fn losing_a_receiver_fetches_the_received_pages_again_and_a_cancelled_job_reports_its_loss() {
     let mut lab = Lab::new(4);
-    let (web, other) = (lab.web(8, 12, 12, Duration::from_millis(150)), dolomedes_tests::site::Site::start());
+    let (web, other) = (lab.web(8, 12, 12, Duration::from_millis(150)), Site::start());
     lab.submit("kept", &web, &[]);
-    let shop = dolomedes_tests::shop::Shop { pages: 100_000, items: 1 }.install(&other);
+    let shop = Shop { pages: 100_000, items: 1 }.install(&other);
     let network = "--resolve *.test=127.0.0.1 --allow-net 127.0.0.0/8 --scope any --traps off";
-    ok(&lab.cluster, &format!("job submit --name ended --seed {shop} --delay 300 {network}"));
+    ok(&lab.cluster, &format!("job submit --name ended --seed {shop} --delay 1s {network}"));
     eventually("every node has records of both jobs", TIMEOUT, || {
         (0..4).find(|place| plan(&lab, *place).len() < 2).map_or(Ok(()), Err)
     });

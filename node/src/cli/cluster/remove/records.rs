@@ -21,7 +21,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Plan {
     node: u64,
-    /// `None` if the cluster's release cannot list them.
+    /// `None` if the cluster cannot list them.
     parts: Option<Vec<v1::JobPart>>,
     fate: Fate,
 }
@@ -47,7 +47,12 @@ impl Plan {
             (_, true) => Fate::Lost("--refetch is given"),
             _ => possible_fate(client, node).await?,
         };
-        Ok(Self { node, parts: held(client, node).await?, fate })
+        let parts = match held(client, node).await {
+            // A group without a leader must not prevent the removal of a lost node.
+            Err(ClientError::NoAnswer { .. }) if !matches!(fate, Fate::HandOver(_)) => None,
+            parts => parts?,
+        };
+        Ok(Self { node, parts, fate })
     }
 
     /// What will happen, with a line for each part.
@@ -157,7 +162,7 @@ async fn possible_fate(client: &Client, node: u64) -> anyhow::Result<Fate> {
     }
 }
 
-async fn held(client: &Client, node: u64) -> anyhow::Result<Option<Vec<v1::JobPart>>> {
+async fn held(client: &Client, node: u64) -> Result<Option<Vec<v1::JobPart>>, ClientError> {
     let call = |connection| async move {
         RecordsClient::new(connection).list_held(v1::ListHeldRequest { node }).await
     };
