@@ -106,7 +106,7 @@ impl Prober {
         let probes = join_all(self.channels.iter().map(|((id, address), channel)| async move {
             let view = match channel {
                 _ if *id == node.number() => Some(own_view(node)),
-                Some(channel) => remote_view(channel.clone(), node.number()).await,
+                Some(channel) => remote_view(channel.clone(), node.number(), *id).await,
                 None => None,
             };
             Probe { node: *id, address: address.clone(), view }
@@ -166,9 +166,10 @@ fn own_view(node: &ClusterNode) -> Vec<v1::Group> {
     groups.collect()
 }
 
-async fn remote_view(channel: Channel, caller: u64) -> Option<Vec<v1::Group>> {
+async fn remote_view(channel: Channel, caller: u64, callee: u64) -> Option<Vec<v1::Group>> {
     let mut request = tonic::Request::new(v1::StatusRequest { local: true });
     request.metadata_mut().insert(CALLING_NODE, caller.into());
     let reply = timeout(PROBE_TIMEOUT, ClusterClient::new(channel).status(request)).await.ok()?.ok()?;
-    Some(reply.into_inner().groups)
+    // Without TLS, nothing else reveals that another node has taken the address.
+    Some(reply.into_inner()).filter(|reply| reply.answered_by == callee).map(|reply| reply.groups)
 }
