@@ -326,6 +326,21 @@ impl Cluster {
         self.wait_until_up(place);
     }
 
+    /// Like [`restart`](Self::restart), with these flags, such as `--listen` and `--join`. Records the node's new address.
+    ///
+    /// # Panics
+    /// If it does not start, or its number has changed.
+    #[track_caller]
+    pub fn restart_at(&mut self, place: usize, flags: &[&str]) -> &Node {
+        let mut command = self.node_command(&self.nodes[place].dir);
+        command.args(flags);
+        let node = &mut self.nodes[place];
+        let (id, address) = up(node.process.insert(Process::start(command)));
+        assert_eq!(id, node.id);
+        node.address = address;
+        node
+    }
+
     /// Like [`restart`](Self::restart), without waiting for the node.
     ///
     /// # Panics
