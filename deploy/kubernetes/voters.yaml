@@ -36,6 +36,7 @@ metadata:
   name: dolomedes-voter
 spec:
   serviceName: dolomedes-voter
+  # Equal to --voters, because a spare is never ready.
   replicas: 3
   # After a full stop, no voter is ready until a second one runs.
   podManagementPolicy: Parallel
@@ -67,7 +68,8 @@ spec:
                 set -- --join dolomedes:7001
               fi
               exec dolomedes node --data-dir /data/node --listen 0.0.0.0:7001 --http-listen 0.0.0.0:7080 \
-                --advertise "$POD.dolomedes-voter.$NAMESPACE.svc:7001" --evict-workers-after 10m "$@"
+                --advertise "$POD.dolomedes-voter.$NAMESPACE.svc:7001" --evict-workers-after 10m \
+                --cache-size 1GiB "$@"
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -81,11 +83,13 @@ spec:
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             timeoutSeconds: 5
+          # A pod counts for the disruption budget only while it votes.
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /readyz/voter, port: http}
             timeoutSeconds: 5
           resources:
-            requests: {cpu: "1", memory: 1Gi}
+            requests: {cpu: "1", memory: 4Gi}
+            limits: {memory: 4Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -31,6 +31,7 @@ spec:
             - --listen=0.0.0.0:7001
             - --advertise=$(POD_IP):7001
             - --http-listen=0.0.0.0:7080
+            - --cache-size=64MiB
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
@@ -47,6 +48,7 @@ spec:
             timeoutSeconds: 5
           resources:
             requests: {cpu: "1", memory: 1Gi}
+            limits: {memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -238,9 +238,9 @@ async fn raw_status(node: &Node, headers: &[(&'static str, &str)]) -> (String, S
 #[tokio::test]
 async fn another_version_and_other_programs_are_refused_with_the_reason() {
     let node = Node::start(member(2), Security::Insecure).await;
-    let (status, message) = raw_status(&node, &[("dolomedes-version", "3")]).await;
+    let (status, message) = raw_status(&node, &[("dolomedes-version", "99")]).await;
     assert_eq!(status, "9");
-    assert!(message.contains("protocol version 3 is not known here"), "{message}");
+    assert!(message.contains("protocol version 99 is not known here"), "{message}");
     let (status, message) = raw_status(&node, &[]).await;
     assert_eq!(status, "9");
     assert!(message.contains("only cluster nodes"), "{message}");
@@ -517,6 +517,29 @@ async fn nodes_of_one_cluster_reach_each_other_over_mutual_tls() {
     node.kill().await;
     let error = next(&mut near).await;
     assert!(matches!(error, Some(Err(PeerError::Lost { node: 2, .. }))), "{error:?}");
+}
+
+#[tokio::test]
+async fn a_call_to_an_address_names_the_node_that_its_certificate_confirms() {
+    let (ca, foreign) = (ClusterCa::generate(CLUSTER).unwrap(), ClusterCa::generate(CLUSTER).unwrap());
+    let as_node = |issuer: &ClusterCa, node| mutual(&ca, &issuer.issue(node).unwrap());
+    for (caller, callee, expected) in [
+        (Security::Insecure, Security::Insecure, Ok(2)),
+        (as_node(&ca, 1), as_node(&ca, 2), Ok(2)),
+        (as_node(&ca, 1), as_node(&ca, 3), Err("not that of node-2")),
+        (as_node(&ca, 3), as_node(&ca, 2), Err("not that of node-1")),
+        (as_node(&ca, 1), as_node(&foreign, 2), Err("certificate")),
+        (as_node(&foreign, 1), as_node(&ca, 2), Err("certificate")),
+    ] {
+        let node = Node::start(member(2), callee).await;
+        let (client, address) = (client(member(1), caller), node.address.to_string());
+        let result = client.call_address(3, &address, Bytes::from("who"), LONG_DEADLINE).await;
+        match expected {
+            Ok(number) => assert_eq!(result, Ok((number, Bytes::from("1 Control")))),
+            Err(reason) => assert!(refusal(result.clone()).contains(reason), "{result:?}"),
+        }
+        node.kill().await;
+    }
 }
 
 #[tokio::test]

@@ -77,6 +77,7 @@ impl PeerConnection {
 #[derive(Clone, Debug)]
 pub(super) struct Admitted {
     pub(super) from: NodeNumber,
+    pub(super) to: NodeNumber,
     pub(super) line: LaneKind,
     _permit: Arc<Permit>,
 }
@@ -130,7 +131,7 @@ impl Gate {
         }
         drop(owner);
         let permit = self.table.take(hello.from, Counted::On(hello.line))?;
-        Ok(Admitted { from: hello.from, line: hello.line, _permit: Arc::new(permit) })
+        Ok(Admitted { from: hello.from, to: hello.to, line: hello.line, _permit: Arc::new(permit) })
     }
 
     /// Whether the connection's certificate is that of `from`.

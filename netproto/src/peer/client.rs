@@ -14,7 +14,7 @@ use tonic::Request;
 
 use super::bounds::{FRAME_OVERHEAD, MAX_FRAME, PROTOCOL_VERSION};
 use super::connection::LaneConnection;
-use super::hello::{self, Member};
+use super::hello::{self, ANY_NODE, Hello, Member};
 use super::link::{Link, SendError};
 use super::rate::Bucket;
 use super::stream::{self, End, Outgoing, Requests, StreamEnd};
@@ -144,6 +144,42 @@ impl PeerClient {
     ) -> Pending<Result<Bytes, PeerError>> {
         let inner = Arc::clone(&self.inner);
         Box::pin(async move { inner.call(since, to, Lane::Control, request, deadline).await })
+    }
+
+    /// As [`Self::call_since`], but to whichever node of this cluster listens at `address`, over a connection of its own.
+    /// Returns that node's number, which its certificate confirms, and its response. The node may have been removed.
+    ///
+    /// # Errors
+    /// As [`Transport::call`], with 0 as the node. Nodes that do not support cluster version 3 refuse the request.
+    pub async fn call_address(
+        &self,
+        since: u32,
+        address: &str,
+        request: Bytes,
+        deadline: Duration,
+    ) -> Result<(NodeNumber, Bytes), PeerError> {
+        let Inner { local, security, runtime, .. } = &*self.inner;
+        let lost = |detail: String| PeerError::Lost { node: ANY_NODE, detail };
+        let exchange = async {
+            let frame = seal(ANY_NODE, request)?;
+            let link = Link::connect(address, Member { node: ANY_NODE, ..*local }, security, runtime).await;
+            let link = link.map_err(|error| unreachable(ANY_NODE, &error))?;
+            let version = since.max(self.cluster_version());
+            let hello = Hello { version, ..Hello::new(*local, ANY_NODE, hello::LaneKind::Control) };
+            let request = Request::from_parts(hello.metadata(), tonic::Extensions::new(), frame);
+            let response = stub(link.clone()).call(request).await;
+            let response = response.map_err(|status| status::peer_error(ANY_NODE, &status))?;
+            let node = hello::responder(response.metadata());
+            let node = node.ok_or_else(|| lost("the response does not name its sender".to_owned()))?;
+            if matches!(security, Security::Mutual(_)) {
+                let confirmed = link.is_to(Member { node, ..*local });
+                confirmed.map_err(|detail| PeerError::Refused { node: ANY_NODE, detail })?;
+            }
+            let response = frame::open(response.into_inner()).map_err(|error| lost(error.to_string()))?;
+            Ok((node, response))
+        };
+        let result = tokio::time::timeout(deadline, exchange).await;
+        result.unwrap_or_else(|_| Err(lost(format!("no answer within {deadline:?}"))))
     }
 
     /// Removes the address of `node` and closes its connections.

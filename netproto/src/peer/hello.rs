@@ -13,6 +13,9 @@ const FROM: &str = "dolomedes-from";
 const TO: &str = "dolomedes-to";
 const LANE: &str = "dolomedes-lane";
 
+/// The receiver of a control request for whichever node listens at an address. No node has this number.
+pub(super) const ANY_NODE: NodeNumber = 0;
+
 /// Which connection a request belongs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LaneKind {
@@ -119,7 +122,7 @@ impl Hello {
                 local.node
             ));
         }
-        if self.to != local.node {
+        if self.to != local.node && (self.to, self.line) != (ANY_NODE, LaneKind::Control) {
             return Err(format!(
                 "this is node {}, not node {}; its address has changed",
                 local.node, self.to
@@ -127,6 +130,16 @@ impl Hello {
         }
         Ok(())
     }
+}
+
+/// Names the responder in the metadata of a response to [`ANY_NODE`].
+pub(super) fn name_responder(metadata: &mut MetadataMap, node: NodeNumber) {
+    metadata.insert(FROM, node.into());
+}
+
+/// The node that such a response claims to come from.
+pub(super) fn responder(metadata: &MetadataMap) -> Option<NodeNumber> {
+    number(metadata, FROM).ok()
 }
 
 fn text<'a>(metadata: &'a MetadataMap, key: &str) -> Result<&'a str, String> {
@@ -164,7 +177,7 @@ mod tests {
         for (key, value, complaint) in [
             (VERSION, None, "has no dolomedes-version"),
             (VERSION, Some("0"), "version 0 is not known"),
-            (VERSION, Some("3"), "version 3 is not known"),
+            (VERSION, Some("99"), "version 99 is not known"),
             (MAX_VERSION, Some("new"), "should be a number"),
             (VERSION, Some("-1"), "should be a number"),
             (CLUSTER, None, "has no dolomedes-cluster"),
@@ -192,6 +205,7 @@ mod tests {
             (0xAB, 8, 7, None),
             (0xAC, 8, 7, Some("the sender is in cluster")),
             (0xAB, 8, 9, Some("this is node 7, not node 9")),
+            (0xAB, 8, ANY_NODE, Some("not node 0")),
             (0xAB, 7, 7, Some("has reached itself")),
             (0xAB, 7, 8, Some("has reached itself")),
         ] {

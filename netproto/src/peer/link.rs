@@ -12,6 +12,7 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -20,7 +21,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use super::bounds::{CONNECTION_WINDOW, HTTP2_FRAME, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW};
-use super::hello::Member;
+use super::hello::{ANY_NODE, Member};
+use super::identity::API_NAME;
 use super::{Security, security, status};
 
 /// Time for name look-up, TCP and TLS together.
@@ -47,6 +49,8 @@ pub(super) struct Link {
     refusal: Refusal,
     answered: Arc<AtomicBool>,
     cut: CancellationToken,
+    /// The peer's certificate, verified against the CA.
+    certificate: Option<Arc<CertificateDer<'static>>>,
 }
 
 impl fmt::Debug for Link {
@@ -56,7 +60,7 @@ impl fmt::Debug for Link {
 }
 
 impl Link {
-    /// Connects to `address`, where `to` should be.
+    /// Connects to `address`, where `to` should be. For [`ANY_NODE`], any certificate from the cluster's CA is accepted.
     pub(super) async fn connect(
         address: &str,
         to: Member,
@@ -77,12 +81,18 @@ impl Link {
             match security {
                 Security::Insecure => Self::handshake(tcp, refusal, runtime).await,
                 Security::Mutual(tls) => {
-                    let name = security::server_name(to).map_err(SendError::Unsent)?;
+                    let name = match to.node {
+                        ANY_NODE => ServerName::try_from(API_NAME).map_err(|error| error.to_string()),
+                        _ => security::server_name(to),
+                    };
+                    let name = name.map_err(SendError::Unsent)?;
                     let connector = TlsConnector::from(Arc::clone(&tls.client));
                     let stream =
                         connector.connect(name, tcp).await.map_err(|error| tls_error(address, &error))?;
+                    let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+                    let certificate = shown.map(|shown| Arc::new(shown.clone().into_owned()));
                     let stream = AlertWatcher { inner: stream, refusal: refusal.clone() };
-                    Self::handshake(stream, refusal, runtime).await
+                    Ok(Self { certificate, ..Self::handshake(stream, refusal, runtime).await? })
                 }
             }
         };
@@ -111,7 +121,12 @@ impl Link {
             .map_err(|error| SendError::Unsent(status::chain(&error)))?;
         // Connection errors are reported through the requests that they fail.
         hyper::rt::Executor::execute(&spawner, connection);
-        Ok(Self { sending, refusal, answered: Arc::default(), cut: spawner.cut })
+        Ok(Self { sending, refusal, answered: Arc::default(), cut: spawner.cut, certificate: None })
+    }
+
+    /// Checks that the peer presented the certificate of `member`.
+    pub(super) fn is_to(&self, member: Member) -> Result<(), String> {
+        security::names(self.certificate.as_deref().ok_or("the peer presented no certificate")?, member)
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -252,6 +267,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AlertWatcher<S> {
 
 fn tls_error(address: &str, error: &io::Error) -> SendError {
     match tls_cause(error) {
+        Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
+            SendError::Refused(format!(
+                "the certificate of {address} does not match the expected node: it belongs to another cluster (UnknownIssuer)"
+            ))
+        }
         Some(rustls::Error::InvalidCertificate(cause)) => SendError::Refused(format!(
             "the certificate of {address} does not match the expected node: {cause}"
         )),

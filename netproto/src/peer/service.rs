@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::{Admitted, Gate, Membership};
 use super::bounds::{FRAME_OVERHEAD, MAX_FRAME};
-use super::hello::{LaneKind, Member};
+use super::hello::{self, ANY_NODE, LaneKind, Member};
 use super::stream::{self, End, Outgoing, StreamEnd};
 use super::wire::Frame;
 use super::wire::peer_server::{Peer, PeerServer};
@@ -35,13 +35,14 @@ pub fn service(
     membership: Arc<dyn Membership>,
     handler: Arc<dyn Handler>,
 ) -> PeerService {
-    let server =
-        PeerServer::new(PeerEndpoint { handler }).max_decoding_message_size(MAX_FRAME + FRAME_OVERHEAD);
+    let server = PeerServer::new(PeerEndpoint { local, handler })
+        .max_decoding_message_size(MAX_FRAME + FRAME_OVERHEAD);
     InterceptedService::new(server, Gate::new(local, security, membership))
 }
 
 /// The service behind the [`Gate`].
 pub struct PeerEndpoint {
+    local: Member,
     handler: Arc<dyn Handler>,
 }
 
@@ -67,7 +68,11 @@ impl Peer for PeerEndpoint {
         let answer = answer.map_err(|reason| status::refused(&reason))?;
         // Not a refusal: the request was handled.
         let answer = frame::seal(answer).map_err(|error| Status::internal(format!("the answer: {error}")))?;
-        Ok(Response::new(answer))
+        let mut response = Response::new(answer);
+        if admitted.to == ANY_NODE {
+            hello::name_responder(response.metadata_mut(), self.local.node);
+        }
+        Ok(response)
     }
 
     async fn stream(&self, request: Request<Streaming<Frame>>) -> Result<Response<ResponseStream>, Status> {

@@ -17,7 +17,7 @@ use tonic::{Code, Response, Status, service::interceptor::InterceptedService, tr
 use super::{
     access::{Access, Credentials},
     dial::{self, DialError},
-    members::{Member, Members, POLL_INTERVAL},
+    members::{Cause, Failures, Member, Members, POLL_INTERVAL},
     operations::{Operation, Operations},
     v1::{self, queues_client::QueuesClient},
 };
@@ -89,7 +89,7 @@ pub enum ClientError {
         members: String,
         /// The timeout.
         deadline: Duration,
-        /// The last error.
+        /// The most informative of the last errors.
         last: String,
     },
 }
@@ -206,9 +206,7 @@ impl Client {
         let end = begun + options.deadline;
         let mut backoff = Backoff::new(ELECTION_PAUSE * 2, MAX_PAUSE);
         let mut pause = PAUSE;
-        let mut last = String::new();
-        // A member's own reason, such as a lost quorum, says more than a failed connection to another member.
-        let mut explained: Option<(usize, String)> = None;
+        let mut failures = Failures::default();
         let all = members.all();
         let held = favourite.load(Ordering::Relaxed);
         let first = held % all.len();
@@ -246,17 +244,16 @@ impl Client {
                         timed_out.store(matches!(why, Some(DialError::TimedOut(_))), Ordering::Relaxed);
                         if let Some(DialError::Distrusted(reason)) = why {
                             distrusted.push(reason.clone());
-                        }
-                        last = format!("{address}: {}", status.message());
-                        if std::error::Error::source(&status).is_none() {
-                            explained = Some((at, last.clone()));
+                            failures.record(at, Cause::Distrusted, reason.clone());
                         } else {
-                            explained.take_if(|(member, _)| *member == at);
+                            let explained = std::error::Error::source(&status).is_none();
+                            let cause = if explained { Cause::Explained } else { Cause::Unreachable };
+                            failures.record(at, cause, format!("{address}: {}", status.message()));
                         }
                     }
                     Err(_) => {
-                        let silent = format!("{address}: no answer");
-                        return Err(self.no_answer(explained.map_or(silent, |(_, reason)| reason)));
+                        failures.record(at, Cause::Silent, format!("{address}: no answer"));
+                        return Err(self.no_answer(failures.summary()));
                     }
                 }
                 failed = true;
@@ -267,7 +264,7 @@ impl Client {
                 return Err(ClientError::Distrusted(reason));
             }
             if Instant::now() + pause >= end {
-                return Err(self.no_answer(explained.map_or(last, |(_, reason)| reason)));
+                return Err(self.no_answer(failures.summary()));
             }
             sleep(pause).await;
             pause = if electing { ELECTION_PAUSE } else { backoff.next_delay() };

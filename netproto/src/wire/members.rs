@@ -139,6 +139,41 @@ impl Shared {
     }
 }
 
+/// Why a member did not serve a call, from the least informative cause to the most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    /// The call's deadline passed during the attempt, which may have only just begun.
+    Silent,
+    Unreachable,
+    /// The member failed verification, for example because it belongs to another cluster.
+    Distrusted,
+    /// The member gave a reason, such as a lost quorum.
+    Explained,
+}
+
+/// The last failure of each member during one call, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Failures(Vec<(usize, Cause, String)>);
+
+impl Failures {
+    pub(super) fn record(&mut self, member: usize, cause: Cause, message: String) {
+        self.0.retain(|(earlier, ..)| *earlier != member || cause == Cause::Silent);
+        self.0.push((member, cause, message));
+    }
+
+    /// The most informative failure. After a failed verification it adds another member's, because either can be the fault.
+    pub(super) fn summary(&self) -> String {
+        let best =
+            |limit| self.0.iter().filter(|(_, cause, _)| *cause <= limit).max_by_key(|failure| failure.1);
+        match (best(Cause::Explained), best(Cause::Unreachable)) {
+            (Some((first, Cause::Distrusted, message)), Some((second, _, other))) if first != second => {
+                format!("{message}; {other}")
+            }
+            (best, _) => best.map(|(.., message)| message.clone()).unwrap_or_default(),
+        }
+    }
+}
+
 fn order(first: usize, given: usize, all: usize) -> Vec<usize> {
     let others = (1..=given).map(|n| (first + n) % given).chain(given..all);
     std::iter::once(first).chain(others.filter(|at| *at != first)).collect()
@@ -157,6 +192,24 @@ mod tests {
             (4, 3, 5, vec![4, 2, 0, 1, 3]),
         ] {
             assert_eq!(order(first, given, all), wanted, "{first} {given} {all}");
+        }
+    }
+
+    #[test]
+    fn the_most_informative_failure_is_reported() {
+        use Cause::*;
+        for (history, expected) in [
+            (&[(0, Distrusted), (1, Unreachable)][..], "0 Distrusted; 1 Unreachable"),
+            (&[(0, Unreachable), (1, Distrusted), (0, Silent)], "1 Distrusted; 0 Unreachable"),
+            (&[(0, Explained), (1, Distrusted), (2, Unreachable), (0, Silent)], "0 Explained"),
+            (&[(0, Explained), (1, Unreachable), (0, Unreachable)], "0 Unreachable"),
+            (&[(0, Silent)], "0 Silent"),
+        ] {
+            let mut failures = Failures::default();
+            for &(member, cause) in history {
+                failures.record(member, cause, format!("{member} {cause:?}"));
+            }
+            assert_eq!(failures.summary(), expected);
         }
     }
 

@@ -57,14 +57,13 @@ pub(super) async fn run(shared: Arc<Shared>) {
             }
             Err(_) => return,
         };
-        let advertise = shared.advertise();
         let own = nodes.iter().find(|node| node.node == shared.number);
-        if own.is_some_and(|own| own.address != advertise || own.life != shared.life)
-            && let Err(reason) = heartbeat::register_self(&shared, advertise).await
+        if own.is_some_and(|own| own.address != shared.config.advertise || own.life != shared.life)
+            && let Err(reason) = heartbeat::register_self(&shared).await
         {
             tracing::info!(reason, "cannot record this node's incarnation yet");
         }
-        shared.heartbeats.keep(&shared.directory());
+        shared.heartbeats.keep(&shared.directory.addresses());
         let groups = picture(&shared, &nodes).await;
         let states = states(&shared, &nodes, &groups);
         *shared.picture.lock().unwrap_or_else(PoisonError::into_inner) = groups.clone();
@@ -185,6 +184,11 @@ fn states(
             (node.node, NodeState { silent_ms, wish: node.wish })
         })
         .collect();
+    plan::give_up_displaced(
+        &mut states,
+        nodes.iter().map(|node| (node.node, &*node.address)),
+        &shared.options.plan,
+    );
     // A group member without a node record must be removed.
     for voter in groups.values().flat_map(|group| group.voters.iter().chain(&group.learners)) {
         states.entry(*voter).or_insert(NodeState { silent_ms: u64::MAX, wish: DesiredState::Leave });

@@ -1,5 +1,6 @@
 //! Node heartbeats. Every node sends one to the leader of group 0 twice a second. The leader records its time and
-//! replies with the members' addresses. A node stops when it learns that it was removed.
+//! replies with the members' addresses. A node stops when it learns that it was removed. [`super::discovery`] finds the
+//! leader if it has moved.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -11,7 +12,8 @@ use dolomedes_netproto::peer::{Lane, PeerClient, PeerError, Transport};
 use tokio::time::Instant;
 
 use super::{
-    controller,
+    address_book::{Entries, Entry},
+    controller, discovery,
     node::{META, Shared},
     node_config::NodeConfig,
     rejection::Rejection,
@@ -95,36 +97,36 @@ pub(super) async fn run(shared: Arc<Shared>) {
         }
         let (leader, hinted) = (shared.leader(META), hint.take());
         if leader == Some(shared.number) {
+            shared.directory.note_contact();
             shared.draining.store(shared.is_to_drain(shared.number), Relaxed);
             shared.outside.lock().unwrap_or_else(PoisonError::into_inner).clear();
             continue;
         }
-        let members: Vec<u64> = {
-            let directory = shared.directory();
-            directory.keys().copied().filter(|node| *node != shared.number).collect()
-        };
+        let members: Vec<u64> =
+            shared.directory.addresses().into_keys().filter(|node| *node != shared.number).collect();
         let next = || members.get(turn % members.len().max(1)).copied();
         let Some(to) = hinted.or(leader.filter(|_| !doubted)).or_else(next) else { continue };
         match ask(&shared, to, shared.heartbeat()).await {
             Ok(NodeResponse::Known { leader, nodes, leaders: all, outside, draining }) => {
                 doubted = nodes.is_empty();
-                let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
-                if doubted {
-                    turn += 1;
-                    // Follows only one hint, because two stale nodes may name each other.
-                    hint = leader.filter(|leader| hinted.is_none() && *leader != shared.number);
-                } else {
-                    *leaders = all;
-                    *shared.outside.lock().unwrap_or_else(PoisonError::into_inner) = outside;
-                    shared.draining.store(draining, Relaxed);
+                {
+                    let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+                    if doubted {
+                        turn += 1;
+                        // Follows only one hint, because two stale nodes may name each other.
+                        hint = leader.filter(|leader| hinted.is_none() && *leader != shared.number);
+                    } else {
+                        *leaders = all;
+                        *shared.outside.lock().unwrap_or_else(PoisonError::into_inner) = outside;
+                        shared.draining.store(draining, Relaxed);
+                    }
+                    match leader {
+                        Some(leader) => leaders.insert(META, leader),
+                        None => leaders.remove(&META),
+                    };
                 }
-                match leader {
-                    Some(leader) => leaders.insert(META, leader),
-                    None => leaders.remove(&META),
-                };
-                drop(leaders);
-                if !nodes.is_empty() {
-                    shared.set_directory(nodes);
+                if !doubted {
+                    follow_leader(&shared, to, nodes).await;
                 }
             }
             Ok(_) => {
@@ -146,6 +148,17 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 return;
             }
         }
+    }
+}
+
+/// Adopts the member list from the leader's reply.
+async fn follow_leader(shared: &Shared, leader: u64, members: BTreeMap<u64, String>) {
+    shared.directory.note_contact();
+    // The leader of a mixed cluster may be unable to date its addresses.
+    let (mixed, mut differed) = (shared.peers.cluster_version() < discovery::SINCE, false);
+    shared.directory.update(|book| differed = book.follow_leader(members, mixed));
+    if differed && let Err(reason) = discovery::exchange_with(shared, leader).await {
+        tracing::debug!(reason, "cannot exchange addresses with the leader");
     }
 }
 
@@ -251,8 +264,9 @@ pub(super) async fn register(
 }
 
 /// Records the same for this node, which leads group 0.
-pub(super) async fn register_self(shared: &Shared, address: String) -> Result<(), String> {
-    register(shared, shared.number, address, shared.options.version.clone(), shared.life).await
+pub(super) async fn register_self(shared: &Shared) -> Result<(), String> {
+    let (address, version) = (shared.config.advertise.clone(), shared.options.version.clone());
+    register(shared, shared.number, address, version, shared.life).await
 }
 
 /// Sends a request to a node.
@@ -280,9 +294,18 @@ pub(super) async fn answer(
     match ask {
         NodeRequest::Heartbeat { address, version, life } => {
             shared.heartbeats.note(from);
+            if shared.directory.address(from).as_ref() != Some(&address) {
+                // Recording the address in group 0 may need the sender's own vote.
+                let entry = Entry { address: address.clone(), starts: life.starts, committed: false };
+                discovery::merge(
+                    shared,
+                    from,
+                    Entries { by_node: BTreeMap::from([(from, entry)]), highest: 0 },
+                );
+            }
             let leader = shared.leader(META);
             let leads = leader == Some(shared.number);
-            let nodes = if leads { shared.directory().clone() } else { BTreeMap::new() };
+            let nodes = if leads { shared.directory.addresses() } else { BTreeMap::new() };
             if leads && !nodes.contains_key(&from) {
                 return Err(format!("node {from} is not known to the cluster"));
             }
@@ -308,6 +331,9 @@ pub(super) async fn answer(
                 None => return Err(format!("there is no group {group} here")),
             };
             Ok(NodeResponse::Group(response))
+        }
+        NodeRequest::Addresses(entries) => {
+            Ok(NodeResponse::Addresses(discovery::answer(shared, from, entries)))
         }
         NodeRequest::Versions => upgrade::sync_local(shared).await.map(NodeResponse::Versions),
         NodeRequest::Secret => secret::hand_over(shared, from).map(NodeResponse::Secret),

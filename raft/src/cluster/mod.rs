@@ -1,8 +1,11 @@
 //! A cluster node: its Raft groups, routing to other nodes, and the membership controller. The gRPC API is in the
 //! `node` crate.
 
+mod address_book;
 mod controller;
 mod cut;
+mod directory;
+mod discovery;
 mod disk;
 mod forwarded;
 mod heartbeat;
@@ -24,6 +27,7 @@ pub use self::{
     cut::{Cut, GroupCut},
     node::{ClusterError, ClusterNode, ClusterOptions, ClusterStart, FIRST_NODE, META, group_of},
     node_config::{NodeConfig, NodeConfigError},
+    rejection::is_removal,
     restore::{NewCluster, Restore},
     secret::SecretStore,
     upgrade::VersionError,

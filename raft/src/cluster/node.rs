@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -30,7 +30,9 @@ use tokio::{
 };
 
 use super::{
+    address_book::Entry,
     controller,
+    directory::Directory,
     heartbeat::{self, Heartbeats},
     node_config::NodeConfig,
     plan::{GroupState, PlanRules},
@@ -140,8 +142,8 @@ pub(super) struct Shared {
     pub(super) draining: AtomicBool,
     /// The node is shutting down and accepts no leadership.
     pub(super) closing: AtomicBool,
-    /// Member addresses, from the local replica of group 0 or its leader.
-    directory: Mutex<BTreeMap<u64, String>>,
+    /// The members and their addresses.
+    pub(super) directory: Directory,
     /// Nodes that were removed, as far as this node knows.
     removed: Mutex<Vec<u64>>,
     /// The group states from the controller's last round, while this node runs it.
@@ -158,8 +160,8 @@ pub(super) struct Shared {
     pub(super) rocks: Arc<RocksEngine>,
     /// Records the cluster version on disk.
     pub(super) floor: Arc<Mutex<Watermark>>,
-    config: Mutex<NodeConfig>,
-    path: std::path::PathBuf,
+    /// The node config at startup.
+    pub(super) config: NodeConfig,
 }
 
 impl ClusterNode {
@@ -264,12 +266,12 @@ impl ClusterNode {
 
     /// The last known address of a node.
     pub fn address(&self, node: u64) -> Option<String> {
-        self.shared.directory().get(&node).cloned()
+        self.shared.directory.address(node)
     }
 
     /// The known members and their addresses.
     pub fn members(&self) -> BTreeMap<u64, String> {
-        self.shared.directory().clone()
+        self.shared.directory.addresses()
     }
 
     /// The group states from the controller's last round; empty unless this node leads group 0.
@@ -384,15 +386,6 @@ impl Shared {
         self.groups.get(&META)
     }
 
-    pub(super) fn directory(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
-        self.directory.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The advertised address.
-    pub(super) fn advertise(&self) -> String {
-        self.config.lock().unwrap_or_else(PoisonError::into_inner).advertise.clone()
-    }
-
     fn handler(&self) -> GroupHandler {
         let handler = GroupHandler::new();
         self.groups.values().for_each(|group| handler.add(group));
@@ -435,14 +428,20 @@ impl Shared {
             Ok((state.nodes()?, state.removed_nodes(REMOVED_KNOWN)?))
         })?;
         self.adopt_version(version::of_cluster(nodes.iter().map(|node| &node.version)))?;
-        let present: BTreeMap<u64, String> =
-            nodes.iter().map(|node| (node.node, node.address.clone())).collect();
-        if !present.is_empty() {
+        if !nodes.is_empty() {
             *self.infos.lock().unwrap_or_else(PoisonError::into_inner) =
                 nodes.iter().map(|node| (node.node, (node.life, node.wish))).collect();
-            let removed = removed.iter().map(|node| node.node).collect();
+            let removed: Vec<u64> = removed.iter().map(|node| node.node).collect();
+            let entry = |node: &NodeInfo| {
+                (
+                    node.node,
+                    Entry { address: node.address.clone(), starts: node.life.starts, committed: true },
+                )
+            };
+            let leads = self.leader(META) == Some(self.number);
+            self.directory
+                .update(|book| book.merge_records(nodes.iter().map(entry).collect(), &removed, leads));
             *self.removed.lock().unwrap_or_else(PoisonError::into_inner) = removed;
-            self.set_directory(present);
         }
         Ok(nodes)
     }
@@ -450,7 +449,7 @@ impl Shared {
     /// This node's heartbeat.
     pub(super) fn heartbeat(&self) -> wire::NodeRequest {
         wire::NodeRequest::Heartbeat {
-            address: self.advertise(),
+            address: self.config.advertise.clone(),
             version: self.options.version.clone(),
             life: self.life,
         }
@@ -468,28 +467,6 @@ impl Shared {
 
     fn info(&self, node: u64) -> Option<(Incarnation, DesiredState)> {
         self.infos.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
-    }
-
-    /// Replaces the member addresses and stores them for the next start.
-    pub(super) fn set_directory(&self, members: BTreeMap<u64, String>) {
-        let mut directory = self.directory();
-        if *directory == members {
-            return;
-        }
-        for gone in directory.keys().filter(|node| !members.contains_key(node)) {
-            self.peers.forget(*gone);
-        }
-        for (node, address) in members.iter().filter(|(node, _)| **node != self.number) {
-            self.peers.set_address(*node, address.clone());
-        }
-        directory.clone_from(&members);
-        drop(directory);
-        let mut config = self.config.lock().unwrap_or_else(PoisonError::into_inner);
-        config.members = members;
-        if let Err(error) = config.save(&self.path) {
-            // Not fatal: the next start just knows fewer members.
-            tracing::warn!(%error, "cannot save the member list");
-        }
     }
 }
 

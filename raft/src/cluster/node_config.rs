@@ -36,9 +36,10 @@ pub struct NodeConfig {
     pub groups: u32,
     /// The desired number of voters per group.
     pub voters: usize,
-    /// The addresses of an unfinished join; otherwise empty.
+    /// The addresses given to find the cluster. They are stored only during an unfinished join. A node that is opened with
+    /// any looks for members there, in addition to `members`.
     pub joining: Vec<String>,
-    /// The last known members and their addresses. Only a hint: group 0 is authoritative.
+    /// The last known members and their addresses. Only a hint: newer addresses replace them.
     pub members: BTreeMap<u64, String>,
 }
 

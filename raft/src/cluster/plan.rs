@@ -120,6 +120,24 @@ pub fn next_step(
     membership.or_else(|| balance(nodes, groups, rules))
 }
 
+/// Counts a silent node as lost at once if a healthy node with a higher number has its address. That is how a node returns
+/// after losing its disk, and waiting for the old one would only prolong the time with a voter short.
+pub(super) fn give_up_displaced<'a>(
+    nodes: &mut BTreeMap<u64, NodeState>,
+    addresses: impl Iterator<Item = (u64, &'a str)>,
+    rules: &PlanRules,
+) {
+    let is_healthy = |node: &u64| nodes.get(node).is_some_and(|state| state.silent_ms <= rules.healthy_ms);
+    let (healthy, silent): (Vec<_>, Vec<_>) = addresses.partition(|(node, _)| is_healthy(node));
+    for (node, address) in silent {
+        if let Some(state) = nodes.get_mut(&node)
+            && healthy.iter().any(|(other, at)| *other > node && *at == address)
+        {
+            state.silent_ms = state.silent_ms.max(rules.replace_after_ms);
+        }
+    }
+}
+
 /// The desired voters: the `present` ones that are up or may return, then the nodes with the lowest numbers.
 fn wanted_voters(
     nodes: &BTreeMap<u64, NodeState>,
@@ -289,6 +307,19 @@ mod tests {
         groups = one(group(&[1], &[2, 3], 1));
         let all = set(&[1, 2, 3]);
         assert_eq!(next_step(&three, &groups, &rules), Some(Step::ChangeVoters { group: 0, voters: all }));
+    }
+
+    #[test]
+    fn a_silent_voter_is_replaced_at_once_by_a_new_node_at_its_address() {
+        let (rules, groups) = (PlanRules::default(), one(group(&[1, 2, 3], &[], 1)));
+        for (old, new, address, replaced) in
+            [(6_000, 0, "c", true), (6_000, 0, "d", false), (0, 0, "c", false), (6_000, 6_000, "c", false)]
+        {
+            let mut nodes = nodes(&[(1, 0), (2, 0), (3, old), (4, new)]);
+            give_up_displaced(&mut nodes, [(1, "a"), (2, "b"), (3, "c"), (4, address)].into_iter(), &rules);
+            let expected = replaced.then_some(Step::AddLearner { group: 0, node: 4 });
+            assert_eq!(next_step(&nodes, &groups, &rules), expected, "{old} {new} {address}");
+        }
     }
 
     #[test]

@@ -48,6 +48,11 @@ impl Rejection {
     }
 }
 
+/// Whether `message` is the reason with which a member rejects `node` after its removal.
+pub fn is_removal(message: &str, node: u64) -> bool {
+    message == Rejection::Removed(node).into_wire()
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Rejection::*, *};

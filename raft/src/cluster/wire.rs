@@ -7,6 +7,7 @@ use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 use prost::Message as _;
 
 use super::{
+    address_book::Entries,
     forwarded::{self, ForwardedRequest, ForwardedResponse},
     plan::{GroupState, Step},
     secret::Secret,
@@ -47,6 +48,8 @@ pub(super) enum NodeRequest {
     Outdated,
     /// Requests the cluster version that each member supports. Since cluster version 2.
     Versions,
+    /// The sender's address book, in exchange for the receiver's. Since cluster version 3.
+    Addresses(Entries),
 }
 
 /// A node's response.
@@ -75,6 +78,8 @@ pub(super) enum NodeResponse {
     Group(Result<ForwardedResponse, SubmitError>),
     /// To [`NodeRequest::Versions`].
     Versions(MemberVersions),
+    /// To [`NodeRequest::Addresses`].
+    Addresses(Entries),
 }
 
 pub(super) fn encode_request(ask: &NodeRequest) -> Bytes {
@@ -98,6 +103,7 @@ pub(super) fn encode_request(ask: &NodeRequest) -> Bytes {
         NodeRequest::Secret => to.u8(5),
         NodeRequest::Outdated => to.u8(6),
         NodeRequest::Versions => to.u8(7),
+        NodeRequest::Addresses(entries) => to.u8(8).bytes(&entries.encode_to_vec()),
     };
     to.finish().into()
 }
@@ -116,6 +122,7 @@ pub(super) fn decode_request(bytes: &[u8]) -> Result<NodeRequest, DecodeError> {
         5 => NodeRequest::Secret,
         6 => NodeRequest::Outdated,
         7 => NodeRequest::Versions,
+        8 => NodeRequest::Addresses(entries(&mut from)?),
         _ => return Err(from.error("unknown request type")),
     };
     from.finish()?;
@@ -166,6 +173,9 @@ pub(super) fn encode_response(answer: &NodeResponse) -> Bytes {
         NodeResponse::Versions(members) => {
             to.u8(6).bytes(&members.encode_to_vec());
         }
+        NodeResponse::Addresses(entries) => {
+            to.u8(7).bytes(&entries.encode_to_vec());
+        }
     }
     to.finish().into()
 }
@@ -195,6 +205,7 @@ pub(super) fn decode_response(bytes: &[u8]) -> Result<NodeResponse, DecodeError>
         6 => NodeResponse::Versions(
             MemberVersions::decode(from.bytes()?).map_err(|_| from.error("malformed member versions"))?,
         ),
+        7 => NodeResponse::Addresses(entries(&mut from)?),
         _ => return Err(from.error("unknown response type")),
     };
     from.finish()?;
@@ -207,6 +218,10 @@ fn begin<'a>(what: &'static str, bytes: &'a [u8]) -> Result<Decoder<'a>, DecodeE
         return Err(from.error("unknown message type or version"));
     }
     Ok(from)
+}
+
+fn entries(from: &mut Decoder<'_>) -> Result<Entries, DecodeError> {
+    Entries::decode(from.bytes()?).map_err(|_| from.error("malformed address book"))
 }
 
 fn put_nodes(to: &mut Encoder, nodes: &BTreeSet<u64>) {
@@ -291,7 +306,7 @@ fn step(from: &mut Decoder<'_>) -> Result<Step, DecodeError> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::*;
+    use super::{super::address_book::Entry, *};
 
     fn set() -> impl Strategy<Value = BTreeSet<u64>> {
         prop::collection::btree_set(any::<u64>(), 0..6)
@@ -338,7 +353,9 @@ mod tests {
             leaders in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..5),
         ) {
             let heartbeat = NodeRequest::Heartbeat { address: "a:1".to_owned(), version: "1.2.3".to_owned(), life: Incarnation { starts: 7, mark: u64::MAX } };
-            for ask in [heartbeat, NodeRequest::GroupStates, NodeRequest::Execute(step), NodeRequest::Secret, NodeRequest::Outdated, NodeRequest::Versions] {
+            let entry = |(node, address): (&u64, &String)| (*node, Entry { address: address.clone(), starts: *node, committed: true });
+            let book = Entries { by_node: nodes.iter().map(entry).collect(), highest: 9 };
+            for ask in [heartbeat, NodeRequest::Addresses(book.clone()), NodeRequest::GroupStates, NodeRequest::Execute(step), NodeRequest::Secret, NodeRequest::Outdated, NodeRequest::Versions] {
                 prop_assert_eq!(&decode_request(&encode_request(&ask)).unwrap(), &ask);
             }
             let secret = NodeResponse::Secret(Secret(Bytes::from_static(b"key")));
@@ -346,7 +363,7 @@ mod tests {
             let versions = NodeResponse::Versions(MemberVersions { by_node });
             let outside = leaders.keys().copied().skip(1).collect();
             let known = NodeResponse::Known { leader, nodes, leaders, outside, draining: leader.is_some() };
-            for answer in [known, NodeResponse::GroupStates(groups), NodeResponse::Executed, secret, versions] {
+            for answer in [known, NodeResponse::GroupStates(groups), NodeResponse::Executed, secret, versions, NodeResponse::Addresses(book)] {
                 prop_assert_eq!(&decode_response(&encode_response(&answer)).unwrap(), &answer);
             }
         }

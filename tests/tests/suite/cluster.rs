@@ -88,6 +88,20 @@ fn assert_each_once(done: Vec<String>, messages: u64) {
 }
 
 #[test]
+fn a_token_of_another_cluster_is_named_although_an_address_is_dead() {
+    let (one, mut other) = (Cluster::start(1), Cluster::start(1));
+    other.kill(0);
+    let (live, dead) = (one.addresses(), other.addresses());
+    runtime().block_on(async {
+        for members in [[live.clone(), dead.clone()], [dead, live]] {
+            let options = ClientOptions { deadline: Duration::from_secs(2), ..options(&other) };
+            let error = Client::new(&members, options).unwrap().status().await.unwrap_err().to_string();
+            assert!(error.contains("it belongs to another cluster"), "{error}");
+        }
+    });
+}
+
+#[test]
 fn acknowledged_writes_survive_successive_leader_kills() {
     let mut cluster = Cluster::start(3);
     let queue = "survivor";

@@ -9,7 +9,7 @@ use dolomedes_netproto::{
 };
 use dolomedes_options::Usage;
 use dolomedes_raft::{
-    cluster::{ClusterStart, FIRST_NODE, NodeConfig, worker},
+    cluster::{ClusterStart, NodeConfig, worker},
     version::{self, MAX_CLUSTER_VERSION},
 };
 use dolomedes_storage::directory::DataDir;
@@ -19,8 +19,9 @@ use crate::keys::Keys;
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Checks that `--join` on an existing member names its own cluster. A service may pass the flag at every start.
-pub(super) fn check_same_cluster(options: &Options, dir: &DataDir, keys: &Keys) -> anyhow::Result<()> {
+/// Checks `--join` on an existing member, and says what it does there. A service may pass the flag at every start.
+pub(super) fn check_restart(options: &Options, dir: &DataDir, keys: &Keys) -> anyhow::Result<()> {
+    options.join.iter().try_for_each(|address| check_address(address))?;
     let place = options.data_dir.display();
     let member = member(dir, ClusterStart::Again)?;
     if let Some(token) = options.token.as_deref().map(parse_token).transpose()? {
@@ -32,12 +33,24 @@ pub(super) fn check_same_cluster(options: &Options, dir: &DataDir, keys: &Keys) 
             )));
         }
     }
-    if member.node == FIRST_NODE {
-        dolomedes_telemetry::notice!(
-            "`{place}` bootstrapped cluster {:032x} and stays in it: --join is for new directories",
-            member.cluster
-        );
-    }
+    dolomedes_telemetry::notice!(
+        "`{place}` is node {} of cluster {:032x} and stays in it; looking for its members at --join {} and at their \
+         stored addresses",
+        member.node,
+        member.cluster,
+        options.join.join(",")
+    );
+    Ok(())
+}
+
+/// The `--join` addresses without the node's own, so that all nodes can be given the same list.
+pub(super) fn seeds(options: &Options, config: &NodeConfig) -> Vec<String> {
+    let is_own = |address: &String| *address == config.advertise || *address == config.listen;
+    options.join.iter().filter(|address| !is_own(address)).cloned().collect()
+}
+
+fn check_address(address: &str) -> anyhow::Result<()> {
+    ensure!(is_address(address), Usage(anyhow!("--join `{address}`: expected HOST:PORT")));
     Ok(())
 }
 
@@ -51,9 +64,7 @@ pub(super) async fn join(
 ) -> anyhow::Result<ClusterStart> {
     ensure!(options.groups.is_none(), Usage(anyhow!("--groups applies only when bootstrapping a cluster")));
     for address in &members {
-        if !is_address(address) {
-            return Err(usage(anyhow!("--join `{address}`: expected HOST:PORT")));
-        }
+        check_address(address)?;
         if is_itself(address, config).await {
             return Err(usage(anyhow!("--join {address} is this node itself; name a member of the cluster")));
         }

@@ -103,12 +103,14 @@ pub async fn prepare(options: &Options, dir: &DataDir) -> anyhow::Result<Startup
     let mut start = ClusterStart::Again;
     if dir.identity().is_some() {
         if !options.join.is_empty() {
-            join::check_same_cluster(options, dir, &keys)?;
+            join::check_restart(options, dir, &keys)?;
         }
         config.save(dir.path())?;
     } else {
         start = first_start(options, dir, &keys, &mut config).await?;
     }
+    // Not stored. The node looks for members there whenever it misses any.
+    config.joining = join::seeds(options, &config);
     let (mut security, mut authority, mut first_access) = (Security::Insecure, None, None);
     if !options.insecure {
         let member = member(dir, start)?;

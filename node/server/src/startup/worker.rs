@@ -1,13 +1,18 @@
-//! `node --worker`: remembers the mode in the data directory, and leaves the cluster on shutdown.
+//! `node --worker`: remembers the mode in the data directory, leaves the cluster on shutdown, and joins again after an
+//! eviction.
 
 use std::{collections::BTreeSet, fs, io::ErrorKind, path::Path, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
-use dolomedes_netproto::wire::{Access, Client, ClientError, ClientOptions};
+use dolomedes_netproto::wire::{
+    Access, Client, ClientError, ClientOptions,
+    v1::{self, cluster_client::ClusterClient},
+};
 use dolomedes_options::Usage;
-use dolomedes_raft::cluster::{ClusterNode, ClusterStart, NodeConfig};
+use dolomedes_raft::cluster::{ClusterNode, ClusterStart, NodeConfig, is_removal};
 use dolomedes_storage::{directory::DataDir, file};
 use dolomedes_telemetry::notice;
+use tonic::Status;
 
 use super::{Options, member};
 use crate::{api::CALLER_REMOVED, jobs::Jobs, keys::Keys};
@@ -19,6 +24,10 @@ const WORKER: &str = "WORKER";
 const LEAVING: &str = "LEAVING";
 /// Marks the directory of a worker that has left. It holds nothing that the remote sinks lack.
 const LEFT: &str = "LEFT";
+/// Marks the directory of a worker that the cluster has removed. Its job files may hold undelivered records.
+const REMOVED: &str = "REMOVED";
+/// How long a starting worker waits to learn whether it was removed.
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(3);
 /// With the next timeout, this fits the two minutes that the systemd unit and the Kubernetes manifests allow.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(80);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,12 +41,19 @@ pub async fn open_directory(options: &mut Options) -> anyhow::Result<DataDir> {
             "cannot confirm that the worker has left; start it again when its cluster is reachable",
         )?;
     }
-    if path.join(LEFT).exists() {
+    if !options.join.is_empty() && is_current_worker(path) {
+        let dir = DataDir::open(path)?;
+        if dir.identity().is_some() && was_removed(&dir, &options.join).await? {
+            notice!("the worker in `{place}` was removed from its cluster; joining as a new node");
+            file::replace(&path.join(REMOVED), b"the next start joins as a new node\n")?;
+        }
+    }
+    for marker in [LEFT, REMOVED].into_iter().filter(|marker| path.join(marker).exists()) {
         ensure!(
             !options.join.is_empty(),
             Usage(anyhow!("the worker in `{place}` has left its cluster; pass --join to join as a new node"))
         );
-        reset(path).with_context(|| format!("cannot clear `{place}`"))?;
+        reset(path, marker).with_context(|| format!("cannot clear `{place}`"))?;
     }
     let dir = DataDir::open(path)?;
     if path.join(WORKER).exists() {
@@ -59,10 +75,48 @@ pub(super) fn needs_join() -> Usage {
     Usage(anyhow!("a worker cannot bootstrap a cluster; pass --join with the address of a member"))
 }
 
+fn is_current_worker(dir: &Path) -> bool {
+    dir.join(WORKER).exists() && !dir.join(LEFT).exists() && !dir.join(REMOVED).exists()
+}
+
+/// Whether the worker's cluster says that it is no longer a member. Without an answer the worker starts, and stops if a
+/// heartbeat reveals its removal.
+async fn was_removed(dir: &DataDir, seeds: &[String]) -> anyhow::Result<bool> {
+    let worker = member(dir, ClusterStart::Again)?;
+    let config = NodeConfig::load(dir.path())?.context("the NODE file is missing")?;
+    let mut options = ClientOptions { deadline: MEMBERSHIP_TIMEOUT, ..ClientOptions::default() };
+    let keys = Keys::of(dir.path());
+    if keys.are_there() {
+        options.access = Access::Node(Box::new(keys.access(worker)?));
+    }
+    let stored = config.members.into_iter().filter(|(node, _)| *node != worker.node);
+    let members: Vec<String> = seeds.iter().cloned().chain(stored.map(|(_, address)| address)).collect();
+    // A malformed address is reported with the other flags.
+    let Ok(client) = Client::new(&members, options) else { return Ok(false) };
+    let ask = |connection| async move {
+        match ClusterClient::new(connection).status(v1::StatusRequest::default()).await {
+            Ok(status) => {
+                let v1::StatusReply { cluster, nodes, .. } = status.into_inner();
+                // Without TLS, the address could now belong to another cluster.
+                if cluster != format!("{:032x}", worker.cluster) {
+                    return Err(Status::unavailable("it belongs to another cluster"));
+                }
+                Ok(nodes.iter().all(|node| node.id != worker.node))
+            }
+            Err(status) if is_removal(status.message(), worker.node) => Ok(true),
+            Err(status) => Err(status),
+        }
+    };
+    Ok(client.with_members(ask).await.unwrap_or(false))
+}
+
 /// Removes the former identity. The marker goes last, so an interrupted reset is repeated.
-fn reset(dir: &Path) -> anyhow::Result<()> {
+fn reset(dir: &Path, marker: &str) -> anyhow::Result<()> {
     DataDir::clear(dir, |_| Ok(()))?;
-    crate::jobs::remove_directories(dir)?;
+    // Otherwise the new node moves them aside.
+    if marker == LEFT {
+        crate::jobs::remove_directories(dir)?;
+    }
     for removed in [fs::remove_dir_all(dir.join("tls")), fs::remove_file(dir.join("NODE"))] {
         match removed {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -70,7 +124,7 @@ fn reset(dir: &Path) -> anyhow::Result<()> {
         }
     }
     fs::File::open(dir)?.sync_all()?;
-    fs::remove_file(dir.join(LEFT))?;
+    fs::remove_file(dir.join(marker))?;
     Ok(fs::File::open(dir)?.sync_all()?)
 }
 

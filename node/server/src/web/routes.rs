@@ -12,6 +12,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
+use dolomedes_netproto::wire::v1;
 use http::{HeaderValue, StatusCode, header};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -63,6 +64,7 @@ impl App {
 pub(super) fn router(app: Arc<App>) -> Router {
     let public = Router::new()
         .route("/readyz", get(ready))
+        .route("/readyz/voter", get(ready_to_vote))
         .route("/metrics", get(metrics))
         .route_layer(from_fn(admit_public));
     let api = Router::new()
@@ -113,7 +115,28 @@ async fn metrics() -> impl IntoResponse {
 }
 
 async fn ready(State(app): State<Arc<App>>) -> (StatusCode, String) {
-    match app.backend.get().map(|backend| backend.health()) {
+    readiness(app.backend.get().map(|backend| backend.health()))
+}
+
+/// As [`ready`], but only for a voter of every group. A disruption budget must not count a node that adds nothing to the
+/// quorum.
+async fn ready_to_vote(State(app): State<Arc<App>>) -> (StatusCode, String) {
+    let health = app.backend.get().map(|backend| backend.health());
+    if let Some(health) = health.as_ref().filter(|health| health.ready) {
+        let own = health.answered_by;
+        let votes = |group: &v1::GroupHealth| {
+            group.replicas.iter().any(|replica| replica.node == own && replica.votes)
+        };
+        if let Some(group) = health.groups.iter().find(|group| !votes(group)) {
+            let reason = format!("not a voter: node {own} has no vote in group {}\n", group.group);
+            return (StatusCode::SERVICE_UNAVAILABLE, reason);
+        }
+    }
+    readiness(health)
+}
+
+fn readiness(health: Option<v1::HealthReply>) -> (StatusCode, String) {
+    match health {
         Some(health) if health.ready => (StatusCode::OK, format!("{}\n", health.summary)),
         Some(health) => (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", health.summary)),
         None => (StatusCode::SERVICE_UNAVAILABLE, format!("{STARTING}\n")),

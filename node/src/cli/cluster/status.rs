@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dolomedes_netproto::wire::{Client, v1};
-use dolomedes_raft::version::{self, FIRST_CLUSTER_VERSION};
+use dolomedes_raft::{
+    cluster::worker::is_worker,
+    version::{self, FIRST_CLUSTER_VERSION},
+};
 use dolomedes_server::health::NO_QUORUM;
 use serde_json::{Value, json};
 
@@ -122,7 +125,7 @@ impl Report {
             (node.silent_ms > 2_000).then(|| format!("silent for {} s", node.silent_ms / 1_000)),
         ];
         let notes: Vec<String> = notes.into_iter().flatten().collect();
-        format!("  node {:<6} {:<8} {:<24} {}", node.id, role(node), node.address, notes.join("  "))
+        format!("  node {:<6} {:<8} {:<24} {}", node.id, role_as_text(node), node.address, notes.join("  "))
     }
 
     fn group_line(&self, group: &v1::Group) -> String {
@@ -146,12 +149,29 @@ impl Report {
     }
 }
 
+/// The role in JSON, where `worker` is any node without a replica.
 fn role(node: &v1::Node) -> &'static str {
     match node.role() {
         v1::Role::Voter => "voter",
         v1::Role::Learner => "learner",
         v1::Role::Worker => "worker",
         v1::Role::Unspecified => "unknown",
+    }
+}
+
+/// Whether the node has no replica but may get one. A local status lacks the release, which tells spares from workers.
+fn is_spare(node: &v1::Node) -> Option<bool> {
+    match node.role() {
+        v1::Role::Worker => (!node.version.is_empty()).then(|| !is_worker(&node.version)),
+        _ => Some(false),
+    }
+}
+
+fn role_as_text(node: &v1::Node) -> &'static str {
+    match is_spare(node) {
+        Some(true) => "spare",
+        Some(false) => role(node),
+        None => "nonvoter",
     }
 }
 
@@ -184,6 +204,7 @@ pub(super) fn node_as_json(node: &v1::Node) -> Value {
         "id": node.id,
         "address": node.address,
         "role": role(node),
+        "spare": is_spare(node),
         "version": release(node),
         "max_cluster_version": max_cluster_version(node),
         "silent_ms": node.silent_ms,
@@ -196,5 +217,5 @@ pub(super) fn node_as_text(node: &v1::Node) -> String {
         0 => "-".to_owned(),
         seconds => format!("{seconds}s"),
     };
-    format!("{:<6} {:<8} {:<24} {:<10} {silent}", node.id, role(node), node.address, release(node))
+    format!("{:<6} {:<8} {:<24} {:<10} {silent}", node.id, role_as_text(node), node.address, release(node))
 }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
+    sync::{Arc, Mutex, atomic::AtomicBool},
 };
 
 use dolomedes_netproto::peer::{Member, PeerClient, SNAPSHOT_RATE};
@@ -18,7 +18,9 @@ use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 
 use super::{
     super::{
-        controller, disk,
+        controller,
+        directory::Directory,
+        discovery, disk,
         heartbeat::{self, Heartbeats},
         idle_keys,
         node_config::NodeConfig,
@@ -44,6 +46,7 @@ pub(super) async fn open(
 ) -> std::result::Result<Opened, ClusterError> {
     options.version = version::label(&options.version, MAX_CLUSTER_VERSION);
     config.starts += 1;
+    let seeds = std::mem::take(&mut config.joining);
     let life = Incarnation { starts: config.starts, mark: fastrand::u64(..) };
     let identity = identity(&mut dir, &config, start)?;
     let bounds = options.engine;
@@ -65,9 +68,7 @@ pub(super) async fn open(
     let local = Member { cluster: identity.cluster, node: identity.node_id };
     let peers = PeerClient::new(local, options.security.clone(), Handle::current(), SNAPSHOT_RATE);
     peers.raise_cluster_version(cluster_version);
-    for (node, address) in config.members.iter().filter(|(node, _)| **node != identity.node_id) {
-        peers.set_address(*node, address.clone());
-    }
+    let directory = Directory::open(identity.node_id, &config, dir.path(), peers.clone());
     let welcome = heartbeat::check_incarnation(&peers, identity.node_id, &config, &options.version, life);
     welcome.await.map_err(ClusterError::Start)?;
     let mut groups = BTreeMap::new();
@@ -101,7 +102,7 @@ pub(super) async fn open(
         infos: Mutex::default(),
         draining: AtomicBool::new(false),
         closing: AtomicBool::new(false),
-        directory: Mutex::new(config.members.clone()),
+        directory,
         removed: Mutex::default(),
         picture: Mutex::default(),
         leaders: Mutex::default(),
@@ -110,14 +111,15 @@ pub(super) async fn open(
         stop_reason,
         rocks,
         floor,
-        path: dir.path().to_owned(),
-        config: Mutex::new(config),
+        config,
     });
     bootstrap(&shared).await?;
     shared.refresh_from_rows()?;
     let background = vec![
         tokio::spawn(heartbeat::run(shared.clone())),
         tokio::spawn(heartbeat::warn(shared.clone())),
+        tokio::spawn(discovery::run(shared.clone(), seeds)),
+        tokio::spawn(shared.directory.store(shared.config.clone(), dir.path().to_owned())),
         tokio::spawn(controller::run(shared.clone())),
         tokio::spawn(ticker::run(shared.clone())),
         tokio::spawn(secret::fetch(shared.clone())),
@@ -159,23 +161,18 @@ async fn bootstrap(shared: &Arc<Shared>) -> std::result::Result<(), ClusterError
     if !alone {
         return Ok(());
     }
-    let (advertise, groups, uuid) = {
-        let config = shared.config.lock().unwrap_or_else(PoisonError::into_inner);
-        (config.advertise.clone(), config.groups, config.uuid)
-    };
+    let NodeConfig { groups, uuid, .. } = shared.config;
     let first = FirstNode {
         node: shared.number,
         uuid,
-        address: advertise.clone(),
+        address: shared.config.advertise.clone(),
         version: shared.options.version.clone(),
     };
     let access = shared.options.first_access;
     let bootstrap = Command::Bootstrap { cluster: shared.cluster, groups, first, access };
     match meta.submit(bootstrap).await {
         Ok(Reply::Bootstrapped(Bootstrapped { created: true, .. })) => Ok(()),
-        Ok(Reply::Bootstrapped(_)) => {
-            heartbeat::register_self(shared, advertise).await.map_err(ClusterError::Start)
-        }
+        Ok(Reply::Bootstrapped(_)) => heartbeat::register_self(shared).await.map_err(ClusterError::Start),
         Ok(other) => Err(ClusterError::Start(format!("cannot bootstrap the cluster: {other:?}"))),
         Err(error @ SubmitError::NotLeader { .. }) => {
             tracing::debug!(%error, "another node is the leader");

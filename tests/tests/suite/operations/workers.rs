@@ -10,7 +10,7 @@ use dolomedes_tests::process::Process;
 use dolomedes_tests::site::Site;
 use dolomedes_tests::wait::eventually;
 
-use super::{ok, words};
+use super::{entries, ok, words};
 use crate::jobs::Lab;
 
 const WORKER: [&str; 3] = ["--listen", "127.0.0.1:0", "--worker"];
@@ -64,6 +64,34 @@ fn the_directory_of_a_worker_that_left_joins_as_a_new_node() {
     assert!(up(&again).0 > first);
     cluster.stop(0);
     start(cluster.nodes[0].dir(), &[]).wait(TIMEOUT).expect_code(2).says(&["without --worker"]);
+}
+
+#[test]
+fn an_evicted_worker_joins_as_a_new_node_and_keeps_its_records() {
+    for insecure in [false, true] {
+        let mut cluster = Cluster::empty(insecure);
+        cluster.join();
+        let dir = cluster.next_dir();
+        let first = cluster.join_at(&WORKER).id;
+        let mut flags = vec!["--join".to_owned(), cluster.nodes[0].address.clone()];
+        flags.push(if insecure { "--insecure".into() } else { format!("--token={}", cluster.join_token()) });
+        let start = || {
+            let mut command = node_command(&dir);
+            command.args(WORKER).args(&flags);
+            Process::start(command)
+        };
+        cluster.kill(1);
+        let member = start();
+        assert_eq!(up(&member).0, first);
+        ok(&cluster, &format!("cluster remove {first}"));
+        member.wait(TIMEOUT).expect_code(1).says(&["removed"]);
+
+        std::fs::create_dir_all(dir.join("jobs/old.1.9")).unwrap();
+        let again = start();
+        assert!(up(&again).0 > first && again.stderr().contains("was removed"), "{}", again.stderr());
+        let kept = entries(&dir.join("jobs"));
+        assert_eq!(entries(&dir.join("jobs").join(&kept[0])), ["old.1.9"]);
+    }
 }
 
 #[test]

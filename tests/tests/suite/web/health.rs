@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dolomedes_tests::cluster::{Cluster, TIMEOUT};
 use dolomedes_tests::process::{Process, binary, run};
+use dolomedes_tests::wait::eventually;
 use serde_json::Value;
 
 use super::{Endpoint, LOCAL, cluster};
@@ -43,6 +44,31 @@ async fn every_interface_names_the_nodes_that_are_down() {
 
     cluster.restart(1);
     http.expect_readiness(200, "degraded");
+}
+
+#[test]
+fn a_voter_that_lost_its_disk_is_not_ready_until_it_votes_again() {
+    let mut cluster = cluster(3);
+    let probe = |http: &Endpoint, status, text: &str| {
+        eventually(text, TIMEOUT, || match http.send("GET /readyz/voter", &[LOCAL]) {
+            response if response.status == status && response.body.starts_with(text) => Ok(()),
+            response => Err(response),
+        });
+    };
+    probe(&Endpoint::of(cluster.process(2)), 200, "healthy");
+    cluster.kill(2);
+    cluster.join();
+    let spare = Endpoint::of(cluster.process(3));
+    spare.expect_readiness(200, "degraded");
+    probe(&spare, 503, "not a voter");
+    cluster.kill(3);
+
+    // At the old address it does not wait five minutes for the old voter.
+    let address = cluster.nodes[2].address.clone();
+    cluster.command(&["cluster", "drain", &cluster.nodes[3].id.to_string()]).expect_code(0);
+    let id = cluster.join_at(&["--listen", &address]).id;
+    probe(&Endpoint::of(cluster.process(4)), 200, "degraded");
+    assert_eq!(cluster.voters(0), [1, cluster.nodes[1].id, id]);
 }
 
 #[test]
