@@ -4,6 +4,7 @@
 //! times the expected duration.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "these are tests")]
 
+mod addresses;
 mod api_compatibility;
 mod bad_input;
 mod bench;
