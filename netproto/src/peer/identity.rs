@@ -3,6 +3,9 @@
 //! Certificates do not expire, so a cluster with wrong clocks keeps working. Access is revoked by removing the node
 //! from the membership. A node certificate has two names: `node-<number>.<cluster>.dolomedes`, which peers verify, and
 //! the shared [`API_NAME`], which clients verify.
+//!
+//! When a CA is replaced, it *endorses* its successor by cross-signing it. A client that pins a former CA follows the
+//! endorsements to the current one.
 
 use std::fmt;
 
@@ -16,6 +19,8 @@ use rcgen::{
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, TrustAnchor};
+use x509_cert::Certificate;
+use x509_cert::der::{Decode, Encode};
 
 use super::hello::Member;
 
@@ -68,6 +73,42 @@ pub fn fingerprint(pem: &str) -> Result<String, IdentityError> {
 /// If `pem` holds no certificate.
 pub fn fingerprint_of(pem: &str) -> Result<Fingerprint, IdentityError> {
     Ok(fingerprint_of_der(&certificate(pem, "the CA's certificate")?))
+}
+
+/// The fingerprints of all certificates in `pem`.
+///
+/// # Errors
+/// If `pem` holds no certificate, or a damaged one.
+pub fn fingerprints_of(pem: &str) -> Result<Vec<Fingerprint>, IdentityError> {
+    let all = certificates(pem).map_err(|error| reading("a certificate", &error.to_string()))?;
+    Ok(all.iter().map(fingerprint_of_der).collect())
+}
+
+/// All certificates in `pem`, of which there must be at least one.
+pub(super) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, rustls::pki_types::pem::Error> {
+    let all = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>()?;
+    if all.is_empty() { Err(rustls::pki_types::pem::Error::NoItemsFound) } else { Ok(all) }
+}
+
+/// The public key in a certificate, in the form of [`NodeKey::public`].
+pub(super) fn public_key(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
+    Some(key_of(&Certificate::from_der(certificate).ok()?).to_vec())
+}
+
+fn key_of(certificate: &Certificate) -> &[u8] {
+    certificate.tbs_certificate().subject_public_key_info().subject_public_key.raw_bytes()
+}
+
+/// Whether `ca` has signed `successor` with [`ClusterCa::endorse`]. The subjects must be equal, which rules out the
+/// certificates of nodes.
+pub(super) fn endorses(ca: &CertificateDer<'_>, successor: &CertificateDer<'_>) -> bool {
+    let (Ok(ca), Ok(successor)) = (Certificate::from_der(ca), Certificate::from_der(successor)) else {
+        return false;
+    };
+    let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key_of(&ca));
+    let signed = successor.tbs_certificate();
+    signed.subject() == ca.tbs_certificate().subject()
+        && signed.to_der().is_ok_and(|signed| key.verify(&signed, successor.signature().raw_bytes()).is_ok())
 }
 
 pub(crate) fn fingerprint_of_der(certificate: &CertificateDer<'_>) -> Fingerprint {
@@ -248,6 +289,18 @@ impl ClusterCa {
     /// The private key, PEM (PKCS #8): a secret of the cluster.
     pub fn key(&self) -> &str {
         &self.key
+    }
+
+    /// Cross-signs the CA that replaces this one, and returns the certificate as PEM. Its subject equals its issuer, so it
+    /// does not count towards this CA's path length limit (RFC 5280, 4.2.1.9).
+    ///
+    /// # Errors
+    /// If the library fails.
+    pub fn endorse(&self, successor: &Self) -> Result<String, IdentityError> {
+        let mut params = ca_params(self.cluster)?;
+        params.use_authority_key_identifier_extension = true;
+        let signed = params.signed_by(successor.issuer.key(), &self.issuer);
+        Ok(signed.map_err(|error| making("the endorsement of a CA", &error))?.pem())
     }
 
     /// Creates a key and a certificate for a node.

@@ -1,30 +1,75 @@
 //! TLS with a pinned CA fingerprint, for API clients and joining nodes. A server is verified by its certificate's
-//! issuer, regardless of its address.
+//! issuer, regardless of its address. That is the pinned CA, or a successor that it has endorsed.
 
-use std::sync::Arc;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{ResolvesClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::sign::CertifiedKey;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
 };
 
 use super::SecurityError;
-use super::identity::{Fingerprint, NodeIdentity, fingerprint_of_der};
+use super::identity::{Fingerprint, NodeIdentity, endorses, fingerprint_of_der};
+use super::security::client_certificate;
 
 /// The server's certificate belongs to another cluster.
 #[derive(Debug, thiserror::Error)]
 #[error("it belongs to another cluster: its CA fingerprint does not match the token")]
 pub(crate) struct OtherCluster;
 
+/// An optional source of a node's current certificate. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Renewal(Arc<OnceLock<Box<LoadIdentity>>>);
+
+type LoadIdentity = dyn Fn() -> Option<NodeIdentity> + Send + Sync;
+
+impl Renewal {
+    /// Sets the source, unless there is one.
+    pub(crate) fn set(&self, load: impl Fn() -> Option<NodeIdentity> + Send + Sync + 'static) {
+        self.0.get_or_init(|| Box::new(load));
+    }
+
+    pub(crate) fn load(&self) -> Option<NodeIdentity> {
+        self.0.get()?()
+    }
+}
+
+impl fmt::Debug for Renewal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Renewal").finish_non_exhaustive()
+    }
+}
+
+/// Presents the renewed certificate if there is a usable one, or else the first.
+#[derive(Debug)]
+struct ClientCertificate {
+    first: Arc<CertifiedKey>,
+    renewal: Renewal,
+    provider: Arc<CryptoProvider>,
+}
+
+impl ResolvesClientCert for ClientCertificate {
+    fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let renewed =
+            self.renewal.load().and_then(|identity| client_certificate(&identity, &self.provider).ok());
+        renewed.or_else(|| Some(Arc::clone(&self.first)))
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
 /// A TLS 1.3 client config that trusts the CA with this fingerprint. `identity` is the optional client certificate.
 pub(crate) fn client_config(
     ca: Fingerprint,
-    identity: Option<&NodeIdentity>,
+    identity: Option<(&NodeIdentity, &Renewal)>,
 ) -> Result<Arc<ClientConfig>, SecurityError> {
     let tls = |error: Error| SecurityError::Tls(error.to_string());
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -32,19 +77,16 @@ pub(crate) fn client_config(
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(tls)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Pinned { ca, provider }));
+        .with_custom_certificate_verifier(Arc::new(Pinned { ca, provider: Arc::clone(&provider) }));
     let mut config = match identity {
         None => builder.with_no_client_auth(),
-        Some(identity) => {
-            let unreadable = |what, error: rustls::pki_types::pem::Error| SecurityError::Pem {
-                what,
-                detail: error.to_string(),
-            };
-            let certificate = CertificateDer::from_pem_slice(identity.certificate.as_bytes())
-                .map_err(|error| unreadable("the node's certificate", error))?;
-            let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes())
-                .map_err(|error| unreadable("the node's key", error))?;
-            builder.with_client_auth_cert(vec![certificate], key).map_err(tls)?
+        Some((identity, renewal)) => {
+            let first = client_certificate(identity, &provider)?;
+            builder.with_client_cert_resolver(Arc::new(ClientCertificate {
+                first,
+                renewal: renewal.clone(),
+                provider,
+            }))
         }
     };
     config.alpn_protocols = vec![b"h2".to_vec()];
@@ -72,8 +114,10 @@ impl ServerCertVerifier for Pinned {
             intermediates.iter().find(|shown| fingerprint_of_der(shown) == self.ca).ok_or_else(|| {
                 Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(OtherCluster))))
             })?;
+        // The chain lists the newest endorsement first.
+        let issuer = intermediates.iter().rfold(ca, |ca, shown| if endorses(ca, shown) { shown } else { ca });
         let mut roots = RootCertStore::empty();
-        roots.add(ca.clone().into_owned())?;
+        roots.add(issuer.clone().into_owned())?;
         let parsed = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)?;

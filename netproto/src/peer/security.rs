@@ -1,14 +1,20 @@
 //! Connection security: mutual TLS within a cluster, or plaintext on loopback.
 
+mod credentials;
+mod epoch;
+
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::client::Resumption;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate};
+use rustls::{ClientConfig, ServerConfig};
 
+pub(crate) use self::credentials::client_certificate;
+use self::credentials::{Credentials, Current};
+pub(crate) use self::epoch::Epoch;
 use super::hello::Member;
 use super::identity::{NodeIdentity, node_name};
 
@@ -37,11 +43,39 @@ pub enum Security {
     Mutual(MutualTls),
 }
 
-/// The client and server configs for mutual TLS.
+/// The client and server configs for mutual TLS. Clones share their credentials.
 #[derive(Clone)]
 pub struct MutualTls {
     pub(crate) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
+    current: Arc<Current>,
+}
+
+impl MutualTls {
+    /// Replaces the arguments of [`Security::mutual`] for all later handshakes, at once.
+    ///
+    /// If a CA is no longer trusted, all connections with other nodes are closed after a short grace period. The returned
+    /// future only waits for that.
+    ///
+    /// # Errors
+    /// As [`Security::mutual`]. The credentials are then unchanged.
+    pub fn replace(
+        &self,
+        ca: &str,
+        identity: &NodeIdentity,
+    ) -> Result<impl Future<Output = ()> + Send + use<>, SecurityError> {
+        let ended = self.current.replace(Credentials::parse(ca, identity, self.client.crypto_provider())?);
+        Ok(async move {
+            if let Some(epoch) = ended {
+                epoch.expired().await;
+            }
+        })
+    }
+
+    /// The epoch of a connection whose handshake is about to begin.
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.current.epoch()
+    }
 }
 
 impl fmt::Debug for Security {
@@ -54,7 +88,8 @@ impl fmt::Debug for Security {
 }
 
 impl Security {
-    /// Mutual TLS from the cluster's CA certificate (PEM) and this node's identity.
+    /// Mutual TLS from the trusted CA certificates (PEM) and this node's identity. The server presents the chain that follows
+    /// the node's certificate or, without one, the first CA.
     ///
     /// The server also accepts clients without a certificate, because other services share its port; the peer service
     /// refuses them. A certificate from another CA fails the handshake.
@@ -63,37 +98,28 @@ impl Security {
     /// If a text is not PEM, or the key does not belong to the certificate.
     pub fn mutual(ca: &str, identity: &NodeIdentity) -> Result<Self, SecurityError> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut roots = RootCertStore::empty();
-        let ca = CertificateDer::from_pem_slice(ca.as_bytes())
-            .map_err(|error| unreadable("the CA's certificate", &error))?;
-        roots.add(ca.clone()).map_err(|error| SecurityError::Tls(error.to_string()))?;
-        let roots = Arc::new(roots);
-        let certificate = CertificateDer::from_pem_slice(identity.certificate.as_bytes())
-            .map_err(|error| unreadable("the node's certificate", &error))?;
-        let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes())
-            .map_err(|error| unreadable("the node's key", &error))?;
+        let current = Arc::new(Current::new(Credentials::parse(ca, identity, &provider)?));
 
         let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(tls)?
-            .with_root_certificates(Arc::clone(&roots))
-            .with_client_auth_cert(vec![certificate.clone()], key.clone_key())
-            .map_err(tls)?;
+            .dangerous()
+            .with_custom_certificate_verifier(current.clone())
+            .with_client_cert_resolver(current.clone());
         client.alpn_protocols = vec![b"h2".to_vec()];
 
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider))
-            .allow_unauthenticated()
-            .build()
-            .map_err(|error| SecurityError::Tls(error.to_string()))?;
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(tls)?
-            .with_client_cert_verifier(verifier)
-            // The chain includes the CA, for clients that know only its fingerprint.
-            .with_single_cert(vec![certificate, ca], key)
-            .map_err(tls)?;
+            .with_client_cert_verifier(current.clone())
+            .with_cert_resolver(current.clone());
         server.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Self::Mutual(MutualTls { client: Arc::new(client), server: Arc::new(server) }))
+
+        // A resumed session skips verification, so it would outlive the trust in its CA.
+        client.resumption = Resumption::disabled();
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
+        Ok(Self::Mutual(MutualTls { client: Arc::new(client), server: Arc::new(server), current }))
     }
 
     /// Whether this protection is enough for connections with `address`.
@@ -114,10 +140,6 @@ pub(super) fn names(certificate: &CertificateDer<'static>, member: Member) -> Re
         .map_err(|_| format!("the certificate is not that of {}", node_name(member)))
 }
 
-fn tls(error: rustls::Error) -> SecurityError {
+fn tls(error: impl fmt::Display) -> SecurityError {
     SecurityError::Tls(error.to_string())
-}
-
-fn unreadable(what: &'static str, error: &rustls::pki_types::pem::Error) -> SecurityError {
-    SecurityError::Pem { what, detail: error.to_string() }
 }

@@ -39,13 +39,13 @@ pub struct NodeAccess {
 
 impl Access {
     /// The client's TLS configuration, or `None` without TLS.
-    pub(super) fn tls(&self) -> Result<Option<Arc<ClientConfig>>, SecurityError> {
+    pub(super) fn tls(&self, renewal: &pinned::Renewal) -> Result<Option<Arc<ClientConfig>>, SecurityError> {
         match self {
             Self::Insecure => Ok(None),
             Self::Token(token) => pinned::client_config(*token.ca(), None).map(Some),
             Self::Node(node) => {
                 let ca = fingerprint_of(&node.ca).map_err(|error| SecurityError::Tls(error.to_string()))?;
-                pinned::client_config(ca, Some(&node.identity)).map(Some)
+                pinned::client_config(ca, Some((&node.identity, renewal))).map(Some)
             }
         }
     }

@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 
 use crate::peer::identity::API_NAME;
 use crate::peer::link::{is_about_identity, tls_cause};
-use crate::peer::{Member, Security, security};
+use crate::peer::{Member, MutualTls, Security, security};
 
 /// Keepalive interval and timeout of an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
@@ -58,23 +58,23 @@ pub fn may_have_happened(status: &Status) -> bool {
 /// A lazy, reconnecting channel to `address` (`HOST:PORT`), or `None` if that is malformed.
 pub(super) fn channel(address: &str, tls: Option<Arc<ClientConfig>>, timeout: Duration) -> Option<Channel> {
     let name = ServerName::try_from(API_NAME).ok()?;
-    dial(address, tls.map(|tls| (tls, name)), timeout)
+    dial(address, tls.map(|config| Tls { config, name, node: None }), timeout)
 }
 
 /// A channel to another node's API, authenticated as this node. `None` if the address is malformed.
 pub fn node_channel(address: &str, to: Member, security: &Security, timeout: Duration) -> Option<Channel> {
     let tls = match security {
         Security::Insecure => None,
-        Security::Mutual(tls) => Some((Arc::clone(&tls.client), security::server_name(to).ok()?)),
+        Security::Mutual(tls) => Some(Tls {
+            config: Arc::clone(&tls.client),
+            name: security::server_name(to).ok()?,
+            node: Some(tls.clone()),
+        }),
     };
     dial(address, tls, timeout)
 }
 
-fn dial(
-    address: &str,
-    tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
-    timeout: Duration,
-) -> Option<Channel> {
+fn dial(address: &str, tls: Option<Tls>, timeout: Duration) -> Option<Channel> {
     let address = address.strip_prefix("http://").unwrap_or(address);
     let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
     endpoint.uri().port_u16()?;
@@ -87,9 +87,17 @@ fn dial(
 }
 
 #[derive(Clone)]
+struct Tls {
+    config: Arc<ClientConfig>,
+    name: ServerName<'static>,
+    /// The credentials of the calling node, whose connections end when it distrusts a CA.
+    node: Option<MutualTls>,
+}
+
+#[derive(Clone)]
 struct Dialler {
     address: String,
-    tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    tls: Option<Tls>,
     timeout: Duration,
     /// The time of the last connect timeout.
     late: Arc<Mutex<Option<Instant>>>,
@@ -125,18 +133,16 @@ impl tower::Service<Uri> for Dialler {
     }
 }
 
-async fn connect(
-    address: &str,
-    tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
-) -> Result<Box<dyn Stream>, DialError> {
+async fn connect(address: &str, tls: Option<Tls>) -> Result<Box<dyn Stream>, DialError> {
     let tcp = TcpStream::connect(address)
         .await
         .map_err(|error| DialError::Down(format!("connecting to {address}: {error}")))?;
     // The connection also works without TCP_NODELAY.
     let _ = tcp.set_nodelay(true);
-    let Some((tls, name)) = tls else { return Ok(Box::new(tcp)) };
-    let stream = TlsConnector::from(tls).connect(name, tcp).await;
-    Ok(Box::new(stream.map_err(|error| tls_error(address, &error))?))
+    let Some(Tls { config, name, node }) = tls else { return Ok(Box::new(tcp)) };
+    let epoch = node.map(|node| node.epoch()).unwrap_or_default();
+    let stream = TlsConnector::from(config).connect(name, tcp).await;
+    Ok(Box::new(epoch.bind(stream.map_err(|error| tls_error(address, &error))?)))
 }
 
 fn tls_error(address: &str, error: &io::Error) -> DialError {

@@ -2,6 +2,7 @@
 //! failover and retries.
 
 mod access;
+mod authority;
 mod client;
 mod cluster;
 mod deliveries;

@@ -2,24 +2,26 @@
 //! of group 0, the CA key. The first node also has the initial access token in `operator.token`. Each file is private
 //! to its owner and durable before first use.
 
+mod authority;
+
 use std::{
     fs,
     io::ErrorKind,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
 };
 
 use anyhow::{Context as _, ensure};
-use bytes::Bytes;
 use dolomedes_netproto::{
     peer::{
         Member, Security,
-        identity::{ClusterCa, Fingerprint, NodeIdentity, NodeKey, fingerprint_of},
+        identity::{ClusterCa, NodeIdentity, NodeKey, fingerprint_of},
     },
     wire::{NodeAccess, Token, TokenKind},
 };
-use dolomedes_raft::cluster::SecretStore;
 use dolomedes_storage::file;
+
+pub use self::authority::Authority;
+pub(crate) use self::authority::pinnable;
 
 /// Maximum size of each file.
 const MAX_BYTES: u64 = 64 << 10;
@@ -54,6 +56,10 @@ impl Keys {
 
     fn ca_key(&self) -> PathBuf {
         self.tls().join("ca-key.pem")
+    }
+
+    fn next_ca_key(&self) -> PathBuf {
+        self.tls().join("next-ca-key.pem")
     }
 
     /// The path of the initial access token.
@@ -101,12 +107,7 @@ impl Keys {
             .context("the cluster issued a certificate that is invalid for this node")?;
         // Left over from an interrupted bootstrap.
         for left in [self.ca_key(), self.operator_token()] {
-            match fs::remove_file(&left) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    return Err(error).with_context(|| format!("cannot remove `{}`", left.display()));
-                }
-                _ => {}
-            }
+            remove(&left)?;
         }
         file::replace_private(&self.ca_certificate(), ca.as_bytes())?;
         file::replace_private(&self.node_certificate(), certificate.as_bytes())?;
@@ -115,13 +116,14 @@ impl Keys {
 
     /// Loads the node's credentials.
     pub fn access(&self, member: Member) -> anyhow::Result<NodeAccess> {
-        Ok(NodeAccess {
-            member,
-            ca: self.needed(&self.ca_certificate())?,
-            identity: NodeIdentity {
-                certificate: self.needed(&self.node_certificate())?,
-                key: self.needed(&self.node_key())?,
-            },
+        Ok(NodeAccess { member, ca: self.needed(&self.ca_certificate())?, identity: self.identity()? })
+    }
+
+    /// Loads the node's certificate chain and key.
+    pub fn identity(&self) -> anyhow::Result<NodeIdentity> {
+        Ok(NodeIdentity {
+            certificate: self.needed(&self.node_certificate())?,
+            key: self.needed(&self.node_key())?,
         })
     }
 
@@ -135,21 +137,7 @@ impl Keys {
 
     /// Loads the CA certificate, and its key if present.
     pub(crate) fn authority(&self, cluster: u128) -> anyhow::Result<Authority> {
-        let certificate = self.needed(&self.ca_certificate())?;
-        let ca = match read(&self.ca_key())? {
-            Some(key) => {
-                let ca = ClusterCa::from_pem(cluster, &certificate, &key);
-                Some(Arc::new(ca.with_context(|| format!("`{}`", self.tls().display()))?))
-            }
-            None => None,
-        };
-        Ok(Authority {
-            cluster,
-            fingerprint: fingerprint_of(&certificate)?,
-            certificate,
-            path: self.ca_key(),
-            ca: Mutex::new(ca),
-        })
+        Authority::load(self.clone(), cluster)
     }
 
     fn needed(&self, path: &Path) -> anyhow::Result<String> {
@@ -186,38 +174,13 @@ fn read(path: &Path) -> anyhow::Result<Option<String>> {
     fs::read_to_string(path).map(Some).with_context(|| format!("cannot read `{}`", path.display()))
 }
 
-/// The cluster's CA. Every node has the certificate; members of group 0 also fetch the key from another member.
-pub struct Authority {
-    cluster: u128,
-    fingerprint: Fingerprint,
-    certificate: String,
-    path: PathBuf,
-    ca: Mutex<Option<Arc<ClusterCa>>>,
-}
-
-impl Authority {
-    pub(crate) fn fingerprint(&self) -> &Fingerprint {
-        &self.fingerprint
-    }
-
-    /// The CA with its key.
-    pub(crate) fn ca(&self) -> Option<Arc<ClusterCa>> {
-        self.ca.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-}
-
-impl SecretStore for Authority {
-    fn secret(&self) -> Option<Bytes> {
-        self.ca().map(|ca| Bytes::copy_from_slice(ca.key().as_bytes()))
-    }
-
-    fn keep(&self, secret: &[u8]) -> Result<(), String> {
-        let key = std::str::from_utf8(secret).map_err(|_| "it is not text".to_owned())?;
-        let ca =
-            ClusterCa::from_pem(self.cluster, &self.certificate, key).map_err(|error| error.to_string())?;
-        file::replace_private(&self.path, secret).map_err(|error| error.to_string())?;
-        *self.ca.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(ca));
-        Ok(())
+/// Removes a file durably, if it exists.
+fn remove(path: &Path) -> anyhow::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed
+            .and_then(|()| path.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all()))
+            .with_context(|| format!("cannot remove `{}`", path.display())),
     }
 }
 
@@ -225,7 +188,7 @@ impl SecretStore for Authority {
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
-    use dolomedes_raft::cluster::FIRST_NODE;
+    use dolomedes_raft::cluster::{FIRST_NODE, SecretStore as _};
 
     use super::*;
 
@@ -243,12 +206,10 @@ mod tests {
         let access = keys.access(Member { cluster: 6, node: FIRST_NODE }).unwrap();
         Security::mutual(&access.ca, &access.identity).unwrap();
         let authority = keys.authority(6).unwrap();
-        assert!(authority.ca().is_some() && keys.authority(5).is_err());
+        assert!(authority.signer(&access.ca).is_some() && keys.authority(5).is_err());
         let token: Token = fs::read_to_string(keys.operator_token()).unwrap().parse().unwrap();
-        assert_eq!(
-            (token.ca(), keys.operator_hash().unwrap()),
-            (authority.fingerprint(), Some(token.hash()))
-        );
+        assert!(authority.knows(token.ca()));
+        assert_eq!(keys.operator_hash().unwrap(), Some(token.hash()));
         for path in [
             keys.node_key(),
             keys.node_certificate(),
@@ -269,7 +230,7 @@ mod tests {
         // A crash has left this behind.
         second.begin(6, FIRST_NODE).unwrap();
         let holder = first.authority(5).unwrap();
-        let ca = holder.ca().unwrap();
+        let ca = holder.signer(&holder.trusted()).unwrap();
         let certificate = ca.certify(7, second.key().unwrap().public()).unwrap();
         second.enrolled(ca.certificate(), &certificate).unwrap();
         let keeper = second.authority(5).unwrap();

@@ -3,6 +3,7 @@
 mod health;
 mod node_ref;
 mod remove;
+mod rotate_ca;
 mod status;
 
 use std::io::Write as _;
@@ -15,6 +16,7 @@ use self::{
     health::HealthArgs,
     node_ref::NodeRef,
     remove::RemoveArgs,
+    rotate_ca::RotateCaArgs,
     status::{Report, node_as_json, node_as_text},
 };
 use super::{
@@ -73,6 +75,8 @@ enum ClusterCommand {
         /// ID or address of the new leader
         node: NodeRef,
     },
+    /// Replace the certificate authority and all node certificates, while the cluster keeps serving
+    RotateCa(RotateCaArgs),
     /// Create, list and revoke join tokens and access tokens
     #[command(subcommand)]
     Token(TokenCommand),
@@ -117,6 +121,7 @@ async fn execute(command: ClusterCommand) -> anyhow::Result<Exit> {
             client.transfer_leader(group, node).await?;
             format!("node {node} leads group {group}")
         }
+        ClusterCommand::RotateCa(args) => return rotate_ca::run(args).await,
         ClusterCommand::Token(command) => token::execute(command).await?,
     };
     writeln!(std::io::stdout(), "{said}").context("cannot write to standard output")?;

@@ -64,7 +64,9 @@ impl To {
         local: Option<(String, Option<NodeAccess>)>,
     ) -> anyhow::Result<Client> {
         let options = ClientOptions { access: self.access(local)?, ..ClientOptions::default() };
-        Ok(Client::new(members, options).map_err(|error| Usage(error.into()))?)
+        let client = Client::new(members, options).map_err(|error| Usage(error.into()))?;
+        let keys = self.data_dir.as_deref().map(Keys::of);
+        Ok(client.with_renewal(move || keys.as_ref()?.identity().ok()))
     }
 
     /// A client that knows all members, so it reaches each group's leader without forwarding.
@@ -86,9 +88,14 @@ impl To {
         }
     }
 
-    /// The fingerprint of the cluster's CA.
+    /// The credentials that the flags select.
+    pub(super) fn credentials(&self) -> anyhow::Result<Access> {
+        self.access(self.data_dir.as_deref().map(local).transpose()?)
+    }
+
+    /// The fingerprint of the CA that these credentials pin, which may be a former one.
     pub(super) fn ca(&self) -> anyhow::Result<Fingerprint> {
-        match self.access(self.data_dir.as_deref().map(local).transpose()?)? {
+        match self.credentials()? {
             Access::Token(token) => Ok(*token.ca()),
             Access::Node(node) => Ok(fingerprint_of(&node.ca)?),
             Access::Insecure => {

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, anyhow, bail};
 use clap::Subcommand;
 use data_encoding::HEXLOWER;
-use dolomedes_netproto::wire::{Token, TokenKind, v1};
+use dolomedes_netproto::wire::{Access, Client, ClientError, Token, TokenKind, v1};
 use dolomedes_server::api::Role;
 use serde_json::{Value, json};
 
@@ -55,8 +55,11 @@ pub(super) enum TokenCommand {
         #[command(flatten)]
         to: To,
         /// Token id, a prefix of the id, or the token itself
-        #[arg(value_name = "ID")]
-        which: String,
+        #[arg(value_name = "ID", required_unless_present = "old_ca")]
+        which: Option<String>,
+        /// Revoke all tokens that were created before the last `cluster rotate-ca`
+        #[arg(long, conflicts_with = "which")]
+        old_ca: bool,
     },
 }
 
@@ -67,11 +70,18 @@ pub(super) async fn execute(command: TokenCommand) -> anyhow::Result<String> {
             create(&to, join, role, ttl, uses, label).await
         }
         TokenCommand::List { to, json } => {
-            let mut tokens = to.client()?.list_tokens().await?;
+            let client = to.client()?;
+            let mut tokens = client.list_tokens().await?;
+            let old = match to.credentials()? {
+                Access::Insecure => Vec::new(),
+                _ => ca_status(&client).await?.unwrap_or_default().old_tokens,
+            };
+            let is_old = |token: &v1::TokenInfo| old.contains(&token.hash);
             tokens.sort_by_key(|token| std::cmp::Reverse(token.age_ms));
-            Ok(if json { as_json(&tokens).to_string() } else { as_text(&tokens) })
+            Ok(if json { as_json(&tokens, is_old).to_string() } else { as_text(&tokens, is_old) })
         }
-        TokenCommand::Revoke { to, which } => {
+        TokenCommand::Revoke { to, which: None, .. } => revoke_old(&to).await,
+        TokenCommand::Revoke { to, which: Some(which), .. } => {
             let client = to.client()?;
             let hash = match which.parse::<Token>() {
                 Ok(token) => token.hash(),
@@ -81,6 +91,35 @@ pub(super) async fn execute(command: TokenCommand) -> anyhow::Result<String> {
             Ok(format!("token {} is revoked", short(&hash)))
         }
     }
+}
+
+/// The state of the cluster's CA, or `None` if its release cannot rotate it.
+async fn ca_status(client: &Client) -> Result<Option<v1::CaStatus>, ClientError> {
+    match client.ca_status().await {
+        Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+/// Revokes the tokens that pin a former CA, unless the caller depends on one of them.
+async fn revoke_old(to: &To) -> anyhow::Result<String> {
+    let client = to.client()?;
+    let old = client.ca_status().await.map_err(outdated::explain("--old-ca"))?.old_tokens;
+    if let Access::Token(own) = to.credentials()?
+        && old.iter().any(|hash| **hash == own.hash())
+    {
+        bail!(
+            "nothing is revoked, because this command's own token pins a former CA; create another with `dolomedes cluster \
+             token create` and use that, or pass --data-dir"
+        );
+    }
+    let mut lines = Vec::new();
+    for hash in old {
+        let hash = <[u8; 32]>::try_from(&*hash).ok().context("the cluster sent an invalid token hash")?;
+        client.revoke_token(hash).await?;
+        lines.push(format!("token {} is revoked", short(&hash)));
+    }
+    Ok(if lines.is_empty() { "no token pins a former CA".to_owned() } else { lines.join("\n") })
 }
 
 async fn create(
@@ -95,7 +134,14 @@ async fn create(
         true => (TokenKind::Join, v1::TokenKind::Join, Some(ttl.unwrap_or(JOIN_TTL_MS))),
         false => (TokenKind::Access, v1::TokenKind::Access, ttl),
     };
-    let token = Token::draw(kind, to.ca()?).context("cannot generate a random token")?;
+    let (pinned, client) = (to.ca()?, to.client()?);
+    let ca = match ca_status(&client).await? {
+        Some(status) => {
+            (*status.fingerprint).try_into().ok().context("the cluster sent an invalid CA fingerprint")?
+        }
+        None => pinned,
+    };
+    let token = Token::draw(kind, ca).context("cannot generate a random token")?;
     let request = v1::CreateTokenRequest {
         hash: token.hash().to_vec().into(),
         kind: wire_kind as i32,
@@ -103,7 +149,6 @@ async fn create(
         ttl_ms: ttl.unwrap_or(0),
         uses: uses.unwrap_or(0),
     };
-    let client = to.client()?;
     match role {
         None | Some(Role::Admin) => client.create_token(request).await?,
         Some(role) => {
@@ -150,7 +195,8 @@ fn find_by_prefix(tokens: &[v1::TokenInfo], name: &str) -> anyhow::Result<[u8; 3
     }
 }
 
-fn short(hash: &[u8]) -> String {
+/// The id of the token with this hash.
+pub(super) fn short(hash: &[u8]) -> String {
     HEXLOWER.encode(hash).chars().take(SHORT_ID).collect()
 }
 
@@ -167,7 +213,7 @@ fn role(token: &v1::TokenInfo) -> Option<&'static str> {
         .then(|| Role::from_wire(token.role()).unwrap_or(Role::Admin).name())
 }
 
-fn as_json(tokens: &[v1::TokenInfo]) -> Value {
+fn as_json(tokens: &[v1::TokenInfo], is_old: impl Fn(&v1::TokenInfo) -> bool) -> Value {
     let tokens: Vec<Value> = tokens
         .iter()
         .map(|token| {
@@ -179,13 +225,14 @@ fn as_json(tokens: &[v1::TokenInfo]) -> Value {
                 "age_ms": token.age_ms,
                 "left_ms": token.left_ms,
                 "uses_left": token.uses_left,
+                "old_ca": is_old(token),
             })
         })
         .collect();
     json!({"tokens": tokens})
 }
 
-fn as_text(tokens: &[v1::TokenInfo]) -> String {
+fn as_text(tokens: &[v1::TokenInfo], is_old: impl Fn(&v1::TokenInfo) -> bool) -> String {
     let mut lines = vec![format!(
         "{:<width$}  {:<6}  {:<12}  {:<9}  {:<5}  label",
         "id",
@@ -197,13 +244,14 @@ fn as_text(tokens: &[v1::TokenInfo]) -> String {
     )];
     for token in tokens {
         lines.push(format!(
-            "{}  {:<6}  {:<12}  {:<9}  {:<5}  {}",
+            "{}  {:<6}  {:<12}  {:<9}  {:<5}  {}{}",
             short(&token.hash),
             kind(token),
             token.left_ms.map_or("never".to_owned(), span),
             token.uses_left.map_or("any".to_owned(), |uses| uses.to_string()),
             role(token).unwrap_or("-"),
             token.label,
+            if is_old(token) { " (old CA)" } else { "" },
         ));
     }
     lines.join("\n")

@@ -11,8 +11,8 @@ use super::{
     wire::{NodeRequest, NodeResponse},
 };
 
-/// Retry interval while the secret is missing.
-const INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between checks for a missing secret.
+const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Keeps the secret of a cluster on a node's disk.
 pub trait SecretStore: Send + Sync + 'static {
@@ -48,18 +48,15 @@ pub(super) fn hand_over(shared: &Shared, to: u64) -> Result<Secret, String> {
     keeper.secret().map(Secret).ok_or_else(|| format!("node {} has no secret either", shared.number))
 }
 
-/// Fetches the secret from another member once this node has joined group 0.
+/// Fetches the secret from another member whenever this node is in group 0 and lacks it. A store drops its secret
+/// when that is replaced.
 pub(super) async fn fetch(shared: Arc<Shared>) {
     let Some(keeper) = shared.options.secret.clone() else { return };
-    let mut every = tokio::time::interval(INTERVAL);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut every = crate::timer::interval(INTERVAL);
     let mut turn = 0_usize;
     loop {
         every.tick().await;
-        if keeper.secret().is_some() {
-            return;
-        }
-        if !is_member(&shared, shared.number) {
+        if keeper.secret().is_some() || !is_member(&shared, shared.number) {
             continue;
         }
         let mut others: Vec<u64> = members(&shared).filter(|node| *node != shared.number).collect();
@@ -72,7 +69,7 @@ pub(super) async fn fetch(shared: Arc<Shared>) {
             Ok(NodeResponse::Secret(Secret(secret))) => {
                 let keeper = keeper.clone();
                 match tokio::task::spawn_blocking(move || keeper.keep(&secret)).await {
-                    Ok(Ok(())) => return,
+                    Ok(Ok(())) => {}
                     Ok(Err(reason)) => {
                         tracing::error!(from, reason, "cannot store the cluster secret");
                     }

@@ -15,15 +15,35 @@ use super::{Command, Refusal};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Extension {
+    /// Replaces the record of the cluster's certificate authority in group 0. → [`Reply::Checkpoint`](super::Reply::Checkpoint)
+    SetAuthority(SetAuthority),
     /// Writes the checkpoint with this name.
     #[cfg(test)]
     Example(String),
+}
+
+/// The arguments of [`Extension::SetAuthority`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SetAuthority {
+    #[prost(uint64, tag = "1")]
+    pub(crate) expect: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) value: Bytes,
+}
+
+impl SetAuthority {
+    /// Writes `value` if the record's revision is `expect`, which is 0 before the first write. The value is copied into
+    /// snapshots, so it must hold no secret.
+    pub fn new(expect: u64, value: Bytes) -> Self {
+        Self { expect, value }
+    }
 }
 
 impl Extension {
     /// The cluster version that introduced this command.
     pub fn since(&self) -> u32 {
         match *self {
+            Self::SetAuthority(_) => 3,
             #[cfg(test)]
             Self::Example(_) => 3,
         }
@@ -53,6 +73,9 @@ impl Extension {
     /// A number is never given to another extension.
     fn encode(&self) -> EncodedExtension {
         match *self {
+            Self::SetAuthority(ref set) => {
+                EncodedExtension { number: 1, body: prost::Message::encode_to_vec(set).into() }
+            }
             #[cfg(test)]
             Self::Example(ref name) => {
                 EncodedExtension { number: 0, body: prost::Message::encode_to_vec(name).into() }
@@ -104,6 +127,7 @@ impl EncodedExtension {
         let extension = match self.number {
             #[cfg(test)]
             0 => prost::Message::decode(self.body.clone()).ok().map(Extension::Example),
+            1 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetAuthority),
             _ => None,
         };
         // prost skips unknown fields, which would let replicas of different releases apply different commands.

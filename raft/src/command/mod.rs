@@ -20,7 +20,7 @@ pub use self::{
         Acquired, Change, ClientId, Compare, Event, Guard, RegistryOp, Retention, Revision, SessionId,
         TxnReply,
     },
-    extension::Extension,
+    extension::{Extension, SetAuthority},
     queue::{
         Attached, Claimed, Completion, CompletionVerdict, Counters, Grant, LeaseRef, LeaseRefill, Message,
         MessageResult, NewMessage, Outcome, PolitenessUpdate, PurgeFrom, PutStatus, QueueConfig, QueueState,

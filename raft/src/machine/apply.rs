@@ -114,6 +114,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
 
     fn run_extension(&mut self, extension: &Extension) -> Result<Reply> {
         match *extension {
+            Extension::SetAuthority(ref set) => self.set_authority(set),
             #[cfg(test)]
             Extension::Example(ref name) => self.set_checkpoint(name, None, Some(&Bytes::new()), 0, None),
         }

@@ -110,8 +110,15 @@ impl ApplyContext<'_, '_> {
         fence: Fence,
     ) -> Result<Reply> {
         let Some(before) = self.cluster()? else { return refuse(Refusal::NoCluster) };
-        let ending =
-            [Table::Cluster, Table::Node, Table::NodeUuid, Table::RemovedNode, Table::Token, Table::Voters];
+        let ending = [
+            Table::Cluster,
+            Table::Node,
+            Table::NodeUuid,
+            Table::RemovedNode,
+            Table::Token,
+            Table::Voters,
+            Table::Authority,
+        ];
         for table in ending {
             self.store.rows.delete_range(Family::State, self.tables.all(table));
         }
@@ -358,7 +365,7 @@ impl ApplyContext<'_, '_> {
         found.into_iter().map(|(row, value)| Ok((row, Token::decode(&value)?))).collect()
     }
 
-    fn cluster(&self) -> Result<Option<Cluster>> {
+    pub(super) fn cluster(&self) -> Result<Option<Cluster>> {
         let found = self.store.rows.get(Family::State, &self.tables.single(Table::Cluster))?;
         found.map(|bytes| Cluster::decode(&bytes)).transpose()
     }

@@ -3,6 +3,7 @@
 //! in [`crate::group`].
 
 mod apply;
+mod authority;
 mod cache;
 mod checkpoint;
 mod claim;
@@ -69,7 +70,7 @@ impl Machine {
     }
 
     /// Rebootstraps restored rows of group 0, which have no log yet, as a new cluster with the node `first`. Removes nodes,
-    /// tokens and desired voters. Lock fencing tokens continue above `fence`.
+    /// tokens, desired voters and the CA record. Lock fencing tokens continue above `fence`.
     pub(crate) fn refound(
         &mut self,
         store: &mut Overlay<'_>,

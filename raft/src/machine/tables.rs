@@ -88,6 +88,9 @@ pub(super) enum Table {
     Token = 34,
     /// group → the nodes that should vote.
     Voters = 35,
+    /// cluster id → the record of its certificate authority. With the id, a restore by a release that does not know this
+    /// table leaves no record for the new cluster.
+    Authority = 36,
 }
 
 impl Table {

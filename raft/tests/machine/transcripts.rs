@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
-    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, LeaseRef, LeaseRefill,
-    MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId, QueueState, Reply,
-    RequeueFrom,
+    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, Extension, LeaseRef,
+    LeaseRefill, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId,
+    QueueState, Reply, RequeueFrom, SetAuthority,
 };
 
 use super::{
@@ -248,6 +248,10 @@ impl Scenario {
                 keep: words.option("keep").map_or(1, number),
                 guard: words.option("guard").map(scenarios::guard),
             },
+            "authority" => {
+                let set = SetAuthority::new(words.number(), owned(words.next()));
+                Extension::SetAuthority(set).to_command(3).unwrap()
+            }
             "tick" => Command::Tick,
             "replay" => Command::Replay {
                 queue: self.queue(words.next()),

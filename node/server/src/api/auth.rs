@@ -24,6 +24,7 @@ use tokio::{sync::Semaphore, time::Instant};
 use tonic::Status;
 
 use super::{FORWARDED, LEADER_TIMEOUT, Role, failed};
+use crate::keys::Authority;
 
 /// Paths that reveal nothing or check their own credentials. A trailing slash matches a whole service.
 const OPEN: [&str; 4] = [
@@ -49,7 +50,7 @@ const MAX_FORWARDED_REQUESTS: usize = 16;
 /// Checks credentials and caches tokens.
 pub(super) struct Authenticator {
     node: Arc<ClusterNode>,
-    ca: Fingerprint,
+    authority: Arc<Authority>,
     known: Mutex<HashMap<[u8; 32], CachedToken>>,
     lookups: Semaphore,
     confirmations: Arc<Semaphore>,
@@ -83,10 +84,10 @@ struct Caller {
 }
 
 impl Authenticator {
-    pub(super) fn new(node: Arc<ClusterNode>, ca: Fingerprint) -> Self {
+    pub(super) fn new(node: Arc<ClusterNode>, authority: Arc<Authority>) -> Self {
         Self {
             node,
-            ca,
+            authority,
             known: Mutex::default(),
             lookups: Semaphore::new(MAX_FORWARDED_REQUESTS),
             confirmations: Arc::new(Semaphore::new(MAX_FORWARDED_REQUESTS)),
@@ -106,7 +107,7 @@ impl Authenticator {
                 "this call needs an access token (`authorization: Bearer …`); `dolomedes cluster token create` creates one",
             )
         })?;
-        let role = self.admit_token(&token(&authorization, &self.ca)?).await?;
+        let role = self.admit_token(&token(&authorization, |ca| self.authority.knows(ca))?).await?;
         let required = Role::required_for(&caller.path);
         if role < required {
             return Err(Status::permission_denied(format!(
@@ -243,7 +244,7 @@ fn refused() -> Status {
 }
 
 /// Parses an `authorization` header into an access token for this cluster.
-fn token(authorization: &str, ca: &Fingerprint) -> Result<Token, Status> {
+fn token(authorization: &str, is_own: impl Fn(&Fingerprint) -> bool) -> Result<Token, Status> {
     let (scheme, text) = authorization.split_once(' ').unwrap_or((authorization, ""));
     if !scheme.eq_ignore_ascii_case("bearer") {
         return Err(Status::unauthenticated("`authorization` must be `Bearer` and an access token"));
@@ -254,7 +255,7 @@ fn token(authorization: &str, ca: &Fingerprint) -> Result<Token, Status> {
     if token.kind() != TokenKind::Access {
         return Err(Status::unauthenticated("this is a join token; calls need an access token"));
     }
-    if token.ca() != ca {
+    if !is_own(token.ca()) {
         return Err(Status::unauthenticated("the access token belongs to another cluster"));
     }
     Ok(token)
@@ -358,7 +359,7 @@ mod tests {
         let foreign = Token::draw(TokenKind::Access, [8; 32]).unwrap().reveal();
         let text = access.reveal();
         for scheme in ["Bearer", "bearer", "BEARER"] {
-            assert_eq!(token(&format!("{scheme} {text}"), &[7; 32]).unwrap(), access);
+            assert_eq!(token(&format!("{scheme} {text}"), |ca| *ca == [7; 32]).unwrap(), access);
         }
         for (header, says) in [
             (text.clone(), "`Bearer`"),
@@ -369,7 +370,7 @@ mod tests {
             (format!("Bearer {join}"), "join token"),
             (format!("Bearer {foreign}"), "another cluster"),
         ] {
-            let status = token(&header, &[7; 32]).unwrap_err();
+            let status = token(&header, |ca| *ca == [7; 32]).unwrap_err();
             assert_eq!(status.code(), tonic::Code::Unauthenticated);
             assert!(status.message().contains(says) && !status.message().contains(&text), "{status:?}");
         }

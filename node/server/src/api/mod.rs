@@ -2,6 +2,7 @@
 //! unchanged, at most once.
 
 mod auth;
+mod authority;
 mod cluster;
 mod disk;
 mod feed;
@@ -90,9 +91,8 @@ pub fn services(
 ) -> BoxFuture<'static, anyhow::Result<Routes>> {
     // Boxing compiles the future in this crate and not in its caller, which is optimized less.
     Box::pin(async move {
-        let gate = authority
-            .as_ref()
-            .map(|own| Arc::new(auth::Authenticator::new(node.clone(), *own.fingerprint())));
+        let gate =
+            authority.as_ref().map(|own| Arc::new(auth::Authenticator::new(node.clone(), own.clone())));
         let disk_guard = disk::DiskGuardLayer { hangs: node.disk_hangs() };
         let peers = node.peer_service();
         let wakes = Arc::new(queues::Wakes::new(process));
@@ -121,6 +121,7 @@ pub fn services(
         let snapshots = snapshots::SnapshotService { api: api.clone(), taker };
         let snapshots =
             v1::snapshots_server::SnapshotsServer::new(snapshots).max_encoding_message_size(MESSAGE_BYTES);
+        let (authority, certificates) = authority::services(api.clone());
         let records = records::service(api.clone(), jobs.clone());
         let jobs = v1::jobs_server::JobsServer::new(jobs::JobService { api, jobs })
             .max_decoding_message_size(MESSAGE_BYTES)
@@ -143,6 +144,8 @@ pub fn services(
         let (reflection, first_reflection) = (described().build_v1()?, described().build_v1alpha()?);
         let routes = Routes::new(queues)
             .add_service(cluster)
+            .add_service(authority)
+            .add_service(certificates)
             .add_service(jobs)
             .add_service(records)
             .add_service(locks)

@@ -7,6 +7,7 @@ use dolomedes_netproto::{
 use dolomedes_raft::{
     command::{Command, TokenHash, TokenKind},
     group::Group,
+    machine::read::TokenInfo,
 };
 use tonic::Status;
 
@@ -37,12 +38,12 @@ pub(super) async fn check_enrolment(
              token create --join`",
         ));
     }
-    if token.ca() != authority.fingerprint() {
+    if !authority.knows(token.ca()) {
         return Err(Status::permission_denied(
             "the join token belongs to another cluster; check --join and --token",
         ));
     }
-    check_proof(&request.public_key, authority.fingerprint(), &request.address, &request.proof)
+    check_proof(&request.public_key, token.ca(), &request.address, &request.proof)
         .map_err(|error| Status::permission_denied(error.to_string()))?;
     if node_uuid(&request.public_key) != uuid {
         return Err(Status::invalid_argument("the node's id does not match its public key"));
@@ -55,7 +56,20 @@ pub(super) async fn check_enrolment(
     });
     // An enrolled node that proves its identity gets its number again, even if the token is no longer valid.
     // Other requests with an invalid token never reach the log.
-    if known || good { Ok(hash) } else { Err(super::refused(&dolomedes_raft::command::Refusal::BadToken)) }
+    if !known && !good {
+        return Err(super::refused(&dolomedes_raft::command::Refusal::BadToken));
+    }
+    // Checked before a use of the token is consumed.
+    super::authority::require_issuer(group, authority).await?;
+    Ok(hash)
+}
+
+/// The tokens that have not expired.
+pub(super) async fn valid(group: &Group) -> Result<Vec<TokenInfo>, Status> {
+    let mut tokens = read(group, |state| state.tokens()).await?;
+    let now = group.now();
+    tokens.retain(|token| token.expires_at.is_none_or(|end| end > now));
+    Ok(tokens)
 }
 
 pub(super) async fn create(
@@ -103,10 +117,8 @@ async fn remove(group: &Group, hash: TokenHash, keep: Option<TokenHash>) -> Resu
 }
 
 pub(super) async fn list(group: Group) -> Result<v1::ListTokensReply, Status> {
-    let tokens = read(&group, |state| state.tokens()).await?;
-    let now = group.now();
-    let good = tokens.into_iter().filter(|token| token.expires_at.is_none_or(|end| end > now));
-    let tokens = good.map(|token| v1::TokenInfo {
+    let (good, now) = (valid(&group).await?, group.now());
+    let tokens = good.into_iter().map(|token| v1::TokenInfo {
         hash: token.hash.to_vec().into(),
         kind: match token.kind {
             TokenKind::Join => v1::TokenKind::Join,

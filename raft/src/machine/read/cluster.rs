@@ -1,12 +1,13 @@
 //! Queries of the cluster state in group 0.
 
-use dolomedes_storage::{Error, Result};
+use bytes::Bytes;
+use dolomedes_storage::{Error, Result, engine::Family};
 
 use super::State;
 use crate::{
     command::{DesiredState, Incarnation, LogTime, NodeId, TokenHash, TokenKind},
     machine::{
-        records::{Cluster, Node, NumberRow, Record, RemovedNode, Token, VotersRow},
+        records::{Checkpoint, Cluster, Node, NumberRow, Record, RemovedNode, Token, VotersRow},
         tables::Table,
     },
 };
@@ -74,6 +75,14 @@ impl State<'_> {
     pub fn cluster(&self) -> Result<Option<ClusterInfo>> {
         let found = self.record::<Cluster>(&self.tables.single(Table::Cluster))?;
         Ok(found.map(|Cluster { id, groups, map }| ClusterInfo { id, groups, map }))
+    }
+
+    /// The revision and value that [`Extension::SetAuthority`](crate::command::Extension::SetAuthority) last wrote.
+    pub fn authority(&self) -> Result<Option<(u64, Bytes)>> {
+        let Some(cluster) = self.cluster()? else { return Ok(None) };
+        let row = self.tables.keyed(Table::Authority, &cluster.id.to_be_bytes());
+        let found = self.reader.get(Family::State, &row)?.map(Checkpoint::decode).transpose()?;
+        Ok(found.map(|found| (found.version, found.value)))
     }
 
     /// A node that is not removed.

@@ -9,8 +9,8 @@ use tonic::Code;
 use super::ok;
 use crate::cluster::runtime;
 
-const ADMIN_ONLY: &str =
-    "RemoveNode DrainNode TransferLeader CreateToken CreateRoleToken ListTokens RevokeToken Take TakeLocal";
+const ADMIN_ONLY: &str = "RemoveNode DrainNode TransferLeader CreateToken CreateRoleToken ListTokens RevokeToken Take TakeLocal \
+    GetCa RotateCa SyncCredentials GetCredentials GetCaKey";
 const READ_ONLY: &str = "Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
     ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad";
 
