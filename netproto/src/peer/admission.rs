@@ -57,6 +57,11 @@ impl PeerConnection {
         Self(Arc::new(ConnectionState { certificate, shown: OnceLock::new(), owner: Mutex::new(None) }))
     }
 
+    /// The public key of the client's certificate, if it presented one.
+    pub fn public_key(&self) -> Option<Vec<u8>> {
+        super::identity::public_key(self.0.certificate.as_ref()?)
+    }
+
     /// Checks that the client presented the certificate of `member`.
     ///
     /// # Errors

@@ -79,9 +79,10 @@ impl Link {
                 Security::Mutual(tls) => {
                     let name = security::server_name(to).map_err(SendError::Unsent)?;
                     let connector = TlsConnector::from(Arc::clone(&tls.client));
+                    let epoch = tls.epoch();
                     let stream =
                         connector.connect(name, tcp).await.map_err(|error| tls_error(address, &error))?;
-                    let stream = AlertWatcher { inner: stream, refusal: refusal.clone() };
+                    let stream = AlertWatcher { inner: epoch.bind(stream), refusal: refusal.clone() };
                     Self::handshake(stream, refusal, runtime).await
                 }
             }

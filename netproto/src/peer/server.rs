@@ -126,12 +126,18 @@ async fn serve_connection(tcp: TcpStream, routes: Routes, security: Security, st
         }
         Ok(Err(_)) | Err(_) => return,
     }
+    let epoch = tls.epoch();
     let handshake = TlsAcceptor::from(tls.server).accept(tcp).into_fallible();
     match tokio::time::timeout(HANDSHAKE_DEADLINE, handshake).await {
         Ok(Ok(stream)) => {
             let certificates = stream.get_ref().1.peer_certificates();
             let shown = certificates.and_then(|chain| chain.first()).map(|first| first.clone().into_owned());
-            serve_http2(stream, routes, PeerConnection::new(shown), stopping).await;
+            let (has_certificate, draining) = (shown.is_some(), stopping.child_token());
+            tokio::select! {
+                biased;
+                () = epoch.drain(&draining), if has_certificate => {}
+                () = serve_http2(stream, routes, PeerConnection::new(shown), draining.clone()) => {}
+            }
         }
         Ok(Err((_, tcp))) => {
             // Best effort: the connection closes either way.
