@@ -21,7 +21,10 @@ use super::{
     operations::{Operation, Operations},
     v1::{self, queues_client::QueuesClient},
 };
-use crate::{backoff::Backoff, peer::SecurityError};
+use crate::{
+    backoff::Backoff,
+    peer::{SecurityError, identity::NodeIdentity},
+};
 
 /// The first retry delay after all members have failed.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -302,7 +305,16 @@ impl Client {
     /// # Errors
     /// As for [`new`](Self::new).
     pub fn with_other_members(&self, members: &[String]) -> Result<Self, ClientError> {
-        Self::new(members, self.shared.options.clone())
+        let renewal = self.shared.members.renewal().clone();
+        Ok(Self::new(members, self.shared.options.clone())?.with_renewal(move || renewal.load()))
+    }
+
+    /// Makes a client with [`Access::Node`] call `load` for the node's current certificate whenever it connects, so that it
+    /// survives a rotation of the CA. The first `load` that a client is given stays in use.
+    #[must_use]
+    pub fn with_renewal(self, load: impl Fn() -> Option<NodeIdentity> + Send + Sync + 'static) -> Self {
+        self.shared.members.renewal().set(load);
+        self
     }
 
     /// How long one operation may take.

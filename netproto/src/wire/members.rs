@@ -15,6 +15,7 @@ use super::{
     dial,
     v1::{StatusReply, StatusRequest, cluster_client::ClusterClient},
 };
+use crate::peer::pinned::Renewal;
 
 /// Interval between refreshes of the member list.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -43,6 +44,7 @@ pub(super) struct Members {
 #[derive(Debug)]
 struct Shared {
     access: Access,
+    renewal: Renewal,
     credentials: Credentials,
     connect: Duration,
     /// The number of configured members, which come first.
@@ -56,6 +58,7 @@ impl Members {
     pub(super) fn new(given: &[String], access: &Access, connect: Duration) -> Result<Self, ClientError> {
         let shared = Shared {
             access: access.clone(),
+            renewal: Renewal::default(),
             credentials: access.credentials(),
             connect,
             given: given.len(),
@@ -68,6 +71,10 @@ impl Members {
         }
         *shared.all.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(all);
         Ok(Self { shared: Arc::new(shared) })
+    }
+
+    pub(super) fn renewal(&self) -> &Renewal {
+        &self.shared.renewal
     }
 
     pub(super) fn all(&self) -> Arc<Vec<Member>> {
@@ -132,7 +139,7 @@ impl Members {
 
 impl Shared {
     fn member(&self, address: &str) -> Result<Member, ClientError> {
-        let channel = dial::channel(address, self.access.tls()?, self.connect)
+        let channel = dial::channel(address, self.access.tls(&self.renewal)?, self.connect)
             .ok_or_else(|| ClientError::Address(address.to_owned()))?;
         let connection = InterceptedService::new(channel, self.credentials.clone());
         Ok(Member { address: address.to_owned(), connection, timed_out: Arc::default() })
