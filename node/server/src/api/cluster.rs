@@ -75,16 +75,9 @@ impl Cluster for ClusterService {
             let uuid = <[u8; 16]>::try_from(request.uuid.as_ref())
                 .map_err(|_| Status::invalid_argument("uuid must be 16 bytes"))?;
             let uuid = u128::from_be_bytes(uuid);
-            let (mut token, mut ca) = (None, None);
+            let mut token = None;
             if let Some(authority) = &authority {
                 token = Some(tokens::check_enrolment(&group, authority, &request, uuid).await?);
-                // Checked before a use of the token is consumed.
-                ca = Some(authority.ca().ok_or_else(|| {
-                    Status::unavailable(format!(
-                        "node {} has not received the CA's key yet; try again",
-                        node.number()
-                    ))
-                })?);
             }
             if is_worker(&request.version) {
                 self.api.require(worker::SINCE, "--worker").await?;
@@ -96,14 +89,12 @@ impl Cluster for ClusterService {
                 return Err(unexpected(&reply));
             };
             let nodes = read(&group, |state| state.nodes()).await?;
-            let (mut ca_certificate, mut certificate) = (String::new(), String::new());
-            if let Some(ca) = ca {
-                ca.certificate().clone_into(&mut ca_certificate);
-                let issued = ca.certify(number, &request.public_key);
-                certificate = issued.map_err(|error| Status::internal(error.to_string()))?;
-            }
+            let (ca, certificate) = match &authority {
+                Some(own) => super::authority::enrolment(&group, own, number, &request.public_key).await?,
+                None => Default::default(),
+            };
             Ok(v1::EnrolReply {
-                ca: ca_certificate,
+                ca,
                 certificate,
                 cluster: node.cluster().to_be_bytes().to_vec().into(),
                 node: number,
