@@ -4,7 +4,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
 use dolomedes_netproto::{
-    peer::identity::{NodeKey, fingerprint_of},
+    peer::identity::NodeKey,
     wire::{Access, Client, ClientOptions, Token, TokenKind, v1},
 };
 use dolomedes_options::Usage;
@@ -15,7 +15,7 @@ use dolomedes_raft::{
 use dolomedes_storage::directory::DataDir;
 
 use super::{Options, is_address, member, usage};
-use crate::keys::Keys;
+use crate::keys::{Keys, pinnable};
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -25,7 +25,7 @@ pub(super) fn check_same_cluster(options: &Options, dir: &DataDir, keys: &Keys) 
     let member = member(dir, ClusterStart::Again)?;
     if let Some(token) = options.token.as_deref().map(parse_token).transpose()? {
         let own = keys.access(member)?;
-        if fingerprint_of(&own.ca)? != *token.ca() {
+        if !pinnable(&own.ca, &own.identity.certificate)?.contains(token.ca()) {
             return Err(usage(anyhow!(
                 "`{place}` and --token do not match: the token is for another cluster; to join it, start with an empty \
                  --data-dir"
@@ -136,8 +136,8 @@ async fn enrol(
         .ok()
         .context("invalid enrolment reply: the cluster id is not 16 bytes")?;
     if let Some((token, _)) = &credentials {
-        let issued_by = fingerprint_of(&reply.ca).context("invalid enrolment reply")?;
-        ensure!(issued_by == *token.ca(), "the cluster's CA certificate does not match --token");
+        let cas = pinnable(&reply.ca, &reply.certificate).context("invalid enrolment reply")?;
+        ensure!(cas.contains(token.ca()), "the cluster's CA certificate does not match --token");
         keys.enrolled(&reply.ca, &reply.certificate)?;
     }
     config.groups = reply.groups;
