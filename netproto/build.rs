@@ -8,6 +8,7 @@ const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 const API: [&str; 11] = [
     "dolomedes/v1/queue.proto",
     "dolomedes/v1/cluster.proto",
+    "dolomedes/v1/authority.proto",
     "dolomedes/v1/jobs.proto",
     "dolomedes/v1/records.proto",
     "dolomedes/v1/problems.proto",

@@ -87,11 +87,12 @@ impl Link {
                     };
                     let name = name.map_err(SendError::Unsent)?;
                     let connector = TlsConnector::from(Arc::clone(&tls.client));
+                    let epoch = tls.epoch();
                     let stream =
                         connector.connect(name, tcp).await.map_err(|error| tls_error(address, &error))?;
                     let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
                     let certificate = shown.map(|shown| Arc::new(shown.clone().into_owned()));
-                    let stream = AlertWatcher { inner: stream, refusal: refusal.clone() };
+                    let stream = AlertWatcher { inner: epoch.bind(stream), refusal: refusal.clone() };
                     Ok(Self { certificate, ..Self::handshake(stream, refusal, runtime).await? })
                 }
             }
