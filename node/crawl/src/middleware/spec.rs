@@ -86,6 +86,12 @@ pub(crate) fn has_proxies(steps: &[Value]) -> bool {
     steps.iter().flat_map(Step::parse).any(|step| step.0.contains_key("proxies"))
 }
 
+/// The URLs in all proxy pools, as written.
+pub fn proxies(steps: &[Value]) -> anyhow::Result<Vec<String>> {
+    let of_step = |step| Step::parse(step)?.list("proxies", "a URL", |text| Some(text.to_owned()));
+    Ok(steps.iter().map(of_step).collect::<anyhow::Result<Vec<_>>>().context("in the middleware")?.concat())
+}
+
 /// Masks the credentials of a step.
 pub fn redact(step: &mut Value) {
     let mut map = Step::parse(step).map(|step| step.0).unwrap_or_default();

@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::{
     cleanup::{keep_leftovers, remove_directories},
-    policy::Policy,
+    policy::{Policy, PolicyFlags},
     requeue::{requeue, requeue_restored},
     spec::{PREFIX, Spec},
 };
