@@ -13,7 +13,7 @@ use dolomedes_options::clock::Clock;
 use dolomedes_rules::Content;
 use dolomedes_sink::{
     items::{self, Input, Output, Pending, RuleVersion},
-    sink::Catalog,
+    sink::{Catalog, ColumnTypes},
 };
 use url::Url;
 
@@ -153,7 +153,22 @@ impl Extractor {
             }
             Origin::Published(frontier) => {
                 let published = frontier.checkpoint(&items::checkpoint_name(&self.job)).await?;
-                Ok(published.map(|text| String::from_utf8_lossy(&text).into_owned()))
+                let text = published.map(|text| String::from_utf8_lossy(&text).into_owned());
+                let is_new = text.is_some()
+                    && self.current().is_none_or(|current| Some(&current.text) != text.as_ref());
+                if is_new
+                    && let Some(columns) =
+                        frontier.checkpoint(&ColumnTypes::checkpoint_name(&self.job)).await?
+                {
+                    // Any client with write access can spoil a checkpoint, which must not stop the job.
+                    match ColumnTypes::decode(&columns) {
+                        Ok(columns) => self.catalog.adopt(columns)?,
+                        Err(error) => {
+                            tracing::warn!(job = self.job, "published column types are ignored: {error:#}")
+                        }
+                    }
+                }
+                Ok(text)
             }
         }
     }
