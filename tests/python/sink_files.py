@@ -2,6 +2,7 @@
 
 Usage: sink_files.py serve
        sink_files.py download DIR
+       sink_files.py count DIR COLUMN_PREFIX
        sink_files.py parquet|csv|jsonl DIR PAGES ITEMS
 """
 
@@ -68,6 +69,16 @@ def check_parquet(root: Path, pages: int, items: int) -> None:
         assert (row["status"], row["error"], row["truncated"]) == (200, None, False) and row["timings_total"] > 0, row
 
 
+def count_values(folder: Path, prefix: str) -> None:
+    import duckdb
+
+    database = duckdb.connect(config={"autoinstall_known_extensions": False})
+    query = f"CREATE TABLE items AS SELECT * FROM read_parquet('{folder}/*.parquet', union_by_name = true)"
+    database.execute(query)
+    counts = database.sql(f"SELECT count(COLUMNS('^{prefix}')) FROM items")
+    print(json.dumps(dict(zip(counts.columns, counts.fetchall()[0], strict=True))))
+
+
 def check_csv(root: Path, pages: int, items: int) -> None:
     def read(pattern: str) -> list[dict[str, str]]:
         rows: list[dict[str, str]] = []
@@ -95,6 +106,8 @@ def main(command: str, *args: str) -> None:
         serve()
     elif command == "download":
         download(Path(args[0]))
+    elif command == "count":
+        count_values(Path(args[0]), args[1])
     else:
         check = {"parquet": check_parquet, "csv": check_csv, "jsonl": check_jsonl}[command]
         check(Path(args[0]) / command, int(args[1]), int(args[2]))

@@ -12,6 +12,14 @@ use crate::{cluster::TIMEOUT, process::Process, wait::eventually};
 /// The password of the user `crawler`. The user `default` has none.
 pub const PASSWORD: &str = "hunter2@/x";
 
+/// Users without a password, each with one setting in its profile.
+pub const PROFILES: [(&str, &str, &str); 4] = [
+    ("zstd", "network_compression_method", "zstd"),
+    ("lz4hc", "network_compression_method", "lz4hc"),
+    ("plain", "network_compression_method", "none"),
+    ("logged", "send_logs_level", "trace"),
+];
+
 /// The server. Dropping it kills it.
 pub struct ClickHouse {
     process: Option<Process>,
@@ -42,6 +50,11 @@ impl ClickHouse {
         fs::write(dir.path().join("key.pem"), identity.signing_key.serialize_pem()).unwrap();
         let root = dir.path().display();
         let user = "<networks><ip>127.0.0.1</ip></networks><profile>default</profile><quota>default</quota>";
+        let profiles =
+            PROFILES.map(|(name, key, value)| format!("<{name}><{key}>{value}</{key}></{name}>")).concat();
+        let with_profile = |name: &str| user.replace("<profile>default", &format!("<profile>{name}"));
+        let users =
+            PROFILES.map(|(name, ..)| format!("<{name}><password/>{}</{name}>", with_profile(name))).concat();
         let config = format!(
             "<yandex>
               <logger><level>warning</level><console>1</console></logger>
@@ -52,9 +65,10 @@ impl ClickHouse {
                 <verificationMode>none</verificationMode>
               </server></openSSL>
               <path>{root}/data/</path><mark_cache_size>67108864</mark_cache_size><timezone>UTC</timezone>
-              <profiles><default/></profiles><quotas><default/></quotas>
+              <profiles><default/>{profiles}</profiles><quotas><default/></quotas>
               <users>
                 <default><password/>{user}</default><crawler><password>{PASSWORD}</password>{user}</crawler>
+                {users}
               </users>
             </yandex>"
         );

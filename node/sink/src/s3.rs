@@ -1,17 +1,26 @@
 //! The S3 client, configured from the `AWS_*` environment variables. `object_store` panics on a value that does not fit
 //! into a URL or a header, so values are validated here first.
 
-use std::{sync::Arc, time::Duration};
+mod client;
+mod credentials;
+
+use std::{
+    sync::{Arc, Once},
+    time::Duration,
+};
 
 use anyhow::{Context as _, ensure};
 use dolomedes_options::Usage;
 use object_store::{
-    BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig,
+    BackoffConfig, ClientOptions, ObjectStore, RetryConfig,
     aws::{AmazonS3Builder, AmazonS3ConfigKey as Key},
-    client::{
-        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
-        ReqwestConnector,
-    },
+};
+use reqwest::Certificate;
+
+pub use self::credentials::SOURCES;
+use self::{
+    client::{Connector, NotImplemented},
+    credentials::InstanceRole,
 };
 
 /// How long a failing request is retried.
@@ -22,7 +31,13 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3);
 pub fn open(bucket: &str) -> anyhow::Result<Arc<dyn ObjectStore>> {
     // Fails only if a provider is already installed.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let store = configure(bucket).map_err(Usage)?.build();
+    let builder = configure(bucket).map_err(Usage)?;
+    let store = builder.clone().build().and_then(|store| {
+        if !credentials::need_instance_role(&builder) {
+            return Ok(store);
+        }
+        builder.with_credentials(Arc::new(InstanceRole(store.credentials().clone()))).build()
+    });
     Ok(Arc::new(
         store.with_context(|| format!("cannot use the bucket `{bucket}`; check the AWS_* variables"))?,
     ))
@@ -34,9 +49,16 @@ pub fn is_unsupported(error: &object_store::Error) -> bool {
         || anyhow::Chain::new(error).any(|cause| cause.is::<NotImplemented>())
 }
 
+fn generic(error: anyhow::Error) -> object_store::Error {
+    object_store::Error::Generic { store: "S3", source: format!("{error:#}").into() }
+}
+
 fn configure(bucket: &str) -> anyhow::Result<AmazonS3Builder> {
     ensure!(is_name(bucket), "`{bucket}` is not a bucket name; use letters, digits, dots and dashes");
-    let (mut builder, mut roots) = (AmazonS3Builder::new(), Vec::new());
+    // The total time of a request is limited only if AWS_TIMEOUT asks for it.
+    let mut builder =
+        AmazonS3Builder::new().with_client_options(ClientOptions::new().with_timeout_disabled());
+    let mut roots = Vec::new();
     for (name, value) in std::env::vars_os() {
         let Some(name) = name.to_str().filter(|name| name.starts_with("AWS_")) else { continue };
         // Values read from secret files often end in a newline.
@@ -47,6 +69,9 @@ fn configure(bucket: &str) -> anyhow::Result<AmazonS3Builder> {
         }
         if name == "AWS_CA_BUNDLE" {
             roots = certificates(value).with_context(|| format!("{name}: cannot use `{value}`"))?;
+        } else if name == "AWS_PROFILE" {
+            static WARNED: Once = Once::new();
+            WARNED.call_once(|| tracing::warn!("AWS_PROFILE is ignored: {SOURCES}"));
         } else if let Ok(key) = name.to_ascii_lowercase().parse() {
             check(key, value).with_context(|| name.to_owned())?;
             builder = builder.with_config(key, value);
@@ -66,7 +91,7 @@ fn configure(bucket: &str) -> anyhow::Result<AmazonS3Builder> {
 /// Errors do not quote the value, which may be a secret.
 fn check(key: Key, value: &str) -> anyhow::Result<()> {
     match key {
-        Key::Endpoint | Key::S3Endpoint | Key::StsEndpoint => ensure!(
+        Key::Endpoint | Key::S3Endpoint | Key::StsEndpoint | Key::MetadataEndpoint => ensure!(
             (value.starts_with("http://") || value.starts_with("https://"))
                 && !value.contains(['@', '?', '#'])
                 && value.is_ascii()
@@ -94,35 +119,4 @@ fn certificates(path: &str) -> anyhow::Result<Vec<Certificate>> {
     let roots = Certificate::from_pem_bundle(&std::fs::read(path)?)?;
     ensure!(!roots.is_empty(), "it contains no PEM certificate");
     Ok(roots)
-}
-
-#[derive(Debug)]
-struct Connector {
-    roots: Vec<Certificate>,
-}
-
-impl HttpConnector for Connector {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let options = self.roots.iter().cloned().fold(options.clone(), ClientOptions::with_root_certificate);
-        Ok(HttpClient::new(FailOn501(ReqwestConnector::default().connect(&options)?)))
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("the store answered 501 Not Implemented")]
-struct NotImplemented;
-
-/// Makes HTTP 501 a permanent, recognisable error. `object_store` would retry it like any other 5xx status.
-#[derive(Debug)]
-struct FailOn501(HttpClient);
-
-#[async_trait::async_trait]
-impl HttpService for FailOn501 {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let response = self.0.execute(request).await?;
-        if response.status() == http::StatusCode::NOT_IMPLEMENTED {
-            return Err(HttpError::new(HttpErrorKind::Unknown, NotImplemented));
-        }
-        Ok(response)
-    }
 }

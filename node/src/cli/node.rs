@@ -15,7 +15,7 @@ use dolomedes_raft::{
 use dolomedes_server::{
     api,
     health::Monitor,
-    jobs::Jobs,
+    jobs::{Jobs, Policy, PolicyFlags},
     keys::random,
     scaling,
     snapshot::{SnapshotStore, Snapshotter, schedule},
@@ -88,6 +88,8 @@ pub(super) struct NodeArgs {
     #[arg(long, value_name = "N", default_value_t = 28, requires = "snapshots", value_parser = super::snapshot::keep)]
     keep_snapshots: usize,
     #[command(flatten)]
+    job_policy: PolicyFlags,
+    #[command(flatten)]
     http: web::HttpArgs,
     #[command(flatten)]
     scaling: PolicyArgs,
@@ -138,6 +140,7 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
 async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
+    let policy = Policy::new(&args.job_policy).map_err(Usage)?;
     let place = args.snapshots.as_deref().map(|place| SnapshotStore::open(place, true)).transpose()?;
     let http = web::Server::start(&args.http).await?;
     let NodeArgs { data_dir, listen, advertise, join, token, worker, insecure, groups, voters, .. } = args;
@@ -169,7 +172,8 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let advertise = config.advertise.clone();
     let threads = args.raft_threads.map(usize::from);
     let node = Arc::new(ClusterNode::open_with_threads(dir, config, start, options, threads).await?);
-    let jobs = Jobs::new(node.clone(), clock);
+    policy.warn_if_open();
+    let jobs = Jobs::with_policy(node.clone(), clock, policy);
     let snapshotter = Snapshotter::new(node.clone());
     let monitor = Monitor::start(node.clone(), security.clone());
     let observers = dolomedes_server::observe::observe_node(&node, monitor.clone());

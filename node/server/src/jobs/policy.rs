@@ -1,19 +1,233 @@
-//! The operator's limits on what the jobs on this node may use.
+//! The operator's limits on what the jobs on this node may use: its credentials, and addresses that the address guard
+//! does not check.
 
-use dolomedes_options::JobOptions;
+use anyhow::{Context as _, bail, ensure};
+use dolomedes_crawl::middleware;
+use dolomedes_netproto::fetch::StaticNames;
+use dolomedes_options::{JobOptions, NetworkOptions, redact};
+use dolomedes_sink::sink::{RemoteSink, SinkPattern};
+use ipnet::IpNet;
+use url::Url;
 
-/// The operator's limits on jobs.
+const HEADING: &str = "Job policy";
+/// Lifts the limit on sinks or proxies.
+const ANY: &str = "any";
+
+/// The flags of `node` that make up a [`Policy`].
+#[derive(clap::Args, Clone, Debug, Default)]
+pub struct PolicyFlags {
+    /// Refuse jobs with remote sinks, proxies or --allow-net, except as the following flags allow; each of them implies this one; set it on every node
+    #[arg(long, help_heading = HEADING)]
+    restrict_jobs: bool,
+    /// Let jobs use this node's ClickHouse password or AWS credentials for this server, database, bucket or prefix (repeatable)
+    #[arg(long, value_name = "SINK", help_heading = HEADING)]
+    credentials_for: Vec<String>,
+    /// Let jobs deliver to this ClickHouse server or database, or to `any`, with a password of their own (repeatable)
+    #[arg(long, value_name = "SINK", help_heading = HEADING)]
+    allow_job_sink: Vec<String>,
+    /// Let jobs pass --allow-net for this address range or a part of it (repeatable)
+    #[arg(long, value_name = "CIDR", help_heading = HEADING)]
+    allow_job_net: Vec<IpNet>,
+    /// Let jobs fetch through this proxy, or through `any` (repeatable)
+    #[arg(long, value_name = "URL", help_heading = HEADING)]
+    allow_job_proxy: Vec<String>,
+}
+
+/// The operator's limits on jobs. The default has none.
 #[derive(Clone, Debug, Default)]
-pub struct Policy {}
+pub struct Policy {
+    restricted: bool,
+    credentials_for: Vec<SinkPattern>,
+    /// `None` allows any.
+    sinks: Option<Vec<SinkPattern>>,
+    nets: Vec<IpNet>,
+    /// As [`endpoint`] gives them. `None` allows any.
+    proxies: Option<Vec<String>>,
+}
 
 impl Policy {
+    /// Validates the flags.
+    pub fn new(flags: &PolicyFlags) -> anyhow::Result<Self> {
+        let PolicyFlags { restrict_jobs, credentials_for, allow_job_sink, allow_job_net, allow_job_proxy } =
+            flags;
+        let lists = [credentials_for, allow_job_sink, allow_job_proxy];
+        let bound: anyhow::Result<_> = credentials_for.iter().map(|text| SinkPattern::parse(text)).collect();
+        let own_password = |text: &str| {
+            ensure!(
+                !text.starts_with("s3://"),
+                "S3 always uses the node's credentials; use --credentials-for"
+            );
+            SinkPattern::parse(text)
+        };
+        Ok(Self {
+            restricted: *restrict_jobs
+                || !allow_job_net.is_empty()
+                || lists.iter().any(|list| !list.is_empty()),
+            credentials_for: bound.context("--credentials-for")?,
+            sinks: allow_list(allow_job_sink, own_password).context("--allow-job-sink")?,
+            nets: IpNet::aggregate(allow_job_net),
+            proxies: allow_list(allow_job_proxy, |text| Ok(endpoint(&proxy(text)?)))
+                .context("--allow-job-proxy")?,
+        })
+    }
+
+    /// Logs a warning if jobs have no limits.
+    pub fn warn_if_open(&self) {
+        if !self.restricted {
+            tracing::warn!(
+                "any client that may submit a job can send this node's CLICKHOUSE_PASSWORD to its own server, use its \
+                 AWS credentials and reach private addresses; set --restrict-jobs, and name destinations with \
+                 --credentials-for"
+            );
+        }
+    }
+
     /// Refuses options that jobs may not use.
-    pub(crate) fn check(&self, _options: &JobOptions) -> anyhow::Result<()> {
+    pub(crate) fn check(&self, options: &JobOptions) -> anyhow::Result<()> {
+        if !self.restricted {
+            return Ok(());
+        }
+        for text in &options.sink {
+            RemoteSink::parse(text)?.map_or(Ok(()), |sink| self.check_sink(&sink))?;
+        }
+        for net in &options.network.allow_net {
+            ensure!(
+                self.nets.iter().any(|allowed| allowed.contains(net)),
+                "the node's job policy does not allow --allow-net {net}; an operator can add --allow-job-net {net}"
+            );
+        }
+        self.check_proxies(&options.network)
+    }
+
+    /// Called before this node uses the options of `job`: to check its sinks, or to run it. Logs each use of the node's
+    /// credentials, and each refusal.
+    pub(crate) fn admit(&self, job: &str, options: &JobOptions) -> anyhow::Result<()> {
+        self.check(options).inspect_err(|error| tracing::warn!(job, "refused a job: {error:#}"))?;
+        for sink in options.sink.iter().filter_map(|text| RemoteSink::parse(text).ok().flatten()) {
+            if let Some(credentials) = sink.credentials() {
+                tracing::info!(job, sink = sink.name, credentials, "a job uses this node's credentials");
+            }
+        }
         Ok(())
     }
 
-    /// Called before this node uses the options of `job`: to check its sinks, or to run it.
-    pub(crate) fn admit(&self, _job: &str, options: &JobOptions) -> anyhow::Result<()> {
-        self.check(options)
+    fn check_sink(&self, sink: &RemoteSink) -> anyhow::Result<()> {
+        let among = |patterns: &[SinkPattern]| patterns.iter().any(|pattern| pattern.matches(sink));
+        let name = &sink.name;
+        match sink.credentials() {
+            _ if among(&self.credentials_for) => Ok(()),
+            None if self.sinks.as_deref().is_none_or(among) => Ok(()),
+            None => bail!(
+                "the node's job policy does not allow --sink `{name}`; an operator can add it with --allow-job-sink"
+            ),
+            Some(credentials) => bail!(
+                "the node's job policy does not allow --sink `{name}` to use the node's {credentials}; an operator can \
+                 add it with --credentials-for"
+            ),
+        }
+    }
+
+    /// A proxy may have any address, and resolves names itself.
+    fn check_proxies(&self, network: &NetworkOptions) -> anyhow::Result<()> {
+        let Some(allowed) = &self.proxies else { return Ok(()) };
+        let mut names = StaticNames::default();
+        network.resolve.iter().for_each(|name| names.insert(&name.pattern, name.address));
+        for text in network.proxy.iter().chain(&middleware::spec::proxies(&network.middleware)?) {
+            let url = proxy(text)?;
+            let endpoint = endpoint(&url);
+            ensure!(
+                allowed.contains(&endpoint),
+                "the node's job policy does not allow the proxy {endpoint}; an operator can add it with --allow-job-proxy"
+            );
+            ensure!(
+                url.host_str().is_some_and(|host| names.get(host).is_none()),
+                "the node's job policy does not allow --resolve to change the address of the proxy {endpoint}; remove \
+                 that mapping"
+            );
+        }
+        Ok(())
+    }
+}
+
+fn allow_list<T>(
+    texts: &[String],
+    parse: impl Fn(&str) -> anyhow::Result<T>,
+) -> anyhow::Result<Option<Vec<T>>> {
+    let named: Vec<T> =
+        texts.iter().filter(|text| *text != ANY).map(|text| parse(text)).collect::<Result<_, _>>()?;
+    Ok((named.len() == texts.len()).then_some(named))
+}
+
+fn proxy(text: &str) -> anyhow::Result<Url> {
+    let is_proxy = |url: &Url| matches!(url.scheme(), "http" | "https" | "socks5h") && url.has_host();
+    let url = Url::parse(text).ok().filter(is_proxy);
+    url.with_context(|| format!("the proxy `{}` is not an http, https or socks5h URL", redact::excerpt(text)))
+}
+
+/// A proxy's scheme, host and port, without its login.
+fn endpoint(url: &Url) -> String {
+    const SOCKS_PORT: u16 = 1080;
+    let (host, port) =
+        (url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(SOCKS_PORT));
+    format!("{}://{}:{port}", url.scheme(), host.to_ascii_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
+    use super::*;
+    use crate::jobs::Spec;
+
+    fn policy(flags: &str) -> anyhow::Result<Policy> {
+        let command = PolicyFlags::augment_args(clap::Command::new("node")).no_binary_name(true);
+        Policy::new(&PolicyFlags::from_arg_matches(&command.try_get_matches_from(flags.split_whitespace())?)?)
+    }
+
+    #[test]
+    fn a_job_gets_only_what_the_flags_allow() {
+        const OWN: &str = r#"{"sink": ["clickhouse://u:hunter2@db.test/web"]}"#;
+        const POOL: &str =
+            r#"{"middleware": ["{proxies: ['http://p.test', 'socks5h://u:hunter2@10.0.0.1']}"]}"#;
+        for (flags, options, refusal) in [
+            ("", r#"{"sink": ["s3://b"], "allow-net": ["0.0.0.0/0"], "proxy": "http://p.test"}"#, ""),
+            ("--restrict-jobs", r#"{"sink": ["csv", "parquet"]}"#, ""),
+            ("--restrict-jobs", OWN, "--allow-job-sink"),
+            ("--allow-job-sink clickhouse://db.test", OWN, ""),
+            ("--credentials-for clickhouse://db.test", OWN, ""),
+            ("--allow-job-sink any", OWN, ""),
+            ("--allow-job-sink any", r#"{"sink": ["s3://b"]}"#, "AWS credentials"),
+            ("--credentials-for s3://b/jobs", r#"{"sink": ["s3://b/jobs/1"]}"#, ""),
+            (
+                "--credentials-for s3://b/jobs",
+                r#"{"sink": ["csv", "s3://b/snapshots"]}"#,
+                "--credentials-for",
+            ),
+            ("--credentials-for s3://b", r#"{"allow-net": ["10.0.0.0/8"]}"#, "--allow-job-net"),
+            ("--allow-job-net 10.1.0.0/16", r#"{"allow-net": ["10.1.2.0/24"]}"#, ""),
+            ("--allow-job-net 10.1.0.0/16", r#"{"allow-net": ["10.1.0.0/8"]}"#, "--allow-job-net"),
+            ("--allow-job-net 10.1.0.0/16", r#"{"allow-net": ["::ffff:0:0/96"]}"#, "--allow-job-net"),
+            ("--restrict-jobs", r#"{"proxy": "http://p.test"}"#, "--allow-job-proxy"),
+            ("--allow-job-proxy http://p.test:80", r#"{"proxy": "http://u:hunter2@P.test/"}"#, ""),
+            ("--allow-job-proxy http://p.test", POOL, "socks5h://10.0.0.1:1080"),
+            ("--allow-job-proxy any", POOL, ""),
+            (
+                "--allow-job-proxy http://p.test",
+                r#"{"proxy": "http://p.test", "resolve": ["*.test=10.0.0.1"]}"#,
+                "--resolve",
+            ),
+        ] {
+            let checked = policy(flags).unwrap().check(&Spec::options(options).unwrap());
+            let error = checked.err().map(|error| format!("{error:#}")).unwrap_or_default();
+            assert!(
+                error.contains(refusal) && error.is_empty() == refusal.is_empty(),
+                "{flags} {options}: {error}"
+            );
+            assert!(!error.contains("hunter"), "{error}");
+        }
+        for flags in ["--credentials-for any", "--allow-job-sink s3://b", "--allow-job-proxy p.test:80"] {
+            let flag = flags.split(' ').next().unwrap();
+            assert!(format!("{:#}", policy(flags).unwrap_err()).starts_with(flag), "{flags}");
+        }
     }
 }

@@ -22,6 +22,17 @@ const MAX_AHEAD_MS: u64 = MAX_CLOCK_SKEW_MS - 60_000;
 /// Stands for the newest snapshot.
 const LATEST: &str = "latest";
 
+#[derive(Debug, thiserror::Error)]
+#[error("access is denied ({})", s3::SOURCES)]
+struct Denied;
+
+/// Says where credentials come from if the store has refused them.
+fn explain(error: object_store::Error) -> anyhow::Error {
+    // `object_store` reports the status of a listing only as text.
+    let (denied, error) = (error.to_string().contains("403 Forbidden"), anyhow::Error::new(error));
+    if denied { error.context(Denied) } else { error }
+}
+
 /// A directory or bucket of snapshots. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct SnapshotStore {
@@ -92,8 +103,8 @@ impl SnapshotStore {
     pub(super) async fn reserve_name(&self, taken_at_ms: u64, cluster: &str) -> anyhow::Result<String> {
         let name_in = |ahead_ms| name_at(taken_at_ms.saturating_add(ahead_ms));
         let existing = match self.names().await {
-            // Credentials may be write-only. `object_store` reports the status of a listing only as text.
-            Err(error) if format!("{error:#}").contains("403 Forbidden") => Vec::new(),
+            // Credentials may be write-only.
+            Err(error) if error.is::<Denied>() => Vec::new(),
             listed => listed?,
         };
         let newest = existing.into_iter().rfind(|name| *name <= name_in(MAX_AHEAD_MS)).unwrap_or_default();
@@ -108,7 +119,7 @@ impl SnapshotStore {
                 }
                 Err(error) if s3::is_unsupported(&error) => self.put(&name, OWNER, owner).await?,
                 Err(error) => {
-                    return Err(error)
+                    return Err(explain(error))
                         .with_context(|| format!("cannot write `{}`", self.shown(&name, OWNER)));
                 }
             }
@@ -124,20 +135,21 @@ impl SnapshotStore {
 
     pub(super) async fn put(&self, name: &str, file: &str, bytes: Bytes) -> anyhow::Result<()> {
         let put = self.store.put(&self.path(name, file), bytes.into()).await;
-        put.with_context(|| format!("cannot write `{}`", self.shown(name, file)))?;
+        put.map_err(explain).with_context(|| format!("cannot write `{}`", self.shown(name, file)))?;
         self.restrict(name, file, 0o600);
         Ok(())
     }
 
     pub(super) async fn get(&self, name: &str, file: &str) -> anyhow::Result<Bytes> {
         let got = async { self.store.get(&self.path(name, file)).await?.bytes().await };
-        got.await.with_context(|| format!("cannot read `{}`", self.shown(name, file)))
+        got.await.map_err(explain).with_context(|| format!("cannot read `{}`", self.shown(name, file)))
     }
 
     async fn names(&self) -> anyhow::Result<Vec<String>> {
         let root = self.path("", "");
         let listed = self.store.list_with_delimiter(Some(&root)).await;
-        let folders = listed.with_context(|| format!("cannot list `{}`", self.named))?.common_prefixes;
+        let folders =
+            listed.map_err(explain).with_context(|| format!("cannot list `{}`", self.named))?.common_prefixes;
         let mut names: Vec<String> = folders
             .iter()
             .filter_map(|folder| folder.filename())
@@ -168,7 +180,9 @@ impl SnapshotStore {
                 error.context(format!("`{}` {problem}", self.shown(name, MANIFEST)))
             }))),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("cannot read `{}`", self.shown(name, MANIFEST))),
+            Err(error) => {
+                Err(explain(error)).with_context(|| format!("cannot read `{}`", self.shown(name, MANIFEST)))
+            }
         }
     }
 

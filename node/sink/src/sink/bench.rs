@@ -37,7 +37,7 @@ pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Re
         bail!("expected clickhouse://HOST/DATABASE")
     };
     spec.target = target;
-    check::check_one(&spec, None, &[]).await?;
+    check::check_one(&spec, None, &[], check::Idle::Wait).await?;
 
     eprintln!("writing {rows} records to a spool");
     let (mut spool, _) = Spool::open(&dir.join("spool"), SpoolOptions::default())?;

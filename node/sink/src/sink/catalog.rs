@@ -1,7 +1,8 @@
 //! The item types of each version of the rules. They are stored because items in the spool can outlive their version.
 
 use std::{
-    io::Write as _,
+    fs,
+    io::{ErrorKind, Write as _},
     path::{Path, PathBuf},
 };
 
@@ -9,12 +10,15 @@ use anyhow::Context as _;
 use dolomedes_rules::ItemTypes;
 
 use super::{
-    output::{create_dir, replace},
+    ColumnTypes,
+    output::{create_dir, files_below, replace},
     owner::read,
 };
 use crate::items::RuleVersion;
 
-/// One file per version, next to the committed offsets.
+const COLUMNS: &str = "columns";
+
+/// One file per version and one for their [`ColumnTypes`], next to the committed offsets.
 #[derive(Clone, Debug)]
 pub struct Catalog(PathBuf);
 
@@ -26,9 +30,50 @@ impl Catalog {
 
     /// Stores the types durably. Call it before extracting anything under `version`.
     pub fn record(&self, version: &RuleVersion) -> anyhow::Result<()> {
-        create_dir(&self.0)?;
-        let json = serde_json::to_vec(&version.rules.item_types())?;
+        let types = version.rules.item_types();
+        self.extend_columns(|columns| columns.add(&types))?;
+        let json = serde_json::to_vec(&types)?;
         Ok(replace(&self.path(&version.id), |file| file.write_all(&json))?)
+    }
+
+    /// Adopts the column types that were published for the job. Call it before recording a published version.
+    pub fn adopt(&self, published: ColumnTypes) -> anyhow::Result<()> {
+        self.extend_columns(|columns| columns.merge(published))
+    }
+
+    fn extend_columns(&self, extend: impl FnOnce(&mut ColumnTypes)) -> anyhow::Result<()> {
+        create_dir(&self.0)?;
+        let mut columns = self.columns()?;
+        extend(&mut columns);
+        let bytes = columns.encode()?;
+        Ok(replace(&self.0.join(COLUMNS), |file| file.write_all(&bytes))?)
+    }
+
+    pub(super) fn columns(&self) -> anyhow::Result<ColumnTypes> {
+        let path = self.0.join(COLUMNS);
+        let read = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return self.columns_of_earlier_release(),
+            read => read.map_err(anyhow::Error::new),
+        };
+        read.and_then(|bytes| ColumnTypes::decode(&bytes))
+            .with_context(|| format!("cannot read `{}`", path.display()))
+    }
+
+    /// Earlier releases gave every field its plain name. The newest version keeps it.
+    fn columns_of_earlier_release(&self) -> anyhow::Result<ColumnTypes> {
+        let mut versions = Vec::new();
+        for path in files_below(&self.0)? {
+            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+            if let Some(version) = name.strip_prefix("rules-").and_then(|name| name.strip_suffix(".json")) {
+                versions.push((fs::metadata(&path)?.modified()?, version.to_owned()));
+            }
+        }
+        versions.sort();
+        let mut columns = ColumnTypes::default();
+        for (_, version) in versions.iter().rev() {
+            columns.add(&self.load(version)?);
+        }
+        Ok(columns)
     }
 
     /// Empty for an unknown version.

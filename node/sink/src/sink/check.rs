@@ -3,8 +3,16 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, anyhow};
+use futures_util::future::try_join_all;
+use tokio::time::timeout;
 
-use super::{SinkConfig, SinkSettings, destination::Unreachable, offset::Offset, spec::Spec, table::Schema};
+use super::{
+    SinkSettings,
+    destination::{Unreachable, WAKE_TIMEOUT, Waking},
+    offset::Offset,
+    spec::Spec,
+    table::Schema,
+};
 use crate::items::RuleVersion;
 
 /// Shorter than the deadline of a call to the cluster.
@@ -17,40 +25,61 @@ pub(super) fn read_ca(settings: SinkSettings<'_>) -> anyhow::Result<Vec<u8>> {
     std::fs::read(path).with_context(|| format!("--ca-file: cannot read `{}`", path.display()))
 }
 
-/// Checks the remote sinks of a standalone crawl. A sink that the last run used may be down: the spool bridges that.
-/// `offsets` is the directory of that run's committed offsets.
+/// Checks the remote sinks of a standalone crawl, and waits for an idle service to wake. A sink that the last run used may
+/// be down: the spool bridges that. `offsets` is the directory of that run's committed offsets.
 pub async fn check_crawl(settings: SinkSettings<'_>, offsets: Option<&Path>) -> anyhow::Result<()> {
     let resumed = offsets.filter(|_| !settings.sinks.specs.is_empty());
-    check(settings.sinks, settings.rules, &read_ca(settings)?, resumed).await
-}
-
-/// Checks the remote sinks of a new job.
-pub async fn check_job(settings: SinkSettings<'_>, ca: &str) -> anyhow::Result<()> {
-    check(settings.sinks, settings.rules, ca.as_bytes(), None).await
-}
-
-async fn check(
-    sinks: &SinkConfig,
-    rules: Option<&str>,
-    ca: &[u8],
-    resumed: Option<&Path>,
-) -> anyhow::Result<()> {
-    let used = resumed.map(Offset::load_all).transpose()?.unwrap_or_default();
-    for spec in &sinks.specs {
-        let checked = tokio::time::timeout(CHECK_TIMEOUT, check_one(spec, rules, ca)).await;
-        let silent =
-            |_| Err(anyhow!("no answer in {CHECK_TIMEOUT:?}; check the address").context(Unreachable));
-        match checked.unwrap_or_else(silent) {
-            Err(error)
-                if error.is::<Unreachable>() && used.iter().any(|used| used.state.name == spec.name) => {}
-            checked => checked.with_context(|| format!("--sink `{}`", spec.name))?,
+    let (used, ca) = (resumed.map(Offset::load_all).transpose()?.unwrap_or_default(), read_ca(settings)?);
+    let checks = settings.sinks.specs.iter().map(|spec| async {
+        let was_used = used.iter().any(|used| used.state.name == spec.name);
+        let idle = if was_used { Idle::Accept } else { Idle::Wait };
+        match check_one(spec, settings.rules, &ca, idle).await {
+            Err(error) if was_used && error.is::<Unreachable>() => Ok(()),
+            checked => checked,
         }
-    }
-    Ok(())
+    });
+    try_join_all(checks).await.map(drop)
 }
 
-pub(super) async fn check_one(spec: &Spec, rules: Option<&str>, ca: &[u8]) -> anyhow::Result<()> {
-    spec.target.check(&schemas(spec, rules)?, ca).await
+/// Checks the remote sinks of a job within [`CHECK_TIMEOUT`]. A service that is still waking by then passes.
+pub async fn check_job(settings: SinkSettings<'_>, ca: &str) -> anyhow::Result<()> {
+    let check = |spec| check_one(spec, settings.rules, ca.as_bytes(), Idle::Accept);
+    try_join_all(settings.sinks.specs.iter().map(check)).await.map(drop)
+}
+
+/// What a check does about a service that is waking.
+#[derive(Clone, Copy)]
+pub(super) enum Idle {
+    Wait,
+    /// Leaves the waiting, and the report of any other mistake, to delivery.
+    Accept,
+}
+
+pub(super) async fn check_one(spec: &Spec, rules: Option<&str>, ca: &[u8], idle: Idle) -> anyhow::Result<()> {
+    let checked = async {
+        let (schemas, waking) = (schemas(spec, rules)?, Waking::default());
+        let mut checking = spec.target.check(&schemas, ca, &waking);
+        let silent = |limit| Err(anyhow!("no answer in {limit:?}; check the address").context(Unreachable));
+        match (timeout(CHECK_TIMEOUT, &mut checking).await, idle) {
+            (Ok(checked), _) => checked,
+            _ if !waking.get() => silent(CHECK_TIMEOUT),
+            (_, Idle::Wait) => {
+                tracing::warn!(
+                    sink = spec.name,
+                    "the service seems to be waking; waiting up to {WAKE_TIMEOUT:?}"
+                );
+                timeout(WAKE_TIMEOUT + CHECK_TIMEOUT, checking).await.unwrap_or_else(|_| silent(WAKE_TIMEOUT))
+            }
+            (_, Idle::Accept) => {
+                tracing::warn!(
+                    sink = spec.name,
+                    "the service is still waking; its login and tables are not checked yet"
+                );
+                Ok(())
+            }
+        }
+    };
+    checked.await.with_context(|| format!("--sink `{}`", spec.name))
 }
 
 fn schemas(spec: &Spec, rules: Option<&str>) -> anyhow::Result<Vec<Schema>> {

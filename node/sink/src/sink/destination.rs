@@ -1,14 +1,26 @@
 //! What each kind of `--sink` implements: a [`Target`], which describes it, and a [`Destination`], which writes to it.
 
-use std::{fmt::Debug, panic::RefUnwindSafe, sync::Arc};
+use std::{
+    fmt::Debug,
+    panic::RefUnwindSafe,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use async_trait::async_trait;
 
 use super::{
     batch::{Batch, Rejection, Stream},
     offset::Offset,
+    remote::Address,
     table::Schema,
 };
+
+/// How long an idle service may take to wake.
+pub(super) const WAKE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A parsed `--sink`. Its `Debug` form must not show credentials.
 #[async_trait]
@@ -23,13 +35,18 @@ pub(super) trait Target: Debug + Send + Sync + RefUnwindSafe {
 
     fn location(&self) -> Location;
 
+    /// What an operator's job policy decides on. A remote sink must have one.
+    fn address(&self) -> Option<Address> {
+        None
+    }
+
     fn input(&self) -> Input;
 
     /// Does not connect yet. `ca` holds further trusted certificates as PEM, or is empty.
     fn open(&self, stream: &Stream, offset: &Offset, ca: &[u8]) -> anyhow::Result<Box<dyn Destination>>;
 
     /// Finds wrong addresses and missing permissions before a job starts.
-    async fn check(&self, _schemas: &[Schema], _ca: &[u8]) -> anyhow::Result<()> {
+    async fn check(&self, _schemas: &[Schema], _ca: &[u8], _waking: &Waking) -> anyhow::Result<()> {
         Ok(())
     }
 
@@ -76,6 +93,20 @@ pub(super) trait Destination: Send {
     /// Delivers a batch durably, apart from the lines that it returns. After an error or a crash, the next call has the
     /// same batch. Changes to `offset` are committed together with the batch.
     async fn write(&mut self, batch: &Batch, offset: &mut Offset) -> anyhow::Result<Vec<Rejection>>;
+}
+
+/// Set during a check if the address is right, but the service is idle and may need [`WAKE_TIMEOUT`] to answer.
+#[derive(Default)]
+pub(super) struct Waking(AtomicBool);
+
+impl Waking {
+    pub(super) fn set(&self, waking: bool) {
+        self.0.store(waking, Relaxed);
+    }
+
+    pub(super) fn get(&self) -> bool {
+        self.0.load(Relaxed)
+    }
 }
 
 /// Marks an error as a possible outage, as opposed to a refusal by the server.

@@ -11,6 +11,7 @@ mod batch;
 pub mod bench;
 mod catalog;
 mod check;
+mod columns;
 mod committed;
 mod delivery;
 mod destination;
@@ -25,6 +26,7 @@ mod outputs;
 mod owner;
 mod pipeline;
 mod progress;
+mod remote;
 mod spec;
 mod table;
 #[cfg(test)]
@@ -35,6 +37,7 @@ use std::path::PathBuf;
 
 pub use catalog::Catalog;
 pub use check::{check_crawl, check_job};
+pub use columns::ColumnTypes;
 pub use committed::CommittedOffsets;
 pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
 pub use head::{request_head, response_head};
@@ -46,6 +49,7 @@ pub use outputs::{Origin, Outputs};
 pub use owner::OutDir;
 pub use progress::Progress;
 pub use progress::SinkStatus;
+pub use remote::{RemoteSink, SinkPattern};
 pub use spec::{SinkConfig, SinkSettings};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 

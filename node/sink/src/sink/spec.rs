@@ -56,8 +56,7 @@ impl SinkConfig {
         );
         let mut specs: Vec<Spec> = Vec::new();
         for text in &options.sink {
-            let mut spec = Spec::parse(text.trim(), options)
-                .with_context(|| format!("--sink `{}`", redact::excerpt(&without_query(text))))?;
+            let mut spec = Spec::parse(text, options)?;
             ensure!(
                 specs.iter().all(|other| other.name != spec.name),
                 "--sink `{}` is given twice",
@@ -92,7 +91,7 @@ impl SinkConfig {
 }
 
 /// A query may hold a misplaced password, and a password may hold a `?`.
-fn without_query(text: &str) -> String {
+pub(super) fn without_query(text: &str) -> String {
     match text.split_once('?') {
         Some((_, query)) if query.contains('@') => {
             format!("{}:…", text.split([':', '?']).next().unwrap_or(""))
@@ -103,7 +102,12 @@ fn without_query(text: &str) -> String {
 }
 
 impl Spec {
-    fn parse(text: &str, options: &JobOptions) -> anyhow::Result<Self> {
+    pub(super) fn parse(text: &str, options: &JobOptions) -> anyhow::Result<Self> {
+        Self::parse_trimmed(text.trim(), options)
+            .with_context(|| format!("--sink `{}`", redact::excerpt(&without_query(text))))
+    }
+
+    fn parse_trimmed(text: &str, options: &JobOptions) -> anyhow::Result<Self> {
         let (base, query) = text.split_once('?').unwrap_or((text, ""));
         let mut parameters = Parameters::new(query);
         let Some(kind) = kinds::find(base) else { bail!("expected {}", kinds::forms()) };

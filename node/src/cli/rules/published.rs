@@ -4,7 +4,10 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_server::jobs::Spec;
-use dolomedes_sink::items::{RuleVersion, checkpoint_name, version_id};
+use dolomedes_sink::{
+    items::{RuleVersion, checkpoint_name, version_id},
+    sink::ColumnTypes,
+};
 use serde_json::json;
 use similar::TextDiff;
 
@@ -66,15 +69,13 @@ impl History {
         let job = &self.job.name;
         let changed = self.texts.last() != Some(&text);
         if changed {
+            self.reserve_columns(&text).await?;
             let expected = Some(self.checkpoint_version);
             let set = self
                 .client
                 .set_checkpoint(&checkpoint_name(job), Some(text.into()), expected, KEEP, None)
                 .await?;
-            ensure!(
-                set.written,
-                "another version was published meanwhile; see `dolomedes rules diff {job}` and try again"
-            );
+            ensure!(set.written, self.overtaken());
         }
         if matches!(self.job.state(), v1::JobState::Finished | v1::JobState::Cancelled) {
             eprintln!("warning: job {job} has ended; pages that it has fetched are not extracted again");
@@ -84,6 +85,29 @@ impl History {
             format!("job {job}: rules version {id} is {state}\n"),
             json!({"job": job, "version": id, "changed": changed}),
         ))
+    }
+
+    /// Publishes the column types before the version that needs them.
+    async fn reserve_columns(&self, text: &str) -> anyhow::Result<()> {
+        let name = ColumnTypes::checkpoint_name(&self.job.name);
+        let current = self.client.get_checkpoint(&name).await?;
+        let stored = (current.version > 0).then(|| ColumnTypes::decode(&current.value)).transpose();
+        let mut columns = stored.with_context(|| format!("in the checkpoint `{name}`"))?.unwrap_or_default();
+        // Nodes never used a version that does not parse.
+        for version in self.texts.iter().cloned().chain([text.to_owned()]).flat_map(RuleVersion::parse) {
+            columns.add(&version.rules.item_types());
+        }
+        let value = Some(columns.encode()?.into());
+        let set = self.client.set_checkpoint(&name, value, Some(current.version), 0, None).await?;
+        ensure!(set.written, self.overtaken());
+        Ok(())
+    }
+
+    fn overtaken(&self) -> String {
+        format!(
+            "another version was published meanwhile; see `dolomedes rules diff {}` and try again",
+            self.job.name
+        )
     }
 
     pub(super) fn list(&self) -> Report {

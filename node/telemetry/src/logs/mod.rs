@@ -29,7 +29,8 @@ use super::{Role, lock, settings::from_env, traces};
 const EVENTS: &str = "error,opentelemetry=warn,dolomedes=info,dolomedes_raft::cluster::controller=warn,\
     dolomedes_raft::group::rpc=error,dolomedes::crawl::open=warn";
 /// The default for commands that report on the terminal themselves.
-const PROBLEMS: &str = "error,opentelemetry=warn,dolomedes::telemetry=warn";
+const PROBLEMS: &str =
+    "error,opentelemetry=warn,dolomedes::telemetry=warn,dolomedes::s3=warn,dolomedes::sink::check=warn";
 
 /// The instance id, if logs are JSON.
 static JSON_INSTANCE: OnceLock<String> = OnceLock::new();
@@ -49,7 +50,7 @@ pub(super) fn install(role: Role, format: LogFormat, instance: String, otlp: Opt
         let directives = chosen.as_deref().filter(|_| invalid.is_none()).unwrap_or(default);
         let directives = target::translate_filter(directives);
         // A later directive for the same target wins.
-        EnvFilter::new(format!("openraft=off,klickhouse=off,{directives}"))
+        EnvFilter::new(format!("openraft=off,{directives}"))
     };
     if format == LogFormat::Json {
         let _ = JSON_INSTANCE.set(instance);

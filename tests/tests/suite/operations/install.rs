@@ -27,6 +27,8 @@ fn a_node_reads_its_config_file_and_flags_take_precedence() {
     assert_ne!(address, "127.0.0.1:7001");
     let status = run(["cluster", "status", "--local", "--json", "--insecure", "--to", &address]).summary();
     assert_eq!(status["groups"].as_array().unwrap().len(), 3);
+    let submit = "job submit --name a --seed http://127.0.0.1:9/ --allow-net 127.0.0.0/8 --insecure --to";
+    run([words(submit), vec![&address]].concat()).expect_code(1).says(&["--allow-job-net"]);
 
     for (line, says) in [
         ("http_listen = 'x'", "did you mean `http-listen`"),

@@ -68,6 +68,33 @@ fn bad_settings_are_refused_when_the_node_starts() {
 }
 
 #[test]
+fn errors_about_credentials_say_that_profiles_are_not_read() {
+    let (site, dir) = (Site::start(), tempfile::tempdir().unwrap());
+    site.host("localhost", |_: &Request| Reply::status(403));
+    let url = site.url("localhost", "");
+    let says = ["access is denied", "AWS_PROFILE and ~/.aws are not read"];
+    assert!(!snapshot("list", &url, &[]).expect_code(1).says(&says).stderr.contains("is ignored"));
+
+    // Stands in for the metadata service, and never answers.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let metadata = format!("http://{}", silent.local_addr().unwrap());
+    let lines = ["snapshot list --from s3://kept", &format!("crawl {url} --sink s3://kept")];
+    let running = lines.map(|line| {
+        let mut command = Command::new(binary());
+        command.args(words(line)).current_dir(dir.path()).env_clear().env("AWS_PROFILE", "work");
+        command.env("AWS_ENDPOINT_URL", &url).env("AWS_METADATA_ENDPOINT", &metadata);
+        Process::start(command)
+    });
+    for process in running {
+        process.wait(TIMEOUT).expect_code(1).says(&[
+            "AWS_PROFILE is ignored",
+            "found no AWS credentials",
+            says[1],
+        ]);
+    }
+}
+
+#[test]
 fn a_store_with_a_private_ca_is_retried_more_than_ten_times() {
     let (site, ca) = (Site::start(), tempfile::NamedTempFile::new().unwrap());
     site.write_ca(ca.path());

@@ -3,7 +3,7 @@
 use std::{fs, time::Instant};
 
 use dolomedes_tests::{
-    clickhouse::{ClickHouse, PASSWORD},
+    clickhouse::{ClickHouse, PASSWORD, PROFILES},
     cluster::TIMEOUT,
     process::run,
     say,
@@ -28,7 +28,7 @@ fn mistakes_are_reported_before_fetching_and_tls_works_needs_servers() {
         assert!(!refused.stderr.contains("hunter") && !job.data().exists(), "{}", refused.diagnostics());
     };
     refuses(&format!("clickhouse://crawler:hunter3@127.0.0.1:{}", server.port), "login failed");
-    refuses(&format!("clickhouse://127.0.0.1:{}", server.http_port), "native port");
+    refuses(&format!("clickhouse://127.0.0.1:{}", server.http_port), "another protocol; use the native port");
     refuses(&server.sink("default?prefix=a_"), "no column `_stream`");
     refuses(&server.sink("default?prefix=b_"), "has type String, not Nullable(Int64)");
     refuses(&secure, "--ca-file");
@@ -46,6 +46,16 @@ fn mistakes_are_reported_before_fetching_and_tls_works_needs_servers() {
 
     server.kill();
     refuses(&server.sink("shop"), "cannot reach");
+}
+
+#[test]
+fn every_codec_of_the_server_works_needs_servers() {
+    let (server, site) = (ClickHouse::start(), Site::start());
+    let sinks = PROFILES.map(|(user, ..)| format!("clickhouse://{user}@127.0.0.1:{}/{user}", server.port));
+    crawl(&site, SMALL, &sinks.each_ref().map(String::as_str)).complete(TIMEOUT);
+    for (user, ..) in PROFILES {
+        assert_eq!(SMALL.differences(&server, user), [""; 0], "{user}");
+    }
 }
 
 #[test]

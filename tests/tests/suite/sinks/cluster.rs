@@ -11,10 +11,13 @@ use dolomedes_tests::{
 };
 use serde_json::Value;
 
-use super::{files::assert_each_once, until};
+use super::{
+    files::{assert_each_once, extra_values, with_extra},
+    until,
+};
 use crate::jobs::Lab;
 
-fn submit(lab: &Lab, seed: &str, more: &[&str]) -> Finished {
+pub(super) fn submit(lab: &Lab, seed: &str, more: &[&str]) -> Finished {
     let network = ["--resolve", "*.test=127.0.0.1", "--allow-net", "127.0.0.0/8"];
     lab.job(&[&["submit", "--name", "shop", "--seed", seed][..], &network, &OPTIONS, more].concat())
 }
@@ -84,6 +87,30 @@ fn an_export_gathers_parquet_and_csv_needs_python() {
         .unwrap();
     lab.export("shop");
     assert_each_once(&["parquet", "csv"], &out, shop);
+}
+
+#[test]
+fn a_node_that_missed_a_version_of_the_rules_names_columns_like_the_others_needs_python() {
+    let (mut lab, shop) = (Lab::new(1), Shop { pages: 600, items: 1 });
+    submit(&lab, &shop.install(&lab.site), &["--sink", "parquet?interval=100ms", "--delay", "2s"])
+        .expect_code(0);
+    let publish = |lab: &Lab, keys: &str| {
+        let file = lab.dir.path().join("rules.yaml");
+        std::fs::write(&file, with_extra(keys)).unwrap();
+        lab.cluster.command(&["rules", "publish", "shop", file.to_str().unwrap()]).expect_code(0);
+    };
+    publish(&lab, "css: b, type: number");
+    until("an item has the field", || {
+        let items = std::fs::read_to_string(lab.export("shop").1.join("items.jsonl"));
+        items.is_ok_and(|items| items.contains("\"extra\""))
+    });
+    publish(&lab, "css: time, type: date");
+    lab.cluster.join();
+    until("the new node has pages", || nodes(&lab)[1]["pages"].as_u64() > Some(0));
+    lab.job(&["update", "shop", "--delay", "0"]).expect_code(0);
+    lab.job(&["wait", "shop"]).expect_code(0);
+    let counts = extra_values(&lab.export("shop").1);
+    assert!(["extra", "extra__date"].iter().all(|column| counts[column].as_u64() > Some(0)), "{counts}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use dolomedes_tests::{
     site::{Random, Site},
     warc,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{bytes_in, crawl, size, until};
 use crate::jobs::DEADLINE;
@@ -121,6 +121,38 @@ fn new_columns_start_new_files_and_fresh_removes_only_the_crawls_own() {
     let files =
         ["pages", "items/product"].map(|dir| out.join("parquet").join(dir).read_dir().unwrap().count());
     assert_eq!(files, [2, 1]);
+}
+
+/// Rules that have the field `extra` with these further keys.
+pub(super) fn with_extra(keys: &str) -> String {
+    format!("{RULES}      extra: {{{keys}}}\n")
+}
+
+/// The number of values in each of the Parquet columns of `extra`, as DuckDB reads the whole folder.
+pub(super) fn extra_values(out: &Path) -> Value {
+    let mut count = script("count");
+    count.arg(out.join("parquet/items/product")).arg("extra");
+    Process::start(count).wait(DEADLINE).expect_code(0).summary()
+}
+
+#[test]
+fn files_stay_readable_together_after_a_field_is_retyped_needs_python() {
+    let (site, shop) = (Site::start(), Shop { pages: 10, items: 1 });
+    let mut job = crawl(&site, shop, &["parquet", "csv", "s3://results?format=parquet"]);
+    let bucket = super::slow_s3::store(&mut job, u32::MAX, 0, &[]).join("results");
+    let number = "css: b, type: number";
+    let versions = [number, "css: time, type: date", "css: b, type: number, all: true", "css: q", number];
+    for (keys, pages) in versions.into_iter().zip((2..).step_by(2)) {
+        job.set("--rules-text", with_extra(keys)).set("--max-pages", pages.to_string());
+        job.run(TIMEOUT).expect_code(0);
+        if pages == 2 {
+            // As in the data directory of an earlier release.
+            fs::remove_file(job.data().join("sinks/columns")).unwrap();
+        }
+    }
+    let wanted = json!({"extra": 4, "extra__date": 2, "extra__number_list": 2, "extra__string": 2});
+    assert_eq!([extra_values(&job.out()), extra_values(&bucket)], [wanted.clone(), wanted]);
+    assert_each_once(&["csv"], &job.out(), shop);
 }
 
 #[test]

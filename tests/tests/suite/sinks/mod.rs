@@ -3,6 +3,9 @@
 mod clickhouse;
 mod cluster;
 mod files;
+mod idle;
+mod policy;
+mod slow_s3;
 
 use std::path::Path;
 

@@ -16,6 +16,7 @@ use parquet::{
 };
 
 use crate::sink::{
+    Catalog,
     batch::{Batch, Rejection, Stream},
     destination::{Columns, Destination, Input, Location, Target},
     offset::Offset,
@@ -49,19 +50,20 @@ impl Target for ParquetFiles {
     }
 
     fn open(&self, stream: &Stream, _: &Offset, _: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
-        Ok(Box::new(Parquet { out: stream.out.clone() }))
+        Ok(Box::new(Parquet { out: stream.out.clone(), catalog: stream.catalog.clone() }))
     }
 }
 
 struct Parquet {
     out: PathBuf,
+    catalog: Catalog,
 }
 
 #[async_trait]
 impl Destination for Parquet {
     async fn write(&mut self, batch: &Batch, _: &mut Offset) -> anyhow::Result<Vec<Rejection>> {
         for table in &batch.tables {
-            publish(&self.out, &file_name(batch, table), "parquet", &encode(table)?)?;
+            publish(&self.out, &file_name(batch, table), "parquet", &encode(table, &self.catalog)?)?;
         }
         Ok(Vec::new())
     }
@@ -73,8 +75,10 @@ pub(super) fn file_name(batch: &Batch, table: &Table) -> String {
 }
 
 /// A whole file with one row group.
-pub(super) fn encode(table: &Table) -> anyhow::Result<Vec<u8>> {
-    let fields = table.schema.columns.iter().map(field).collect::<Result<_>>()?;
+pub(super) fn encode(table: &Table, catalog: &Catalog) -> anyhow::Result<Vec<u8>> {
+    let names = catalog.columns()?.assign(&table.schema);
+    let fields = names.iter().zip(&table.schema.columns).map(|(name, column)| field(name, column));
+    let fields = fields.collect::<Result<_>>()?;
     let schema = Type::group_type_builder("schema").with_fields(fields).build()?;
     let properties =
         WriterProperties::builder().set_compression(Compression::ZSTD(ZstdLevel::default())).build();
@@ -106,7 +110,7 @@ pub(super) fn encode(table: &Table) -> anyhow::Result<Vec<u8>> {
 }
 
 /// An optional scalar, or a required list of required elements. Either has definition levels 0 and 1.
-fn field(column: &Column) -> Result<Arc<Type>> {
+fn field(name: &str, column: &Column) -> Result<Arc<Type>> {
     let (physical, logical) = match column.kind {
         Kind::Text => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
         Kind::Integer => (Physical::INT64, None),
@@ -119,13 +123,13 @@ fn field(column: &Column) -> Result<Arc<Type>> {
         builder.with_repetition(repetition).build().map(Arc::new)
     };
     if column.shape != Shape::List {
-        return scalar(&column.name, Repetition::OPTIONAL);
+        return scalar(name, Repetition::OPTIONAL);
     }
     let elements = Type::group_type_builder("list")
         .with_repetition(Repetition::REPEATED)
         .with_fields(vec![scalar("element", Repetition::REQUIRED)?])
         .build()?;
-    Type::group_type_builder(&column.name)
+    Type::group_type_builder(name)
         .with_repetition(Repetition::REQUIRED)
         .with_logical_type(Some(LogicalType::List))
         .with_fields(vec![Arc::new(elements)])

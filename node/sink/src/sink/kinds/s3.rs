@@ -8,10 +8,13 @@ use dolomedes_options::JobOptions;
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, path::Path};
 
 use super::{Kind, parquet};
+use crate::s3::SOURCES;
 use crate::sink::{
+    Catalog,
     batch::{Batch, Rejection, Stream},
-    destination::{Columns, Destination, Input, Location, Target, Unreachable},
+    destination::{Columns, Destination, Input, Location, Target, Unreachable, Waking},
     offset::Offset,
+    remote::Address,
     spec::Parameters,
     table::Schema,
     warc,
@@ -76,15 +79,24 @@ impl Target for Bucket {
         Location::Remote
     }
 
+    fn address(&self) -> Option<Address> {
+        Some(Address {
+            server: format!("s3://{}", self.name),
+            user: None,
+            path: self.prefix.parts().map(|part| part.as_ref().to_owned()).collect(),
+            credentials: Some("AWS credentials"),
+        })
+    }
+
     fn input(&self) -> Input {
         Input { records: true, columns: self.parquet.then_some(Columns::Typed), warc: self.warc }
     }
 
-    fn open(&self, _: &Stream, _: &Offset, _: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
-        Ok(Box::new(S3::open(self)?))
+    fn open(&self, stream: &Stream, _: &Offset, _: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
+        Ok(Box::new(Uploads { s3: S3::open(self)?, catalog: stream.catalog.clone() }))
     }
 
-    async fn check(&self, _: &[Schema], _: &[u8]) -> anyhow::Result<()> {
+    async fn check(&self, _: &[Schema], _: &[u8], _: &Waking) -> anyhow::Result<()> {
         let s3 = S3::open(self)?;
         s3.put(PROBE, b"Dolomedes checks that it can write here.\n".to_vec()).await?;
         // Delivery does not need the permission to delete.
@@ -115,18 +127,25 @@ impl S3 {
         self.store.put(&self.path(name)?, bytes.into()).await.map(drop).map_err(|error| match error {
             Error::NotFound { .. } => anyhow!("the bucket `{}` does not exist; create it", self.bucket.name),
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-                anyhow!("access is denied; check the AWS credentials and the permission s3:PutObject")
+                anyhow!(
+                    "access is denied; check the permission s3:PutObject and the AWS credentials ({SOURCES})"
+                )
             }
             other => anyhow!("{other}").context(Unreachable),
         })
     }
 }
 
+struct Uploads {
+    s3: S3,
+    catalog: Catalog,
+}
+
 #[async_trait]
-impl Destination for S3 {
+impl Destination for Uploads {
     async fn write(&mut self, batch: &Batch, _: &mut Offset) -> anyhow::Result<Vec<Rejection>> {
-        let name = &batch.name;
-        if self.bucket.jsonl {
+        let (s3, name) = (&self.s3, &batch.name);
+        if s3.bucket.jsonl {
             let (mut pages, mut items) = (Vec::new(), Vec::new());
             for record in &batch.records {
                 if let Some(page) = &record.page {
@@ -135,16 +154,16 @@ impl Destination for S3 {
                 }
                 items.extend_from_slice(&record.items);
             }
-            self.put(&format!("jsonl/pages/{name}.jsonl"), pages).await?;
-            self.put(&format!("jsonl/items/{name}.jsonl"), items).await?;
+            s3.put(&format!("jsonl/pages/{name}.jsonl"), pages).await?;
+            s3.put(&format!("jsonl/items/{name}.jsonl"), items).await?;
         }
         for table in &batch.tables {
-            self.put(&parquet::file_name(batch, table), parquet::encode(table)?).await?;
+            s3.put(&parquet::file_name(batch, table), parquet::encode(table, &self.catalog)?).await?;
         }
-        if self.bucket.warc {
+        if s3.bucket.warc {
             let (archive, index) = warc::whole::encode(&format!("{name}.warc.gz"), &batch.records)?;
-            self.put(&format!("warc/{name}.warc.gz"), archive).await?;
-            self.put(&format!("warc/{name}.cdxj"), index).await?;
+            s3.put(&format!("warc/{name}.warc.gz"), archive).await?;
+            s3.put(&format!("warc/{name}.cdxj"), index).await?;
         }
         Ok(Vec::new())
     }

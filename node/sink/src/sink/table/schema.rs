@@ -44,6 +44,16 @@ impl Column {
     pub(in crate::sink) fn is_field(&self) -> bool {
         self.parent == DATA
     }
+
+    /// Ends the name of a field's column if the plain name has another type.
+    pub(in crate::sink) fn type_suffix(&self) -> String {
+        let kind = match self.kind {
+            Number => "number",
+            Time => "date",
+            _ => "string",
+        };
+        format!("__{kind}{}", if self.shape == List { "_list" } else { "" })
+    }
 }
 
 type Group = (&'static [&'static str], Kind, Shape);

@@ -4,6 +4,9 @@
 
 mod block;
 mod connection;
+mod frame;
+mod reply;
+mod request;
 mod server;
 mod sql;
 #[cfg(test)]
@@ -20,15 +23,17 @@ use async_trait::async_trait;
 use klickhouse::Value;
 
 use self::{
-    connection::{Connection, Exception},
+    connection::Connection,
+    reply::Exception,
     server::Server,
     sql::{Dialect, Layout, TableSql},
 };
 use super::Kind;
 use crate::sink::{
     batch::{Batch, Rejection, Stream},
-    destination::{Columns, Destination, Input, Location, Target},
+    destination::{Columns, Destination, Input, Location, Target, Waking},
     offset::Offset,
+    remote::Address,
     table::{Schema, Table},
 };
 
@@ -61,6 +66,16 @@ impl Target for Server {
         Location::Remote
     }
 
+    fn address(&self) -> Option<Address> {
+        let scheme = if self.tls { "clickhouses" } else { "clickhouse" };
+        Some(Address {
+            server: format!("{scheme}://{}:{}", self.host.to_ascii_lowercase(), self.port),
+            user: Some(self.user.clone()),
+            path: vec![self.database.clone()],
+            credentials: connection::password_variable(self),
+        })
+    }
+
     fn input(&self) -> Input {
         Input { records: false, columns: Some(Columns::Typed), warc: false }
     }
@@ -73,8 +88,8 @@ impl Target for Server {
         format!("clickhouse/{}", self.tables())
     }
 
-    async fn check(&self, schemas: &[Schema], ca: &[u8]) -> anyhow::Result<()> {
-        check(self, ca, schemas).await
+    async fn check(&self, schemas: &[Schema], ca: &[u8], waking: &Waking) -> anyhow::Result<()> {
+        check(self, ca, schemas, waking).await
     }
 
     fn with_table_prefix(&self, prefix: &str) -> Option<Arc<dyn Target>> {
@@ -90,13 +105,19 @@ struct ClickHouse {
     session: Option<Session>,
 }
 
+impl ClickHouse {
+    async fn connect(&self) -> anyhow::Result<Session> {
+        Session::open(&self.server, &self.ca, self.stream, &Waking::default()).await
+    }
+}
+
 #[async_trait]
 impl Destination for ClickHouse {
     async fn write(&mut self, batch: &Batch, _: &mut Offset) -> anyhow::Result<Vec<Rejection>> {
         let mut uncertain = self.session.is_none();
         let mut session = match self.session.take() {
             Some(session) => session,
-            None => Session::open(&self.server, &self.ca, self.stream).await?,
+            None => self.connect().await?,
         };
         let mut rejected = Vec::new();
         for table in &batch.tables {
@@ -121,7 +142,7 @@ impl Destination for ClickHouse {
                 if !message_lost && !code.is_some_and(|code| BAD_ROW.contains(&code)) {
                     return Err(error);
                 }
-                (session, uncertain) = (Session::open(&self.server, &self.ca, self.stream).await?, true);
+                (session, uncertain) = (self.connect().await?, true);
                 if message_lost {
                     block_rows = usize::MAX;
                     parts.push(rows);
@@ -139,10 +160,10 @@ impl Destination for ClickHouse {
 }
 
 /// Creates or checks the tables, and tries each kind of statement that delivery needs a grant for.
-async fn check(server: &Server, ca: &[u8], schemas: &[Schema]) -> anyhow::Result<()> {
+async fn check(server: &Server, ca: &[u8], schemas: &[Schema], waking: &Waking) -> anyhow::Result<()> {
     // No spool has a negative id.
     let stream = fastrand::i64(-(1 << 48)..0);
-    let mut session = Session::open(server, ca, stream).await?;
+    let mut session = Session::open(server, ca, stream, waking).await?;
     for schema in schemas {
         let sql = TableSql::new(server, schema);
         let layout = session.layout(&sql, schema).await?;
@@ -161,8 +182,8 @@ struct Session {
 
 impl Session {
     /// Connects, and waits until no earlier insert of `stream` can still add rows.
-    async fn open(server: &Server, ca: &[u8], stream: i64) -> anyhow::Result<Self> {
-        let connection = Connection::open(server, ca).await?;
+    async fn open(server: &Server, ca: &[u8], stream: i64, waking: &Waking) -> anyhow::Result<Self> {
+        let mut connection = Connection::open(server, ca, waking).await?;
         let version = connection.query(sql::VERSION).await?;
         let dialect = Dialect::of(&text(version.first().context("the server has no version")?, 0)?);
         for _ in 0..SETTLE_ATTEMPTS {
@@ -200,14 +221,14 @@ impl Session {
         Ok(layout)
     }
 
-    async fn columns(&self, sql: &TableSql<'_>) -> anyhow::Result<HashMap<String, String>> {
+    async fn columns(&mut self, sql: &TableSql<'_>) -> anyhow::Result<HashMap<String, String>> {
         let rows = self.connection.query(&sql.columns()).await?;
         rows.iter().map(|row| Ok((text(row, 0)?, text(row, 1)?))).collect()
     }
 
     /// Removes from `rows` those that the server has.
     async fn retain_missing(
-        &self,
+        &mut self,
         sql: &TableSql<'_>,
         table: &Table,
         rows: &mut Vec<usize>,

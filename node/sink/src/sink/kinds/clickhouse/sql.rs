@@ -116,7 +116,7 @@ impl<'a> TableSql<'a> {
                         self.name()
                     );
                 }
-                name.push_str(&type_suffix(column));
+                name.push_str(&column.type_suffix());
                 while self.schema.columns.iter().any(|other| other.name == name) {
                     name.push('_');
                 }
@@ -170,15 +170,6 @@ fn is_field_type(declared: &str) -> bool {
         [Shape::Optional, Shape::List].into_iter().any(|shape| matching(declared, kind, shape).is_some())
     };
     [Kind::Text, Kind::Number, Kind::Time].into_iter().any(fits)
-}
-
-fn type_suffix(column: &Column) -> String {
-    let kind = match column.kind {
-        Kind::Number => "number",
-        Kind::Time => "date",
-        _ => "string",
-    };
-    format!("__{kind}{}", if column.shape == Shape::List { "_list" } else { "" })
 }
 
 fn identifier(name: &str) -> String {

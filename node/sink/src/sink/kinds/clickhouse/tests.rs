@@ -19,7 +19,7 @@ struct Engine(tempfile::TempDir);
 impl Engine {
     fn run(&self, statements: &[String]) -> String {
         let mut python = Command::new(std::env::var("DOLOMEDES_PYTHON").unwrap_or_else(|_| "python3".into()));
-        let settings = connection::SETTINGS.map(|(name, value)| format!("SET {name} = '{value}'"));
+        let settings = request::SETTINGS.map(|(name, value)| format!("SET {name} = '{value}'"));
         let output = python
             .current_dir(self.0.path())
             .args(["-c", CHDB])
@@ -98,4 +98,52 @@ async fn a_current_clickhouse_accepts_statements_and_blocks_needs_python() {
         .deliver(retyped, 2, br#"{"data": {"born": [1.5, 2]}}"#, "born__number_list, isNull(born)")
         .await;
     assert_eq!(found, "2\t3\n[1.5,2]\t1\n");
+}
+
+/// The test server is too old for the later parts of a query, so klickhouse's client stands in for a current one.
+#[tokio::test]
+async fn queries_for_current_servers_match_those_of_another_client() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let (near, mut far) = tokio::io::duplex(1 << 16);
+    let greeting = b"\0\x0aClickHouse\x1a\x09\xd5\xa9\x03\x03UTC\x01h\x01";
+    far.write_all(greeting).await.unwrap();
+    let mut replies = reply::Replies::new(&greeting[..]);
+    assert!(replies.hello().await.unwrap() && replies.revision == request::REVISION);
+
+    let settings = request::SETTINGS.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+    let options = klickhouse::ClientOptions { settings, ..Default::default() };
+    let (read, write) = tokio::io::split(near);
+    tokio::spawn(klickhouse::Client::connect_stream(read, write, options));
+    let (mut theirs, end) = (Vec::new(), request::end_of_data().await.unwrap());
+    while !theirs.ends_with(&end) {
+        let read = tokio::time::timeout(Duration::from_secs(60), far.read_buf(&mut theirs)).await;
+        assert!(read.unwrap().unwrap() > 0);
+    }
+    // It sends this statement by itself. Only the query id and the client's name differ.
+    let ours = [request::query("SET date_time_input_format='best_effort'", replies.revision), end].concat();
+    let name = memchr::memmem::find(&ours, request::CLIENT.as_bytes()).unwrap();
+    let expected =
+        [&ours[2..name - 1], b"\x10ClickHouseclient", &ours[name + request::CLIENT.len()..]].concat();
+    assert!(theirs.ends_with(&expected), "{}\n{}", theirs.escape_ascii(), expected.escape_ascii());
+}
+
+#[tokio::test]
+async fn a_malformed_reply_is_an_error_that_names_its_cause() {
+    let data = |block: &[u8]| {
+        let mut packet = vec![1, 0];
+        frame::compress(block, &mut packet).unwrap();
+        packet
+    };
+    for (packet, says) in [
+        (data(b"\0\x01\xff\xff\xff\xff\xff\xff\xff\x7f"), "too large a result"),
+        (data(b"\0\x01\x01\x01x\x06String\xff\xff\xff\xff\x7f"), "a string of"),
+        (data(b"\0\x01\x01\x01x\x04UUID"), "unexpected type UUID"),
+        (data(b"\0\x01\x01\x01x\x05Int64abc"), "the connection was lost: "),
+        (b"\x03\x01\x02\x03\x04\x05\x63".to_vec(), "unexpected type 99"),
+        (b"\x02\xf1\0\0\0\x01E\x09no memory".to_vec(), "no memory (code 241)"),
+    ] {
+        let error = format!("{:#}", reply::Replies::new(&packet[..]).block().await.unwrap_err());
+        assert!(error.contains(says), "{error}");
+    }
 }
