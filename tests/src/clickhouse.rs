@@ -13,10 +13,9 @@ use crate::{cluster::TIMEOUT, process::Process, wait::eventually};
 pub const PASSWORD: &str = "hunter2@/x";
 
 /// Users without a password, each with one setting in its profile.
-pub const PROFILES: [(&str, &str, &str); 4] = [
+pub const PROFILES: [(&str, &str, &str); 3] = [
     ("zstd", "network_compression_method", "zstd"),
     ("lz4hc", "network_compression_method", "lz4hc"),
-    ("plain", "network_compression_method", "none"),
     ("logged", "send_logs_level", "trace"),
 ];
 

@@ -14,7 +14,7 @@ use object_store::{
         HttpService,
     },
 };
-use reqwest::{Certificate, ClientBuilder, NoProxy, Proxy};
+use reqwest::{Certificate, ClientBuilder, NoProxy, Proxy, dns};
 use tokio::{sync::watch, time::timeout};
 
 /// The default of `AWS_READ_TIMEOUT`.
@@ -69,6 +69,19 @@ impl Settings<'_> {
     }
 }
 
+/// Spreads connections over the addresses of a store.
+struct Shuffled;
+
+impl dns::Resolve for Shuffled {
+    fn resolve(&self, name: dns::Name) -> dns::Resolving {
+        Box::pin(async move {
+            let mut addresses: Vec<_> = tokio::net::lookup_host((name.as_str(), 0)).await?.collect();
+            fastrand::shuffle(&mut addresses);
+            Ok(Box::new(addresses.into_iter()) as dns::Addrs)
+        })
+    }
+}
+
 #[derive(Debug)]
 struct Client {
     http: reqwest::Client,
@@ -95,6 +108,9 @@ impl Client {
             if let Some(duration) = settings.duration(key)? {
                 builder = set(builder, duration);
             }
+        }
+        if settings.is_on(Key::RandomizeAddresses)? {
+            builder = builder.dns_resolver(Shuffled);
         }
         if settings.is_on(Key::Http2Only)? {
             builder = builder.http2_prior_knowledge();

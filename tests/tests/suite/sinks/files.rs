@@ -16,7 +16,7 @@ use crate::jobs::DEADLINE;
 
 fn script(command: &str) -> Command {
     let mut python = Command::new(python_with("csv"));
-    python.args([concat!(env!("CARGO_MANIFEST_DIR"), "/python/sink_files.py"), command]);
+    python.args(["python/sink_files.py", command]);
     python.envs([
         ("AWS_ACCESS_KEY_ID", "a"),
         ("AWS_SECRET_ACCESS_KEY", "b"),

@@ -74,6 +74,11 @@ mod tests {
         let (first, second) = frames.split_at(length(&frames).unwrap());
         assert!([first, second].map(|frame| decompress(frame).unwrap()).concat() == data);
 
+        let mut plain = [&[0; CHECKSUM][..], b"\x02\x0c\0\0\0\x03\0\0\0abc"].concat();
+        let sum = checksum(&plain[CHECKSUM..]);
+        plain[..CHECKSUM].copy_from_slice(&sum);
+        assert_eq!((length(&plain).unwrap(), decompress(&plain).unwrap()), (plain.len(), b"abc".to_vec()));
+
         let error = |at: usize, byte: u8, sealed: bool| {
             let mut frame = second.to_vec();
             frame[at] = byte;

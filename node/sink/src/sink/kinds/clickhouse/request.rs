@@ -15,8 +15,8 @@ const WITH_DISTRIBUTED_DEPTH: u64 = 54_448;
 
 /// Longer than an HTTP method may be, and without a space, so that an HTTP port refuses the greeting at once.
 pub(super) const CLIENT: &str = concat!("dolomedes-crawler-clickhouse-sink/", env!("CARGO_PKG_VERSION"));
-/// The ClickHouse version that the client reports.
-const VERSION: [u64; 2] = [22, 9];
+/// The ClickHouse version that the client reports. 10 is also the line feed that an older HTTP port waits for.
+const VERSION: [u64; 2] = [22, 10];
 const PATCH: u64 = 1;
 
 /// An insert must be stored when it returns, and visible to the next query.

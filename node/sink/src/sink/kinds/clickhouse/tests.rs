@@ -120,11 +120,12 @@ async fn queries_for_current_servers_match_those_of_another_client() {
         let read = tokio::time::timeout(Duration::from_secs(60), far.read_buf(&mut theirs)).await;
         assert!(read.unwrap().unwrap() > 0);
     }
-    // It sends this statement by itself. Only the query id and the client's name differ.
+    // It sends this statement by itself. Only the query id and the client's name and version differ.
     let ours = [request::query("SET date_time_input_format='best_effort'", replies.revision), end].concat();
     let name = memchr::memmem::find(&ours, request::CLIENT.as_bytes()).unwrap();
     let expected =
-        [&ours[2..name - 1], b"\x10ClickHouseclient", &ours[name + request::CLIENT.len()..]].concat();
+        [&ours[2..name - 1], b"\x10ClickHouseclient\x16\x09", &ours[name + request::CLIENT.len() + 2..]]
+            .concat();
     assert!(theirs.ends_with(&expected), "{}\n{}", theirs.escape_ascii(), expected.escape_ascii());
 }
 
