@@ -41,7 +41,7 @@ pub(crate) use self::change::Changes;
 pub use self::{
     change::{NOT_UNSETTABLE, UPDATABLE},
     cleanup::{keep_leftovers, remove_directories},
-    policy::Policy,
+    policy::{Policy, PolicyFlags},
     requeue::{requeue, requeue_restored},
     spec::{PREFIX, Spec},
 };
