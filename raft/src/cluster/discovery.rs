@@ -7,10 +7,14 @@
 //! | leads group 0 and misses a member | the silent members, and its seeds |
 //! | does neither | the seeds that have never answered |
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dolomedes_netproto::{backoff::Backoff, peer::PeerError};
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::Instant;
 
 use super::{
@@ -25,7 +29,7 @@ use super::{
 pub(super) const SINCE: u32 = 3;
 /// Time between two rounds.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Addresses called per round.
+/// Calls started per round. With [`TIMEOUT`], this bounds the calls in flight.
 const MAX_CALLS: usize = 8;
 /// Delay between two calls to one address.
 const BACKOFF: Backoff = Backoff::from_millis(250, 4_000);
@@ -39,27 +43,35 @@ pub(super) async fn run(shared: Arc<Shared>, seeds: Vec<String>) {
     // The seeds that have never answered, each with the last failure that was logged.
     let mut pending: BTreeMap<String, String> =
         seeds.iter().map(|seed| (seed.clone(), String::new())).collect();
+    let mut calls = FuturesUnordered::new();
     loop {
-        every.tick().await;
-        let isolated = shared.directory.is_isolated();
-        let missed = missed_members(&shared, isolated);
-        let searching = isolated || !missed.is_empty();
-        let seeds = seeds.iter().filter(|seed| searching || pending.contains_key(*seed)).cloned();
-        let due = schedule.due(seeds.chain(missed), Instant::now());
-        let results = join_all(due.iter().map(|address| exchange_at(&shared, address))).await;
-        for (address, result) in due.into_iter().zip(results) {
-            match (result, pending.get_mut(&address)) {
-                (Ok(node), Some(_)) => {
-                    tracing::info!(node, address, "found a member at a --join address");
-                    pending.remove(&address);
-                }
-                (Err(reason), Some(logged)) if *logged != reason => {
-                    tracing::warn!(address, reason, "no member answers at a --join address; retrying");
-                    *logged = reason;
-                }
-                (Err(reason), _) => tracing::debug!(address, reason, "cannot exchange addresses"),
-                (Ok(_), None) => {}
+        let (address, result) = tokio::select! {
+            Some(ended) = calls.next() => ended,
+            _ = every.tick() => {
+                let isolated = shared.directory.is_isolated();
+                let missed = missed_members(&shared, isolated);
+                let searching = isolated || !missed.is_empty();
+                let seeds = seeds.iter().filter(|seed| searching || pending.contains_key(*seed)).cloned();
+                let shared = &*shared;
+                calls.extend(schedule.due(seeds.chain(missed), Instant::now()).into_iter().map(|address| async move {
+                    let result = exchange_at(shared, &address).await;
+                    (address, result)
+                }));
+                continue;
             }
+        };
+        schedule.in_flight.remove(&address);
+        match (result, pending.get_mut(&address)) {
+            (Ok(node), Some(_)) => {
+                tracing::info!(node, address, "found a member through --join");
+                pending.remove(&address);
+            }
+            (Err(reason), Some(logged)) if *logged != reason => {
+                tracing::warn!(address, reason, "no member answers at a --join address; retrying");
+                *logged = reason;
+            }
+            (Err(reason), _) => tracing::debug!(address, reason, "cannot exchange addresses"),
+            (Ok(_), None) => {}
         }
     }
 }
@@ -113,6 +125,16 @@ pub(super) fn answer(shared: &Shared, from: u64, entries: Entries) -> Entries {
 
 /// Merges what `from` reports, and returns whether it is a member.
 pub(super) fn merge(shared: &Shared, from: u64, reported: Entries) -> bool {
+    let own = &shared.config;
+    if let Some(copy) = reported.by_node.get(&shared.number)
+        && copy.starts >= own.starts
+        && copy.address != own.advertise
+    {
+        tracing::warn!(
+            address = copy.address,
+            "a newer copy of this data directory has run, and other nodes look for it there; start that copy instead"
+        );
+    }
     let (isolated, mut accepted) = (shared.directory.is_isolated(), false);
     shared.directory.update(|book| accepted = book.merge(from, reported, isolated));
     accepted
@@ -123,6 +145,8 @@ pub(super) fn merge(shared: &Shared, from: u64, reported: Entries) -> bool {
 struct Schedule {
     /// The time of the next call, and the number of calls so far.
     calls: BTreeMap<String, (Instant, u32)>,
+    /// The caller removes an address when its call has ended.
+    in_flight: BTreeSet<String>,
 }
 
 impl Schedule {
@@ -132,13 +156,17 @@ impl Schedule {
         let mut due = Vec::new();
         for address in wanted {
             let (next, calls) = before.get(&address).copied().unwrap_or((now, 0));
-            if self.calls.insert(address.clone(), (next, calls)).is_none() && next <= now {
+            if self.calls.insert(address.clone(), (next, calls)).is_none()
+                && next <= now
+                && !self.in_flight.contains(&address)
+            {
                 due.push((next, calls, address));
             }
         }
         due.sort_by_key(|(next, ..)| *next);
         due.truncate(MAX_CALLS);
         for (_, calls, address) in &due {
+            self.in_flight.insert(address.clone());
             self.calls.insert(address.clone(), (now + BACKOFF.delay(*calls), calls.saturating_add(1)));
         }
         due.into_iter().map(|(.., address)| address).collect()
@@ -147,8 +175,6 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]
@@ -159,6 +185,7 @@ mod tests {
             let due = schedule.due((0..3 * MAX_CALLS).map(|n| n.to_string()), start + INTERVAL * round);
             assert_eq!(due.len(), MAX_CALLS);
             called.extend(due);
+            schedule.in_flight.clear();
         }
         assert_eq!(called.len(), 3 * MAX_CALLS);
     }
@@ -167,7 +194,12 @@ mod tests {
     fn calls_to_one_address_back_off() {
         let (mut schedule, start) = (Schedule::default(), Instant::now());
         let twice = || ["a:1", "a:1"].map(str::to_owned).into_iter();
-        let rounds = (0..30).filter(|round| schedule.due(twice(), start + INTERVAL * *round) == ["a:1"]);
+        let rounds = (0..30).filter(|round| {
+            schedule.in_flight.clear();
+            schedule.due(twice(), start + INTERVAL * *round) == ["a:1"]
+        });
         assert_eq!(rounds.collect::<Vec<_>>(), [0, 1, 2, 4, 8, 16, 24]);
+        assert_eq!(schedule.due(twice(), start + INTERVAL * 40), ["a:1"]);
+        assert!(schedule.due(twice(), start + INTERVAL * 80).is_empty(), "the last call is still in flight");
     }
 }

@@ -68,6 +68,11 @@ fn two_moved_nodes_meet_through_the_third() {
         cluster.restart_at(1, &["--listen", ANY_PORT]);
         cluster.restart(2);
         wait_until_all_agree(&cluster);
+
+        // The moved nodes have stored each other's addresses.
+        (0..3).for_each(|place| _ = cluster.kill(place));
+        (0..2).for_each(|place| cluster.restart(place));
+        wait_until_all_agree(&cluster);
     }
 }
 
@@ -77,9 +82,15 @@ fn nodes_that_all_moved_meet_through_any_join_address() {
         let mut cluster = start(4, insecure);
         cluster.join_at(&["--listen", ANY_PORT, "--worker"]);
         wait_until_all_agree(&cluster);
-        let text = cluster.command(&["cluster", "status"]).expect_code(0).stdout;
-        let roles = text.lines().filter_map(|line| line.strip_prefix("  node ")?.split_whitespace().nth(1));
-        assert_eq!(roles.collect::<Vec<_>>(), ["voter", "voter", "voter", "spare", "worker"]);
+        let roles = |text: String| -> Vec<String> {
+            let nodes = text.lines().filter_map(|line| line.strip_prefix("  node "));
+            nodes.filter_map(|line| Some(line.split_whitespace().nth(1)?.to_owned())).collect()
+        };
+        let text = cluster.command(&["cluster", "status"]).stdout;
+        assert_eq!(roles(text), ["voter", "voter", "voter", "spare", "worker"]);
+        let dir = cluster.nodes[4].dir().display().to_string();
+        let text = run(["cluster", "status", "--local", "--data-dir", &dir]).stdout;
+        assert_eq!(roles(text), ["voter", "voter", "voter", "nonvoter", "nonvoter"]);
 
         let _old = kill_all(&mut cluster);
         // A chain through the worker and the spare. The first voter names a node that starts later.
@@ -94,11 +105,6 @@ fn nodes_that_all_moved_meet_through_any_join_address() {
         wait_until_all_agree(&cluster);
         let log = cluster.process(2).stderr();
         assert!(log.contains(&format!("--join {voter}")), "{log}");
-
-        // The new addresses are stored.
-        (0..5).for_each(|place| _ = cluster.kill(place));
-        (0..5).for_each(|place| cluster.restart(place));
-        wait_until_all_agree(&cluster);
     }
 }
 

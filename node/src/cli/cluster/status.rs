@@ -32,8 +32,14 @@ impl Report {
         let health = tokio::time::timeout(HEALTH_TIMEOUT, super::health::fetch(client)).await;
         let health = health.ok().and_then(Result::ok).unwrap_or_default();
         for node in status.nodes.iter_mut().filter(|_| local) {
-            node.silent_ms =
-                health.nodes.iter().find(|probed| probed.id == node.id).map_or(0, |probed| probed.silent_ms);
+            let Some(probed) = health.nodes.iter().find(|probed| probed.id == node.id) else { continue };
+            node.silent_ms = probed.silent_ms;
+            // A node without a replica knows the others' roles only from its probes.
+            match (node.role(), probed.role.as_str()) {
+                (v1::Role::Worker, "voter") => node.set_role(v1::Role::Voter),
+                (v1::Role::Worker, "learner") => node.set_role(v1::Role::Learner),
+                _ => {}
+            }
         }
         Ok(Self { status, health, local })
     }
