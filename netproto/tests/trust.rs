@@ -1,13 +1,17 @@
-//! How an API client authenticates the cluster named by its token.
+//! How an API client authenticates the cluster named by its token, and what a node trusts when the CA is replaced.
 
 use std::time::Duration;
 
-use dolomedes_netproto::peer::identity::{ClusterCa, fingerprint_of};
-use dolomedes_netproto::peer::{Member, Security};
-use dolomedes_netproto::wire::{Access, Client, ClientError, ClientOptions, NodeAccess, Token, TokenKind};
+use bytes::Bytes;
+use dolomedes_netproto::peer::identity::{ClusterCa, NodeKey, fingerprint_of};
+use dolomedes_netproto::peer::{Lane, Member, Security, Transport};
+use dolomedes_netproto::wire::v1::{StatusRequest, cluster_client::ClusterClient};
+use dolomedes_netproto::wire::{
+    Access, Client, ClientError, ClientOptions, NodeAccess, Token, TokenKind, node_channel,
+};
 use tonic::Code;
 
-use crate::peer_support::{CLUSTER, Node, member, soon};
+use crate::peer_support::{CLUSTER, Node, client, member, soon};
 
 fn token(ca: &ClusterCa, kind: TokenKind) -> Access {
     Access::Token(Token::draw(kind, fingerprint_of(ca.certificate()).unwrap()).unwrap())
@@ -62,5 +66,54 @@ async fn a_client_trusts_nodes_of_the_ca_that_its_token_names_and_no_others() {
             assert!(status.message().contains("TLS only"), "{status}");
         }
         other => panic!("not refused: {other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_token_reaches_only_the_successors_that_its_ca_has_endorsed() {
+    let [first, second, third] = [(); 3].map(|()| ClusterCa::generate(CLUSTER).unwrap());
+    let serving = |issuer: &ClusterCa, endorsements: &[&str]| {
+        let mut identity = issuer.issue(2).unwrap();
+        identity.certificate +=
+            &[endorsements, &[&third, &second, &first].map(ClusterCa::certificate)].concat().concat();
+        Node::start(member(2), Security::mutual(issuer.certificate(), &identity).unwrap())
+    };
+    let (older, newer) = (first.endorse(&second).unwrap(), second.endorse(&third).unwrap());
+    let rotated = serving(&third, &[&newer, &older]).await;
+    for ca in [&first, &second, &third] {
+        let answer = ask(&rotated, token(ca, TokenKind::Access)).await;
+        assert!(matches!(answer, Err(ClientError::Refused(_))), "{answer:?}");
+    }
+    let gap = serving(&third, &[&newer]).await;
+    distrusted(ask(&gap, token(&first, TokenKind::Access)).await, "not valid");
+    let former = serving(&first, &[&newer, &older]).await;
+    distrusted(ask(&former, token(&second, TokenKind::Access)).await, "not valid");
+    // A node's certificate is signed by the CA too, but does not make its key a CA.
+    let key = NodeKey::from_pem(third.key()).unwrap();
+    let promoted = serving(&third, &[&first.certify(3, key.public()).unwrap()]).await;
+    distrusted(ask(&promoted, token(&first, TokenKind::Access)).await, "not valid");
+}
+
+#[tokio::test]
+async fn either_end_closes_an_open_connection_when_it_distrusts_the_ca() {
+    let (old, new) = (ClusterCa::generate(CLUSTER).unwrap(), ClusterCa::generate(CLUSTER).unwrap());
+    for distrusting in [1, 2] {
+        let ends = [1, 2].map(|node| Security::mutual(old.certificate(), &old.issue(node).unwrap()).unwrap());
+        let server = Node::start(member(2), ends[1].clone()).await;
+        let (address, timeout) = (server.address.to_string(), Duration::from_secs(30));
+        let peer = client(member(1), ends[0].clone());
+        peer.set_address(2, address.clone());
+        let api = ClusterClient::new(node_channel(&address, member(2), &ends[0], timeout).unwrap());
+        let reached = || async {
+            let called = peer.call(2, Lane::Control, Bytes::from_static(b"hello"), timeout).await;
+            let asked = api.clone().status(StatusRequest::default()).await;
+            (called.is_ok(), asked.is_err_and(|status| status.code() == Code::Unimplemented))
+        };
+        assert_eq!(reached().await, (true, true));
+        let Security::Mutual(tls) = &ends[distrusting - 1] else { panic!("not mutual") };
+        tls.replace(new.certificate(), &new.issue(distrusting as u64).unwrap()).unwrap().await;
+        assert_eq!(reached().await, (false, false), "node {distrusting}");
+        // The second attempt opens new connections.
+        assert_eq!(reached().await, (false, false), "node {distrusting}");
     }
 }

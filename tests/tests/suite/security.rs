@@ -1,5 +1,7 @@
 //! Authentication of nodes and clients in a secure cluster, and the errors for rejected ones.
 
+mod rotation;
+
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;

@@ -52,6 +52,10 @@ pub(super) async fn run(args: RotateCaArgs) -> anyhow::Result<Exit> {
             let request = RotateCaRequest { replace: status.fingerprint, prepare: args.prepare };
             status = client.rotate_ca(request).await.map_err(explain())?;
         }
+        eprintln!(
+            "from phase 2 on, a `dolomedes` client of a release without `rotate-ca` needs a new token, and another gRPC \
+             client may need the new tls/ca.pem"
+        );
         status = follow(&client, status, Duration::from_millis(args.timeout)).await?;
     }
     let said = if args.json { as_json(&status).to_string() } else { as_text(&status) };
@@ -129,10 +133,9 @@ fn warnings(status: &CaStatus) -> Vec<String> {
     }
     if !status.old_tokens.is_empty() {
         warnings.push(format!(
-            "tokens that pin a former CA: {}. They still work, but whoever has that CA's key can pose as the cluster to \
-             their users. Replace those that `dolomedes cluster token list` marks, then run `dolomedes cluster token revoke \
-             --old-ca`. Clients of releases without `rotate-ca` need a new token at once, and other gRPC clients need the \
-             new tls/ca.pem",
+            "tokens from before the rotation still work ({} in all), but a removed node may know them, or pose as the \
+             cluster to their users; replace those that `dolomedes cluster token list` marks, then run `dolomedes cluster \
+             token revoke --old-ca`",
             status.old_tokens.len()
         ));
     }
