@@ -5,7 +5,7 @@ use std::{env, error::Error, fs, path::PathBuf};
 /// The node-to-node protocol, relative to `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The public API.
-const API: [&str; 11] = [
+const API: [&str; 12] = [
     "dolomedes/v1/queue.proto",
     "dolomedes/v1/cluster.proto",
     "dolomedes/v1/authority.proto",
