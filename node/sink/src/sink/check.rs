@@ -41,7 +41,7 @@ pub async fn check_crawl(settings: SinkSettings<'_>, offsets: Option<&Path>) -> 
     try_join_all(checks).await.map(drop)
 }
 
-/// Checks the remote sinks of a job within [`CHECK_TIMEOUT`]. A service that is still waking by then passes.
+/// Checks the remote sinks of a job within ten seconds. A service that is still waking by then passes.
 pub async fn check_job(settings: SinkSettings<'_>, ca: &str) -> anyhow::Result<()> {
     let check = |spec| check_one(spec, settings.rules, ca.as_bytes(), Idle::Accept);
     try_join_all(settings.sinks.specs.iter().map(check)).await.map(drop)
