@@ -1,6 +1,7 @@
 //! Applies the changes of `job update` to a job's spec. A core.
 
 use anyhow::{Context as _, ensure};
+use dolomedes_crawl::middleware::spec::refuse_files;
 use dolomedes_options::{JobOptions, redact};
 use dolomedes_sink::sink::replace_sinks;
 use serde_json::{Map, Value};
@@ -8,7 +9,7 @@ use serde_json::{Map, Value};
 use super::spec::{Spec, newest_option, set_options};
 
 /// The options that can change after a job is submitted, with the cluster version that allows it.
-pub const UPDATABLE: [(&str, u32); 12] = [
+pub const UPDATABLE: [(&str, u32); 13] = [
     ("delay", 2),
     ("per-host", 2),
     ("concurrency", 2),
@@ -18,6 +19,7 @@ pub const UPDATABLE: [(&str, u32); 12] = [
     ("max-bytes-per-host", 2),
     ("header", 3),
     ("proxy", 3),
+    ("middleware", 3),
     ("allow-net", 3),
     ("sink", 3),
     ("exclude", 3),
@@ -76,6 +78,7 @@ impl Changes {
     /// Exclusions are added. Any other option is replaced.
     pub(crate) fn apply(&self, spec: &mut Spec) -> anyhow::Result<()> {
         let (old, given) = (&spec.options, self.given()?);
+        refuse_files(&given.network.middleware)?;
         let mut merged = set_options(old)?;
         merged.extend(self.0.clone());
         merged.retain(|_, value| !value.is_null());
@@ -134,6 +137,7 @@ mod tests {
     fn changes_that_would_lose_something_are_refused() {
         for (changes, says) in [
             (json!({"max-depth": 1}), "cannot be updated"),
+            (json!({"middleware": ["cookies-file: /etc/passwd"]}), "cookies-file"),
             (json!({"sink": null}), "cannot be unset"),
             (json!({"exclude": null}), "cannot be unset"),
             (json!({"header": ["Cookie: REDACTED"]}), "real value"),

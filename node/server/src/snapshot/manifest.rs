@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        for format in ["1", "4"] {
+        for format in [MIN_FORMAT - 1, MAX_FORMAT + 1] {
             let text = format!("dolomedes snapshot {format} 00\n{{}}");
             let error = Manifest::parse(text.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(&format!("format {format}")), "{error}");

@@ -21,7 +21,7 @@ pub(super) struct UpdateArgs {
     name: String,
     #[command(flatten)]
     changes: Changes,
-    /// Restore an option's default, which removes a budget, the proxy or all headers (repeatable)
+    /// Restore an option's default, which removes a budget, the proxy, all headers or all middleware (repeatable)
     #[arg(long, value_name = "OPTION", value_parser = unsettable())]
     unset: Vec<String>,
     /// Print the updated job as one JSON object
@@ -62,6 +62,9 @@ struct Changes {
     /// Fetch through this proxy (http, https or socks5h URL)
     #[arg(long, value_name = "URL")]
     proxy: Option<String>,
+    /// Replace all middleware steps, such as a proxy pool or a bearer token (repeatable)
+    #[arg(long, value_name = "YAML")]
+    middleware: Option<Vec<String>>,
     /// Replace the allowed private or reserved address ranges (repeatable)
     #[arg(long, value_name = "CIDR")]
     allow_net: Option<Vec<String>>,
@@ -108,6 +111,9 @@ pub(super) struct DeleteArgs {
 pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
     let mut changes: Map<String, Value> = serde_json::from_value(json!(args.changes))?;
     changes.retain(|_, value| !value.is_null());
+    if let Some(Value::Array(steps)) = changes.get_mut("middleware") {
+        dolomedes_crawl::middleware::spec::inline_files(steps).map_err(Usage)?;
+    }
     for option in args.unset {
         let set = changes.insert(option.clone(), Value::Null).is_some_and(|value| !value.is_null());
         ensure!(!set, Usage(anyhow!("--{option} conflicts with --unset {option}; pass only one")));
@@ -123,7 +129,7 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
     }
     let mut text = format!("job {} is updated; {}", job.name, condition(&job));
     let affects_requests =
-        ["header", "proxy", "allow-net"].iter().any(|option| changes.contains_key(*option));
+        ["header", "proxy", "middleware", "allow-net"].iter().any(|option| changes.contains_key(*option));
     if affects_requests && job.counts.is_some_and(|counts| counts.dead > 0) {
         text += &format!("\nto try its failed URLs again, run `dolomedes queue redrive job/{}`", job.name);
     }
