@@ -119,18 +119,16 @@ fn health_has_the_age_of_the_last_snapshot_and_the_reason_for_failures() {
     cluster.prepare = |command: &mut Command, dir| {
         command
             .args(["--http-listen", "127.0.0.1:0", "--snapshot-every", "1s", "--snapshots"])
-            .arg(dir.with_extension("link"));
+            .arg(dir.with_extension("store"));
     };
-    let (link, store) =
-        (cluster.next_dir().with_extension("link"), cluster.next_dir().with_extension("store"));
-    std::fs::create_dir(&store).unwrap();
-    std::os::unix::fs::symlink(&store, &link).unwrap();
+    let store = cluster.next_dir().with_extension("store");
     cluster.join();
     wait_until_printed(&cluster, "cluster health", &["last snapshot: ", " ago"]);
 
-    // The path changes in one step, so that a snapshot in progress cannot create it again.
-    std::os::unix::fs::symlink("/dev/null", store.with_extension("new")).unwrap();
-    std::fs::rename(store.with_extension("new"), &link).unwrap();
+    // A snapshot in progress can create the directory again.
+    eventually("a file replaces the store", TIMEOUT, || {
+        std::fs::remove_dir_all(&store).and_then(|()| std::fs::write(&store, ""))
+    });
     wait_until_printed(&cluster, "cluster health", &["warning: scheduled snapshots are not being saved: "]);
     for metric in ["age_seconds", "interval_seconds", "failing"] {
         wait_for_metric(&mut cluster, &format!("crawler_snapshot_{metric}"));
