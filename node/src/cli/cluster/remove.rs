@@ -62,10 +62,15 @@ pub(super) async fn run(
             .join("\n"));
     }
     plan.lines().iter().for_each(|line| eprintln!("{line}"));
+    let is_replica = |known: &v1::Node| known.id == node && known.role() != v1::Role::Worker;
+    let has_ca_key = to.ca().is_ok() && client.status().await?.nodes.iter().any(is_replica);
     let others = drain_for_removal(&client, node).await?;
     let moved = plan.hand_over(&client).await?;
     let recalled = client.remove_node(node, exported).await?;
     let settled = changing(&client, &others).await.is_some_and(|groups| groups.is_empty());
+    if has_ca_key {
+        eprintln!("the disk of node {node} has the CA's key; erase it, or run `dolomedes cluster rotate-ca`");
+    }
     if json {
         let mut object = plan.json(Some(recalled));
         object["changing"] = (!settled).into();
