@@ -54,7 +54,7 @@ pub(super) struct NodeArgs {
     /// Address that other nodes connect to, if different from --listen; remembered across restarts
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// Join a cluster through one of these comma-separated members; applies only to a new data directory
+    /// Join a cluster through one of these comma-separated members; with an existing data directory, look for moved members there
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     join: Vec<String>,
     /// Join token from `dolomedes cluster token create --join`; it also authenticates the cluster

@@ -27,6 +27,8 @@ const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 pub(super) struct ExportCounts {
     out: PathBuf,
     records: u64,
+    /// Including the superseded ones, since a URL in a chain of redirects can be completed more than once.
+    received: u64,
     bytes: u64,
     files: usize,
     /// `None` without a quorum.
@@ -50,7 +52,7 @@ impl ExportCounts {
             .as_ref()
             .and_then(|job| job.counts)
             .filter(|_| self.has_ended() || !self.missing.is_empty());
-        counts.map_or(0, |counts| (counts.done + counts.dead).saturating_sub(self.records))
+        counts.map_or(0, |counts| (counts.done + counts.dead).saturating_sub(self.received))
     }
 
     /// Whether only `cluster remove --exported` can have taken records away. Otherwise their pages were fetched again.
@@ -140,12 +142,13 @@ pub(super) async fn download(
         job.is_none() || holders == handed_over(client, name).await?,
         "records moved between nodes during the export; run it again"
     );
-    let records = files.count_records()?;
+    let (received, records) = files.count_records()?;
     ensure!(
         job.is_some() || records > 0,
         "the cluster has no quorum, and no node that is up has records of a job `{name}`"
     );
-    let mut counts = ExportCounts { out, records, bytes: 0, files: files.lengths.len(), job, missing };
+    let mut counts =
+        ExportCounts { out, records, received, bytes: 0, files: files.lengths.len(), job, missing };
     if let Some(shortfall) = counts.shortfall().filter(|_| !partial && !counts.is_waived()) {
         bail!("{shortfall}; pass --partial to export the rest");
     }

@@ -85,8 +85,8 @@ impl Files {
         Ok(())
     }
 
-    /// Removes the superseded records and counts the others.
-    pub(super) fn count_records(&self) -> anyhow::Result<u64> {
+    /// Removes the superseded records and returns the number of records before and after.
+    pub(super) fn count_records(&self) -> anyhow::Result<(u64, u64)> {
         let pages = self.staged(PAGES);
         superseded::remove(&pages).with_context(|| format!("cannot rewrite `{}`", pages.display()))
     }

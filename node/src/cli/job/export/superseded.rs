@@ -42,8 +42,8 @@ impl Record<'_> {
     }
 }
 
-/// Compacts the file in place and returns the number of records left. Takes about 100 bytes per failed URL.
-pub(super) fn remove(path: &Path) -> io::Result<u64> {
+/// Compacts the file in place and returns the number of records before and after. Takes about 100 bytes per failed URL.
+pub(super) fn remove(path: &Path) -> io::Result<(u64, u64)> {
     let mut last: HashMap<u128, Rank> = HashMap::new();
     let mut recrawled = false;
     let total = scan(path, |number, record, _| {
@@ -54,7 +54,7 @@ pub(super) fn remove(path: &Path) -> io::Result<u64> {
         Ok(())
     })?;
     if recrawled || last.is_empty() {
-        return Ok(total);
+        return Ok((total, total));
     }
     scan(path, |number, record, _| {
         last.entry(record.key()).and_modify(|rank| *rank = record.rank(number).max(*rank));
@@ -72,7 +72,7 @@ pub(super) fn remove(path: &Path) -> io::Result<u64> {
     let mut file = writer.into_inner()?;
     let length = file.stream_position()?;
     file.set_len(length)?;
-    Ok(kept)
+    Ok((total, kept))
 }
 
 /// Visits each record with its line number and line. Returns the number of lines.
