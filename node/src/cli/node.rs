@@ -141,7 +141,12 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
     let policy = Policy::new(&args.job_policy).map_err(Usage)?;
-    let place = args.snapshots.as_deref().map(|place| SnapshotStore::open(place, true)).transpose()?;
+    let place = args
+        .snapshots
+        .as_deref()
+        .map(|place| SnapshotStore::open(place, true))
+        .transpose()
+        .context("--snapshots")?;
     let http = web::Server::start(&args.http).await?;
     let NodeArgs { data_dir, listen, advertise, join, token, worker, insecure, groups, voters, .. } = args;
     let mut startup =

@@ -104,7 +104,13 @@ async fn ca_status(client: &Client) -> Result<Option<v1::CaStatus>, ClientError>
 /// Revokes the tokens that pin a former CA, unless the caller depends on one of them.
 async fn revoke_old(to: &To) -> anyhow::Result<String> {
     let client = to.client()?;
-    let old = client.ca_status().await.map_err(outdated::explain("--old-ca"))?.old_tokens;
+    let status = client.ca_status().await.map_err(outdated::explain("--old-ca"))?;
+    if status.phase() != dolomedes_netproto::wire::v1::CaPhase::Idle {
+        bail!(
+            "nothing is revoked, because the CA is still being rotated; finish that with `dolomedes cluster rotate-ca`"
+        );
+    }
+    let old = status.old_tokens;
     if let Access::Token(own) = to.credentials()?
         && old.iter().any(|hash| **hash == own.hash())
     {

@@ -249,8 +249,8 @@ impl JobsApi for JobService {
             let found = own.queue(group, &queue).await;
             let found = found.map_err(|error| Status::unavailable(error.to_string()))?;
             let (info, _) = found.ok_or_else(|| no_job(&request.name))?;
-            let has_ended = !matches!(info.state, QueueState::Running | QueueState::Paused);
-            let dirs = jobs.exportable(&request.name, (group, info.id), has_ended).await;
+            let has_stopped = info.state != QueueState::Running;
+            let dirs = jobs.exportable(&request.name, (group, info.id), has_stopped).await;
             export::stream(dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?).await
         };
         let there = |channel, request| async move {

@@ -6,8 +6,9 @@ use anyhow::Context as _;
 use dolomedes_crawl::crawl::{
     self, AttachedJob, End, Frontier, JobDirs, Requester, RunResult, SchedulerLimits, Watch,
 };
-use dolomedes_options::clock::Clock;
-use dolomedes_raft::command::QueueId;
+use dolomedes_options::{JobOptions, clock::Clock};
+use dolomedes_raft::command::{QueueId, QueueState};
+use dolomedes_storage::spool::{Spool, SpoolOptions};
 use tokio_util::sync::CancellationToken;
 
 use super::{Policy, Spec};
@@ -37,7 +38,19 @@ impl Run {
     pub(super) async fn work(self, queue: QueueId) -> anyhow::Result<()> {
         let (info, spec) = self.frontier.described(queue).await?;
         let spec = Spec::read(&spec)?;
-        self.policy.admit(&self.job, &spec.options)?;
+        if self.policy.check(&spec.options).is_err()
+            && (info.state != QueueState::Running || self.stop.is_cancelled())
+        {
+            // A policy that came after the job must not lock in its records. This run sends no request to a site.
+            if self.has_empty_spool().await? {
+                return Ok(());
+            }
+            self.stop.cancel();
+            self.policy
+                .admit(&self.job, &JobOptions { sink: spec.options.sink.clone(), ..JobOptions::default() })?;
+        } else {
+            self.policy.admit(&self.job, &spec.options)?;
+        }
         let dir = self.dir.clone();
         dolomedes_storage::private::create_dir(&dir)
             .with_context(|| format!("cannot create `{}`", dir.display()))?;
@@ -75,6 +88,17 @@ impl Run {
             false => format!("ended: {why}; {} records are on this node", totals.all()),
         });
         Ok(())
+    }
+
+    /// Whether every record has reached every sink.
+    async fn has_empty_spool(&self) -> anyhow::Result<bool> {
+        let spool = self.dir.join("spool");
+        if !spool.exists() {
+            return Ok(true);
+        }
+        let (_, found) =
+            tokio::task::spawn_blocking(move || Spool::open(&spool, SpoolOptions::default())).await??;
+        Ok(found.first_seq > found.last_seq)
     }
 
     pub(super) fn say(&self, text: String) {

@@ -127,12 +127,12 @@ impl Jobs {
         problems
     }
 
-    /// The directories of the parts of a job that this node holds. If it has ended, waits for their last records.
+    /// The directories of the parts of a job that this node holds. If it is not running, waits for their last records.
     pub(crate) async fn exportable(
         &self,
         name: &str,
         job: JobId,
-        has_ended: bool,
+        has_stopped: bool,
     ) -> anyhow::Result<Vec<PathBuf>> {
         let on_disk = self.directories().await?.into_iter().map(|found| found.part);
         let own = Part { job, origin: self.node.number() };
@@ -141,7 +141,7 @@ impl Jobs {
             if self.holder(name, part).await? != self.node.number() {
                 continue;
             }
-            if has_ended {
+            if has_stopped {
                 self.written_down(name, part)
                     .await
                     .context("some of the job's records are not written yet")?;
@@ -164,7 +164,7 @@ impl Jobs {
         Ok(dirs)
     }
 
-    /// Waits until this node has written the last records of a part of an ended job.
+    /// Waits until this node has written the last records of a part of a job that is not running.
     async fn written_down(&self, name: &str, part: Part) -> anyhow::Result<()> {
         let deadline = Instant::now() + WRITING_TIMEOUT;
         loop {

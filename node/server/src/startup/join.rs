@@ -63,11 +63,15 @@ pub(super) async fn join(
     members: Vec<String>,
 ) -> anyhow::Result<ClusterStart> {
     ensure!(options.groups.is_none(), Usage(anyhow!("--groups applies only when bootstrapping a cluster")));
-    for address in &members {
+    let (given, mut members) = (members, Vec::new());
+    for address in &given {
         check_address(address)?;
-        if is_itself(address, config).await {
-            return Err(usage(anyhow!("--join {address} is this node itself; name a member of the cluster")));
+        if !is_itself(address, config).await {
+            members.push(address.clone());
         }
+    }
+    if let (Some(address), true) = (given.first(), members.is_empty()) {
+        return Err(usage(anyhow!("--join {address} is this node itself; name a member of the cluster")));
     }
     let credentials = match (options.insecure, &options.token) {
         (true, _) => None,

@@ -16,7 +16,7 @@ use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
 use self::files::Files;
-use super::sinks::has_sinks;
+use super::sinks::has_remote_sinks;
 use crate::cli::cluster::health;
 
 const PAGES: &str = "pages.jsonl";
@@ -47,22 +47,19 @@ impl ExportCounts {
     /// A lower bound on the records that are on missing nodes, or that removed nodes took with them. The counters of a running
     /// job are ahead of its files.
     fn missing_records(&self) -> u64 {
-        let counts = self
-            .job
-            .as_ref()
-            .and_then(|job| job.counts)
-            .filter(|_| self.has_ended() || !self.missing.is_empty());
+        let is_comparable = |job: &&v1::Job| !is_running(job) || !self.missing.is_empty();
+        let counts = self.job.as_ref().filter(is_comparable).and_then(|job| job.counts);
         counts.map_or(0, |counts| (counts.done + counts.dead).saturating_sub(self.received))
     }
 
     /// Whether only `cluster remove --exported` can have taken records away. Otherwise their pages were fetched again.
     fn is_waived(&self) -> bool {
-        self.job.as_ref().is_some_and(|job| job.state() == v1::JobState::Finished && !has_sinks(job))
+        self.job.as_ref().is_some_and(|job| job.state() != v1::JobState::Cancelled && !has_remote_sinks(job))
     }
 
     fn shortfall(&self) -> Option<String> {
         let count = Some(self.missing_records()).filter(|count| *count > 0)?;
-        let hint = match (self.missing.is_empty(), self.job.as_ref().is_some_and(has_sinks)) {
+        let hint = match (self.missing.is_empty(), self.job.as_ref().is_some_and(has_remote_sinks)) {
             (true, true) => "; they were on removed nodes, so look in the remote sinks",
             (true, false) => "; they were on removed nodes",
             (false, _) => "",
@@ -95,9 +92,13 @@ impl ExportCounts {
         json!({
             "records": self.records, "bytes": self.bytes, "files": self.files, "out": self.out,
             "complete": self.has_ended() && self.missing.is_empty() && self.missing_records() == 0,
-            "missing": missing, "missing_records": self.missing_records(),
+            "missing": missing, "missing_records": self.job.is_some().then(|| self.missing_records()),
         })
     }
+}
+
+fn is_running(job: &v1::Job) -> bool {
+    matches!(job.state(), v1::JobState::Running | v1::JobState::Failed)
 }
 
 /// Gathers the records of the job `name` under `out`. Unless `partial` is set, fails if some are missing.
@@ -131,8 +132,8 @@ pub(super) async fn download(
             ensure!(
                 partial,
                 "the records of node {id} are unavailable: {why}; wait until it is back, or pass --partial \
-                 to export the rest. If it is permanently lost, `dolomedes cluster remove {id}` requeues \
-                 its pages"
+                 to export the rest. If it is permanently lost, `dolomedes cluster remove {id} --dry-run` says \
+                 what its removal would cost"
             );
             files.roll_back(before)?;
             missing.push((id, why));
@@ -153,8 +154,10 @@ pub(super) async fn download(
         bail!("{shortfall}; pass --partial to export the rest");
     }
     let lacks_records = counts.job.is_none() || !counts.missing.is_empty() || counts.missing_records() > 0;
+    // Nothing else shows what a running job has lost, and a recrawl never ends.
+    let has_shrunk = !counts.has_ended() && files.earlier_records(name)? > received;
     ensure!(
-        !lacks_records || !counts.out.join(PAGES).exists(),
+        !(lacks_records || has_shrunk) || !counts.out.join(PAGES).exists(),
         "the earlier export may be the only copy of records that this one lacks; choose another --out"
     );
     counts.bytes = files.complete()?;

@@ -5,7 +5,7 @@ mod file;
 mod lifecycle;
 mod seeds;
 mod show;
-mod sinks;
+pub(super) mod sinks;
 
 use std::{io::Write as _, path::PathBuf};
 

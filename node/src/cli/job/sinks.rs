@@ -5,8 +5,19 @@ use indicatif::HumanCount;
 use serde_json::{Value, json};
 
 /// Whether the job was submitted with `--sink`.
-pub(super) fn has_sinks(job: &v1::Job) -> bool {
+fn has_sinks(job: &v1::Job) -> bool {
     serde_json::from_str::<Value>(&job.options).is_ok_and(|options| options["sink"].is_array())
+}
+
+/// Whether one of them is a server.
+pub(in crate::cli) fn has_remote_sinks(job: &v1::Job) -> bool {
+    let options: Value = serde_json::from_str(&job.options).unwrap_or_default();
+    options["sink"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .any(|sink| sink.contains("://"))
 }
 
 /// Why the sinks of an ended job are still incomplete, if they are.

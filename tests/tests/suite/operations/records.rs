@@ -13,7 +13,7 @@ use dolomedes_tests::{
 };
 use serde_json::Value;
 
-use super::{entries, ok, words};
+use super::{entries, ok, prints, words};
 use crate::jobs::Lab;
 
 /// What `cluster remove` would do with the records on a node.
@@ -143,4 +143,39 @@ fn a_partial_export_needs_no_quorum() {
     assert_eq!((&rest["complete"], &rest["records"]), (&false.into(), &held));
     assert_eq!(rest["missing"].as_array().unwrap().len(), 2);
     assert_eq!(held, Records::read(&out).unwrap().checked().len());
+}
+
+#[test]
+fn an_export_of_an_unfinished_job_does_not_replace_a_fuller_one() {
+    let mut lab = Lab::new(2);
+    let web = lab.web(11, 6, 20, Duration::from_millis(150));
+    lab.submit("watch", &web, &["--every", "1h"]);
+    wait_until_all_have_records(&lab);
+    eventually("the first round is complete", TIMEOUT, || {
+        let shown = lab.show("watch")?;
+        if shown["ready"] == 0 && shown["leased"] == 0 { Ok(()) } else { Err(shown.to_string()) }
+    });
+    ok(&lab.cluster, "job pause watch");
+    let (records, out) = lab.export("watch");
+    let node = lab.cluster.nodes.remove(1);
+    prints(&lab.cluster, &format!("cluster remove {} --dry-run --refetch", node.id), "only their last round");
+    ok(&lab.cluster, &format!("cluster remove {} --exported", node.id)).says(&["are dropped"]);
+    for change in ["pause", "resume"] {
+        ok(&lab.cluster, &format!("job {change} watch"));
+        lab.job(&words(&format!("export watch --replace --out {}", out.display())))
+            .expect_code(1)
+            .says(&["only copy"]);
+    }
+    assert_eq!(Records::read(&out).unwrap().len(), records.len());
+}
+
+#[test]
+fn a_later_policy_does_not_lock_in_the_records_of_a_finished_job() {
+    let mut lab = Lab::new(1);
+    let web = lab.web(12, 1, 5, Duration::ZERO);
+    lab.submit("docs", &web, &["--sink", "csv", "--wait"]);
+    lab.cluster.stop(0);
+    lab.cluster.restart_at(0, &["--restrict-jobs"]);
+    ok(&lab.cluster, "job wait docs");
+    lab.assert_whole("docs", &web);
 }

@@ -13,6 +13,7 @@ use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
 use super::{CHANGE_TIMEOUT, GONE_MS, POLL_INTERVAL};
+use crate::cli::job::sinks::has_remote_sinks;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -23,6 +24,7 @@ pub(super) struct Plan {
     node: u64,
     /// `None` if the cluster cannot list them.
     parts: Option<Vec<v1::JobPart>>,
+    jobs: Vec<v1::Job>,
     fate: Fate,
 }
 
@@ -52,7 +54,9 @@ impl Plan {
             Err(ClientError::NoAnswer { .. }) if !matches!(fate, Fate::HandOver(_)) => None,
             parts => parts?,
         };
-        Ok(Self { node, parts, fate })
+        let jobs =
+            if parts.iter().flatten().next().is_some() { client.list_jobs().await? } else { Vec::new() };
+        Ok(Self { node, parts, jobs, fate })
     }
 
     /// What will happen, with a line for each part.
@@ -68,23 +72,52 @@ impl Plan {
             (Fate::Lost(why), _) => lines.push(format!("warning: the records of node {node} are not handed over: {why}")),
             _ => {}
         }
-        for part in self.parts.iter().flatten() {
-            let [all, delivered, rest] = [part.records, part.delivered, undelivered(part)].map(HumanCount);
-            let mut line = format!("job {}: ", part.job);
-            line += &match self.fate {
-                Fate::HandOver(_) => format!("{all} records so far move to another node"),
-                Fate::Exported => format!("{all} records are dropped, because --exported is given"),
-                Fate::Lost(_) if part.cancelled => {
-                    format!("up to {rest} records are lost, because the job is cancelled")
-                }
-                Fate::Lost(_) => format!("up to {rest} pages are fetched again"),
-            };
-            if matches!(self.fate, Fate::Lost(_)) && part.delivered > 0 {
-                line += &format!("; {delivered} records stay in the remote sinks, but not in exports");
-            }
-            lines.push(line);
-        }
+        lines.extend(
+            self.parts.iter().flatten().map(|part| format!("{}: {}", title(part), self.effect(part))),
+        );
         lines
+    }
+
+    fn effect(&self, part: &v1::JobPart) -> String {
+        let job = self.jobs.iter().find(|job| job.name == part.job);
+        let options: Value = job.and_then(|job| serde_json::from_str(&job.options).ok()).unwrap_or_default();
+        let (remote, rest) = (job.is_some_and(has_remote_sinks), undelivered(part));
+        let has_budget = ["max-pages", "max-bytes", "max-pages-per-host", "max-bytes-per-host"]
+            .iter()
+            .any(|key| !options[key].is_null());
+        let [all, delivered, lacking] = [part.records, part.delivered, rest].map(HumanCount);
+        let mut effects = Vec::new();
+        match self.fate {
+            Fate::HandOver(_) => effects.push(format!("its records ({all} so far) move to another node")),
+            Fate::Exported => {
+                effects.push(format!("its records ({all}) are dropped, because --exported is given"));
+                effects.extend(
+                    (remote && rest > 0)
+                        .then(|| format!("warning: up to {lacking} never reach the remote sinks")),
+                );
+            }
+            Fate::Lost(_) => {
+                effects.extend(match rest {
+                    0 => None,
+                    _ if part.cancelled => {
+                        Some(format!("up to {lacking} records are lost, because the job is cancelled"))
+                    }
+                    _ if !options["every"].is_null() => Some(format!(
+                        "up to {lacking} records are lost, and only their last round is fetched again"
+                    )),
+                    _ if has_budget => Some(format!(
+                        "up to {lacking} pages are fetched again, or others in their place within the budget"
+                    )),
+                    _ => Some(format!("up to {lacking} pages are fetched again")),
+                });
+                if part.delivered > 0 {
+                    effects.push(format!("{delivered} records stay in the remote sinks, but not in exports"));
+                } else if remote && !part.cancelled {
+                    effects.push("the remote sinks may get them twice".to_owned());
+                }
+            }
+        }
+        effects.join("; ")
     }
 
     /// `requeued` is `None` for a dry run.
@@ -123,6 +156,13 @@ impl Plan {
             );
         }
         Ok(parts.iter().map(|part| part.records).sum())
+    }
+}
+
+fn title(part: &v1::JobPart) -> String {
+    match part.origin == part.holder {
+        true => format!("job {}", part.job),
+        false => format!("job {}, received from node {}", part.job, part.origin),
     }
 }
 
@@ -186,7 +226,7 @@ async fn send(client: &Client, part: &v1::JobPart, to: u64) -> anyhow::Result<()
         if said.elapsed() >= PROGRESS_INTERVAL {
             said = Instant::now();
             let [sent, total] = [progress.sent_bytes, progress.total_bytes].map(HumanBytes);
-            eprintln!("job {}: {sent} of {total} sent to node {to}", part.job);
+            eprintln!("{}: {sent} of {total} sent to node {to}", title(part));
         }
     }
     // A node that shuts down also ends its streams without an error.
@@ -195,6 +235,6 @@ async fn send(client: &Client, part: &v1::JobPart, to: u64) -> anyhow::Result<()
         left.iter().all(|held| (&held.job, held.origin) != (&part.job, part.origin)),
         "the transfer was interrupted"
     );
-    eprintln!("job {}: the records are handed over", part.job);
+    eprintln!("{}: handed over", title(part));
     Ok(())
 }

@@ -91,6 +91,15 @@ impl Files {
         superseded::remove(&pages).with_context(|| format!("cannot rewrite `{}`", pages.display()))
     }
 
+    /// The number of records of `job` in the export that this one would replace.
+    pub(super) fn earlier_records(&self, job: &str) -> anyhow::Result<u64> {
+        let path = self.out.join(PAGES);
+        if !path.exists() {
+            return Ok(0);
+        }
+        superseded::count(&path, job).with_context(|| format!("cannot read `{}`", path.display()))
+    }
+
     /// Moves all files into place, durably, and builds the WARC index. Returns the number of bytes.
     pub(super) fn complete(&self) -> anyhow::Result<u64> {
         let (mut bytes, mut indexes) = (0, Vec::new());

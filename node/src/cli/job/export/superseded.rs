@@ -15,6 +15,7 @@ use serde::Deserialize;
 struct Record<'a> {
     #[serde(borrow)]
     url: Cow<'a, str>,
+    job: Option<&'a str>,
     outcome: &'a str,
     fetched_at: &'a str,
     /// Set by recrawls, where the record of every round counts.
@@ -73,6 +74,16 @@ pub(super) fn remove(path: &Path) -> io::Result<(u64, u64)> {
     let length = file.stream_position()?;
     file.set_len(length)?;
     Ok((total, kept))
+}
+
+/// The number of records of `job` in a file.
+pub(super) fn count(path: &Path, job: &str) -> io::Result<u64> {
+    let mut count = 0;
+    scan(path, |_, record, _| {
+        count += u64::from(record.job == Some(job));
+        Ok(())
+    })?;
+    Ok(count)
 }
 
 /// Visits each record with its line number and line. Returns the number of lines.
