@@ -103,6 +103,14 @@ pub struct Client {
     shared: Arc<Shared>,
 }
 
+// Released auto traits, which the TLS credentials would remove. A panic cannot leave those half replaced.
+impl std::panic::UnwindSafe for Client {}
+impl std::panic::RefUnwindSafe for Client {}
+const _: () = {
+    const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_unwind_safe::<(super::Session, super::Lock)>();
+};
+
 #[derive(Debug)]
 struct Shared {
     members: Members,
