@@ -8,12 +8,14 @@ pub mod document;
 pub mod file;
 pub mod host_pattern;
 pub mod options;
+mod recrawl;
 pub mod redact;
 mod secret;
 pub mod units;
 pub mod versions;
 
 pub use options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, PolitenessBy, Switch};
+pub use recrawl::{ChangeBy, Every};
 pub use secret::SecretPem;
 
 /// A usage error, as opposed to a runtime failure. The exit code is 2.

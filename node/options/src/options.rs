@@ -11,7 +11,7 @@ use dolomedes_rules::ContentFormat;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::units;
+use super::{ChangeBy, Every, units};
 
 /// The HTTP versions to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -351,10 +351,18 @@ options! {
     #[serde(skip_serializing_if = "Option::is_none")]
     traps: Option<Switch> [since 2],
 
-    /// Keep running, and revisit each URL this long after its last visit, such as 24h
-    #[arg(long, value_name = "DURATION", value_parser = units::duration, help_heading = "Recrawl")]
-    #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
-    every: Option<u64> [since 2],
+    /// Keep running, and revisit each URL this long after its last visit, such as 24h; a range such as 1h..7d adapts to how often each URL changes
+    #[arg(long, value_name = "DURATION", value_parser = Every::parse, help_heading = "Recrawl")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    every: Option<Every> [since 2],
+    /// What makes a page count as changed [default: body]
+    #[arg(long, value_name = "KIND", help_heading = "Recrawl")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change_by: Option<ChangeBy> [since 3],
+    /// Write only the items that are new, changed or gone
+    #[arg(long, help_heading = "Recrawl")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    only_changes: bool [since 3],
 
     /// Stop after this many pages; redirects do not count
     #[arg(long, value_name = "N", help_heading = "Budgets")]

@@ -21,6 +21,7 @@ pub fn of(option: &str) -> Option<u32> {
 pub fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, String)> {
     match (option.as_str(), value.as_str()) {
         ("http", Some(value @ ("3" | "tcp"))) => Some((2, format!("http {value}"))),
+        ("every", Some(_)) => Some((3, "every with a range".to_owned())),
         _ => Some((of(&option)?, option)),
     }
 }

@@ -60,6 +60,7 @@ impl Reader {
             let capture = match (url.filter(|url| url.scheme().starts_with("http")), &*field("warc-type")) {
                 (Some(url), kind @ ("response" | "revisit")) => {
                     let (start, headers) = head(&mut block)?.unwrap_or_default();
+                    let is_304 = field("warc-profile").ends_with("/server-not-modified");
                     Some(Capture {
                         url,
                         truncated: fields.contains_key("warc-truncated"),
@@ -69,7 +70,7 @@ impl Reader {
                             .split_whitespace()
                             .nth(1)
                             .and_then(|code| code.parse().ok())
-                            .unwrap_or(0),
+                            .unwrap_or(if is_304 { 304 } else { 0 }),
                         body: (kind == "response").then(|| body(&mut block, &headers)).transpose()?,
                         headers,
                     })

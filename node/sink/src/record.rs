@@ -7,7 +7,7 @@ mod page;
 
 pub use self::page::OptionalKeys;
 pub use self::{
-    envelope::{Envelope, Exchange, Truncated},
+    envelope::{Capture, Envelope, Exchange, Extras, Truncated},
     outcome::UrlOutcome,
     page::{LinkCounts, PageRecord, RobotsFlags, Timings, Word, blake3_digest, millis},
 };

@@ -14,7 +14,7 @@ use dolomedes_crawl::{
     config::resolve as internal,
     crawl::{self, Summary, Watch},
 };
-use dolomedes_options::{file, options::MergeDefaults as _};
+use dolomedes_options::{Every, file, options::MergeDefaults as _};
 use tokio_util::sync::CancellationToken;
 
 use self::{
@@ -37,6 +37,17 @@ impl<T> Frozen<T> for T {
 
     fn write_to(self, internal: &mut T) {
         *internal = self;
+    }
+}
+
+/// The released `every` is one interval.
+impl Frozen<Option<Every>> for Option<u64> {
+    fn from_internal(internal: Option<Every>) -> Self {
+        internal.map(|every| every.min_ms)
+    }
+
+    fn write_to(self, internal: &mut Option<Every>) {
+        *internal = self.map(Every::fixed);
     }
 }
 

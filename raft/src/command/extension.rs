@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::{Command, Refusal};
+use super::{Command, Refusal, rounds};
 
 /// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
 /// [`Reply`](super::Reply).
@@ -17,6 +17,12 @@ use super::{Command, Refusal};
 pub enum Extension {
     /// Replaces the record of the cluster's certificate authority in group 0. → [`Reply::Checkpoint`](super::Reply::Checkpoint)
     SetAuthority(SetAuthority),
+    #[doc(hidden)]
+    SetRounds(rounds::SetRounds),
+    #[doc(hidden)]
+    CompleteVisits(rounds::CompleteVisits),
+    #[doc(hidden)]
+    Adopt(rounds::Adopt),
     /// Writes the checkpoint with this name.
     #[cfg(test)]
     Example(String),
@@ -44,6 +50,7 @@ impl Extension {
     pub fn since(&self) -> u32 {
         match *self {
             Self::SetAuthority(_) => 3,
+            Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) => rounds::SINCE,
             #[cfg(test)]
             Self::Example(_) => 3,
         }
@@ -71,16 +78,17 @@ impl Extension {
     }
 
     /// A number is never given to another extension.
-    fn encode(&self) -> EncodedExtension {
-        match *self {
-            Self::SetAuthority(ref set) => {
-                EncodedExtension { number: 1, body: prost::Message::encode_to_vec(set).into() }
-            }
+    pub(super) fn encode(&self) -> EncodedExtension {
+        use prost::Message as _;
+        let (number, body) = match self {
             #[cfg(test)]
-            Self::Example(ref name) => {
-                EncodedExtension { number: 0, body: prost::Message::encode_to_vec(name).into() }
-            }
-        }
+            Self::Example(name) => (0, name.encode_to_vec()),
+            Self::SetAuthority(set) => (1, set.encode_to_vec()),
+            Self::SetRounds(set) => (2, set.encode_to_vec()),
+            Self::CompleteVisits(complete) => (3, complete.encode_to_vec()),
+            Self::Adopt(adopt) => (4, adopt.encode_to_vec()),
+        };
+        EncodedExtension { number, body: body.into() }
     }
 }
 
@@ -128,6 +136,9 @@ impl EncodedExtension {
             #[cfg(test)]
             0 => prost::Message::decode(self.body.clone()).ok().map(Extension::Example),
             1 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetAuthority),
+            2 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetRounds),
+            3 => prost::Message::decode(self.body.clone()).ok().map(Extension::CompleteVisits),
+            4 => prost::Message::decode(self.body.clone()).ok().map(Extension::Adopt),
             _ => None,
         };
         // prost skips unknown fields, which would let replicas of different releases apply different commands.

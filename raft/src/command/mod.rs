@@ -7,6 +7,8 @@ mod cluster;
 mod coordination;
 mod extension;
 mod queue;
+#[doc(hidden)]
+pub mod rounds;
 
 use bytes::Bytes;
 

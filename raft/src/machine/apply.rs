@@ -64,7 +64,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
                 self.renew(*queue, *consumer, leases, *ttl_ms)
             }
             Command::Complete { queue, consumer, completions, released_upto } => {
-                self.complete(*queue, *consumer, completions, *released_upto)
+                self.complete(*queue, *consumer, completions, *released_upto, &[])
             }
             Command::Attach { node } => self.attach(*node),
             Command::Redrive { queue, key, reason, limit } => {
@@ -115,6 +115,14 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
     fn run_extension(&mut self, extension: &Extension) -> Result<Reply> {
         match *extension {
             Extension::SetAuthority(ref set) => self.set_authority(set),
+            Extension::SetRounds(ref set) => self.set_rounds(set),
+            Extension::Adopt(ref adopt) => self.adopt(adopt),
+            Extension::CompleteVisits(ref with) => match with.complete() {
+                Some(Command::Complete { queue, consumer, completions, released_upto }) => {
+                    self.complete(queue, consumer, &completions, released_upto, &with.visits)
+                }
+                _ => Ok(Reply::Refused(Refusal::Invalid("visits need a Complete command".to_owned()))),
+            },
             #[cfg(test)]
             Extension::Example(ref name) => self.set_checkpoint(name, None, Some(&Bytes::new()), 0, None),
         }
@@ -180,6 +188,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
     /// Promotes due messages, and rechecks exhausted keys after a budget change. Each costs a step; the rest is left to
     /// later commands.
     pub(super) fn promote(&mut self, id: QueueId, steps: &mut usize) -> Result<()> {
+        self.advance_rounds(id, steps)?;
         self.review(id, steps)?;
         loop {
             let (tables, now) = (self.tables, self.now);
@@ -266,13 +275,12 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             return Ok(());
         }
         let (config, counters) = (&queue.config, &queue.counters);
-        let spent = config.unit_budget.is_some_and(|budget| counters.units >= budget)
-            || config.byte_budget.is_some_and(|budget| counters.bytes >= budget);
-        queue.state = if queue.review.is_some() {
+        let recurs = queue.rounds.as_ref().is_some_and(|it| it.schedule.is_some() || it.pass.is_some());
+        queue.state = if queue.review.is_some() || recurs {
             QueueState::Running
         } else if config.finishes && counters.accepted > 0 && queue.live() == 0 {
             QueueState::Finished
-        } else if spent && counters.leased == 0 {
+        } else if queue.is_at_budget() && counters.leased == 0 {
             QueueState::BudgetReached
         } else {
             QueueState::Running

@@ -82,7 +82,7 @@ impl ApplyContext<'_, '_> {
         let mut steps = limits::CATCH_UP_STEPS;
         self.promote(id, &mut steps)?;
         self.update_state(id)?;
-        let running = self.existing(id)?.state == QueueState::Running;
+        let running = self.grants(id)?;
         let mut got_more = Vec::new();
         for more in more {
             let limit = if running { u64::from(more.messages) } else { 0 };
@@ -91,13 +91,20 @@ impl ApplyContext<'_, '_> {
         self.expire(id, &mut steps)?;
         self.update_state(id)?;
         let mut grants = Vec::new();
-        if self.existing(id)?.state == QueueState::Running {
+        if self.grants(id)? {
             self.grant_keys(&mut claim, keys as usize, per_key.into(), &mut grants)?;
             self.update_state(id)?;
         }
         grants.append(&mut got_more);
         let state = self.existing(id)?.state;
         Ok(Reply::Claimed(Claimed { grants, state, next_due_ms: self.next_due(id)? }))
+    }
+
+    /// Whether a queue hands out messages. A refresh first makes all of them ready, so that they go by priority.
+    fn grants(&mut self, id: QueueId) -> Result<bool> {
+        let queue = self.existing(id)?;
+        let pass = queue.rounds.as_ref().and_then(|rounds| rounds.pass.as_ref());
+        Ok(queue.state == QueueState::Running && !pass.is_some_and(|pass| pass.refresh))
     }
 
     fn grant_more(&mut self, claim: &mut Claim, more: &LeaseRefill, limit: u64) -> Result<Option<Grant>> {
@@ -217,7 +224,7 @@ impl ApplyContext<'_, '_> {
             return Ok(Some(0));
         }
         let open = room_in(queue) > 0 && queue.expiry.count < limits::LEASES_PER_QUEUE;
-        let mut due = self.earliest(id, Table::Expiry)?;
+        let mut due = self.earliest(id, Table::Expiry)?.into_iter().chain(self.rounds_due(id)?).min();
         if open {
             for table in [Table::Schedule, Table::Delayed] {
                 due = due.into_iter().chain(self.earliest(id, table)?).min();

@@ -10,7 +10,9 @@ use super::{
     records::{Delivery, Receipts, Stored},
     tables::Table,
 };
-use crate::command::{Completion, CompletionVerdict, Consumer, MessageId, Outcome, QueueId, Refusal, Reply};
+use crate::command::{
+    Completion, CompletionVerdict, Consumer, MessageId, Outcome, QueueId, Refusal, Reply, rounds::Visit,
+};
 
 /// The receipts during one Complete.
 struct ReceiptTracker {
@@ -44,8 +46,9 @@ impl ApplyContext<'_, '_> {
         consumer: Consumer,
         completions: &[Completion],
         released_upto: u64,
+        visits: &[Visit],
     ) -> Result<Reply> {
-        if let Some(refused) = too_many_leases(completions.len()).or_else(|| validate(completions)) {
+        if let Some(refused) = too_many_leases(completions.len()).or_else(|| validate(completions, visits)) {
             return Ok(refused);
         }
         if let Err(refused) = self.check_consumer(consumer)? {
@@ -78,7 +81,7 @@ impl ApplyContext<'_, '_> {
         let mut tracker = ReceiptTracker { before, refused, newly_refused: Vec::new(), keeps_sequences };
         let mut verdicts = Vec::with_capacity(completions.len());
         for completion in completions {
-            verdicts.push(self.complete_one(id, consumer, completion, &mut tracker)?);
+            verdicts.push(self.complete_one(id, consumer, completion, visits, &mut tracker)?);
         }
         let ReceiptTracker { mut refused, mut newly_refused, .. } = tracker;
         refused.append(&mut newly_refused);
@@ -102,10 +105,11 @@ impl ApplyContext<'_, '_> {
         id: QueueId,
         consumer: Consumer,
         completion: &Completion,
+        visits: &[Visit],
         tracker: &mut ReceiptTracker,
     ) -> Result<CompletionVerdict> {
         let tables = self.tables;
-        let (mut accepted, mut dead) = (Vec::new(), Vec::new());
+        let (mut accepted, mut dead, mut ended) = (Vec::new(), Vec::new(), Vec::new());
         let (mut released, mut stands, mut ready_left) = (false, false, 0);
         if let Some(mut context) = self.key_context(id, &completion.lease.key)? {
             let held = context.is_held(consumer, completion.lease.fence);
@@ -118,17 +122,23 @@ impl ApplyContext<'_, '_> {
                     dead.push(verdict && context.rows.get(Family::State, &row)?.is_some());
                     continue;
                 }
-                let message = needed.next().flatten();
+                let mut message = needed.next().flatten();
                 let delivery = if held { context.take_leased(result.id, result.attempt)? } else { None };
                 tracker.record(result.sequence, delivery.is_some());
                 accepted.push(delivery.is_some());
                 let sequence = tracker.keeps_sequences.then_some(result.sequence);
-                dead.push(match delivery {
-                    Some(delivery) => {
-                        apply(&mut context, result.id, delivery, message, &result.outcome, sequence)?
-                    }
-                    None => false,
-                });
+                let Some(delivery) = delivery else {
+                    dead.push(false);
+                    continue;
+                };
+                let visit = visits.binary_search_by_key(&result.sequence, |visit| visit.sequence).ok();
+                let visit = visit.and_then(|at| visits.get(at));
+                let recurring = message.as_mut().and_then(|message| context.name_message(message, visit));
+                let is_dead = apply(&mut context, result.id, delivery, message, &result.outcome, sequence)?;
+                dead.push(is_dead);
+                if is_dead || matches!(result.outcome, Outcome::Done { .. }) {
+                    ended.extend(recurring.map(|recurring| (result.id, recurring, visit)));
+                }
             }
             if held {
                 released = update_key(&mut context, completion)?;
@@ -144,6 +154,12 @@ impl ApplyContext<'_, '_> {
                 accepted.push(earlier.unwrap_or(false));
                 dead.push(false);
             }
+        }
+        if !ended.is_empty() {
+            for (message, recurring, visit) in ended {
+                self.after_visit(id, message, &recurring, visit)?;
+            }
+            ready_left = self.existing_key(id, &completion.lease.key)?.ready_left();
         }
         Ok(CompletionVerdict { accepted, dead, released, stands, ready_left })
     }
@@ -242,14 +258,16 @@ fn update_key(context: &mut KeyContext<'_, '_>, completion: &Completion) -> Resu
 }
 
 /// Rejects completions that exceed a limit.
-fn validate(completions: &[Completion]) -> Option<Reply> {
+fn validate(completions: &[Completion], visits: &[Visit]) -> Option<Reply> {
     let results = || completions.iter().flat_map(|completion| &completion.results);
     let reason = |outcome: &Outcome| match outcome {
         Outcome::Retry { reason, .. } | Outcome::Dead { reason, .. } => reason.len(),
         Outcome::Done { .. } => 0,
     };
     let note = |c: &Completion| c.pace.as_ref().and_then(|p| p.note.as_ref()).map_or(0, |note| note.len());
+    let memory = |visit: &Visit| visit.memory.as_ref().map_or(0, |memory| memory.len());
     let checks = [
+        ("bytes in a visit's memory", visits.iter().map(memory).max().unwrap_or(0), limits::PAYLOAD_BYTES),
         ("results at once", results().count(), limits::COMPLETE_RESULTS),
         ("bytes in a reason", results().map(|r| reason(&r.outcome)).max().unwrap_or(0), limits::REASON_BYTES),
         ("bytes in a key's note", completions.iter().map(note).max().unwrap_or(0), limits::KEY_STATE_BYTES),

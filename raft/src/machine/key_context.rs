@@ -94,7 +94,7 @@ impl KeyContext<'_, '_> {
 
     /// Whether completed messages are retained.
     pub(super) fn keeps_done(&self) -> bool {
-        self.queue.config.retention_ms > 0
+        self.queue.config.retention_ms > 0 || self.queue.rounds.is_some()
     }
 
     /// Completes a message that has no row and is not counted. `message` is needed only for retention.
@@ -179,7 +179,7 @@ impl KeyContext<'_, '_> {
         let most = usize::try_from(limit).unwrap_or(usize::MAX);
         let (name, tables) = ((self.id, self.name.clone()), self.tables);
         let row = |(id, name): &(QueueId, Bytes)| tables.of_key(Table::Leased, *id, name);
-        let leased = &mut self.leased.get_or(self.rows, name, row, Leased::default)?.0;
+        let leased = &self.leased.get_or(self.rows, name, row, Leased::default)?.0;
         let is_ready = |row: &[u8]| !tail_id(row).is_ok_and(|id| leased.contains_key(&id));
         let found = self.rows.first_of(Family::State, (&from, &to), (most, *bytes), is_ready)?;
         *bytes = bytes.saturating_sub(found.iter().map(|(_, value)| value.len()).sum());
@@ -192,12 +192,20 @@ impl KeyContext<'_, '_> {
             let id = tail_id(&row)?;
             let mut message = Stored::decode(value)?;
             message.attempts = message.attempts.saturating_add(1);
-            leased.insert(id, Delivery { priority: message.priority, attempts: message.attempts });
+            self.leased()?.0.insert(id, Delivery { priority: message.priority, attempts: message.attempts });
             self.key.ready_from = (limits::TOP_PRIORITY.saturating_sub(message.priority), id);
             let failures = message.failures().saturating_sub(1);
             let Stored { attempts: attempt, lost, priority, payload, .. } = message;
+            let stored_bytes = payload.len();
+            let payload = self.with_memory(payload)?;
+            let added = payload.len().saturating_sub(stored_bytes);
             messages.push(Message { id, attempt, failures, lost, priority, payload });
+            *bytes = bytes.saturating_sub(added);
+            if added > 0 && *bytes == 0 {
+                break;
+            }
         }
+        let limit = messages.len() as u64;
         take(&mut self.key.ready, limit, "ready messages of a key")?;
         take(&mut self.queue.counters.ready, limit, "ready messages")?;
         self.key.leased += limit;
@@ -208,12 +216,13 @@ impl KeyContext<'_, '_> {
     /// How many more messages may be leased within the budgets and limits of the key and its queue.
     pub(super) fn room(&self) -> u64 {
         let config = &self.queue.config;
-        if config.key_byte_budget.is_some_and(|budget| self.key.bytes >= budget) {
+        let (units, bytes) = self.key.spent(self.queue.round());
+        if config.key_byte_budget.is_some_and(|budget| bytes >= budget) {
             return 0;
         }
         let units = config
             .key_unit_budget
-            .map_or(u64::MAX, |budget| budget.saturating_sub(self.key.units).saturating_sub(self.key.leased));
+            .map_or(u64::MAX, |budget| budget.saturating_sub(units).saturating_sub(self.key.leased));
         let most = match config.key_concurrency {
             0 => limits::LEASED_PER_KEY,
             most => most.min(limits::LEASED_PER_KEY),
@@ -224,6 +233,9 @@ impl KeyContext<'_, '_> {
 
     /// Charges units and bytes.
     pub(super) fn charge(&mut self, units: u32, bytes: u64) {
+        if self.key.before.0 != self.queue.round() {
+            self.key.before = (self.queue.round(), self.key.units, self.key.bytes);
+        }
         for (count, by) in [
             (&mut self.key.units, u64::from(units)),
             (&mut self.queue.counters.units, u64::from(units)),
@@ -246,8 +258,9 @@ impl KeyContext<'_, '_> {
     /// Compares the key's charges with its current budget, and marks or unmarks it as exhausted.
     pub(super) fn check_budget(&mut self) -> Result<()> {
         let config = &self.queue.config;
-        let over = config.key_unit_budget.is_some_and(|budget| self.key.units >= budget)
-            || config.key_byte_budget.is_some_and(|budget| self.key.bytes >= budget);
+        let (units, bytes) = self.key.spent(self.queue.round());
+        let over = config.key_unit_budget.is_some_and(|budget| units >= budget)
+            || config.key_byte_budget.is_some_and(|budget| bytes >= budget);
         if over == self.key.exhausted {
             return Ok(());
         }
@@ -382,11 +395,12 @@ pub(super) fn delivered(delivery: Delivery, value: Option<Vec<u8>>) -> Result<St
 /// How many more messages may be leased within the budgets and limits of `queue`.
 pub(super) fn room_in(queue: &Queue) -> u64 {
     let (config, counters) = (&queue.config, &queue.counters);
-    if config.byte_budget.is_some_and(|budget| counters.bytes >= budget) {
+    let (units, bytes) = queue.spent();
+    if config.byte_budget.is_some_and(|budget| bytes >= budget) {
         return 0;
     }
     let units = config
         .unit_budget
-        .map_or(u64::MAX, |budget| budget.saturating_sub(counters.units).saturating_sub(counters.leased));
+        .map_or(u64::MAX, |budget| budget.saturating_sub(units).saturating_sub(counters.leased));
     units.min(limits::LEASED_PER_QUEUE.saturating_sub(counters.leased))
 }

@@ -16,7 +16,7 @@ use crate::{
 
 /// A fingerprint's row key, and whether the seen set contains it.
 #[derive(Clone)]
-struct SeenLookup {
+pub(super) struct SeenLookup {
     row: Vec<u8>,
     known: bool,
 }
@@ -32,14 +32,16 @@ impl ApplyContext<'_, '_> {
                 limits::PUT_MESSAGES
             ))));
         }
-        if self.queue(id)?.is_none() {
-            return Ok(Reply::Refused(Refusal::NoQueue(id)));
-        }
+        let Some(queue) = self.queue(id)? else { return Ok(Reply::Refused(Refusal::NoQueue(id))) };
+        let has_rounds = queue.rounds.is_some();
         let lookups = self.look_up(id, messages)?;
         let mut statuses = Vec::with_capacity(messages.len());
         for ((message, lookup), ordinal) in messages.iter().zip(lookups).zip(first..) {
             let id_of = MessageId { index: self.index, ordinal };
-            statuses.push(self.put_one(id, id_of, message, lookup)?);
+            statuses.push(match message.fingerprint.filter(|_| has_rounds) {
+                Some(fingerprint) => self.put_recurring(id, id_of, fingerprint, message, lookup)?,
+                None => self.put_one(id, id_of, message, lookup)?,
+            });
         }
         self.update_state(id)?;
         Ok(Reply::Put(statuses))
@@ -68,7 +70,7 @@ impl ApplyContext<'_, '_> {
         Ok(lookups)
     }
 
-    fn put_one(
+    pub(super) fn put_one(
         &mut self,
         id: QueueId,
         message_id: MessageId,
@@ -87,7 +89,7 @@ impl ApplyContext<'_, '_> {
             return Ok(PutStatus::Invalid);
         };
         // Already stored, or added earlier in this chunk.
-        if lookup.as_ref().is_some_and(|lookup| lookup.known || rows.wrote(Family::Seen, &lookup.row)) {
+        if lookup.as_ref().is_some_and(|lookup| rows.is_present(Family::Seen, &lookup.row, lookup.known)) {
             queue.counters.duplicates = queue.counters.duplicates.saturating_add(1);
             return Ok(PutStatus::Duplicate);
         }

@@ -8,7 +8,7 @@ use super::{
     records::{CompletionInfo, Dead, Done, Stored, take},
     tables::{Range, Table, parts, tail_id},
 };
-use crate::command::{Consumer, MessageId, QueueId, Refusal, Reply, RequeueFrom};
+use crate::command::{Consumer, MessageId, QueueId, Refusal, Reply, RequeueFrom, rounds::Recurring};
 
 /// How many messages one scan brings into memory.
 const PAGE: usize = 256;
@@ -110,7 +110,9 @@ impl ApplyContext<'_, '_> {
         context.rows.delete(Family::State, row);
         context.refund(units, bytes)?;
         context.check_budget()?;
-        context.add_ready(message_id, &Stored { attempts: 0, lost: 0, free: 0, ..message }, now);
+        let recurring = Recurring::of(&message.payload).filter(|_| context.queue.rounds.is_some());
+        let payload = recurring.map_or(message.payload, |it| Recurring { lost: true, ..it }.to_payload());
+        context.add_ready(message_id, &Stored { attempts: 0, lost: 0, free: 0, payload, ..message }, now);
         Ok(true)
     }
 }

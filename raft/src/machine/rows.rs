@@ -77,9 +77,9 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Whether `key` is among the buffered writes.
-    pub(super) fn wrote(&self, family: Family, key: &[u8]) -> bool {
-        matches!(self.buffered[family_index(family)].get(key), Some(Some(_)))
+    /// Whether `key` exists now, given whether it existed at an earlier read.
+    pub(super) fn is_present(&self, family: Family, key: &[u8], earlier: bool) -> bool {
+        self.buffered[family_index(family)].get(key).map_or(earlier, Option::is_some)
     }
 
     /// The values of `keys` in order, with one engine call for those that are not buffered.

@@ -91,12 +91,16 @@ pub(super) enum Table {
     /// cluster id → the record of its certificate authority. With the id, a restore by a release that does not know this
     /// table leaves no record for the new cluster.
     Authority = 36,
+    /// queue, fingerprint → what is known about a message of a queue with rounds.
+    Tracked = 37,
+    /// queue, due, fingerprint: ended messages by the time of their next visit.
+    Due = 38,
 }
 
 impl Table {
     /// The tables whose rows belong to one queue, all that [`Command::DropQueue`](crate::command::Command::DropQueue)
     /// removes.
-    pub(super) const OF_QUEUE: [Table; 13] = [
+    pub(super) const OF_QUEUE: [Table; 15] = [
         Table::Queue,
         Table::Spec,
         Table::Key,
@@ -110,6 +114,8 @@ impl Table {
         Table::Expiry,
         Table::Exhausted,
         Table::Held,
+        Table::Tracked,
+        Table::Due,
     ];
 }
 
@@ -218,6 +224,14 @@ impl Tables {
 
     pub(super) fn done(&self, queue: QueueId, at: LogTime, id: MessageId) -> Vec<u8> {
         self.start(Table::Done).u64(queue).u64(at).u64(id.index).u32(id.ordinal).build()
+    }
+
+    pub(super) fn tracked(&self, queue: QueueId, fingerprint: u128) -> Vec<u8> {
+        self.start(Table::Tracked).u64(queue).u128(fingerprint).build()
+    }
+
+    pub(super) fn due(&self, queue: QueueId, at: LogTime, fingerprint: u128) -> Vec<u8> {
+        self.start(Table::Due).u64(queue).u64(at).u128(fingerprint).build()
     }
 
     pub(super) fn consumer(&self, node: u64) -> Vec<u8> {

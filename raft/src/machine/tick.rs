@@ -31,7 +31,12 @@ impl ApplyContext<'_, '_> {
             self.end_retention(id)?;
             self.update_state(id)?;
             let review = self.existing(id)?.review.is_some().then_some(self.now);
-            let due = [review, self.earliest(id, Table::Delayed)?, self.earliest(id, Table::Expiry)?];
+            let due = [
+                review,
+                self.rounds_due(id)?,
+                self.earliest(id, Table::Delayed)?,
+                self.earliest(id, Table::Expiry)?,
+            ];
             next = due.into_iter().flatten().chain(next).min();
         }
         self.end_sessions(&mut steps)?;
@@ -48,7 +53,7 @@ impl ApplyContext<'_, '_> {
     fn end_retention(&mut self, id: QueueId) -> Result<()> {
         let (tables, now) = (self.tables, self.now);
         let queue = self.existing(id)?;
-        let Some(from) = queue.done_from else { return Ok(()) };
+        let Some(from) = queue.expiring_from() else { return Ok(()) };
         let retention = queue.config.retention_ms;
         if removal(from, retention) > now {
             return Ok(());

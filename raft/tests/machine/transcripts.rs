@@ -11,6 +11,7 @@ use dolomedes_raft::command::{
     Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, Extension, LeaseRef,
     LeaseRefill, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId,
     QueueState, Reply, RequeueFrom, SetAuthority,
+    rounds::{Adopt, Adopted, CompleteVisits, Recurring, Schedule, SetRounds, Visit},
 };
 
 use super::{
@@ -85,11 +86,52 @@ pub(super) fn id(text: &str) -> MessageId {
 
 /// `key/payload`, then any of `#fingerprint`, `+delay`, `!priority`.
 fn message(mut text: &str) -> NewMessage {
+    if let Some(hints) = cut(&mut text, '?') {
+        let plain = message(text);
+        return NewMessage { payload: recurring(&plain.payload, hints).to_payload(), ..plain };
+    }
     let fingerprint = cut(&mut text, '#').map(number);
     let delay_ms = cut(&mut text, '+').map_or(0, number);
     let priority = cut(&mut text, '!').map_or(5, number);
     let (key, payload) = text.split_once('/').unwrap();
     NewMessage { key: owned(key), priority, delay_ms, fingerprint, payload: owned(payload) }
+}
+
+/// The values of `name:value,…`.
+fn hint<'a>(hints: &'a str, name: &str) -> Option<&'a str> {
+    hints.split(',').find_map(|hint| hint.strip_prefix(name)?.strip_prefix(':'))
+}
+
+fn recurring(payload: &Bytes, hints: &str) -> Recurring {
+    Recurring {
+        dependent: hint(hints, "round").is_some(),
+        round: hint(hints, "round").map_or(0, number),
+        subject: hint(hints, "subject").map(|it| number::<u128>(it).into()),
+        rank: hint(hints, "rank").map_or(0, number),
+        modified_ms: hint(hints, "modified").map_or(0, number),
+        memory: hint(hints, "memory").map(owned).unwrap_or_default(),
+        ..Recurring::wrap(payload)
+    }
+}
+
+fn visit(sequence: u64, hints: &str) -> Visit {
+    Visit {
+        sequence,
+        fingerprint: hint(hints, "of").map_or(0, number::<u128>).into(),
+        memory: hint(hints, "memory").map(owned),
+        answered: hint(hints, "memory").is_some(),
+        leads_to: hint(hints, "to").map(|it| number::<u128>(it).into()),
+        has_content: hint(hints, "to").is_none(),
+        interval_ms: hint(hints, "interval").map_or(0, number),
+        rank: hint(hints, "rank").map_or(0, number),
+    }
+}
+
+/// A granted payload, with what a queue with rounds adds to it.
+fn tell_payload(payload: &Bytes) -> String {
+    let Some(it) = Recurring::of(payload) else { return name(payload) };
+    let memory = if it.memory.is_empty() { String::new() } else { format!(" memory {}", name(&it.memory)) };
+    format!("{} round {}{}{memory}", name(&it.payload), it.round, if it.scheduled { " due" } else { "" })
 }
 
 /// `id=outcome`, then any of `^attempt`, `~sequence`.
@@ -252,6 +294,32 @@ impl Scenario {
                 let set = SetAuthority::new(words.number(), owned(words.next()));
                 Extension::SetAuthority(set).to_command(3).unwrap()
             }
+            "rounds" => {
+                let set = SetRounds {
+                    queue: self.queue(words.next()),
+                    schedule: words
+                        .option("every")
+                        .and_then(|text| text.split_once(".."))
+                        .map(|(min, max)| Schedule { min_ms: number(min), max_ms: number(max) }),
+                    refresh: words.flag("refresh"),
+                    replace_ended: words.flag("replace"),
+                    if_new: words.flag("if_new"),
+                };
+                Extension::SetRounds(set).to_command(3).unwrap()
+            }
+            "adopt" => {
+                let (queue, last) = (self.queue(words.next()), words.flag("last"));
+                let adopted = |it: NewMessage| Adopted {
+                    key: it.key,
+                    priority: it.priority.into(),
+                    message: Recurring {
+                        fingerprint: it.fingerprint.map(Into::into),
+                        ..Recurring::wrap(&it.payload)
+                    },
+                };
+                let messages = words.rest().into_iter().map(message).map(adopted).collect();
+                Extension::Adopt(Adopt { queue, messages, last }).to_command(3).unwrap()
+            }
             "tick" => Command::Tick,
             "replay" => Command::Replay {
                 queue: self.queue(words.next()),
@@ -303,15 +371,18 @@ impl Scenario {
         };
         let release = words.flag("release");
         let mut completions: Vec<Completion> = Vec::new();
-        for word in words.rest() {
+        let mut visits = Vec::new();
+        for mut word in words.rest() {
             if word.contains('@') {
                 let (lease, results) = (lease(word), Vec::new());
                 completions.push(Completion { lease, results, pace: pace.clone(), release });
             } else {
-                completions.last_mut().unwrap().results.push(result(word));
+                let (hints, result) = (cut(&mut word, '?'), result(word));
+                visits.extend(hints.map(|hints| visit(result.sequence, hints)));
+                completions.last_mut().unwrap().results.push(result);
             }
         }
-        Command::Complete { queue, consumer, completions, released_upto }
+        CompleteVisits::command(Command::Complete { queue, consumer, completions, released_upto }, visits)
     }
 
     /// Applies `line`; `None` if it only sets the time.
@@ -519,7 +590,12 @@ fn tell_claimed(scenario: &mut String, claimed: &Claimed) {
             } else {
                 String::new()
             };
-            format!("[{}.{} {}{attempt}]", message.id.index, message.id.ordinal, name(&message.payload))
+            format!(
+                "[{}.{} {}{attempt}]",
+                message.id.index,
+                message.id.ordinal,
+                tell_payload(&message.payload)
+            )
         });
         writeln!(scenario, ": {messages}, left {}", grant.ready_left).unwrap();
     }

@@ -1,8 +1,7 @@
 //! The settings that are stored with a crawl.
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
-use anyhow::ensure;
 use dolomedes_document::url::scope::ScopeKind;
 use dolomedes_options::JobOptions;
 use serde::{Deserialize, Serialize};
@@ -39,6 +38,9 @@ pub struct JobSpec {
     /// Key of the fingerprint hash: unpredictable, so that no site can craft URLs that collide with another's.
     #[serde(default)]
     pub hash_seed: u64,
+    /// The last run's values of the options whose change gets a warning.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub last_run: BTreeMap<String, String>,
 }
 
 impl JobSpec {
@@ -57,32 +59,7 @@ impl JobSpec {
             out,
             warc: options.warc,
             hash_seed: 0,
+            last_run: BTreeMap::new(),
         }
-    }
-
-    /// Checks that this job can resume with the settings `wanted`. The error names the flags that must not
-    /// change.
-    pub fn check_resumable(&self, wanted: &JobSpec) -> anyhow::Result<()> {
-        let changed = [
-            ("--scope", self.scope != wanted.scope),
-            ("--include", self.include != wanted.include),
-            ("--exclude", self.exclude != wanted.exclude),
-            ("--max-depth", self.max_depth != wanted.max_depth),
-            ("--assets", self.assets != wanted.assets),
-            ("--keep-tracking", self.keep_tracking != wanted.keep_tracking),
-            ("--sort-query", self.sort_query != wanted.sort_query),
-            ("--ignore-robots", self.ignore_robots != wanted.ignore_robots),
-            ("--no-sitemaps", self.sitemaps != wanted.sitemaps),
-            ("--warc", self.warc != wanted.warc),
-        ];
-        let changed: Vec<&str> =
-            changed.iter().filter(|(_, differs)| *differs).map(|(flag, _)| *flag).collect();
-        ensure!(
-            changed.is_empty(),
-            "the data directory holds a crawl that was started with a different {}; repeat the original \
-             options, pass --fresh to start over, or choose another --data-dir",
-            changed.join(", ")
-        );
-        Ok(())
     }
 }

@@ -4,6 +4,7 @@ mod bounds;
 mod job;
 mod network;
 pub mod resolve;
+mod resume;
 mod run;
 pub mod transport;
 

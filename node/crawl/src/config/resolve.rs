@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use dolomedes_options::{
-    CrawlOptions, JobOptions, document::Validator, file, options::MergeDefaults as _, redact,
+    ChangeBy, CrawlOptions, JobOptions, document::Validator, file, options::MergeDefaults as _, redact,
 };
 use dolomedes_rules::{Content, ContentFormat};
 use dolomedes_sink::{items::RuleVersion, sink::SinkConfig};
@@ -33,9 +33,6 @@ pub fn resolve(flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
 }
 
 fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
-    if options.refresh {
-        refuse_budgets("--refresh", &options.job)?;
-    }
     let only_file = options.urls.is_empty() && options.seeds.is_some();
     let seeds = if only_file { Vec::new() } else { seeds(&options.urls)? };
     let out = absolute(options.out.as_deref().unwrap_or(Path::new("dolomedes-out")))?;
@@ -63,8 +60,14 @@ pub fn job(
     out: PathBuf,
 ) -> anyhow::Result<CrawlConfig> {
     if let Some(every) = options.every {
-        ensure!((1_000..=366 * MAX_DEADLINE).contains(&every), "--every must be 1s to 366d, such as 24h");
-        refuse_budgets("--every", options)?;
+        ensure!(
+            every.min_ms >= 1_000 && every.max_ms <= 366 * MAX_DEADLINE,
+            "--every must be 1s to 366d, such as 24h or 1h..7d"
+        );
+    }
+    if options.rules.is_none() && options.rules_text.is_none() {
+        ensure!(!options.only_changes, "--only-changes selects items; add --rules");
+        ensure!(options.change_by != Some(ChangeBy::Items), "--change-by items compares items; add --rules");
     }
     Ok(CrawlConfig {
         data_dir,
@@ -79,17 +82,6 @@ pub fn job(
         network: network(&options.network)?,
         output: OutputConfig { json: false, quiet: true, hosts: false },
     })
-}
-
-/// Budgets count every visit since the job started, so they would end a recrawl in the middle of a round.
-fn refuse_budgets(flag: &str, options: &JobOptions) -> anyhow::Result<()> {
-    let budgets =
-        [options.max_pages, options.max_bytes, options.max_pages_per_host, options.max_bytes_per_host];
-    ensure!(
-        budgets == [None; 4],
-        "{flag} cannot be combined with a page or byte budget; limit the crawl with --max-depth, --include or --scope"
-    );
-    Ok(())
 }
 
 fn extraction(options: &JobOptions) -> anyhow::Result<ExtractConfig> {

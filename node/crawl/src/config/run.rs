@@ -1,6 +1,7 @@
 //! The validated limits and politeness settings.
 
-use dolomedes_options::{JobOptions, PolitenessBy, Switch};
+use dolomedes_options::{ChangeBy, JobOptions, PolitenessBy, Switch};
+use dolomedes_raft::command::rounds::Schedule;
 
 use super::bounds::{bounded, deadline, positive};
 use crate::politeness::RejectionRules;
@@ -36,6 +37,12 @@ pub struct RunConfig {
     pub traps: bool,
     /// Revisit interval of a URL, in milliseconds.
     pub every_ms: Option<u64>,
+    /// The longest interval, if it adapts. `every_ms` is then the shortest.
+    pub every_max_ms: Option<u64>,
+    /// What makes a page count as changed.
+    pub change_by: Option<ChangeBy>,
+    /// Whether unchanged items are left out, and gone ones added.
+    pub only_changes: bool,
     /// What shares the delay and the per-host limit.
     pub politeness_by: PolitenessBy,
     /// The circuit breaker for 403 and 429.
@@ -43,6 +50,11 @@ pub struct RunConfig {
 }
 
 impl RunConfig {
+    /// The schedule of `--every`.
+    pub fn schedule(&self) -> Option<Schedule> {
+        self.every_ms.map(|min_ms| Schedule { min_ms, max_ms: self.every_max_ms.unwrap_or(min_ms) })
+    }
+
     pub(super) fn resolve(options: &JobOptions) -> anyhow::Result<Self> {
         Ok(Self {
             delay_ms: options.delay.unwrap_or(1_000),
@@ -56,7 +68,10 @@ impl RunConfig {
             max_attempts: bounded("--max-attempts", options.max_attempts, 5, 100)?,
             retry_delay_ms: options.retry_delay.unwrap_or(2_000),
             warc_size: positive("--warc-size", options.warc_size)?.unwrap_or(1_024).saturating_mul(1 << 20),
-            every_ms: options.every,
+            every_ms: options.every.map(|every| every.min_ms),
+            every_max_ms: options.every.filter(|it| it.max_ms > it.min_ms).map(|every| every.max_ms),
+            change_by: options.change_by,
+            only_changes: options.only_changes,
             traps: options.traps != Some(Switch::Off),
             politeness_by: options.politeness_by.unwrap_or_default(),
             breaker: RejectionRules {

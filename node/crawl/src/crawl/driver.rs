@@ -340,7 +340,8 @@ impl Run {
                 }
                 let after = scheduler.handle_result(host, visited.host, now);
                 let result = Finished::new(lease, work.id, work.attempt, visited.outcome, after);
-                self.finish(result.with_outlinks(visited.outlinks).with_record(visited.record))?;
+                let result = result.with_record(visited.record).with_extras(visited.extras);
+                self.finish(result.with_outlinks(visited.outlinks))?;
             }
         }
         Ok(())

@@ -109,7 +109,7 @@ impl Frontier {
 }
 
 impl Shared {
-    async fn with_retries<T, F: Future<Output = Result<T, SubmitError>>>(
+    pub(super) async fn with_retries<T, F: Future<Output = Result<T, SubmitError>>>(
         &self,
         idempotent: bool,
         ask: impl Fn() -> F,

@@ -9,13 +9,14 @@ mod fetch;
 mod frontier;
 mod open;
 mod parse;
-mod refresh;
+mod recrawl;
 mod schedule;
 mod seeding;
 pub mod status;
 mod task;
 
 use std::{
+    convert::Infallible,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -23,7 +24,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use dolomedes_document::url::scope::{Scope, ScopeKind};
 use dolomedes_options::{PolitenessBy, clock::Clock};
-use dolomedes_raft::{command::QueueState, embedded::Embedded};
+use dolomedes_raft::{embedded::Embedded, group::Group};
 use dolomedes_sink::{sink::WarcOptions, totals::Totals};
 use tokio_util::sync::CancellationToken;
 
@@ -37,6 +38,7 @@ pub use self::{
     },
     frontier::{Frontier, Shared},
     open::{AttachedJob, JobDirs, queue_rules, random_seed},
+    recrawl::schedule_commands,
     status::log::JobLog,
     task::MAX_HOPS,
 };
@@ -113,11 +115,16 @@ async fn run_embedded(
     };
     let run = async {
         let _metrics = crate::observe::observe_storage(vec![node.group()], node.dir().path());
-        let attached = open::take_job(&node.group(), &config).await?;
+        let (attached, refreshes) = open::take_job(&node.group(), &config, &watch).await?;
         let queue = attached.queue;
         status::blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
         let _attached = watch.control().attach(node.group(), queue);
-        if !Box::pin(start_refresh(&frontier, &dirs, &attached, &config, &watch, clock, &stop)).await? {
+        let group = node.group();
+        let adopting = Box::pin(adopt_records(&group, &dirs, &attached, &config, &watch, clock));
+        stop.run_until_cancelled(adopting).await.transpose()?;
+        if refreshes {
+            watch.notify(format!("refreshing {} URLs", frontier.info(queue).await?.counters.accepted));
+        } else {
             seeding::retry_failed(&frontier, &attached, config.retry_failed, &watch).await?;
         }
         let seeded = stop
@@ -150,46 +157,38 @@ async fn run_embedded(
     }
 }
 
-/// Starts a round of `--refresh` if one is due, or completes an interrupted start. Returns whether it did.
-async fn start_refresh(
-    frontier: &Frontier,
+/// Before the first round of a crawl from a release without rounds, reads its URLs from its records.
+async fn adopt_records(
+    group: &Group,
     dirs: &JobDirs,
     attached: &AttachedJob,
     config: &CrawlConfig,
-    watch: &Watch,
+    watch: &Arc<Watch>,
     clock: Clock,
-    stop: &CancellationToken,
-) -> anyhow::Result<bool> {
-    match attached.before {
-        Some(QueueState::Finished) if config.refresh || config.run.every_ms.is_some() => {
-            // After a crash the last records may be only in the spool. Without seeds, this run just delivers them.
-            let mut config = config.clone();
-            config.job.seeds.clear();
-            let requester = Requester::new(&config.network, false, 0, clock)?;
-            work(
-                frontier,
-                dirs,
-                attached.clone(),
-                &config,
-                limits(&config),
-                requester,
-                Arc::default(),
-                clock,
-                stop.clone(),
-            )
-            .await?;
-        }
-        Some(QueueState::Paused) => {}
-        Some(_) if config.refresh => {
-            watch.notify(
-                "the last run did not finish and is resumed; the next --refresh starts a new round".into(),
-            );
-            return Ok(false);
-        }
-        _ => return Ok(false),
+) -> anyhow::Result<()> {
+    let frontier = Frontier::Embedded(group.clone());
+    let rounds = recrawl::stored(&frontier, attached.queue)?;
+    if !rounds.is_some_and(|rounds| rounds.to_replace.is_some() && rounds.pass.is_some()) {
+        return Ok(());
     }
-    stop.run_until_cancelled(refresh::queue_revisits(frontier, attached, config, watch)).await.transpose()?;
-    Ok(true)
+    // After a crash the last records may be only in the spool. A run that is stopped from the start just delivers them.
+    let (mut delivering, stopped) = (config.clone(), CancellationToken::new());
+    delivering.job.seeds.clear();
+    stopped.cancel();
+    let requester = Requester::new(&config.network, false, 0, clock)?;
+    work(
+        &frontier,
+        dirs,
+        attached.clone(),
+        &delivering,
+        limits(config),
+        requester,
+        watch.clone(),
+        clock,
+        stopped,
+    )
+    .await?;
+    recrawl::adopt::from_records(group, attached, config, watch).await
 }
 
 /// Validates a job's patterns, seeds and network options.
@@ -242,15 +241,16 @@ async fn work_on(
     let exclusions = (!embedded && !config.job.exclude.is_empty())
         .then(|| Scope::new(ScopeKind::Any, &[], &[], &config.job.exclude))
         .transpose()?;
-    let extractor = Arc::new(
-        parse::extractor::Extractor::open(&config.extract, frontier, dirs, watch.clone(), clock).await?,
-    );
+    let extractor =
+        Arc::new(parse::extractor::Extractor::open(config, frontier, dirs, watch.clone(), clock).await?);
+    let options_hash = fetch::visit::options_hash(config, &attached.spec.seeds);
     let open::Job { consumer, spool, mut supervisor, rules, already_finished } =
         open::open(frontier, dirs, attached, config, &watch, clock).await?;
     let delivery = supervisor.outputs.clone();
     let end = if already_finished {
         Ok(End::Finished)
     } else {
+        let (identity, has_rounds) = (requester.identity, rules.has_rounds);
         let visitor = Visitor {
             requester,
             extractor: extractor.clone(),
@@ -259,7 +259,11 @@ async fn work_on(
             clock,
             job: dirs.job.clone(),
             run: config.run.clone(),
-            recrawls: config.refresh || config.run.every_ms.is_some(),
+            recrawls: config.refresh
+                || config.run.every_ms.is_some()
+                || config.run.change_by.is_some()
+                || config.run.only_changes,
+            options_hash,
             causes: fetch::preflight::Causes::new(),
             large_sitemaps: fetch::large_sitemaps::LargeSitemaps::new(config.network.max_body),
             nothing_reached: (embedded && config.seed_file.is_none() && watch.counters().units == 0).into(),
@@ -277,6 +281,7 @@ async fn work_on(
         let (finisher, settled) = finisher.start(spool, depth);
         let mut scheduler = HostScheduler::new(limits);
         scheduler.set_rejection_rules(config.run.breaker);
+        scheduler.set_identity(identity);
         if embedded {
             scheduler.set_run(consumer.epoch);
         }
@@ -287,12 +292,21 @@ async fn work_on(
             scheduler.enable_groups();
         }
         let visitor = Arc::new(visitor);
-        let stop = stop.clone();
+        // The node starts the job again, and then enables its rounds.
+        let restart = async |frontier: Frontier| {
+            if !has_rounds {
+                recrawl::until_upgraded(&frontier).await;
+                stop.cancel();
+            }
+            std::future::pending::<Infallible>().await
+        };
+        let (restart, stop) = (restart(frontier.clone()), stop.clone());
         let driver =
             Driver { scheduler, visitor, frontier, queue, consumer, finisher, settled, watch, clock, stop };
         let end = tokio::select! {
             end = driver.run() => end,
             never = extractor.reload() => match never {},
+            never = restart => match never {},
             never = supervisor.run() => match never {},
         };
         extractor.report();

@@ -23,7 +23,7 @@ use dolomedes_storage::{
 };
 
 use super::{
-    Ended, RunResult, Stats, Summary, Watch,
+    End, Ended, RunResult, Stats, Summary, Watch,
     commit::{
         deliver::{Replica, SLOW_TIMEOUT, Supervisor},
         finisher::enqueue,
@@ -31,6 +31,8 @@ use super::{
     },
     frontier::Frontier,
     parse::link_rules::LinkRules,
+    recrawl,
+    status::summary::NOTHING_REACHED,
 };
 use crate::config::{CrawlConfig, JobSpec};
 
@@ -124,7 +126,7 @@ pub(super) async fn open(
     // The scope is that of all seeds that the job ever had.
     let whole =
         CrawlConfig { job: JobSpec { seeds: spec.seeds.clone(), ..config.job.clone() }, ..config.clone() };
-    let rules = Arc::new(LinkRules::new(&whole, spec.hash_seed, year(clock))?);
+    let mut rules = LinkRules::new(&whole, spec.hash_seed, year(clock))?;
 
     let offsets = CommittedOffsets::open(&dirs.sinks)?;
     let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&config.job.out, &offsets)?)];
@@ -132,7 +134,7 @@ pub(super) async fn open(
     if config.extract.rules.is_some() {
         if !had_rules && offsets.start() > 0 {
             watch.notify(
-                "warning: the rules apply only to pages that are not fetched yet; use --fresh to start over"
+                "warning: the rules apply only to pages that are not fetched yet, or that --refresh or --every visits again"
                     .into(),
             );
         }
@@ -159,6 +161,8 @@ pub(super) async fn open(
         ));
     }
     resubmit_undecided(frontier, dirs, spool.reader(), spool.last_seq()).await?;
+    rules.has_rounds = recrawl::ensure_enabled(frontier, queue, config.run.schedule()).await?;
+    let rules = Arc::new(rules);
     if before.is_some() {
         watch.set_resumed(frontier.info(queue).await?.counters);
     }
@@ -209,7 +213,7 @@ pub fn queue_rules(config: &CrawlConfig, retention_ms: u64) -> QueueConfig {
         capacity: CAPACITY,
         key_delay_ms: run.delay_ms,
         key_concurrency: 0,
-        // Otherwise the loss of a node would requeue every past round of a recrawl.
+        // Without rounds, the loss of a node would otherwise requeue every past visit of a recrawl.
         retention_ms: retention_ms.min(run.every_ms.unwrap_or(u64::MAX)),
         unit_budget: run.max_pages,
         byte_budget: run.max_bytes,
@@ -219,9 +223,15 @@ pub fn queue_rules(config: &CrawlConfig, retention_ms: u64) -> QueueConfig {
     }
 }
 
-/// Creates the job, or checks that the stored one can resume under `config` and updates its limits.
-pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Result<AttachedJob> {
-    let rules = queue_rules(config, 0);
+/// Creates the job, or checks that the stored one can resume under `config` and updates its limits and schedule. The flag says
+/// whether a refresh has started.
+pub(super) async fn take_job(
+    group: &Group,
+    config: &CrawlConfig,
+    watch: &Watch,
+) -> anyhow::Result<(AttachedJob, bool)> {
+    let (frontier, rules, schedule) =
+        (Frontier::Embedded(group.clone()), queue_rules(config, 0), config.run.schedule());
     let number = group.number();
     let stored = group.view(|reader, generation| {
         let state = State::new(reader, number, generation);
@@ -231,6 +241,7 @@ pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Res
     let Some((queue, spec, info)) = stored else {
         let mut spec = JobSpec { hash_seed: random_seed()?, seeds: Vec::new(), ..config.job.clone() };
         store_seeds(&mut spec, &config.job.seeds);
+        spec.begin_run(config);
         let create = Command::CreateQueue {
             name: JOB.to_owned(),
             config: rules,
@@ -238,17 +249,26 @@ pub(super) async fn take_job(group: &Group, config: &CrawlConfig) -> anyhow::Res
         };
         let reply = group.submit(create).await.context("cannot create the job")?;
         let Reply::Queue { queue, .. } = reply else { bail!("cannot create the job: {reply:?}") };
-        return Ok(AttachedJob { queue, spec, before: None });
+        recrawl::begin(&frontier, &frontier.info(queue).await?, schedule, false).await?;
+        return Ok((AttachedJob { queue, spec, before: None }, false));
     };
     let mut spec: JobSpec = serde_json::from_slice(&spec)
         .context("this release cannot read the job spec in the data directory")?;
     spec.check_resumable(&config.job)?;
     store_seeds(&mut spec, &config.job.seeds);
+    let has_results = info.counters.accepted > info.counters.ready;
+    spec.begin_run(config).into_iter().filter(|_| has_results).for_each(|warning| watch.notify(warning));
+    let refreshes = recrawl::begin(&frontier, &info, schedule, config.refresh).await?;
+    if config.refresh && !refreshes {
+        watch.notify(
+            "the last run did not finish and is resumed; the next --refresh starts a new round".into(),
+        );
+    }
     let configure =
         Command::ConfigureQueue { queue, config: rules, spec: Some(Bytes::from(serde_json::to_vec(&spec)?)) };
     let reply = group.submit(configure).await.context("cannot resume the job")?;
     ensure!(reply == Reply::Done, "cannot resume the job: {reply:?}");
-    Ok(AttachedJob { queue, spec, before: Some(info.state) })
+    Ok((AttachedJob { queue, spec, before: Some(info.state) }, refreshes))
 }
 
 /// Adds new seeds to the spec as long as they fit.
@@ -328,7 +348,13 @@ pub(super) async fn summarize(
     let seconds = started.elapsed().as_secs_f64();
     let failed_records = totals.of(Class::ErrorStatus) + totals.of(Class::Failed) + totals.of(Class::Refused);
     // A retried URL has more than one record, and only the last one counts.
-    let superseded = totals.all().saturating_sub(counters.done + counters.dead);
+    let rounds = recrawl::stored(frontier, queue)?.unwrap_or_default();
+    let superseded = totals.all().saturating_sub(counters.done + counters.dead + rounds.past_results);
+    let mut errors = stats.errors();
+    if end == End::Finished && rounds.round > 0 && counters.units == rounds.units_before && counters.dead > 0
+    {
+        errors.insert(NOTHING_REACHED.to_owned(), 1);
+    }
     Ok(Summary {
         end,
         pages: counters.units,
@@ -341,7 +367,7 @@ pub(super) async fn summarize(
         urls: counters.accepted,
         queued: counters.ready + counters.delayed + counters.leased,
         dead: counters.dead,
-        errors: stats.errors(),
+        errors,
         skipped: stats.skipped(),
         changes: stats.changes(),
         rules: stats.rule_health().counts(),

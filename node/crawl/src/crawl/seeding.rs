@@ -96,7 +96,7 @@ fn read_ahead(mut file: SeedReader) -> anyhow::Result<mpsc::Receiver<anyhow::Res
     Ok(batches)
 }
 
-/// Requeues the URLs that were given up: on request, or when the last run ended without a single page.
+/// Requeues the URLs that were given up: on request, or when the last round ended without a single page.
 pub(super) async fn retry_failed(
     frontier: &Frontier,
     attached: &AttachedJob,
@@ -104,8 +104,9 @@ pub(super) async fn retry_failed(
     watch: &Watch,
 ) -> anyhow::Result<()> {
     let queue = attached.queue;
-    let got_nothing =
-        attached.before == Some(QueueState::Finished) && frontier.info(queue).await?.counters.units == 0;
+    let before_round = super::recrawl::stored(frontier, queue)?.map_or(0, |rounds| rounds.units_before);
+    let got_nothing = attached.before == Some(QueueState::Finished)
+        && frontier.info(queue).await?.counters.units == before_round;
     if !requested && !got_nothing {
         return Ok(());
     }

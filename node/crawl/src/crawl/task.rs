@@ -1,6 +1,10 @@
 //! The payload of a frontier message: a URL and how it was discovered.
 
+use bytes::Bytes;
+use dolomedes_raft::command::rounds::Recurring;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
+
+use super::recrawl::legacy::LegacyRevisit;
 
 /// Redirects followed from one URL, as in the Fetch Standard.
 pub const MAX_HOPS: usize = 20;
@@ -88,8 +92,11 @@ impl Task {
 
     /// Reads a message payload.
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
-        let revisit = super::fetch::revisit::Revisit::from_payload(payload);
-        let mut input = Decoder::new("crawl task", revisit.as_ref().map_or(payload, |revisit| &revisit.task));
+        let granted =
+            Recurring::is_one(payload).then(|| Recurring::of(&Bytes::copy_from_slice(payload))).flatten();
+        let payload = granted.as_ref().map_or(payload, |granted| &granted.payload);
+        let legacy = LegacyRevisit::from_payload(payload);
+        let mut input = Decoder::new("crawl task", legacy.as_ref().map_or(payload, |legacy| &legacy.task));
         if input.u8()? != 1 {
             return Err(input.error("unknown format; a newer release wrote it"));
         }
@@ -100,7 +107,9 @@ impl Task {
             1 => TaskKind::Sitemap { nesting: input.u8()? },
             _ => return Err(input.error("unknown kind of task")),
         };
-        let via = input.list(Decoder::u128)?;
+        let mut via = input.list(Decoder::u128)?;
+        // A URL that has come due starts a chain of its own.
+        via.retain(|_| !granted.as_ref().is_some_and(|granted| granted.scheduled));
         let referrer = input.option(|input| Ok(input.str()?.to_owned()))?;
         input.finish()?;
         Ok(Self { url, depth, kind, via, referrer })

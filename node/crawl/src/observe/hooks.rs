@@ -38,7 +38,8 @@ impl Enqueue {
             if statuses.get(position) != Some(&PutStatus::Accepted) {
                 continue;
             }
-            // A recrawl wraps the task in a message with another fingerprint, and adds to the URL's existing trace.
+            // A revisit of cluster version 2 has another fingerprint, and adds to the URL's existing trace.
+            let payload = dolomedes_raft::command::rounds::Recurring::wrap(&payload).payload;
             let Some(task) = Task::decode(&payload).ok().filter(|task| task.encode() == payload) else {
                 continue;
             };

@@ -196,6 +196,10 @@ impl RobotsVerdict {
         }
     }
 
+    pub(crate) fn expire(&mut self) {
+        self.expires_ms = 0;
+    }
+
     /// Counts an unreachable file as having failed `attempts` times, because further attempts are not worth the wait.
     pub(crate) fn give_up(&mut self, attempts: u32, now_ms: u64) {
         if self.kind == VerdictKind::Unreachable && self.failures < attempts {

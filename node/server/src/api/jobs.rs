@@ -3,6 +3,7 @@
 
 mod lifecycle;
 mod listing;
+pub(super) mod rounds;
 mod seeds;
 
 use std::{sync::Arc, time::Duration};

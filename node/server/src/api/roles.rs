@@ -21,6 +21,7 @@ const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Read, "Records", &["ListHeld", "ListHandedOver", "ExportStored"]),
     (Role::Read, "Queues", &["DescribeQueue", "ListQueues", "ListQueuesPage", "Pending", "Dead"]),
     (Role::Read, "Registry", &["Get", "List", "Watch"]),
+    (Role::Read, "Rounds", &["ShowRound"]),
     (Role::Read, "Scaling", &["GetDemand", "GetNodeLoad"]),
     (Role::Write, "Checkpoints", &["SetCheckpoint"]),
     (Role::Write, "Jobs", &["SubmitJob", "AddSeeds", "SetJobState", "UpdateJob", "DeleteJob"]),
@@ -29,6 +30,7 @@ const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Write, "Queues", &["Put", "PutStream", "Attach", "Claim", "Renew", "Complete", "Consume"]),
     (Role::Write, "Queues", &["Redrive", "Replay", "Purge"]),
     (Role::Write, "Registry", &["Txn"]),
+    (Role::Write, "Rounds", &["RefreshJob"]),
 ];
 
 /// What a caller may do. Each role includes those before it. The gate adds it to the extensions of a request.

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::spec::{Spec, newest_option, set_options};
 
 /// The options that can change after a job is submitted, with the cluster version that allows it.
-pub const UPDATABLE: [(&str, u32); 13] = [
+pub const UPDATABLE: [(&str, u32); 16] = [
     ("delay", 2),
     ("per-host", 2),
     ("concurrency", 2),
@@ -23,6 +23,9 @@ pub const UPDATABLE: [(&str, u32); 13] = [
     ("allow-net", 3),
     ("sink", 3),
     ("exclude", 3),
+    ("every", 3),
+    ("change-by", 3),
+    ("only-changes", 3),
 ];
 /// Those without a default to return to: sinks would lose records, and excluded links are forgotten.
 pub const NOT_UNSETTABLE: [&str; 2] = ["sink", "exclude"];
@@ -60,6 +63,10 @@ impl Changes {
             .filter(|(name, _)| self.0.contains_key(*name))
             .map(|&(name, since)| (since, name))
             .max()
+    }
+
+    pub(crate) fn has(&self, option: &str) -> bool {
+        self.0.contains_key(option)
     }
 
     /// Whether nothing but sinks changes.

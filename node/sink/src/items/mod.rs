@@ -1,6 +1,7 @@
 //! Runs the extraction engine ([`dolomedes_rules`]) for crawls and commands: versions of a rule file, the CPU pool, the lines
 //! of `items.jsonl`, and rule health.
 
+mod changes;
 mod health;
 mod pool;
 
@@ -16,6 +17,8 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 use url::Url;
 
+use self::changes::Change;
+pub use self::changes::Digests;
 pub use self::health::{Health, describe};
 pub use self::pool::EXTRACTION_THREAD;
 
@@ -89,6 +92,49 @@ impl Input {
     }
 }
 
+/// How a page's items relate to those of its last visit.
+#[derive(Clone, Default)]
+pub struct Comparison {
+    /// The items of that visit.
+    pub last: Digests,
+    /// Whether each item says how it has changed.
+    pub marks: bool,
+    /// Whether unchanged items are left out, and gone ones added.
+    pub only_changes: bool,
+    /// The URL in the items' ids, if it is not the requested one, which may hold a session id.
+    pub id_url: Option<String>,
+}
+
+impl Comparison {
+    /// The lines for the items of the last visit that `now` lacks.
+    pub fn gone_lines(
+        &self,
+        now: &Digests,
+        url: &str,
+        fetched_at: &str,
+        version: Option<&RuleVersion>,
+    ) -> Vec<u8> {
+        let mut lines = Vec::new();
+        for (rule, old_version, position) in self.last.gone(now).filter(|_| self.only_changes) {
+            // Table sinks look up the columns by version, and this node may never have had the old one.
+            let current = version.filter(|version| version.rules.names().any(|name| name == rule));
+            let line = Line {
+                id: &item_id(self.id_url.as_deref().unwrap_or(url), position, rule),
+                url,
+                rule,
+                rules_version: current.map_or(old_version, |version| &version.id),
+                fetched_at,
+                data: &serde_json::Map::new(),
+                errors: &[],
+                change: Some("gone"),
+                changed_fields: None,
+            };
+            line.append_to(&mut lines);
+        }
+        lines
+    }
+}
+
 /// What was extracted from a document.
 #[derive(Default)]
 pub struct Output {
@@ -96,6 +142,10 @@ pub struct Output {
     pub lines: Bytes,
     /// Hash of the items' fields, if a rule with fields matched. It shows the trap detector what is new.
     pub data_hash: Option<u64>,
+    /// With a [`Comparison`], what to compare the next visit with.
+    pub digests: Digests,
+    /// Whether the extraction ended in an internal error, so that the other fields say nothing about the page.
+    pub failed: bool,
     /// Everything but the items.
     pub rest: Extraction,
 }
@@ -106,7 +156,17 @@ pub struct Pending(oneshot::Receiver<Output>);
 impl Pending {
     /// Queues a document on the CPU pool. The caller bounds how many it has pending.
     pub fn start(input: Input, version: Option<Arc<RuleVersion>>, content: Option<Content>) -> Self {
-        Self(pool::submit(move || extract(&input, version.as_deref(), content)))
+        Self(pool::submit(move || extract(&input, version.as_deref(), content, None)))
+    }
+
+    /// The same for a page that a crawl may visit again.
+    pub fn compare(
+        input: Input,
+        version: Option<Arc<RuleVersion>>,
+        content: Option<Content>,
+        with: Comparison,
+    ) -> Self {
+        Self(pool::submit(move || extract(&input, version.as_deref(), content, Some(&with))))
     }
 
     /// Waits for the result.
@@ -121,7 +181,7 @@ impl Pending {
 }
 
 fn failed() -> Output {
-    let mut output = Output::default();
+    let mut output = Output { failed: true, ..Output::default() };
     output.rest.notes.push("extraction failed with an internal error; please report this page".to_owned());
     output
 }
@@ -135,9 +195,36 @@ struct Line<'a, D> {
     fetched_at: &'a str,
     data: &'a D,
     errors: &'a [FieldError],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changed_fields: Option<&'a [String]>,
 }
 
-fn extract(input: &Input, version: Option<&RuleVersion>, content: Option<Content>) -> Output {
+impl<D: Serialize> Line<'_, D> {
+    /// Returns whether the line could be written.
+    fn append_to(&self, lines: &mut Vec<u8>) -> bool {
+        let start = lines.len();
+        let written = serde_json::to_writer(&mut *lines, self).is_ok();
+        if written {
+            lines.push(b'\n')
+        } else {
+            lines.truncate(start)
+        }
+        written
+    }
+}
+
+fn item_id(url: &str, position: u32, rule: &str) -> String {
+    blake3::hash(format!("{url} {position} {rule}").as_bytes()).to_hex()[..32].to_owned()
+}
+
+fn extract(
+    input: &Input,
+    version: Option<&RuleVersion>,
+    content: Option<Content>,
+    with: Option<&Comparison>,
+) -> Output {
     let mut rest = rules::extract(&input.page(), version.map(|version| &version.rules), content);
     let (mut lines, mut dropped) = (Vec::new(), 0);
     let mut data = Vec::new();
@@ -145,6 +232,11 @@ fn extract(input: &Input, version: Option<&RuleVersion>, content: Option<Content
     if input.truncated {
         rest.notes.push(TRUNCATED.to_owned());
     }
+    let rules_version = version.map_or("", |version| &version.id);
+    let mut digests = with.map(|_| Digests::of(&rest.items, rules_version)).unwrap_or_default();
+    let marked = with.filter(|with| with.marks).map(|with| with.last.changes(&rest.items, &digests));
+    let id_url = with.and_then(|with| with.id_url.as_deref()).unwrap_or(input.url.as_str());
+    let mut changes = marked.into_iter().flatten();
     for mut item in std::mem::take(&mut rest.items) {
         if input.truncated {
             item.errors.push(FieldError { field: String::new(), message: TRUNCATED.to_owned() });
@@ -153,27 +245,36 @@ fn extract(input: &Input, version: Option<&RuleVersion>, content: Option<Content
         if serde_json::to_writer(&mut data, &item.data).is_ok() {
             data_hash = data_hash.map(|hash| xxhash_rust::xxh3::xxh3_64_with_seed(&data, hash));
         }
-        let id = blake3::hash(format!("{} {} {}", input.url, item.index, item.rule).as_bytes()).to_hex();
+        let change = changes.next();
+        let (change, changed_fields) = match &change {
+            Some(Change::Unchanged) if with.is_some_and(|with| with.only_changes) => continue,
+            Some(Change::Unchanged) => (Some("unchanged"), None),
+            Some(Change::Changed(fields)) => (Some("changed"), fields.as_deref()),
+            Some(Change::New) => (Some("new"), None),
+            None => (None, None),
+        };
         let line = Line {
-            id: &id[..32],
+            id: &item_id(id_url, item.index, &item.rule),
             url: input.url.as_str(),
             rule: &item.rule,
-            rules_version: version.map_or("", |version| &version.id),
+            rules_version,
             fetched_at: &input.fetched_at,
             data: &item.data,
             errors: &item.errors,
+            change,
+            changed_fields,
         };
-        let start = lines.len();
-        if start < MAX_ITEM_BYTES && serde_json::to_writer(&mut lines, &line).is_ok() {
-            lines.push(b'\n');
-        } else {
-            lines.truncate(start);
-            dropped += 1;
-        }
+        dropped += usize::from(lines.len() >= MAX_ITEM_BYTES || !line.append_to(&mut lines));
     }
     if dropped > 0 {
         rest.notes
             .push(format!("{dropped} items exceed the output limit of one page; narrow the `each` selector"));
     }
-    Output { lines: lines.into(), data_hash, rest }
+    match with {
+        // A note means that items may be missing although the page has them.
+        Some(with) if !rest.notes.is_empty() => digests.keep_missing(&with.last),
+        Some(with) => lines.extend(with.gone_lines(&digests, input.url.as_str(), &input.fetched_at, version)),
+        None => {}
+    }
+    Output { lines: lines.into(), data_hash, digests, failed: false, rest }
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use dolomedes_raft::command::{
     Completion, Consumer, LeaseRef, MessageId, MessageResult, Outcome, PolitenessUpdate, QueueId,
+    rounds::Visit,
 };
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 use prost::Message as _;
@@ -91,17 +92,55 @@ impl Truncated {
 }
 
 const FORMAT: u8 = 1;
-/// The format of records with items: this byte, then [`WithItems`].
+/// The format of records with items: this byte, then [`Extended`].
 const ITEMS_FORMAT: u8 = 2;
+/// The same with a visit or a capture.
+const VISIT_FORMAT: u8 = 3;
 
 #[derive(prost::Message)]
-struct WithItems {
+struct Extended {
     /// In format 1.
     #[prost(bytes = "bytes", tag = "1")]
     envelope: Bytes,
-    /// Lines of items.jsonl.
     #[prost(bytes = "bytes", tag = "2")]
     items: Bytes,
+    #[prost(message, optional, tag = "3")]
+    visit: Option<Visit>,
+    #[prost(message, optional, tag = "4")]
+    capture: Option<Capture>,
+}
+
+/// What a spool record holds besides its [`Envelope`], so that all of it is committed together.
+#[derive(Clone, Debug, Default)]
+pub struct Extras {
+    /// Lines of items.jsonl.
+    pub items: Bytes,
+    /// What its completion stores for the URL's next visit.
+    pub visit: Option<Visit>,
+    /// For a 304, the capture that it confirms. For another response, its own capture if a later 304 may confirm it.
+    pub capture: Option<Capture>,
+}
+
+/// Identifies a response in the WARC files.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Capture {
+    /// [`Exchange::url`].
+    #[prost(string, tag = "1")]
+    pub url: String,
+    /// [`Exchange::fetched_at_ms`].
+    #[prost(uint64, tag = "2")]
+    pub fetched_at_ms: u64,
+    /// The SHA-1 of [`Exchange::body`].
+    #[prost(bytes = "vec", tag = "3")]
+    pub digest: Vec<u8>,
+}
+
+impl Capture {
+    /// The capture that archives `exchange`.
+    pub fn of(exchange: &Exchange) -> Self {
+        let digest = <sha1::Sha1 as sha1::Digest>::digest(&exchange.body).to_vec();
+        Self { url: exchange.url.clone(), fetched_at_ms: exchange.fetched_at_ms, digest }
+    }
 }
 
 impl Envelope {
@@ -142,34 +181,41 @@ impl Envelope {
 
     /// Decodes a spool record. Large fields share `bytes` instead of copying it.
     pub fn decode(bytes: &Bytes) -> dolomedes_storage::Result<Self> {
-        Ok(Self::decode_with_items(bytes)?.0)
+        Ok(Self::decode_with_extras(bytes)?.0)
     }
 
-    /// The bytes of a spool record that also holds the page's items, so that both are committed together.
+    /// The bytes of a spool record with extras, in the oldest format that can hold them.
     #[doc(hidden)]
-    pub fn encode_with_items(&self, items: Bytes) -> Vec<u8> {
-        if items.is_empty() {
-            return self.encode();
-        }
-        [&[ITEMS_FORMAT][..], &WithItems { envelope: self.encode().into(), items }.encode_to_vec()].concat()
+    pub fn encode_with(&self, Extras { items, visit, capture }: Extras) -> Vec<u8> {
+        let format = match (&visit, &capture) {
+            (None, None) if items.is_empty() => return self.encode(),
+            (None, None) => ITEMS_FORMAT,
+            _ => VISIT_FORMAT,
+        };
+        let record = Extended { envelope: self.encode().into(), items, visit, capture };
+        let mut bytes = Vec::with_capacity(1 + record.encoded_len());
+        bytes.push(format);
+        record.encode_raw(&mut bytes);
+        bytes
     }
 
-    /// Reads a spool record and its items, if it has any.
-    pub(crate) fn decode_with_items(bytes: &Bytes) -> dolomedes_storage::Result<(Self, Bytes)> {
+    /// Reads a spool record and its extras.
+    #[doc(hidden)]
+    pub fn decode_with_extras(bytes: &Bytes) -> dolomedes_storage::Result<(Self, Extras)> {
         use dolomedes_storage::Error;
         const PLACE: &str = "a spool record";
         match bytes.first() {
-            Some(&ITEMS_FORMAT) => {
-                let record = WithItems::decode(bytes.slice(1..))
+            Some(&(ITEMS_FORMAT | VISIT_FORMAT)) => {
+                let Extended { envelope, items, visit, capture } = Extended::decode(bytes.slice(1..))
                     .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
-                Ok((Self::decode_current(&record.envelope)?, record.items))
+                Ok((Self::decode_current(&envelope)?, Extras { items, visit, capture }))
             }
-            Some(&found) if found > ITEMS_FORMAT => Err(Error::UnknownFormat {
+            Some(&found) if found > VISIT_FORMAT => Err(Error::UnknownFormat {
                 place: PLACE.into(),
                 found: found.into(),
-                known: ITEMS_FORMAT.into(),
+                known: VISIT_FORMAT.into(),
             }),
-            _ => Ok((Self::decode_current(bytes)?, Bytes::new())),
+            _ => Ok((Self::decode_current(bytes)?, Extras::default())),
         }
     }
 
@@ -376,6 +422,6 @@ mod tests {
     #[test]
     fn a_newer_format_is_named() {
         let error = Envelope::decode(&Bytes::from_static(&[9, 1])).unwrap_err();
-        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 2, .. }));
+        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 3, .. }));
     }
 }

@@ -12,7 +12,7 @@ use super::{
     spec::Spec,
     table::{Schema, Source, Table},
 };
-use crate::record::Envelope;
+use crate::record::{Capture, Envelope, Extras};
 
 /// The records of one job on one node.
 #[derive(Clone, Debug)]
@@ -37,6 +37,7 @@ pub(super) struct Record {
     pub page: Option<Bytes>,
     /// The items' lines, unless the sink takes only pages.
     pub items: Bytes,
+    pub capture: Option<Capture>,
 }
 
 /// A line that a sink will never accept.
@@ -69,9 +70,10 @@ impl Batch {
         let mut tables = Tables::new(stream, input.columns != Some(Columns::Text));
         let mut records = Vec::new();
         for entry in entries {
-            let (envelope, items) = Envelope::decode_with_items(&entry.body)?;
+            let (envelope, Extras { items, capture, .. }) = Envelope::decode_with_extras(&entry.body)?;
             let page = spec.pages.then(|| envelope.line.clone());
-            let record = Record { envelope, page, items: if spec.items { items } else { Bytes::new() } };
+            let record =
+                Record { envelope, page, capture, items: if spec.items { items } else { Bytes::new() } };
             if input.columns.is_some() {
                 tables.add(entry.seq.cast_signed(), &record)?;
             }
@@ -94,6 +96,7 @@ struct Origin<'a> {
     #[serde(borrow)]
     rule: Cow<'a, str>,
     rules_version: &'a str,
+    change: Option<&'a str>,
 }
 
 struct Tables<'a> {
@@ -102,8 +105,8 @@ struct Tables<'a> {
     pages: Table,
     /// In order of appearance, so that the older type of a field is seen first.
     items: Vec<Table>,
-    /// Indexes into `items` by rule and version.
-    positions: BTreeMap<(String, String), usize>,
+    /// Indexes into `items` by rule, version and whether the items have a `change`.
+    positions: BTreeMap<(String, String, bool), usize>,
     rejected: Vec<Rejection>,
 }
 
@@ -134,13 +137,18 @@ impl<'a> Tables<'a> {
     }
 
     fn table_of(&mut self, origin: Origin<'_>) -> anyhow::Result<Option<&mut Table>> {
-        let key = (origin.rule.into_owned(), origin.rules_version.to_owned());
+        let key = (origin.rule.into_owned(), origin.rules_version.to_owned(), origin.change.is_some());
         if let Some(&position) = self.positions.get(&key) {
             return Ok(self.items.get_mut(position));
         }
-        let (rule, version) = &key;
+        let (rule, version, has_changes) = &key;
         let Some(fields) = self.stream.catalog.load(version)?.remove(rule) else { return Ok(None) };
-        self.items.push(table(Schema::items(rule, version, &fields), self.stream, self.typed));
+        let schema = Schema::items(rule, version, &fields);
+        self.items.push(table(
+            if *has_changes { schema.with_changes() } else { schema },
+            self.stream,
+            self.typed,
+        ));
         self.positions.insert(key, self.items.len() - 1);
         Ok(self.items.last_mut())
     }

@@ -171,11 +171,12 @@ impl Delivery {
             }
             for entry in entries {
                 if self.verdicts.pop_front() == Some(Some(true)) {
-                    let (record, items) = Envelope::decode_with_items(&entry.body)?;
+                    let (record, extras) = Envelope::decode_with_extras(&entry.body)?;
                     for sink in &mut self.sinks {
                         if entry.seq > sink.delivered_upto() {
                             self.unsynced_bytes +=
-                                sink.write(entry.seq, &record)? + sink.write_items(&items)?;
+                                sink.write_captured(entry.seq, &record, extras.capture.as_ref())?
+                                    + sink.write_items(&extras.items)?;
                         }
                     }
                 }

@@ -70,4 +70,9 @@ impl Sink for Items {
         self.delivered = seq;
         Ok(())
     }
+
+    /// Fails if the file has been deleted since its last record.
+    fn finish(&mut self) -> Result<()> {
+        self.file.sync()
+    }
 }

@@ -82,6 +82,11 @@ impl Sink for JsonLines {
         Ok(())
     }
 
+    /// Fails if the file has been deleted since its last record.
+    fn finish(&mut self) -> Result<()> {
+        self.file.sync()
+    }
+
     fn totals(&self) -> Option<Totals> {
         Some(self.totals)
     }

@@ -55,7 +55,10 @@ pub use remote::{RemoteSink, SinkPattern};
 pub use spec::{SinkConfig, SinkSettings};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
-use crate::{record::Envelope, totals::Totals};
+use crate::{
+    record::{Capture, Envelope},
+    totals::Totals,
+};
 
 /// Receives records in the order of their sequence numbers.
 ///
@@ -70,6 +73,12 @@ pub trait Sink: Send {
     /// Writes a record. `seq` increases with each call and is above [`delivered_upto`](Self::delivered_upto). Returns
     /// the bytes added to the sink's files.
     fn write(&mut self, seq: u64, record: &Envelope) -> Result<u64>;
+
+    /// As [`write`](Self::write), with [`Extras::capture`](crate::record::Extras::capture).
+    #[doc(hidden)]
+    fn write_captured(&mut self, seq: u64, record: &Envelope, _capture: Option<&Capture>) -> Result<u64> {
+        self.write(seq, record)
+    }
 
     /// Takes the items of the record just written, as JSON lines. Returns the bytes added to its files.
     fn write_items(&mut self, _lines: &[u8]) -> Result<u64> {

@@ -99,6 +99,23 @@ impl Offset {
         Ok(offsets)
     }
 
+    /// Removes the files below `dir` that end in `suffix` and hold batches past the committed offset. An older copy of the data
+    /// directory leaves such files, and their records are delivered again.
+    pub(super) fn truncate_batches(&self, dir: &Path, suffix: &str) -> Result<()> {
+        let tag = stream_tag(self.state.stream);
+        for path in files_below(dir)? {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let first = name
+                .rsplit_once(&tag)
+                .and_then(|(_, rest)| rest.split(['-', '.']).next()?.parse::<u64>().ok());
+            if name.ends_with(suffix) && first.is_some_and(|first| first > self.state.committed) {
+                tracing::info!(file = %path.display(), "removed a file past the committed offset");
+                remove(&path)?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn store(&self) -> Result<()> {
         offset_file::store(&self.path, &self.state.encode_to_vec())
     }

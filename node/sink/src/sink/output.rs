@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, MetadataExt as _},
     path::{Path, PathBuf},
 };
 
@@ -109,7 +109,23 @@ impl Output {
 
     pub(super) fn sync(&mut self) -> Result<()> {
         self.flush()?;
-        self.file.sync_data().map_err(|source| SinkError::io("sync", &self.path, source))
+        self.file.sync_data().map_err(|source| SinkError::io("sync", &self.path, source))?;
+        self.check_intact()
+    }
+
+    /// Writes to an open file still succeed after it is deleted, replaced or truncated. Moving it is harmless.
+    fn check_intact(&self) -> Result<()> {
+        let found = self
+            .file
+            .metadata()
+            .map_err(|source| SinkError::io("read the metadata of", &self.path, source))?;
+        let fate = match found.nlink() {
+            0 => "deleted or replaced",
+            _ if found.len() != self.bytes => "modified",
+            _ => return Ok(()),
+        };
+        let cause = format!("it was {fate} while the crawl was writing it; start over with --fresh");
+        Err(SinkError::io("write to", &self.path, io::Error::other(cause)))
     }
 
     /// The file's entry in a committed offset. Call it after [`sync`](Self::sync).

@@ -100,6 +100,7 @@ impl Outputs {
             };
             let destination =
                 spec.target.open(&stream, &offset, &ca).with_context(|| format!("--sink `{}`", spec.name))?;
+            offset.truncate_batches(&stream.out.join("rejected"), &format!("-{}.jsonl", spec.file_stem()))?;
             offset.store()?;
             let (hold, progress) = (spool.hold(offset.state.committed), outputs.progress.clone());
             let pipeline = Pipeline { spec, stream, destination, offset, hold, progress, index };

@@ -33,6 +33,8 @@ pub(super) struct ExportCounts {
     files: usize,
     /// `None` without a quorum.
     job: Option<v1::Job>,
+    /// See [`v1::Round::past_results`].
+    past_results: u64,
     /// The nodes that were left out, and why.
     missing: Vec<(u64, String)>,
 }
@@ -49,7 +51,8 @@ impl ExportCounts {
     fn missing_records(&self) -> u64 {
         let is_comparable = |job: &&v1::Job| !is_running(job) || !self.missing.is_empty();
         let counts = self.job.as_ref().filter(is_comparable).and_then(|job| job.counts);
-        counts.map_or(0, |counts| (counts.done + counts.dead).saturating_sub(self.received))
+        counts
+            .map_or(0, |counts| (counts.done + counts.dead + self.past_results).saturating_sub(self.received))
     }
 
     /// Whether only `cluster remove --exported` can have taken records away. Otherwise their pages were fetched again.
@@ -109,7 +112,13 @@ pub(super) async fn download(
     replace: bool,
     partial: bool,
 ) -> anyhow::Result<ExportCounts> {
-    let (job, nodes) = sources(client, name, partial).await?;
+    let (mut job, nodes) = sources(client, name, partial).await?;
+    let past_results =
+        if job.is_some() { super::refresh::round(client, name).await?.past_results } else { 0 };
+    if past_results > 0 {
+        // Read again, so that a URL that has just come due is not counted twice.
+        job = Some(client.show_job(name).await?);
+    }
     let holders = if job.is_some() { handed_over(client, name).await? } else { Vec::new() };
     let out = std::path::absolute(out).context("--out")?;
     let locked = OutDir::lock(&out)?;
@@ -148,14 +157,22 @@ pub(super) async fn download(
         job.is_some() || records > 0,
         "the cluster has no quorum, and no node that is up has records of a job `{name}`"
     );
-    let mut counts =
-        ExportCounts { out, records, received, bytes: 0, files: files.lengths.len(), job, missing };
+    let mut counts = ExportCounts {
+        out,
+        records,
+        received,
+        bytes: 0,
+        files: files.lengths.len(),
+        job,
+        past_results,
+        missing,
+    };
     if let Some(shortfall) = counts.shortfall().filter(|_| !partial && !counts.is_waived()) {
         bail!("{shortfall}; pass --partial to export the rest");
     }
     let lacks_records = counts.job.is_none() || !counts.missing.is_empty() || counts.missing_records() > 0;
     // Nothing else shows what a running job has lost, and a recrawl never ends.
-    let has_shrunk = !counts.has_ended() && files.earlier_records(name)? > received;
+    let has_shrunk = !counts.has_ended() && files.lacks_earlier_records(name)?;
     ensure!(
         !(lacks_records || has_shrunk) || !counts.out.join(PAGES).exists(),
         "the earlier export may be the only copy of records that this one lacks; choose another --out"

@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use dolomedes_crawl::config::resolve;
 use dolomedes_netproto::wire::v1::{self, JobState};
-use dolomedes_options::{Usage, units};
+use dolomedes_options::{ChangeBy, Every, Usage, units};
 use dolomedes_server::jobs::{NOT_UNSETTABLE, UPDATABLE};
 use serde_json::{Map, Value, json};
 
@@ -21,7 +21,7 @@ pub(super) struct UpdateArgs {
     name: String,
     #[command(flatten)]
     changes: Changes,
-    /// Restore an option's default, which removes a budget, the proxy, all headers or all middleware (repeatable)
+    /// Restore an option's default, which removes a budget, the schedule, the proxy, all headers or all middleware (repeatable)
     #[arg(long, value_name = "OPTION", value_parser = unsettable())]
     unset: Vec<String>,
     /// Print the updated job as one JSON object
@@ -41,7 +41,7 @@ struct Changes {
     /// Maximum concurrent requests per node
     #[arg(long, value_name = "N")]
     concurrency: Option<u32>,
-    /// Stop after this many pages, including those already fetched
+    /// Stop after this many pages, including those already fetched in this round
     #[arg(long, value_name = "N")]
     max_pages: Option<u64>,
     /// Stop after this total size of decoded bodies, such as 10GiB
@@ -71,6 +71,16 @@ struct Changes {
     /// Also skip URLs that match this regular expression, including queued ones; cannot be undone (repeatable)
     #[arg(long, value_name = "RE")]
     exclude: Option<Vec<String>>,
+    /// Revisit each URL this long after its last visit, such as 24h; a range such as 1h..7d adapts to how often each URL changes
+    #[arg(long, value_name = "DURATION", value_parser = Every::parse)]
+    every: Option<Every>,
+    /// What makes a page count as changed
+    #[arg(long, value_name = "KIND")]
+    change_by: Option<ChangeBy>,
+    /// Write only the items that are new, changed or gone
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    only_changes: bool,
 }
 
 fn unsettable() -> Vec<&'static str> {

@@ -3,6 +3,7 @@
 mod export;
 mod file;
 mod lifecycle;
+mod refresh;
 mod seeds;
 mod show;
 pub(super) mod sinks;
@@ -75,8 +76,10 @@ enum JobCommand {
         /// Job name
         name: String,
     },
-    /// Change a job's limits, sinks, headers, proxy, allowed networks or exclusions
+    /// Change a job's limits, schedule, sinks, headers, proxy, allowed networks or exclusions
     Update(Box<lifecycle::UpdateArgs>),
+    /// Visit every URL of a job again, and mark each record new, changed, unchanged or gone
+    Refresh(refresh::RefreshArgs),
     /// Add start URLs to a job; a finished job runs again
     AddSeeds(lifecycle::AddSeedsArgs),
     /// Delete a job with its records on all nodes, and free its name
@@ -167,6 +170,7 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Pause { to, name } => set(&to, &name, v1::JobState::Paused, "paused").await,
         JobCommand::Resume { to, name } => lifecycle::resume(&to, &name).await,
         JobCommand::Update(args) => lifecycle::update(*args).await,
+        JobCommand::Refresh(args) => refresh::run(args).await,
         JobCommand::AddSeeds(args) => lifecycle::add_seeds(args).await,
         JobCommand::Delete(args) => lifecycle::delete(args).await,
         JobCommand::Cancel { to, name } => set(&to, &name, v1::JobState::Cancelled, "cancelled").await,
@@ -272,7 +276,9 @@ async fn wait(
     let shown = show::JobView { nodes, ..show::JobView::of(job, &report.problems) };
     say(&if json { with_upload(show::json(&shown), upload) } else { show::text(&shown) })?;
     let finished = shown.job.state() == v1::JobState::Finished;
-    if finished && shown.job.counts.is_some_and(|counts| counts.pages == 0 && counts.dead > 0) {
+    let counts = shown.job.counts.unwrap_or_default();
+    let is_empty = |round: v1::Round| counts.pages == 0 || round.number > 0 && round.pages == 0;
+    if finished && counts.dead > 0 && is_empty(refresh::round(client, name).await?) {
         eprintln!("dolomedes: no seed could be reached; `dolomedes job logs {name}` names the cause");
         return Ok(Exit::Failed);
     }

@@ -210,13 +210,30 @@ impl<'a> State<'a> {
         Ok(found.map(|queue| queue_info(id, queue)))
     }
 
+    /// The state of a queue's rounds, if they are enabled.
+    #[doc(hidden)]
+    pub fn rounds(&self, id: QueueId) -> Result<Option<crate::command::rounds::Rounds>> {
+        Ok(self.record::<Queue>(&self.tables.of_queue(Table::Queue, id))?.and_then(|queue| queue.rounds))
+    }
+
+    /// Visits the payload of every ready, leased and delayed message.
+    #[doc(hidden)]
+    pub fn for_each_queued(&self, id: QueueId, mut visit: impl FnMut(Bytes)) -> Result<()> {
+        for table in [Table::Message, Table::Delayed] {
+            self.list(self.tables.all_of_queue(table, id), usize::MAX, |_, value| {
+                super::records::Stored::decode(value).map(|message| visit(message.payload))
+            })?;
+        }
+        Ok(())
+    }
+
     /// Whether completed messages have passed their retention at `now` and await removal by a
     /// [`Tick`](crate::command::Command::Tick).
     pub fn has_outlived(&self, now: LogTime) -> Result<bool> {
         let queues =
             self.list(self.tables.all(Table::Queue), usize::MAX, |_, value| Queue::decode(&value))?;
         let over = |queue: &Queue| {
-            queue.done_from.is_some_and(|from| removal(from, queue.config.retention_ms) <= now)
+            queue.expiring_from().is_some_and(|from| removal(from, queue.config.retention_ms) <= now)
         };
         Ok(queues.iter().any(over))
     }

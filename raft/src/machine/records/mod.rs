@@ -3,6 +3,7 @@
 mod cluster;
 mod coordination;
 mod leased;
+mod tracked;
 
 use bytes::Bytes;
 use dolomedes_storage::{
@@ -12,7 +13,9 @@ use dolomedes_storage::{
 
 use crate::{
     codec::{decode_config, decode_state, encode_config, encode_state},
-    command::{Consumer, Counters, Fence, LogTime, MessageId, QueueConfig, QueueId, QueueState},
+    command::{
+        Consumer, Counters, Fence, LogTime, MessageId, QueueConfig, QueueId, QueueState, rounds::Rounds,
+    },
 };
 
 pub(super) use self::{
@@ -22,6 +25,7 @@ pub(super) use self::{
         Session, decode_event, encode_event,
     },
     leased::{Delivery, Leased},
+    tracked::Tracked,
 };
 
 /// The first version of every kind of record, and for most the only one.
@@ -30,7 +34,8 @@ const VERSION: u8 = 1;
 /// Adds the purge count to queues, the lease's last use to keys, and the worker to completed and dead messages.
 const VERSION_2: u8 = 2;
 
-/// Adds the result's sequence number to completed and dead messages. Written only after `Command::Delivered`.
+/// Adds the result's sequence number to completed and dead messages, only after `Command::Delivered`. Adds rounds to queues
+/// and keys, only after `Extension::SetRounds`.
 const VERSION_3: u8 = 3;
 
 /// A value that is stored as a row.
@@ -60,12 +65,15 @@ fn open<'a>(what: &'static str, bytes: &'a [u8]) -> Result<Decoder<'a>> {
 
 /// Starts reading a record of the kind `what`, which has two versions.
 fn open_either<'a>(what: &'static str, bytes: &'a [u8]) -> Result<(u8, Decoder<'a>)> {
+    open_upto(VERSION_2, what, bytes)
+}
+
+/// Starts reading a record of the kind `what`, in any version up to `newest`.
+fn open_upto<'a>(newest: u8, what: &'static str, bytes: &'a [u8]) -> Result<(u8, Decoder<'a>)> {
     let mut from = Decoder::new(what, bytes);
     match from.u8()? {
-        version @ (VERSION | VERSION_2) => Ok((version, from)),
-        found => {
-            Err(Error::UnknownFormat { place: what.into(), found: found.into(), known: VERSION_2.into() })
-        }
+        version if (VERSION..=newest).contains(&version) => Ok((version, from)),
+        found => Err(Error::UnknownFormat { place: what.into(), found: found.into(), known: newest.into() }),
     }
 }
 
@@ -171,6 +179,7 @@ pub(super) struct Queue {
     pub(super) exhausted: u64,
     /// After a change of key budgets: the last exhausted key that was rechecked, or empty at the start.
     pub(super) review: Option<Bytes>,
+    pub(super) rounds: Option<Rounds>,
 }
 
 impl Queue {
@@ -186,7 +195,29 @@ impl Queue {
             done_from: None,
             exhausted: 0,
             review: None,
+            rounds: None,
         }
+    }
+
+    pub(super) fn round(&self) -> u64 {
+        self.rounds.as_ref().map_or(0, |rounds| rounds.round)
+    }
+
+    /// The units and bytes that count against the budgets.
+    pub(super) fn spent(&self) -> (u64, u64) {
+        let (units, bytes) = self.rounds.as_ref().map_or((0, 0), |it| (it.units_before, it.bytes_before));
+        (self.counters.units.saturating_sub(units), self.counters.bytes.saturating_sub(bytes))
+    }
+
+    pub(super) fn is_at_budget(&self) -> bool {
+        let (units, bytes) = self.spent();
+        self.config.unit_budget.is_some_and(|budget| units >= budget)
+            || self.config.byte_budget.is_some_and(|budget| bytes >= budget)
+    }
+
+    /// The time from which completed messages are deleted after their retention. With rounds, they never are.
+    pub(super) fn expiring_from(&self) -> Option<LogTime> {
+        self.done_from.filter(|_| self.rounds.is_none())
     }
 
     /// Messages that are still to be completed.
@@ -197,7 +228,7 @@ impl Queue {
 
 impl Record for Queue {
     fn encode(&self) -> Vec<u8> {
-        let mut to = Encoder::versioned(VERSION_2);
+        let mut to = Encoder::versioned(if self.rounds.is_some() { VERSION_3 } else { VERSION_2 });
         to.str(&self.name);
         encode_config(&mut to, &self.config);
         to.u8(encode_state(self.state));
@@ -224,11 +255,14 @@ impl Record for Queue {
         to.option(self.done_from, |to, at| _ = to.uint(at)).uint(self.exhausted);
         to.option(self.review.as_ref(), |to, key| _ = to.bytes(key));
         to.uint(c.purged);
+        if let Some(rounds) = &self.rounds {
+            to.bytes(&prost::Message::encode_to_vec(rounds));
+        }
         to.finish()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self> {
-        let (version, mut from) = open_either("queue record", bytes)?;
+        let (version, mut from) = open_upto(VERSION_3, "queue record", bytes)?;
         let mut queue = Self {
             name: from.str()?.to_owned(),
             config: decode_config(&mut from)?,
@@ -254,9 +288,14 @@ impl Record for Queue {
             done_from: from.option(Decoder::uint)?,
             exhausted: from.uint()?,
             review: from.option(|from| Ok(Bytes::copy_from_slice(from.bytes()?)))?,
+            rounds: None,
         };
         if version >= VERSION_2 {
             queue.counters.purged = from.uint()?;
+        }
+        if version >= VERSION_3 {
+            let rounds = prost::Message::decode(from.bytes()?);
+            queue.rounds = Some(rounds.map_err(|_| from.error("the rounds are unreadable"))?);
         }
         from.finish()?;
         Ok(queue)
@@ -300,6 +339,8 @@ pub(super) struct Key {
     pub(super) exhausted: bool,
     /// Whether host state is stored.
     pub(super) noted: bool,
+    /// The last round in which it was charged, and its units and bytes before that round.
+    pub(super) before: (u64, u64, u64),
 }
 
 impl Key {
@@ -319,6 +360,17 @@ impl Key {
             bytes: 0,
             exhausted: false,
             noted: false,
+            before: (0, 0, 0),
+        }
+    }
+
+    /// The units and bytes that count against its budgets in `round`.
+    pub(super) fn spent(&self, round: u64) -> (u64, u64) {
+        match self.before {
+            (charged, units, bytes) if charged == round => {
+                (self.units.saturating_sub(units), self.bytes.saturating_sub(bytes))
+            }
+            _ => (0, 0),
         }
     }
 }
@@ -330,7 +382,11 @@ impl Record for Key {
 
     fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::with_capacity(64);
-        to.u8(VERSION_2).uint(self.ready).uint(self.delayed).uint(self.leased);
+        let (round, units, bytes) = self.before;
+        to.u8(if round > 0 { VERSION_3 } else { VERSION_2 })
+            .uint(self.ready)
+            .uint(self.delayed)
+            .uint(self.leased);
         to.u8(self.ready_from.0).uint(self.ready_from.1.index).uint(self.ready_from.1.ordinal.into());
         to.uint(self.hold_until).uint(self.delay_ms);
         to.option(self.due, |to, due| _ = to.uint(due));
@@ -339,11 +395,14 @@ impl Record for Key {
             to.uint(lease.expires_at).bool(lease.release).uint(lease.used_at);
         });
         to.uint(self.last_fence).uint(self.units).uint(self.bytes).bool(self.exhausted).bool(self.noted);
+        if round > 0 {
+            to.uint(round).uint(units).uint(bytes);
+        }
         to.finish()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self> {
-        let (version, mut from) = open_either("key record", bytes)?;
+        let (version, mut from) = open_upto(VERSION_3, "key record", bytes)?;
         let key = Self {
             ready: from.uint()?,
             delayed: from.uint()?,
@@ -366,6 +425,7 @@ impl Record for Key {
             bytes: from.uint()?,
             exhausted: from.bool()?,
             noted: from.bool()?,
+            before: if version >= VERSION_3 { (from.uint()?, from.uint()?, from.uint()?) } else { (0, 0, 0) },
         };
         from.finish()?;
         Ok(key)
@@ -479,14 +539,8 @@ fn extended(old: u8, new: u8, number: Option<u64>) -> Encoder {
 
 /// Reads the version and the sequence number of a message that ended.
 fn open_settled<'a>(what: &'static str, bytes: &'a [u8]) -> Result<(u8, Option<u64>, Decoder<'a>)> {
-    let mut from = Decoder::new(what, bytes);
-    match from.u8()? {
-        version @ (VERSION | VERSION_2) => Ok((version, None, from)),
-        VERSION_3 => Ok((VERSION_3, Some(from.uint()?), from)),
-        found => {
-            Err(Error::UnknownFormat { place: what.into(), found: found.into(), known: VERSION_3.into() })
-        }
-    }
+    let (version, mut from) = open_upto(VERSION_3, what, bytes)?;
+    Ok((version, (version == VERSION_3).then(|| from.uint()).transpose()?, from))
 }
 
 /// A dead letter.

@@ -1,5 +1,9 @@
 //! `--refresh` and `--every`.
 
+mod items;
+mod options;
+mod property;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,6 +12,7 @@ use dolomedes_tests::outcome::Records;
 use dolomedes_tests::process::Job;
 use dolomedes_tests::site::{Reply, Request, Site};
 use dolomedes_tests::wait::eventually;
+use dolomedes_tests::warc;
 
 use super::leaf;
 use crate::jobs::Lab;
@@ -63,7 +68,171 @@ fn each_refresh_visits_every_url_once_and_marks_what_changed() {
         assert_eq!(history(&job.out(), &site.url("a.test", path)), expected, "{path}");
     }
     assert_eq!(last.summary()["changes"], serde_json::json!({"new": 1, "unchanged": 7}));
-    job.set("--max-pages", "5").run(DEADLINE).expect_code(2).says(&["budget", "--max-depth"]);
+    assert_eq!(last.number("urls"), 8);
+
+    // Each 304 names the capture that it confirms.
+    let archive = warc::read(&job.out()).unwrap();
+    let url = site.url("a.test", "/etag");
+    let captures: Vec<_> = archive
+        .iter()
+        .filter(|it| it.target() == url && it.kind().starts_with("re") && it.kind() != "request")
+        .collect();
+    assert_eq!(captures.iter().map(|it| it.kind()).collect::<Vec<_>>(), ["response", "revisit", "revisit"]);
+    for revisit in &captures[1..] {
+        assert!(revisit.field("warc-profile").ends_with("/1.1/revisit/server-not-modified"));
+        assert_eq!(revisit.field("warc-refers-to-target-uri"), url);
+        assert_eq!(revisit.field("warc-refers-to-date"), captures[0].field("warc-date"));
+        assert_eq!(revisit.field("warc-payload-digest"), captures[0].field("warc-payload-digest"));
+    }
+}
+
+/// Runs the crawl and returns the sorted paths of the records that it adds.
+#[track_caller]
+fn paths_of_run(job: &Job, site: &Site) -> Vec<String> {
+    let before = Records::read(&job.out()).map_or(0, |records| records.len());
+    job.complete(DEADLINE);
+    let origin = site.url("a.test", "");
+    let mut paths: Vec<String> = Records::read(&job.out()).unwrap().all[before..]
+        .iter()
+        .map(|record| record.url().replace(&origin, ""))
+        .collect();
+    paths.sort();
+    paths
+}
+
+/// A front page that links to `/1`, `/2` and `/3`.
+fn small_site() -> (Site, Job) {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| match request.path.as_str() {
+        "/" => Reply::page("front", ["/1", "/2", "/3"]),
+        _ => leaf(request),
+    });
+    let mut job = Job::new(&site);
+    job.seed(site.url("a.test", "/"));
+    (site, job)
+}
+
+#[test]
+fn budgets_apply_to_each_round() {
+    for budget in ["--max-pages", "--max-pages-per-host"] {
+        let (site, mut job) = small_site();
+        job.set(budget, "2").flag("--refresh");
+        for _ in 0..3 {
+            assert_eq!(paths_of_run(&job, &site), ["/", "/1"], "{budget}");
+        }
+        assert_eq!(paths_of_run(job.unset("--refresh").set(budget, "3"), &site), ["/2"], "{budget}");
+        let running = job.set(budget, "2").set("--every", "1s").start();
+        eventually("scheduled rounds", DEADLINE, || {
+            (site.log().hits("a.test", "/1") >= 6).then_some(()).ok_or(())
+        });
+        running.kill();
+    }
+}
+
+#[test]
+fn every_and_refresh_can_be_swapped() {
+    let (site, mut job) = small_site();
+    job.set("--max-pages", "2").complete(DEADLINE);
+    let running = job.unset("--max-pages").set("--every", "1s").start();
+    let all_revisited = || ["/", "/1", "/2", "/3"].iter().all(|path| site.log().hits("a.test", path) >= 2);
+    eventually("pages of both runs are revisited", DEADLINE, || all_revisited().then_some(()).ok_or(()));
+    running.signal("INT");
+    running.wait(DEADLINE);
+    assert_eq!(paths_of_run(job.unset("--every").flag("--refresh"), &site), ["/", "/1", "/2", "/3"]);
+    assert_eq!(paths_of_run(job.unset("--refresh"), &site), [""; 0]);
+}
+
+#[test]
+fn an_adaptive_schedule_follows_changes_and_lastmod() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| match request.path.as_str() {
+        "/robots.txt" => Reply::text(format!("Sitemap: {}/map.xml", request.origin())),
+        "/map.xml" => {
+            let (origin, day) = (request.origin(), request.visit);
+            Reply::with("application/xml", format!("<urlset><url><loc>{origin}/listed</loc><lastmod>2020-01-{day:02}</lastmod></url></urlset>"))
+        }
+        "/" => Reply::page("front", ["/busy", "/quiet"]),
+        "/busy" => Reply::page(&request.visit.to_string(), [""; 0]),
+        _ => leaf(request),
+    });
+    let mut job = Job::new(&site);
+    let running = job.seed(site.url("a.test", "/")).set("--every", "1s..1h").start();
+    let hits = |path| site.log().hits("a.test", path);
+    eventually("the quiet page falls behind", DEADLINE, || {
+        let counts = ["/busy", "/listed", "/quiet"].map(hits);
+        if counts[0].min(counts[1]) >= counts[2] + 3 && counts[2] > 1 {
+            Ok(())
+        } else {
+            Err(format!("{counts:?}"))
+        }
+    });
+    running.kill();
+}
+
+#[test]
+fn a_round_that_reaches_nothing_fails_and_leaves_one_dead_letter_per_url() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| match (request.path.as_str(), request.visit) {
+        ("/" | "/a", 2..=4) => Reply::status(500),
+        ("/", _) => Reply::page("front", ["/a"]),
+        _ => leaf(request),
+    });
+    let mut job = Job::new(&site);
+    job.seed(site.url("a.test", "/")).set("--max-attempts", "1").flag("--refresh").complete(DEADLINE);
+    for _ in 0..3 {
+        assert_eq!(job.run(DEADLINE).expect_code(1).number("dead"), 2);
+    }
+    assert_eq!(paths_of_run(job.unset("--refresh").flag("--retry-failed"), &site), ["/", "/a"]);
+}
+
+#[test]
+fn a_shared_cookie_gate_is_passed_in_every_round() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| match (request.path.as_str(), request.visit) {
+        ("/", _) => Reply::page("front", ["/a"]),
+        ("/a", visit) if visit % 2 == 1 => {
+            Reply::redirect(302, "/enter").header("Set-Cookie", format!("s={visit}"))
+        }
+        ("/enter", _) => Reply::redirect(302, "/"),
+        _ => leaf(request),
+    });
+    let mut job = Job::new(&site);
+    job.seed(site.url("a.test", "/")).flag("--refresh");
+    for _ in 0..3 {
+        assert_eq!(paths_of_run(&job, &site), ["/", "/a", "/enter"]);
+    }
+    assert_eq!(history(&job.out(), &site.url("a.test", "/a")), "200 new, 200 unchanged, 200 unchanged");
+}
+
+#[test]
+fn a_job_is_refreshed_across_a_killed_node() {
+    let mut lab = Lab::new(3);
+    let web = lab.web(3, 4, 10, Duration::from_millis(20));
+    lab.submit("j", &web, &["--wait"]);
+    let first = lab.wait_for_state("j", "finished");
+    let pages = first["pages"].as_u64().unwrap();
+    assert_eq!(lab.job(&["refresh", "j", "--json"]).summary()["started"], true);
+    lab.wait_for_pages("j", pages + 3);
+    lab.cluster.kill(1);
+    lab.cluster.restart(1);
+    lab.job(&["wait", "j"]).expect_code(0);
+    let last = lab.job(&["refresh", "j", "--wait", "--json"]).expect_code(0).summary();
+    assert_eq!((&last["urls"], last["pages"].as_u64()), (&first["urls"], Some(3 * pages)));
+
+    let out = lab.dir.path().join("out");
+    let export = lab.job(&["export", "j", "--json", "--out", &out.display().to_string()]).expect_code(0);
+    assert_eq!(export.summary()["complete"], true);
+    for url in
+        Records::read(&out).unwrap().all.iter().filter(|it| it.status() == Some(200)).map(|it| it.url())
+    {
+        assert_eq!(history(&out, url), "200 , 200 unchanged, 200 unchanged", "{url}");
+    }
+
+    lab.job(&["update", "j", "--every", "1s..2s"]).expect_code(0);
+    lab.wait_for_pages("j", 5 * pages);
+    lab.job(&["refresh", "j", "--wait"]).expect_code(2).says(&["never ends"]);
+    lab.job(&["update", "j", "--unset", "every"]).expect_code(0);
+    assert_eq!(lab.wait_for_state("j", "finished")["urls"], first["urls"]);
 }
 
 #[test]
@@ -101,22 +270,25 @@ fn a_cluster_revisits_on_schedule() {
 }
 
 #[test]
-fn a_scheduled_job_does_not_retain_past_rounds() {
+fn a_restored_schedule_fetches_each_url_once_and_in_full() {
     let lab = Lab::new(1);
-    let frontier = |cluster: &Cluster| cluster.command(&["queue", "show", "job/j", "--json"]).summary();
-    lab.submit("j", &lab.web(1, 1, 1, Duration::ZERO), &["--every", "1s"]);
-    assert_eq!(frontier(&lab.cluster)["rules"]["keep_ms"], 1_000);
-    lab.job(&["update", "j", "--concurrency", "2"]).expect_code(0);
-    assert_eq!(frontier(&lab.cluster)["rules"]["keep_ms"], 1_000);
-    lab.wait_for_pages("j", 4);
-    lab.job(&["pause", "j"]).expect_code(0);
-
-    // A restore requeues every retained message, so those that stay done had been deleted.
-    let into = lab.dir.path().display().to_string();
-    eventually("past rounds are deleted", DEADLINE, || {
-        lab.cluster.command(&["snapshot", "save", "--into", &into]).expect_code(0);
-        let restored = frontier(&Cluster::restored("latest", lab.dir.path()));
-        assert_eq!(restored["state"], "paused");
-        if restored["done"].as_u64() >= Some(3) { Ok(()) } else { Err(restored) }
+    lab.site.host("a.test", |request: &Request| match request.header("if-none-match") {
+        Some(_) => Reply::status(304),
+        None => leaf(request).header("ETag", "\"1\""),
     });
+    let seed = lab.site.url("a.test", "/");
+    let options = "--resolve *.test=127.0.0.1 --allow-net 127.0.0.0/8 --delay 0 --every 1s";
+    lab.job(&format!("submit --name j --seed {seed} {options}").split(' ').collect::<Vec<_>>())
+        .expect_code(0);
+    lab.wait_for_pages("j", 3);
+    lab.job(&["update", "j", "--unset", "every"]).expect_code(0);
+    assert_eq!(lab.wait_for_state("j", "finished")["urls"], 1);
+    lab.cluster
+        .command(&["snapshot", "save", "--into", &lab.dir.path().display().to_string()])
+        .expect_code(0);
+
+    let (restored, out) = (Cluster::restored("latest", lab.dir.path()), lab.dir.path().join("out"));
+    restored.command(&["job", "wait", "j"]).expect_code(0);
+    restored.command(&["job", "export", "j", "--out", &out.display().to_string()]).expect_code(0);
+    assert_eq!(history(&out, &seed), "200 new");
 }

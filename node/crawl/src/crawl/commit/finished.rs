@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dolomedes_raft::command::{
     Completion, Consumer, LeaseRef, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueId,
+    rounds::Visit,
 };
 use dolomedes_sink::{
-    record::{Envelope, Exchange},
+    record::{Envelope, Exchange, Extras},
     totals::Class,
 };
 use tokio::sync::OwnedSemaphorePermit;
@@ -22,6 +23,8 @@ pub struct Finished {
     outlinks: Vec<NewMessage>,
     /// Boxed to keep results cheap to move.
     record: Option<Box<Recorded>>,
+    /// Those of the record, without its items.
+    extras: Option<Box<Extras>>,
 }
 
 /// The output for one URL.
@@ -46,14 +49,18 @@ pub struct Recorded {
 pub struct SpoolRecord {
     pub(super) trace_id: u128,
     envelope: Envelope,
-    items: Bytes,
+    extras: Extras,
     _permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 impl SpoolRecord {
     /// The bytes to append. This copies the body, so the pipeline leaves it to the thread that writes the spool.
     pub fn encode(self) -> Vec<u8> {
-        self.envelope.encode_with_items(self.items)
+        self.envelope.encode_with(self.extras)
+    }
+
+    pub(super) fn visit(&self) -> Option<Visit> {
+        self.extras.visit.clone()
     }
 }
 
@@ -72,7 +79,7 @@ impl Finished {
     }
 
     fn of(completion: Completion) -> Self {
-        Self { completion, outlinks: Vec::new(), record: None }
+        Self { completion, outlinks: Vec::new(), record: None, extras: None }
     }
 
     /// Sets the links to enqueue before the result is committed.
@@ -85,6 +92,10 @@ impl Finished {
     #[must_use]
     pub fn with_record(self, record: Option<Recorded>) -> Self {
         Self { record: record.map(Box::new), ..self }
+    }
+
+    pub(crate) fn with_extras(self, extras: Option<Box<Extras>>) -> Self {
+        Self { extras, ..self }
     }
 
     /// Adds links that take precedence over the result's own links to the same URLs.
@@ -103,7 +114,8 @@ impl Finished {
             let body = record.exchange.as_ref().map_or(0, |exchange| exchange.body.len());
             record.line.len() + record.items.len() + body
         });
-        record + self.outlinks.iter().map(message_bytes).sum::<usize>()
+        let memory = self.extras.as_ref().and_then(|extras| extras.visit.as_ref()?.memory.as_ref());
+        record + memory.map_or(0, Bytes::len) + self.outlinks.iter().map(message_bytes).sum::<usize>()
     }
 
     /// Roughly how long no request depends on this result: the host's politeness delay, unless it holds a memory permit.
@@ -119,7 +131,7 @@ impl Finished {
         consumer: Consumer,
         sequence: u64,
     ) -> (Vec<NewMessage>, Option<SpoolRecord>, Completion) {
-        let Self { mut completion, outlinks, record } = self;
+        let Self { mut completion, outlinks, record, extras } = self;
         let (Some(record), [result]) = (record, completion.results.as_mut_slice()) else {
             return (outlinks, None, completion);
         };
@@ -143,7 +155,9 @@ impl Finished {
             line,
             exchange,
         };
-        (outlinks, Some(SpoolRecord { trace_id, envelope, items, _permit }), completion)
+        let mut extras = Extras { items, ..*extras.unwrap_or_default() };
+        extras.visit.iter_mut().for_each(|visit| visit.sequence = sequence);
+        (outlinks, Some(SpoolRecord { trace_id, envelope, extras, _permit }), completion)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use dolomedes_raft::command::{NewMessage, PutStatus, Reply};
+use dolomedes_raft::command::{NewMessage, PutStatus, Reply, rounds::Recurring};
 
 use super::ReplyError;
 
@@ -63,7 +63,12 @@ impl Outbox {
             match status {
                 PutStatus::Accepted | PutStatus::Duplicate => {
                     accepted += u64::from(status == PutStatus::Accepted);
-                    message.fingerprint.into_iter().for_each(&on_known);
+                    // After a redirect to a URL, the frontier must still hear of the first link to it.
+                    message
+                        .fingerprint
+                        .filter(|_| !Recurring::is_one(&message.payload))
+                        .into_iter()
+                        .for_each(&on_known);
                 }
                 PutStatus::Full => retry.push(message),
                 PutStatus::Invalid => {

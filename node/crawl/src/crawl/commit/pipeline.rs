@@ -11,10 +11,14 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use dolomedes_raft::command::{Command, Completion, Consumer, LeaseRef, NewMessage, QueueId, Reply};
+use dolomedes_raft::command::{
+    Command, Consumer, LeaseRef, NewMessage, QueueId, Reply,
+    rounds::{CompleteVisits, Recurring},
+};
 
 use super::{
-    Finished, ReplyError, SpoolRecord, completions,
+    Finished, ReplyError, SpoolRecord,
+    completions::Completions,
     outbox::{FULL_RETRY_MS, Outbox},
 };
 
@@ -70,7 +74,7 @@ impl CommittedBatch {
 struct Batch {
     links: Vec<NewMessage>,
     records: Vec<SpoolRecord>,
-    completions: VecDeque<Completion>,
+    completions: Completions,
     summary: CommittedBatch,
 }
 
@@ -168,8 +172,8 @@ impl Pipeline {
         let (links, record, completion) = result.split(self.queue, self.consumer, self.last_sequence + 1);
         self.last_sequence += u64::from(record.is_some());
         batch.links.extend(links);
+        batch.completions.push(completion, record.as_ref().and_then(SpoolRecord::visit));
         batch.records.extend(record);
-        completions::push(&mut batch.completions, completion);
     }
 
     /// When to poll again if nothing else happens.
@@ -191,7 +195,10 @@ impl Pipeline {
             self.linger_until = None;
             let mut links = std::mem::take(&mut self.filling.links);
             let mut seen = HashSet::with_capacity(links.len());
-            links.retain(|link| link.fingerprint.is_none_or(|fingerprint| seen.insert(fingerprint)));
+            // A recurring payload says more than that the URL exists.
+            links.retain(|link| {
+                Recurring::is_one(&link.payload) || link.fingerprint.is_none_or(|it| seen.insert(it))
+            });
             self.outbox = Outbox::new(links);
             self.putting = Some(std::mem::take(&mut self.filling));
         }
@@ -239,7 +246,7 @@ impl Pipeline {
             return None;
         }
         let mut batch = self.completing.take().or_else(|| Batch::merge(&mut self.to_complete))?;
-        let Some(completions) = completions::take(&mut batch.completions) else {
+        let Some((completions, visits)) = batch.completions.take() else {
             return Some(Effect::Committed(batch.summary));
         };
         self.completing = Some(batch);
@@ -249,7 +256,8 @@ impl Pipeline {
             sequences: results.map(|result| result.sequence).collect(),
         });
         let (queue, consumer) = (self.queue, self.consumer);
-        Some(Effect::Complete(Command::Complete { queue, consumer, completions, released_upto }))
+        let complete = Command::Complete { queue, consumer, completions, released_upto };
+        Some(Effect::Complete(CompleteVisits::command(complete, visits)))
     }
 
     /// Handles the reply to [`Effect::Complete`].

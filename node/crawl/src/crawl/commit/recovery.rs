@@ -7,10 +7,10 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use dolomedes_raft::command::{Attached, Command};
+use dolomedes_raft::command::{Attached, Command, rounds::CompleteVisits};
 use dolomedes_sink::record::Envelope;
 
-use super::completions;
+use super::completions::Completions;
 
 /// The spool has lost records that were durable.
 #[derive(Debug, thiserror::Error)]
@@ -38,14 +38,19 @@ pub fn resubmissions(
 ) -> dolomedes_storage::Result<Vec<Command>> {
     let mut envelopes = Vec::new();
     for (sequence, body) in records {
-        envelopes.push((sequence, Envelope::decode(&body)?));
+        let (envelope, extras) = Envelope::decode_with_extras(&body)?;
+        envelopes.push((sequence, envelope, extras.visit));
     }
     let mut commands = Vec::new();
-    for run in envelopes.chunk_by(|(_, a), (_, b)| (a.queue, a.consumer) == (b.queue, b.consumer)) {
-        let Some(&(_, Envelope { queue, consumer, .. })) = run.first() else { continue };
-        let mut pending = run.iter().map(|(sequence, envelope)| envelope.completion(*sequence)).collect();
-        while let Some(completions) = completions::take(&mut pending) {
-            commands.push(Command::Complete { queue, consumer, completions, released_upto: 0 });
+    for run in envelopes.chunk_by(|(_, a, _), (_, b, _)| (a.queue, a.consumer) == (b.queue, b.consumer)) {
+        let Some(&(_, Envelope { queue, consumer, .. }, _)) = run.first() else { continue };
+        let mut pending = Completions::default();
+        for (sequence, envelope, visit) in run {
+            pending.push(envelope.completion(*sequence), visit.clone());
+        }
+        while let Some((completions, visits)) = pending.take() {
+            let complete = Command::Complete { queue, consumer, completions, released_upto: 0 };
+            commands.push(CompleteVisits::command(complete, visits));
         }
     }
     Ok(commands)

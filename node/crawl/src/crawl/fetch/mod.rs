@@ -8,6 +8,5 @@ pub(super) mod large_sitemaps;
 pub(super) mod preflight;
 pub(super) mod redirect;
 pub(super) mod request;
-pub(super) mod revisit;
 pub(super) mod sender;
 pub(super) mod visit;

@@ -48,7 +48,8 @@ pub(crate) fn next_hop(
     let _ = (literal.set_username(""), literal.set_password(None));
     // A server that redirects away from the canonical form requires its own form of the URL, such as one with a session
     // id.
-    let insists = visits(&canonical) > 0 && literal.as_str().len() <= 2 * rules.canonical.max_bytes;
+    let subject = (visits(&canonical) > 0).then(|| rules.fingerprint(canonical.as_str()));
+    let insists = subject.is_some() && literal.as_str().len() <= 2 * rules.canonical.max_bytes;
     let url = if insists { literal } else { canonical };
 
     let key = match visits(&url) {
@@ -63,7 +64,7 @@ pub(crate) fn next_hop(
         return Ok((url, Hop::TooMany));
     }
     let task = Task { url: url.to_string(), via, ..from.clone() };
-    let hop = Hop::Follow(message(&url, &task, key));
+    let hop = Hop::Follow(source.dependent(message(&url, &task, key), subject));
     Ok((url, hop))
 }
 
@@ -71,7 +72,8 @@ pub(crate) fn next_hop(
 /// source is retried instead, and the chain does not remember it.
 pub(crate) fn to_gate(source: &Source<'_>, gate: &Url) -> NewMessage {
     let task = Task { url: gate.to_string(), via: vec![0], ..source.task.clone() };
-    NewMessage { priority: TOP_PRIORITY, ..message(gate, &task, source.rules.fingerprint(gate.as_str())) }
+    let hop = source.dependent(message(gate, &task, source.rules.fingerprint(gate.as_str())), None);
+    NewMessage { priority: TOP_PRIORITY, ..hop }
 }
 
 /// Whether a target on another host has the source in its query, as single sign-on and consent pages do.

@@ -20,7 +20,10 @@ use super::{
 };
 use crate::{
     config::NetworkConfig,
-    crawl::schedule::{host_state::HostState, scheduler::Feedback},
+    crawl::schedule::{
+        host_state::{HostState, Identity},
+        scheduler::Feedback,
+    },
     middleware::{Call, Chain, Reply},
     observe::Requests,
     politeness::FetchResult,
@@ -48,6 +51,7 @@ pub struct Requester {
     conditional: bool,
     ranged: bool,
     robots: RobotsPolicy,
+    pub(crate) identity: Identity,
     clock: Clock,
 }
 
@@ -141,6 +145,7 @@ impl Requester {
                 forbidden_disallows: false,
                 retry_min_ms: robots_retry_ms,
             },
+            identity: Identity::of(config),
             clock,
         })
     }
@@ -209,7 +214,9 @@ impl Requester {
 
     /// Imports the cookies from the state of a newly leased host.
     pub(crate) fn restore_cookies(&self, note: &[u8]) {
-        self.cookies.import(JOB, &HostState::session(note).cookies);
+        let mut session = HostState::session(note);
+        session.continue_as(self.identity);
+        self.cookies.import(JOB, &session.cookies);
     }
 
     fn request(&self, url: Url, max_body: Option<u64>, keep_wire: bool) -> Request {

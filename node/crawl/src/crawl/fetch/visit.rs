@@ -1,6 +1,7 @@
 //! Processes one URL: fetches it, classifies the response and parses the page. The shell around
 //! [`super::classify`] and [`crate::crawl::parse::page`].
 
+mod changes;
 mod record;
 mod seed_warnings;
 
@@ -18,10 +19,11 @@ use dolomedes_options::clock::Clock;
 use dolomedes_raft::command::{NewMessage, Outcome};
 use dolomedes_sink::{
     items::Output,
-    record::{PageRecord, UrlOutcome},
+    record::{Extras, PageRecord, UrlOutcome},
 };
 use url::Url;
 
+pub(crate) use self::changes::options_hash;
 use self::record::{Draft, describe};
 use super::{
     cause::Cause,
@@ -30,7 +32,6 @@ use super::{
     preflight::Causes,
     redirect::{self, Hop},
     request::Requester,
-    revisit::Revisit,
 };
 use crate::{
     config::RunConfig,
@@ -42,6 +43,7 @@ use crate::{
             link_rules::{LinkRules, Source},
             page::{Parsed, RuleResults, parse_response},
         },
+        recrawl::Revisit,
         schedule::scheduler::{Feedback, LeasedTask},
         status::{stats::Stats, watch::Watch},
         task::TaskKind,
@@ -64,6 +66,7 @@ pub(crate) struct Visited {
     pub outcome: Outcome,
     pub outlinks: Vec<NewMessage>,
     pub record: Option<Recorded>,
+    pub extras: Option<Box<Extras>>,
     /// The result for the host throttle, or `None` if no request was made.
     pub host: Option<FetchResult>,
     pub feedback: Option<Feedback>,
@@ -81,6 +84,7 @@ impl Visited {
             outcome: Outcome::Retry { after_ms, reason, free },
             outlinks: Vec::new(),
             record: None,
+            extras: None,
             host: None,
             feedback: None,
         }
@@ -98,6 +102,8 @@ pub(crate) struct Visitor {
     pub run: RunConfig,
     /// Whether first visits get a `change` too.
     pub recrawls: bool,
+    /// See [`options_hash`].
+    pub options_hash: u64,
     pub causes: Causes,
     pub large_sitemaps: LargeSitemaps,
     /// See [`Cause::attempts`].
@@ -109,7 +115,7 @@ impl Visitor {
     pub(crate) async fn visit(
         &self,
         work: &LeasedTask,
-        revisit: Option<Revisit>,
+        revisit: Revisit,
         sent: &(dyn Fn() + Send + Sync),
     ) -> Visited {
         let mut record = self.blank_record(work, revisit);
@@ -119,7 +125,8 @@ impl Visitor {
         let visit = async {
             let mut call =
                 Call { referrer: work.task.referrer_url(), ..self.requester.call(&work.url, max_body) };
-            call.request.conditional = record.revisit.as_ref().and_then(|revisit| revisit.last.conditional());
+            call.request.conditional =
+                record.tracking.ask(self.context(work, self.extractor.current().as_deref()));
             let reply = self.requester.send(call, sent).await;
             let feedback = Some(self.requester.feedback(&work.url, &reply));
             let Reply { result: exchange, source, cookies_changed, .. } = reply;
@@ -165,7 +172,7 @@ impl Visitor {
     pub(crate) fn settle_unvisited(
         &self,
         work: LeasedTask,
-        revisit: Option<Revisit>,
+        revisit: Revisit,
         reason: NotRequested,
     ) -> Visited {
         let mut record = self.blank_record(&work, revisit);
@@ -217,7 +224,8 @@ impl Visitor {
         };
         let version = self.extractor.current();
         let follow_only = version.as_ref().is_some_and(|version| version.rules.follow_only());
-        let source = Source::new(&self.rules, work, self.clock.now_ms());
+        let source = Source::new(&self.rules, work, self.clock.now_ms()).in_round(record.tracking.round());
+        let context = self.context(work, version.as_deref());
         // A URL is fetched once, so a page or feed that was announced as a sitemap gets its rules now.
         let has_content = || {
             let kind = DocumentKind::of(ContentType::of(&response.headers).as_ref(), &response.body);
@@ -225,14 +233,16 @@ impl Visitor {
                 && source.scope(&work.url).is_in()
         };
         let mut extracted = Output::default();
-        if response.status.is_success()
+        let extracts = response.status.is_success()
             && self.requester.is_success(response.status)
-            && (work.task.kind == TaskKind::Page || has_content())
-        {
-            extracted = self.extractor.extract(version, &work.url, &response, &record.page.fetched_at).await;
+            && (work.task.kind == TaskKind::Page || has_content());
+        let has_rules = extracts && version.is_some();
+        if extracts {
+            let with = self.comparison(work, &record.tracking);
+            extracted =
+                self.extractor.extract(version, &work.url, &response, &record.page.fetched_at, with).await;
         }
-        let last = record.revisit.as_ref().map(|revisit| &revisit.last);
-        let unchanged = last.is_some_and(|last| last.has_body(&response.body));
+        let unchanged = record.tracking.has_processed(&response.body, context);
         let follow = RuleResults {
             links: &extracted.rest.follow,
             only: follow_only,
@@ -244,7 +254,7 @@ impl Visitor {
             let _span = observe::parse_span();
             parse_response(&source, response, follow, record)
         };
-        let Parsed { outlinks, skipped, is_page, reloads } = if inline {
+        let Parsed { outlinks, skipped, is_page, reloads, leads_to } = if inline {
             read(&response, &mut record.page)
         } else {
             tokio::task::block_in_place(|| read(&response, &mut record.page))
@@ -252,6 +262,8 @@ impl Visitor {
         if reloads && work.attempt == 1 && response.headers.contains_key(http::header::SET_COOKIE) {
             return Visited::again(0, "cookie".into(), true);
         }
+        record.tracking.leads_to = leads_to;
+        record.tracking.read(&record.page, &mut extracted, has_rules, context);
         record.optional.content = record.optional.content.and(Some(extracted.rest.content));
         record.items = extracted.lines;
         record.page.notes.extend(extracted.rest.notes);
@@ -263,12 +275,9 @@ impl Visitor {
         }
         self.report_dead_end(work, &record.page);
         let status = response.status;
-        let confirmed = last.filter(|last| status == 304 && last.conditional().is_some());
-        if let Some(last) = confirmed {
-            last.confirm(&mut record.page);
-        }
-        let error = (confirmed.is_none() && !self.requester.is_success(status))
-            .then_some(ErrorCode::Status(status.as_u16()));
+        let confirmed = record.tracking.confirm(&mut record.page);
+        let error =
+            (!confirmed && !self.requester.is_success(status)).then_some(ErrorCode::Status(status.as_u16()));
         let outcome = if is_page { UrlOutcome::Fetched } else { UrlOutcome::Sitemap };
         let mut visited = self.complete(work, record, Ok(response), outcome, error);
         visited.outlinks.splice(..0, outlinks);
@@ -284,7 +293,7 @@ impl Visitor {
         cookies_changed: bool,
     ) -> Visited {
         let has_cookies = cookies_changed || self.requester.has_cookies(&target);
-        let source = Source::new(&self.rules, work, self.clock.now_ms());
+        let source = Source::new(&self.rules, work, self.clock.now_ms()).in_round(record.tracking.round());
         let (url, hop) = match redirect::next_hop(&source, target, has_cookies) {
             Ok(next) => next,
             Err(error) => {
@@ -340,6 +349,7 @@ impl Visitor {
             }
             Hop::Follow(message) => {
                 record.page.links.followed += 1;
+                record.tracking.leads_to = message.fingerprint;
                 outlinks.push(message);
             }
             Hop::OutOfScope => {

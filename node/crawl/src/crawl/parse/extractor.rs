@@ -9,16 +9,16 @@ use std::{
 
 use dolomedes_document::scan::ContentType;
 use dolomedes_netproto::fetch::Fetched;
-use dolomedes_options::clock::Clock;
-use dolomedes_rules::Content;
+use dolomedes_options::{ChangeBy, clock::Clock};
+use dolomedes_rules::{Content, ContentFormat};
 use dolomedes_sink::{
-    items::{self, Input, Output, Pending, RuleVersion},
+    items::{self, Comparison, Input, Output, Pending, RuleVersion},
     sink::{Catalog, ColumnTypes},
 };
 use url::Url;
 
 use crate::{
-    config::ExtractConfig,
+    config::CrawlConfig,
     crawl::{Frontier, JobDirs, Watch},
 };
 
@@ -35,6 +35,8 @@ enum Origin {
 pub(crate) struct Extractor {
     current: Mutex<Option<Arc<RuleVersion>>>,
     content: Option<Content>,
+    /// Whether the text is extracted only to compare it.
+    compares_text: bool,
     origin: Origin,
     catalog: Catalog,
     job: String,
@@ -45,12 +47,15 @@ pub(crate) struct Extractor {
 impl Extractor {
     /// Starts with the newest version of the rules, if the job has any.
     pub(crate) async fn open(
-        config: &ExtractConfig,
+        config: &CrawlConfig,
         frontier: &Frontier,
         place: &JobDirs,
         watch: Arc<Watch>,
         clock: Clock,
     ) -> anyhow::Result<Self> {
+        let compares_text =
+            config.run.change_by == Some(ChangeBy::Content) && config.extract.content.is_none();
+        let config = &config.extract;
         let origin = match (frontier, &config.rules_file) {
             (Frontier::Cluster(_), _) if config.rules.is_some() => Origin::Published(frontier.clone()),
             // A pipe cannot be read again.
@@ -59,7 +64,10 @@ impl Extractor {
         };
         let this = Self {
             current: Mutex::default(),
-            content: config.content,
+            content: config
+                .content
+                .or(compares_text.then_some(Content { format: ContentFormat::Text, main: false })),
+            compares_text,
             origin,
             catalog: Catalog::new(&place.sinks),
             job: place.job.clone(),
@@ -82,7 +90,7 @@ impl Extractor {
 
     /// Whether records have a `content` key.
     pub(crate) fn adds_content(&self) -> bool {
-        self.content.is_some()
+        self.content.is_some() && !self.compares_text
     }
 
     /// Extracts from a successful response under one version of the rules.
@@ -92,6 +100,7 @@ impl Extractor {
         url: &Url,
         response: &Fetched,
         fetched_at: &str,
+        with: Comparison,
     ) -> Output {
         if version.is_none() && self.content.is_none() {
             return Output::default();
@@ -103,10 +112,11 @@ impl Extractor {
             truncated: response.truncated.is_some(),
             fetched_at: fetched_at.to_owned(),
         };
-        let version = version.filter(|version| version.rules.applies(&input.page()));
+        // If no rule applies any more, the last visit's items are gone.
+        let version = version.filter(|version| version.rules.applies(&input.page()) || !with.last.is_empty());
         let output = match (version, self.content) {
             (None, None) => Output::default(),
-            (version, content) => Pending::start(input, version, content).finish().await,
+            (version, content) => Pending::compare(input, version, content, with).finish().await,
         };
         if !output.rest.notes.is_empty() {
             self.watch.stats.error("extraction");

@@ -1,5 +1,6 @@
 //! Decides which links a job follows: canonical form, scope, traps and depth. A pure core.
 
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use dolomedes_document::{
     trap::{Detector, TrapRules},
     url::{
@@ -9,7 +10,7 @@ use dolomedes_document::{
         scope::{OutReason, Scope, ScopeError, ScopeKind, SeedIndex, Verdict},
     },
 };
-use dolomedes_raft::command::NewMessage;
+use dolomedes_raft::command::{NewMessage, rounds::Recurring};
 use url::Url;
 
 use crate::{
@@ -51,6 +52,10 @@ pub(crate) struct LinkRules {
     pub agent: String,
     /// Key of the fingerprint hash.
     pub hash_seed: u64,
+    /// Whether the frontier has rounds, and so reads [`Recurring`] payloads.
+    pub has_rounds: bool,
+    /// Whether a sitemap's `lastmod` makes a URL due.
+    uses_lastmod: bool,
     /// Fingerprints of canonical URLs that the frontier knows.
     pub known: KnownCache,
     /// Fingerprints of out-of-scope absolute URLs, before canonicalization.
@@ -95,6 +100,8 @@ impl LinkRules {
             sitemaps: job.sitemaps,
             agent: crate::robots::product_token(&config.network.user_agent).to_owned(),
             hash_seed,
+            has_rounds: false,
+            uses_lastmod: config.run.every_max_ms.is_some(),
             known: KnownCache::with_bytes(KNOWN_BYTES),
             foreign: KnownCache::with_bytes(FOREIGN_BYTES),
         })
@@ -103,6 +110,11 @@ impl LinkRules {
     /// Identity of a canonical URL in this job.
     pub(crate) fn fingerprint(&self, canonical: &str) -> u128 {
         fingerprint(canonical, self.hash_seed)
+    }
+
+    /// The [`Recurring::rank`] of a URL at `depth`. Only a depth limit makes it matter which link is the shortest path.
+    pub(crate) fn rank(&self, depth: u32) -> u32 {
+        self.max_depth.map_or(0, |_| depth.saturating_add(1))
     }
 
     /// The scope root that `url` needs as a seed: `None` if the job's stored seeds cover it.
@@ -126,6 +138,8 @@ pub(crate) struct Source<'a> {
     pub url: &'a Url,
     pub task: &'a Task,
     pub now_ms: u64,
+    /// The round of the visit.
+    pub round: u64,
     /// See [`Task::referrer`].
     root: Option<Url>,
     root_scope: Option<SeedIndex>,
@@ -143,7 +157,28 @@ impl<'a> Source<'a> {
             let seeds: Vec<Url> = www_twin(root).into_iter().chain([root.clone()]).collect();
             SeedIndex::new(rules.scope_kind, &seeds)
         });
-        Self { rules, url, task, now_ms, root, root_scope }
+        Self { rules, url, task, now_ms, round: 0, root, root_scope }
+    }
+
+    pub(crate) fn in_round(self, round: u64) -> Self {
+        Self { round, ..self }
+    }
+
+    /// Marks the message of a redirect's target, which is revisited only when a redirect leads there again. `subject`: the URL
+    /// that it is another request for.
+    pub(crate) fn dependent(&self, message: NewMessage, subject: Option<u128>) -> NewMessage {
+        if !self.rules.has_rounds {
+            return message;
+        }
+        let (subject, rank) = (subject.map(Into::into), self.rules.rank(self.task.depth));
+        let hints = Recurring {
+            dependent: true,
+            round: self.round,
+            subject,
+            rank,
+            ..Recurring::wrap(&message.payload)
+        };
+        NewMessage { payload: hints.to_payload(), ..message }
     }
 
     /// Whether a link from here to a canonical URL is in scope.
@@ -153,11 +188,16 @@ impl<'a> Source<'a> {
 
     /// Classifies the absolute URL `link`, to be fetched at `depth`.
     ///
-    /// Most links are already canonical and known, so the fast path does not parse them.
-    pub(crate) fn link(&self, link: &str, depth: u32, kind: TaskKind) -> LinkVerdict {
+    /// Most links are already canonical and known, so the fast path does not parse them. `lastmod` comes from a sitemap.
+    pub(crate) fn link(&self, link: &str, depth: u32, kind: TaskKind, lastmod: Option<&str>) -> LinkVerdict {
         let rules = self.rules;
+        let rank = if self.round > 0 { rules.rank(depth) } else { 0 };
+        let lastmod = lastmod.filter(|_| rules.uses_lastmod && rules.has_rounds);
+        let modified_ms = lastmod.and_then(|text| modified_ms(text, self.now_ms)).unwrap_or(0);
+        // With either, the frontier must hear of a link that it knows.
+        let is_plain = rank == 0 && modified_ms == 0;
         let as_written = rules.fingerprint(link);
-        if rules.known.contains(as_written) {
+        if is_plain && rules.known.contains(as_written) {
             return LinkVerdict::Known;
         }
         let is_page = kind == TaskKind::Page;
@@ -184,7 +224,7 @@ impl<'a> Source<'a> {
         }
         let url = rules.hsts.upgrade(written, self.now_ms);
         let identity = rules.fingerprint(url.as_str());
-        if rules.known.contains(identity) {
+        if is_plain && rules.known.contains(identity) {
             return LinkVerdict::Known;
         }
         let referrer = Some(Task::referrer_of(&self.task.url, self.root.as_ref()));
@@ -194,6 +234,10 @@ impl<'a> Source<'a> {
             && rules.traps.as_ref().is_some_and(|traps| traps.is_suspicious(&url))
         {
             message.priority = 0;
+        }
+        if !is_plain {
+            message.payload =
+                Recurring { rank, modified_ms, ..Recurring::wrap(&message.payload) }.to_payload();
         }
         LinkVerdict::New(message)
     }
@@ -224,6 +268,24 @@ impl<'a> Source<'a> {
     }
 }
 
+/// The time of a sitemap's or feed's entry, unless it is unreadable or more than a day ahead.
+fn modified_ms(text: &str, now_ms: u64) -> Option<u64> {
+    let text = text.trim();
+    let date = || {
+        NaiveDate::parse_from_str(text.get(..10)?, "%F")
+            .ok()
+            .map(|day| day.and_time(NaiveTime::MIN).and_utc())
+    };
+    let time = DateTime::parse_from_rfc3339(text)
+        .or_else(|_| DateTime::parse_from_str(text, "%FT%R%#z"))
+        .or_else(|_| DateTime::parse_from_rfc2822(text));
+    let time =
+        time.map(|time| time.to_utc()).or_else(|_| text.parse().map(|time: NaiveDateTime| time.and_utc()));
+    u64::try_from(time.ok().or_else(date)?.timestamp_millis())
+        .ok()
+        .filter(|ms| *ms <= now_ms.saturating_add(86_400_000))
+}
+
 /// The seed with `www.` added or removed. Most sites treat the two as one and redirect between them.
 fn www_twin(seed: &Url) -> Option<Url> {
     let host = seed.domain()?;
@@ -244,5 +306,28 @@ pub(crate) fn message(url: &Url, task: &Task, fingerprint: u128) -> NewMessage {
         delay_ms: 0,
         fingerprint: Some(fingerprint),
         payload: bytes::Bytes::from(task.encode()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lastmod_is_read_in_the_forms_that_sites_use() {
+        const HOUR: u64 = 3_600_000;
+        for (text, hours) in [
+            ("1970-01-02", Some(24)),
+            (" 1970-01-02T03:00:00+01:00\n", Some(26)),
+            ("1970-01-02T03:00Z", Some(27)),
+            ("1970-01-02T03:00:00", Some(27)),
+            ("1970-01-02 03:00", Some(24)),
+            ("Fri, 02 Jan 1970 03:00:00 GMT", Some(27)),
+            ("1970-01-04", None),
+            ("1969-01-01", None),
+            ("gesternfrüh", None),
+        ] {
+            assert_eq!(modified_ms(text, 24 * HOUR), hours.map(|hours| hours * HOUR), "{text}");
+        }
     }
 }

@@ -46,6 +46,8 @@ pub(crate) struct Parsed {
     pub is_page: bool,
     /// The page requests an immediate reload.
     pub reloads: bool,
+    /// The fingerprint of the message that a meta refresh or `Refresh` header leads to.
+    pub leads_to: Option<u128>,
 }
 
 /// What extraction rules found on a page.
@@ -55,7 +57,7 @@ pub(crate) struct RuleResults<'a> {
     /// Other links are not followed.
     pub only: bool,
     pub data_hash: Option<u64>,
-    /// A recrawl found the same body again, which does not indicate a trap.
+    /// The last visit processed the same body under the same options, which does not indicate a trap.
     pub unchanged: bool,
 }
 
@@ -79,6 +81,7 @@ pub(crate) fn parse_response(
         outlink_room: OUTLINK_BYTES,
         nofollow_page: false,
         reloads: false,
+        leads_to: None,
     };
     let content_type = ContentType::of(headers);
     basket.describe(response, content_type.as_ref());
@@ -117,7 +120,13 @@ pub(crate) fn parse_response(
             }
         }
     }
-    Parsed { outlinks: basket.outlinks, skipped: basket.skipped, is_page, reloads: basket.reloads }
+    Parsed {
+        outlinks: basket.outlinks,
+        skipped: basket.skipped,
+        is_page,
+        reloads: basket.reloads,
+        leads_to: basket.leads_to,
+    }
 }
 
 fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<&'a str> {
@@ -136,6 +145,7 @@ struct LinkCollector<'a> {
     outlink_room: usize,
     nofollow_page: bool,
     reloads: bool,
+    leads_to: Option<u128>,
 }
 
 impl LinkCollector<'_> {
@@ -282,7 +292,7 @@ impl LinkCollector<'_> {
             self.record.links.nofollow += 1;
             return;
         }
-        let verdict = self.source.link(link, self.task.depth + 1, TaskKind::Page);
+        let verdict = self.source.link(link, self.task.depth + 1, TaskKind::Page, None);
         self.take(verdict);
     }
 
@@ -337,6 +347,7 @@ impl LinkCollector<'_> {
             }
             Hop::Follow(message) => {
                 self.record.links.followed += 1;
+                self.leads_to = message.fingerprint;
                 // Ahead of a plain link to the same URL, which would add to its depth.
                 self.outlinks.insert(0, message);
             }
@@ -372,7 +383,8 @@ impl LinkCollector<'_> {
 
     fn sitemap(&mut self, url: &Url, body: &[u8], nesting: u8) {
         let mut entries = Vec::new();
-        let report = sitemap::read(body, &SitemapLimits::default(), |entry| entries.push(entry.loc));
+        let report =
+            sitemap::read(body, &SitemapLimits::default(), |entry| entries.push((entry.loc, entry.lastmod)));
         self.outlink_room = SITEMAP_OUTLINK_BYTES;
         let nested = report.format == SitemapFormat::Index;
         self.record.links.found = report.entries;
@@ -403,12 +415,12 @@ impl LinkCollector<'_> {
         if !nested && self.rules.max_depth == Some(0) {
             return;
         }
-        for loc in entries {
+        for (loc, lastmod) in entries {
             let link: Cow<'_, str> = match url.join(&loc) {
                 Ok(absolute) => String::from(absolute).into(),
                 Err(_) => loc.into(),
             };
-            let verdict = self.source.link(&link, depth, kind);
+            let verdict = self.source.link(&link, depth, kind, lastmod.as_deref());
             self.take(verdict);
         }
     }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     crawl::NotRequested,
-    crawl::fetch::revisit::Revisit,
+    crawl::recrawl::Revisit,
     politeness::{BreakerState, FetchResult, HostThrottle, RejectionRules},
     robots::{RobotsVerdict, VerdictKind},
 };
@@ -69,6 +69,17 @@ pub(crate) struct Host {
 }
 
 impl Host {
+    /// Expires the robots.txt verdict at the first URL of each refresh, which must see the site as a new crawl would.
+    pub(crate) fn on_refresh(&mut self, refreshes: u64) {
+        if refreshes <= self.session.refreshes {
+            return;
+        }
+        self.session.refreshes = refreshes;
+        if let Robots::Known(verdict) = &mut self.robots {
+            Arc::make_mut(verdict).expire();
+        }
+    }
+
     /// Approximate memory use.
     pub(crate) fn bytes(&self) -> usize {
         let task = self.queue.front().map_or(0, |next| size_of::<LeasedTask>() + 2 * next.task.url.len());

@@ -5,11 +5,35 @@ use bytes::Bytes;
 use dolomedes_raft::machine::limits::KEY_STATE_BYTES;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 use prost::Message as _;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
+    config::NetworkConfig,
     politeness::{HostThrottle, RejectionBreaker},
-    robots::RobotsVerdict,
+    robots::{RobotsVerdict, product_token},
 };
+
+/// Hashes of the options that a host's stored state depends on.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Identity {
+    /// The product token that selected the robots.txt rules.
+    #[prost(fixed64, tag = "1")]
+    agent: u64,
+    /// The user's Cookie headers, if there are any.
+    #[prost(fixed64, optional, tag = "2")]
+    cookie: Option<u64>,
+}
+
+impl Identity {
+    pub(crate) fn of(network: &NetworkConfig) -> Self {
+        let cookies = network.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("cookie"));
+        Self {
+            agent: xxh3_64(product_token(&network.user_agent).to_ascii_lowercase().as_bytes()),
+            cookie: cookies
+                .fold(None, |hash, (_, value)| Some(xxh3_64_with_seed(value.as_bytes(), hash.unwrap_or(0)))),
+        }
+    }
+}
 
 /// Cookies and the 403/429 circuit breaker of a host.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -20,6 +44,24 @@ pub(crate) struct Session {
     /// As the cookie jar exports them.
     #[prost(bytes = "bytes", tag = "2")]
     pub cookies: Bytes,
+    /// `None` if an earlier release wrote the state.
+    #[prost(message, optional, tag = "3")]
+    identity: Option<Identity>,
+    /// The last refresh that has fetched robots.txt.
+    #[prost(uint64, tag = "4")]
+    pub refreshes: u64,
+}
+
+impl Session {
+    /// Continues under `identity`. Drops the cookies if the user gives new ones, and returns whether the robots.txt verdict
+    /// still applies.
+    pub(crate) fn continue_as(&mut self, identity: Identity) -> bool {
+        let before = self.identity.replace(identity);
+        if identity.cookie.is_some() && before.is_some_and(|before| before.cookie != identity.cookie) {
+            self.cookies.clear();
+        }
+        before.is_some_and(|before| before.agent == identity.agent)
+    }
 }
 
 impl std::fmt::Debug for Session {

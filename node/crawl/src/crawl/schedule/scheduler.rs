@@ -26,6 +26,7 @@ use super::{
     claim_size::ClaimSize,
     concurrency::ConcurrencyLimit,
     host::{Host, MAX_LOCAL_HOLD_MS, Robots},
+    host_state::Identity,
     share::Share,
     weight::{HealthSignal, WeightChange},
 };
@@ -112,6 +113,7 @@ pub struct HostScheduler {
     rejection_rules: RejectionRules,
     /// Queued links outside this scope are not requested.
     exclusions: Option<Scope>,
+    identity: Option<Identity>,
 }
 
 impl HostScheduler {
@@ -144,6 +146,7 @@ impl HostScheduler {
             run: 0,
             rejection_rules: RejectionRules::default(),
             exclusions: None,
+            identity: None,
             limits,
         }
     }
@@ -151,6 +154,11 @@ impl HostScheduler {
     /// Numbers the run of an embedded crawl, from 1. Hosts that another run gave up get a new chance.
     pub(crate) fn set_run(&mut self, run: u64) {
         self.run = run;
+    }
+
+    /// Stored host state that belongs to another identity is dropped.
+    pub(crate) fn set_identity(&mut self, identity: Identity) {
+        self.identity = Some(identity);
     }
 
     /// The URL that is next in a host's queue.

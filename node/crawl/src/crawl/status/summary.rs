@@ -60,10 +60,14 @@ pub struct Summary {
 /// Trap patterns listed in the text form.
 const PATTERNS_SHOWN: usize = 10;
 
+/// The key in [`Summary::errors`] of a round that ended without a single page.
+pub(crate) const NOTHING_REACHED: &str = "nothing_reached";
+
 impl Summary {
-    /// Whether the crawl ended without a single page because its seeds failed.
+    /// Whether the crawl, or its last round, ended without a single page because its seeds failed.
     pub fn no_seed_reached(&self) -> bool {
         self.end == End::Finished && self.pages == 0 && self.dead > 0
+            || self.errors.contains_key(NOTHING_REACHED)
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) const SINCE: u32 = 2;
 const CHECKPOINT_BATCH: usize = 32;
 
 /// Serializes the read-modify-write of specs on the leader.
-static UPDATING: Mutex<()> = Mutex::const_new(());
+pub(super) static UPDATING: Mutex<()> = Mutex::const_new(());
 
 /// Runs on the leader of the job's group.
 pub(super) async fn update(
@@ -44,6 +44,11 @@ pub(super) async fn update(
     let _turn = UPDATING.lock().await;
     let (info, spec) = changed(&group, &request.name, &changes).await?;
     let config = config_of(&spec)?;
+    if changes.has("every") {
+        let had_every =
+            Spec::read(&find(&group, &request.name).await?.1.unwrap_or_default()).map_err(bad)?.options.every;
+        super::rounds::set_schedule(&group, info.id, &spec, had_every.is_some()).await?;
+    }
     let configure = Command::ConfigureQueue {
         queue: info.id,
         config: queue_rules(&config, info.config.retention_ms),

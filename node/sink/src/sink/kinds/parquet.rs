@@ -49,7 +49,8 @@ impl Target for ParquetFiles {
         Input { records: false, columns: Some(Columns::Typed), warc: false }
     }
 
-    fn open(&self, stream: &Stream, _: &Offset, _: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
+    fn open(&self, stream: &Stream, offset: &Offset, _: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
+        offset.truncate_batches(&stream.out.join("parquet"), "")?;
         Ok(Box::new(Parquet { out: stream.out.clone(), catalog: stream.catalog.clone() }))
     }
 }
@@ -71,7 +72,8 @@ impl Destination for Parquet {
 
 pub(super) fn file_name(batch: &Batch, table: &Table) -> String {
     let dash = if table.schema.version.is_empty() { "" } else { "-" };
-    format!("parquet/{}/{}{dash}{}.parquet", table.schema.path(), batch.name, table.schema.version)
+    let changes = if table.schema.has_changes() { "-changes" } else { "" };
+    format!("parquet/{}/{}{dash}{}{changes}.parquet", table.schema.path(), batch.name, table.schema.version)
 }
 
 /// A whole file with one row group.

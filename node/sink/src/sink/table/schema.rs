@@ -89,6 +89,8 @@ const ITEM: &[Group] = &[
     (&[DATA, "errors", "job"], Text, Required),
 ];
 
+const ITEM_CHANGE: &[Group] = &[(&["change"], Text, Optional), (&["changed_fields"], Text, List)];
+
 /// The columns of the page records, or of the items of one version of one rule.
 #[derive(Clone, Debug)]
 pub(in crate::sink) struct Schema {
@@ -129,6 +131,17 @@ impl Schema {
     ) -> Self {
         columns.extend(fixed(&[(key, Integer, Required)], ""));
         Self { rule, version: version.to_owned(), columns, key }
+    }
+
+    /// The same with the columns that items have in a recrawl.
+    pub(in crate::sink) fn with_changes(mut self) -> Self {
+        let end = self.columns.len() - self.key.len();
+        self.columns.splice(end..end, fixed(ITEM_CHANGE, "_"));
+        self
+    }
+
+    pub(in crate::sink) fn has_changes(&self) -> bool {
+        self.columns.iter().any(|column| column.name == "_change")
     }
 
     /// The same with every value as text, and without the columns that only databases need.

@@ -32,13 +32,14 @@ pub(super) fn line(entry: &Entry<'_>, offset: u64, length: u64, file: &str) -> S
     let quoted = |text: &str| serde_json::to_string(text).unwrap_or_default();
     let mime = mime.map_or_else(String::new, |mime| [r#""mime": "#, &quoted(&mime), ", "].concat());
     let [url, status, file] = [entry.url.as_str(), &status(entry.response_head), file].map(quoted);
+    let status =
+        if entry.response_head.is_empty() { String::new() } else { format!(r#""status": {status}, "#) };
     let (key, digest) = (surt(&entry.url), &entry.digest);
     let position = format_args!(r#""length": "{length}", "offset": "{offset}", "filename": {file}"#);
-    format!(r#"{key} {time} {{"url": {url}, {mime}"status": {status}, "digest": "{digest}", {position}}}"#)
-        + "\n"
+    format!(r#"{key} {time} {{"url": {url}, {mime}{status}"digest": "{digest}", {position}}}"#) + "\n"
 }
 
-fn status(head: &[u8]) -> String {
+pub(super) fn status(head: &[u8]) -> String {
     let line = head.split(|&byte| byte == b'\r').next().unwrap_or(head);
     let word = line.split(|&byte| byte == b' ').nth(1).unwrap_or(b"");
     String::from_utf8_lossy(word).into_owned()

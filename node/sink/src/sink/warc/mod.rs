@@ -17,10 +17,10 @@ use seen::SeenPayloads;
 
 use super::{
     Result, Sink, SinkError,
-    committed::{Committed, CommittedFile, CommittedOffsets},
+    committed::{Committed, CommittedFile, CommittedOffsets, remove},
     output::{Output, create_dir, open_out, refuse_foreign, sync_dir},
 };
-use crate::record::Envelope;
+use crate::record::{Capture, Envelope};
 
 pub(super) const NAME: &str = "warc";
 const DIR: &str = "warc";
@@ -97,6 +97,21 @@ impl Warc {
         // A resumed crawl keeps its file name prefix.
         if let Some(name) = stem(&committed).and_then(|stem| stem.strip_prefix(DIR)?.strip_prefix('/')) {
             options.name = name.to_owned();
+        }
+        // More than the committed length, and further files: a later run wrote them, with a newer copy of the data directory.
+        let is_longer =
+            |file: &CommittedFile| out.join(&file.name).metadata().is_ok_and(|it| it.len() > file.bytes);
+        if committed
+            .files
+            .first()
+            .is_some_and(|file| is_longer(file) && Output::matches(&out, file, &committed))
+        {
+            let path = |number, extension| out.join(DIR).join(file_name(&options.name, number, extension));
+            let later: Vec<u32> =
+                (committed.number + 1..u32::MAX).take_while(|it| path(*it, "cdxj").exists()).collect();
+            for number in later.into_iter().rev() {
+                ["warc.gz", "cdxj"].into_iter().try_for_each(|extension| remove(&path(number, extension)))?;
+            }
         }
         let current = match &committed.files[..] {
             [warc, index] => Some(Current {
@@ -179,6 +194,10 @@ impl Sink for Warc {
     }
 
     fn write(&mut self, seq: u64, envelope: &Envelope) -> Result<u64> {
+        self.write_captured(seq, envelope, None)
+    }
+
+    fn write_captured(&mut self, seq: u64, envelope: &Envelope, capture: Option<&Capture>) -> Result<u64> {
         let Some(exchange) = &envelope.exchange else {
             self.handled = seq;
             return Ok(0);
@@ -196,7 +215,8 @@ impl Sink for Warc {
             current.warc.append(self.members.member(&written.parts()).map_err(fail)?)?;
             current.info_id = Some(id);
         }
-        for written in record::fetch(envelope, exchange, current.info_id.as_deref(), &mut self.seen) {
+        for written in record::fetch(envelope, exchange, capture, current.info_id.as_deref(), &mut self.seen)
+        {
             let WarcRecord { entry, .. } = &written;
             let member = self.members.member(&written.parts()).map_err(fail)?;
             if let Some(entry) = entry {

@@ -6,12 +6,13 @@ use dolomedes_options::clock::rfc3339_ms;
 use sha1::{Digest as _, Sha1};
 
 use super::{
-    cdxj::Entry,
+    cdxj::{self, Entry},
     seen::{Digest, Original, SeenPayloads},
 };
-use crate::record::{Envelope, Exchange};
+use crate::record::{Capture, Envelope, Exchange};
 
 const REVISIT: &str = "http://netpreserve.org/warc/1.1/revisit/identical-payload-digest";
+const NOT_MODIFIED: &str = "http://netpreserve.org/warc/1.1/revisit/server-not-modified";
 const CONFORMS_TO: &str = "http://iipc.github.io/warc-specifications/specifications/warc-format/warc-1.1/";
 
 /// A record ready to be compressed.
@@ -61,6 +62,7 @@ pub(super) fn warcinfo(
 pub(super) fn fetch<'a>(
     envelope: &Envelope,
     exchange: &'a Exchange,
+    capture: Option<&Capture>,
     info_id: Option<&str>,
     seen: &mut SeenPayloads,
 ) -> [WarcRecord<'a>; 3] {
@@ -86,7 +88,12 @@ pub(super) fn fetch<'a>(
     };
     let request_id = urn(&id_of("request"));
     let metadata_id = urn(&id_of("metadata"));
-    let response = response(&about, response_id, &request_id, seen);
+    let response = match capture {
+        Some(original) if cdxj::status(&exchange.response_head) == "304" => {
+            not_modified(&about, &request_id, original)
+        }
+        _ => response(&about, response_id, &request_id, capture.is_some(), seen),
+    };
     [response, request(&about, &request_id), metadata(&about, &metadata_id)]
 }
 
@@ -120,17 +127,37 @@ impl CommonHeaders<'_, '_> {
     }
 }
 
+/// The record of a 304. Its block is empty, because replay tools would serve the headers that it holds, with their status.
+fn not_modified<'a>(about: &CommonHeaders<'a, '_>, request_id: &str, original: &Capture) -> WarcRecord<'a> {
+    let mut header = about.begin("revisit", &about.response);
+    about.protocols(&mut header);
+    let digest = sha1_text(&original.digest);
+    push(&mut header, "WARC-Concurrent-To", request_id);
+    push(&mut header, "WARC-Profile", NOT_MODIFIED);
+    push(&mut header, "WARC-Refers-To-Target-URI", escape_url(&original.url));
+    push(&mut header, "WARC-Refers-To-Date", rfc3339_ms(original.fetched_at_ms));
+    push(&mut header, "WARC-Payload-Digest", &digest);
+    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[])));
+    end(&mut header, "application/http; msgtype=response", 0);
+    let (url, fetched_at_ms) = (about.url.clone(), about.exchange.fetched_at_ms);
+    let entry = Entry { url, fetched_at_ms, response_head: &[], digest, revisit: true };
+    WarcRecord { header, block: Block::Own(Vec::new()), entry: Some(entry) }
+}
+
+/// `is_referred_to`: a later 304 may name this capture. Replay tools then look for the payload under this URL only.
 fn response<'a>(
     about: &CommonHeaders<'a, '_>,
     id: [u8; 16],
     request_id: &str,
+    is_referred_to: bool,
     seen: &mut SeenPayloads,
 ) -> WarcRecord<'a> {
     let exchange = about.exchange;
     let payload = sha1(&[&exchange.body]);
     // Truncated payloads may differ in their missing part, and deduplicating an empty one saves nothing.
     let comparable = exchange.truncated.is_none() && !exchange.body.is_empty();
-    let original = if comparable { seen.get(&payload).cloned() } else { None };
+    let original =
+        seen.get(&payload).filter(|it| comparable && (!is_referred_to || *it.url == about.url)).cloned();
     let mut header = about.begin(if original.is_some() { "revisit" } else { "response" }, &about.response);
     about.protocols(&mut header);
     push(&mut header, "WARC-Concurrent-To", request_id);
@@ -251,7 +278,7 @@ fn sha1(parts: &[&[u8]]) -> Digest {
     hasher.finalize().into()
 }
 
-fn sha1_text(digest: &Digest) -> String {
+fn sha1_text(digest: &[u8]) -> String {
     ["sha1:", &data_encoding::BASE32.encode(digest)].concat()
 }
 

@@ -71,10 +71,10 @@ impl Files {
     /// Removes the sink files of an earlier export of `job` that this one does not have. They would be read as duplicates.
     pub(super) fn remove_stale(&self, job: &str) -> anyhow::Result<()> {
         let pattern = regex::Regex::new(&format!(
-            r"[/.]{}-n\d+([-.][^/]*)?\.(parquet|csv|jsonl)$",
+            r"[/.]{}-n\d+([-.][^/]*)?\.(parquet|csv|jsonl|warc\.gz|cdxj)$",
             regex::escape(job)
         ))?;
-        for dir in ["parquet", "csv", "rejected"] {
+        for dir in ["parquet", "csv", "rejected", "warc"] {
             for path in files_below(&self.out.join(dir))? {
                 let name = path.strip_prefix(&self.out)?.to_string_lossy();
                 if pattern.is_match(&name) && !self.lengths.contains_key(&*name) {
@@ -91,13 +91,14 @@ impl Files {
         superseded::remove(&pages).with_context(|| format!("cannot rewrite `{}`", pages.display()))
     }
 
-    /// The number of records of `job` in the export that this one would replace.
-    pub(super) fn earlier_records(&self, job: &str) -> anyhow::Result<u64> {
+    /// Whether the export that this one would replace has records of `job` that this one lacks.
+    pub(super) fn lacks_earlier_records(&self, job: &str) -> anyhow::Result<bool> {
         let path = self.out.join(PAGES);
         if !path.exists() {
-            return Ok(0);
+            return Ok(false);
         }
-        superseded::count(&path, job).with_context(|| format!("cannot read `{}`", path.display()))
+        superseded::lacks(&self.staged(PAGES), &path, job)
+            .with_context(|| format!("cannot read `{}`", path.display()))
     }
 
     /// Moves all files into place, durably, and builds the WARC index. Returns the number of bytes.

@@ -2,7 +2,7 @@
 
 use std::{
     borrow::Cow,
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     fs::File,
     io::{self, BufRead as _, BufReader, BufWriter, Seek as _, Write as _},
     path::Path,
@@ -10,6 +10,9 @@ use std::{
 
 use dolomedes_sink::record::UrlOutcome;
 use serde::Deserialize;
+
+/// Records of an earlier export that are looked for in a new one.
+const MAX_COMPARED: usize = 7_000_000;
 
 #[derive(Default, Deserialize)]
 struct Record<'a> {
@@ -76,14 +79,26 @@ pub(super) fn remove(path: &Path) -> io::Result<(u64, u64)> {
     Ok((total, kept))
 }
 
-/// The number of records of `job` in a file.
-pub(super) fn count(path: &Path, job: &str) -> io::Result<u64> {
-    let mut count = 0;
-    scan(path, |_, record, _| {
-        count += u64::from(record.job == Some(job));
+/// Whether the file `old` has a record of `job` that `new` lacks, other than a failure that may be superseded. Beyond
+/// [`MAX_COMPARED`] records, it compares a sample.
+pub(super) fn lacks(new: &Path, old: &Path, job: &str) -> io::Result<bool> {
+    let (mut wanted, mut mask) = (HashSet::new(), 0);
+    scan(old, |_, record, line| {
+        let hash = xxhash_rust::xxh3::xxh3_64(line);
+        if record.job == Some(job) && !record.is_dead_letter() && hash & mask == 0 {
+            wanted.insert(hash);
+        }
+        if wanted.len() > MAX_COMPARED {
+            mask = mask << 1 | 1;
+            wanted.retain(|hash| hash & mask == 0);
+        }
         Ok(())
     })?;
-    Ok(count)
+    scan(new, |_, _, line| {
+        wanted.remove(&xxhash_rust::xxh3::xxh3_64(line));
+        Ok(())
+    })?;
+    Ok(!wanted.is_empty())
 }
 
 /// Visits each record with its line number and line. Returns the number of lines.

@@ -5,18 +5,13 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
 use dolomedes_options::clock::rfc3339_ms;
-use dolomedes_raft::command::{NewMessage, Outcome};
+use dolomedes_raft::command::Outcome;
 use dolomedes_sink::record::{Exchange, OptionalKeys, PageRecord, Timings, Truncated, UrlOutcome, millis};
 use http::Version;
 
-use super::{Visited, Visitor};
+use super::{Visited, Visitor, changes::Tracking};
 use crate::{
-    crawl::{
-        ErrorCode,
-        commit::finisher::Recorded,
-        fetch::revisit::{self, Revisit},
-        schedule::scheduler::LeasedTask,
-    },
+    crawl::{ErrorCode, commit::finisher::Recorded, recrawl::Revisit, schedule::scheduler::LeasedTask},
     observe,
 };
 
@@ -24,12 +19,12 @@ use crate::{
 pub(super) struct Draft {
     pub page: PageRecord,
     pub optional: OptionalKeys,
-    pub revisit: Option<Revisit>,
+    pub tracking: Tracking,
     pub items: Bytes,
 }
 
 impl Visitor {
-    pub(super) fn blank_record(&self, work: &LeasedTask, revisit: Option<Revisit>) -> Draft {
+    pub(super) fn blank_record(&self, work: &LeasedTask, revisit: Revisit) -> Draft {
         let task = &work.task;
         let page = PageRecord {
             url: task.url.clone(),
@@ -46,7 +41,7 @@ impl Visitor {
             content: self.extractor.adds_content().then_some(None),
             ..OptionalKeys::default()
         };
-        Draft { page, optional, revisit, items: Bytes::new() }
+        Draft { page, optional, tracking: self.tracking(revisit), items: Bytes::new() }
     }
 
     pub(super) fn recorded(
@@ -62,8 +57,11 @@ impl Visitor {
         record.page.outcome = outcome.as_str().into();
         record.page.error = error.map(ErrorCode::text);
         observe::recorded(&record.page);
+        let _room = response.as_ref().and_then(|response| response.room.clone());
+        let exchange = response.and_then(|response| self.exchange(work, &record.page, response));
+        let extras = self.track(work, &mut record, exchange.as_ref());
+        let outlinks = self.next_legacy_visit(work, &mut record).into_iter().collect();
         self.watch.activity().record(&record.page, &record.items);
-        let outlinks = self.track_change(work, &mut record).into_iter().collect();
         let line = match record.page.to_line_with(&record.optional) {
             Ok(line) => line,
             Err(reason) => {
@@ -76,29 +74,10 @@ impl Visitor {
                 reduced.to_line().unwrap_or_default()
             }
         };
-        let _room = response.as_ref().and_then(|response| response.room.clone());
-        let exchange = response.and_then(|response| self.exchange(work, &record.page, response));
         let trace_id = self.rules.fingerprint(&work.task.url);
         let recorded =
             Recorded { trace_id, class, line: Bytes::from(line), items: record.items, exchange, _room };
-        Visited { outcome: result, outlinks, record: Some(recorded), host: None, feedback: None }
-    }
-
-    /// In a recrawl, marks what changed and returns the URL's next scheduled visit.
-    fn track_change(&self, work: &LeasedTask, record: &mut Draft) -> Option<NewMessage> {
-        let Revisit { round, last, .. } = record.revisit.take().or(self.recrawls.then(Revisit::default))?;
-        let version = revisit::Version::of(&record.page);
-        record.optional.change = version.as_ref().map(|version| version.change_since(&last));
-        self.watch.stats.count_change(record.optional.change.unwrap_or("unknown"));
-        let delay_ms = self.run.every_ms?;
-        let next = Revisit::message(
-            &self.rules,
-            &work.url,
-            &work.task,
-            round.wrapping_add(1),
-            version.unwrap_or(last),
-        );
-        Some(NewMessage { delay_ms, ..next })
+        Visited { outcome: result, outlinks, record: Some(recorded), extras, host: None, feedback: None }
     }
 
     /// The raw exchange for the WARC sink, if it was kept.

@@ -12,7 +12,7 @@ use url::Url;
 use super::{HostId, HostScheduler, LeasedTask, Returned};
 use crate::{
     crawl::{
-        fetch::revisit::Revisit,
+        recrawl::Revisit,
         schedule::{
             host::{Host, Robots},
             host_state::HostState,
@@ -49,8 +49,10 @@ impl HostScheduler {
         host.ready_left = grant.ready_left;
         host.more_asked = false;
         for message in grant.messages {
-            host.revisits
-                .extend(Revisit::from_payload(&message.payload).map(|revisit| (message.id, revisit)));
+            if let Some(revisit) = Revisit::from_payload(&message.payload) {
+                host.on_refresh(revisit.granted.refreshes);
+                host.revisits.insert(message.id, revisit);
+            }
             let task = Task::decode(&message.payload).ok();
             match task.and_then(|task| Some((Url::parse(&task.url).ok()?, task))) {
                 Some((url, task)) => host.queue.push_back(LeasedTask {
@@ -71,9 +73,9 @@ impl HostScheduler {
         unreadable
     }
 
-    /// The version from the last visit of a URL that has just been started; `None` on its first visit.
-    pub(crate) fn take_revisit(&mut self, id: HostId, message: MessageId) -> Option<Revisit> {
-        self.hosts.get_mut(&id)?.revisits.remove(&message)
+    /// What the frontier has said about a URL that has just been started.
+    pub(crate) fn take_revisit(&mut self, id: HostId, message: MessageId) -> Revisit {
+        self.hosts.get_mut(&id).and_then(|host| host.revisits.remove(&message)).unwrap_or_default()
     }
 
     fn admit(&mut self, grant: &Grant, until: u64, now: u64) -> HostId {
@@ -81,6 +83,10 @@ impl HostScheduler {
         self.next_id += 1;
         self.claim_size.on_host(grant.note.as_ref().map_or(0, Bytes::len));
         let mut note = grant.note.as_deref().map(HostState::decode).unwrap_or_default();
+        if self.identity.is_some_and(|identity| !note.session.continue_as(identity)) {
+            // A file that is absent or unreachable is so for every user agent.
+            note.robots.take_if(|verdict| matches!(verdict.kind(), VerdictKind::Rules | VerdictKind::Stale));
+        }
         let rules = || self.limits.pace.clone();
         let mut pace = note
             .pace

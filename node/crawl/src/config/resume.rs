@@ -1,0 +1,162 @@
+//! What happens when a crawl is resumed with another value of an option. A core.
+
+use std::collections::BTreeMap;
+
+use anyhow::ensure;
+use dolomedes_sink::items::version_id;
+
+use super::{CrawlConfig, JobSpec};
+
+enum OnResume {
+    /// The new value takes effect, and nothing that is stored depends on the old one.
+    Applies,
+    /// It takes effect, but the earlier records were made with the value that the function shows. The user is warned.
+    Warns(fn(&CrawlConfig) -> String),
+    /// The stored URLs depend on the value, so the resume is refused if the function finds it changed.
+    Refused(fn(&JobSpec, &JobSpec) -> bool),
+    /// The output knows what it was written with. Opening it refuses a removal, and warns of an addition.
+    CheckedByOutput,
+}
+
+use OnResume::{Applies, CheckedByOutput, Refused, Warns};
+
+const NOT_SET: &str = "not set";
+
+fn switch(on: bool) -> String {
+    if on { "on" } else { "off" }.to_owned()
+}
+
+/// Every option of `crawl`, by its flag.
+const OPTIONS: &[(&[&str], OnResume)] = &[
+    (&["scope"], Refused(|old, new| old.scope != new.scope)),
+    (&["include"], Refused(|old, new| old.include != new.include)),
+    (&["exclude"], Refused(|old, new| old.exclude != new.exclude)),
+    (&["max-depth"], Refused(|old, new| old.max_depth != new.max_depth)),
+    (&["assets"], Refused(|old, new| old.assets != new.assets)),
+    (&["keep-tracking"], Refused(|old, new| old.keep_tracking != new.keep_tracking)),
+    (&["sort-query"], Refused(|old, new| old.sort_query != new.sort_query)),
+    (&["ignore-robots"], Refused(|old, new| old.ignore_robots != new.ignore_robots)),
+    (&["no-sitemaps"], Refused(|old, new| old.sitemaps != new.sitemaps)),
+    (&["warc"], Refused(|old, new| old.warc != new.warc)),
+    (&["out", "sink"], CheckedByOutput),
+    // A new value also drops the stored robots.txt rules, which were selected by the old one.
+    (&["user-agent"], Warns(|it| crate::robots::product_token(&it.network.user_agent).to_owned())),
+    (
+        &["content"],
+        Warns(|it| it.extract.content.map_or(NOT_SET.into(), |it| format!("{:?}", it.format).to_lowercase())),
+    ),
+    (&["main-content"], Warns(|it| switch(it.extract.content.is_some_and(|content| content.main)))),
+    // Adding or removing the rules is also checked by the output.
+    (
+        &["rules", "rules-text"],
+        Warns(|it| {
+            it.extract.rules.as_ref().map_or(String::new(), |text| format!("version {}", version_id(text)))
+        }),
+    ),
+    (&["only-changes"], Warns(|it| switch(it.run.only_changes))),
+    (&["max-body"], Warns(|it| format!("{} bytes", it.network.max_body))),
+    (&["traps"], Warns(|it| switch(it.run.traps))),
+    // A new Cookie header also drops the stored cookies.
+    (&["header", "credentials-host", "middleware", "send-traceparent"], Applies),
+    (&["urls", "seeds", "data-dir", "config", "fresh", "retry-failed"], Applies),
+    (&["refresh", "every", "change-by"], Applies),
+    (&["warc-size", "spool-size", "json", "quiet", "hosts"], Applies),
+    (&["delay", "per-host", "politeness-by", "concurrency", "max-crawl-delay"], Applies),
+    (&["breaker-threshold", "breaker-cooldown", "breaker-probes", "max-attempts", "retry-delay"], Applies),
+    (&["max-pages", "max-bytes", "max-pages-per-host", "max-bytes-per-host"], Applies),
+    (&["allow-net", "ca-file", "proxy", "resolve", "http", "early-data", "tls-profile"], Applies),
+    (&["client-cert", "client-key", "client-pem"], Applies),
+    (&["dns-timeout", "connect-timeout", "tls-timeout", "first-byte-timeout"], Applies),
+    (&["idle-timeout", "total-timeout", "min-rate"], Applies),
+];
+
+impl JobSpec {
+    /// Checks that this job can resume with the settings `wanted`. The error names the flags that must not change.
+    pub fn check_resumable(&self, wanted: &JobSpec) -> anyhow::Result<()> {
+        let changed: Vec<String> = OPTIONS
+            .iter()
+            .filter(|(_, class)| matches!(class, Refused(differs) if differs(self, wanted)))
+            .map(|(flags, _)| format!("--{}", flags[0]))
+            .collect();
+        ensure!(
+            changed.is_empty(),
+            "the data directory holds a crawl that was started with a different {}; repeat the original \
+             options, pass --fresh to start over, or choose another --data-dir",
+            changed.join(", ")
+        );
+        Ok(())
+    }
+
+    /// Stores the options of a run, and returns a warning for each that differs from the run before.
+    pub(crate) fn begin_run(&mut self, config: &CrawlConfig) -> Vec<String> {
+        let shown = |(flags, class): &(&[&str], OnResume)| match class {
+            Warns(show) => Some((flags[0].to_owned(), show(config))).filter(|(_, value)| !value.is_empty()),
+            _ => None,
+        };
+        let now: BTreeMap<String, String> = OPTIONS.iter().filter_map(shown).collect();
+        let before = std::mem::replace(&mut self.last_run, now);
+        let warning = |(flag, old): (String, String)| {
+            let new = self.last_run.get(&flag).filter(|new| **new != old)?;
+            Some(format!(
+                "warning: --{flag} is now {new}, but was {old} in the last run; the earlier records stay as they \
+                 are, so pass --fresh if all must match"
+            ))
+        };
+        before.into_iter().filter_map(warning).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+    use dolomedes_options::CrawlOptions;
+
+    use super::*;
+
+    fn command() -> clap::Command {
+        CrawlOptions::augment_args(clap::Command::new("crawl"))
+    }
+
+    fn config(flags: &str) -> CrawlConfig {
+        let matches =
+            command().get_matches_from(["crawl", "a.test"].into_iter().chain(flags.split_terminator('|')));
+        crate::config::resolve::resolve(CrawlOptions::from_arg_matches(&matches).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn every_option_is_classified_once() {
+        let mut defined: Vec<String> =
+            command().get_arguments().map(|arg| arg.get_id().as_str().replace('_', "-")).collect();
+        let mut classified: Vec<&str> = OPTIONS.iter().flat_map(|(flags, _)| flags.iter().copied()).collect();
+        defined.sort_unstable();
+        classified.sort_unstable();
+        assert_eq!(defined, classified, "say in OPTIONS what a new option does on resume");
+    }
+
+    #[test]
+    fn a_changed_option_is_refused_or_warned_of_as_classified() {
+        const RULES: &str = "--rules-text|rules: [{name: a, fields: {a: {css: a}}}]";
+        let value = |flag| match flag {
+            "scope" => "=any",
+            "include" | "exclude" | "user-agent" => "=x",
+            "max-depth" | "max-body" => "=1",
+            "content" => "=html",
+            "traps" => "=off",
+            _ => "",
+        };
+        let first = config(RULES);
+        for (flags, class) in OPTIONS.iter().filter(|(_, class)| matches!(class, Warns(_) | Refused(_))) {
+            let second = config(&match flags[0] {
+                "rules" => RULES.replace("css: a", "css: b"),
+                flag => format!("{RULES}|--{flag}{}", value(flag)),
+            });
+            let mut stored = first.job.clone();
+            assert_eq!([stored.begin_run(&first), stored.begin_run(&first)], [[""; 0]; 2]);
+            let said = match stored.check_resumable(&second.job) {
+                Err(error) => Some(error.to_string()).filter(|_| matches!(class, Refused(_))),
+                Ok(()) => Some(stored.begin_run(&second).concat()).filter(|_| matches!(class, Warns(_))),
+            };
+            assert!(said.is_some_and(|said| said.contains(&format!("--{}", flags[0]))), "{flags:?}");
+        }
+    }
+}

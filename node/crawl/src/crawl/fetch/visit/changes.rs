@@ -1,0 +1,217 @@
+//! The recrawl's part of a visit: the conditional request, the record's `change`, and what the frontier stores for next time.
+
+use dolomedes_document::url::canonicalize;
+use dolomedes_netproto::fetch::{Conditional, Cut};
+use dolomedes_raft::{
+    command::{NewMessage, rounds::Visit},
+    machine::limits::PAYLOAD_BYTES,
+};
+use dolomedes_sink::{
+    items::{Comparison, Digests, Output, RuleVersion},
+    record::{Capture, Exchange, Extras, PageRecord, UrlOutcome, blake3_digest},
+};
+use prost::Message as _;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::{Visitor, record::Draft};
+use crate::{
+    config::CrawlConfig,
+    crawl::{
+        LeasedTask,
+        recrawl::{
+            Revisit,
+            memory::{Body, Found, Memory, redirect_key},
+        },
+    },
+};
+
+/// The recrawl state of one visit.
+pub(super) struct Tracking {
+    revisit: Revisit,
+    memory: Memory,
+    /// Whether the request was conditional.
+    asked: bool,
+    /// What the page's body gave, if it was read.
+    body: Option<Body>,
+    /// The fingerprint of the redirect's message.
+    pub leads_to: Option<u128>,
+}
+
+impl Tracking {
+    pub(super) fn round(&self) -> u64 {
+        self.revisit.granted.round
+    }
+
+    /// Whether a redirect chain has returned to the URL, so that the memory is that of the chain's start.
+    fn returns(&self) -> bool {
+        self.revisit.granted.subject.is_some()
+    }
+
+    /// The last body, if it was processed under `context`.
+    fn processed(&self, context: u64) -> Option<&Body> {
+        // A revisit of cluster version 2 has no context, and that release trusted it.
+        let is_legacy = self.revisit.legacy.is_some() && self.revisit.granted.memory.is_empty();
+        self.memory.current_body(self.returns()).filter(|body| is_legacy || body.context == Some(context))
+    }
+
+    /// The validators to send.
+    pub(super) fn ask(&mut self, context: u64) -> Option<Conditional> {
+        let conditional = self.processed(context)?.conditional();
+        self.asked = conditional.is_some();
+        conditional
+    }
+
+    /// Whether the last visit has done all that there is to do with this body.
+    pub(super) fn has_processed(&self, body: &[u8], context: u64) -> bool {
+        self.processed(context)
+            .is_some_and(|last| Body::parse_digest(&blake3_digest(body)).as_ref() == Some(&last.digest))
+    }
+
+    /// Completes the record of a 304 to our own validators, and returns whether it is one.
+    pub(super) fn confirm(&mut self, record: &mut PageRecord) -> bool {
+        let last = self.memory.body.as_mut().filter(|_| self.asked && record.status == Some(304));
+        last.map(|last| last.confirm(record)).is_some()
+    }
+
+    /// Takes what was read from a body under `context`. `has_rules`: they ran on it.
+    pub(super) fn read(&mut self, record: &PageRecord, output: &mut Output, has_rules: bool, context: u64) {
+        let Some(digest) = record.digest.as_deref().and_then(Body::parse_digest).filter(|_| !output.failed)
+        else {
+            return;
+        };
+        let is_complete = !record.truncated && output.rest.notes.is_empty();
+        // A 304 would not repeat a meta refresh.
+        let validator =
+            |header| Body::validator(header).filter(|_| is_complete && record.redirect_to.is_none());
+        self.body = Some(Body {
+            digest,
+            content: output.rest.content.as_ref().map(|content| xxh3_64(content.as_bytes())),
+            context: is_complete.then_some(context),
+            etag: validator(&record.etag),
+            last_modified: validator(&record.last_modified),
+            capture: None,
+            items: has_rules.then(|| std::mem::take(&mut output.digests)),
+        });
+    }
+}
+
+/// The hash of the options that decide what a body yields. `seeds` are those that define the scope.
+pub(crate) fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
+    let CrawlConfig { run, network, extract, .. } = config;
+    let content = extract.content.map(|content| (content.format as u8, content.main));
+    let change_by = run.change_by.unwrap_or_default() as u8;
+    let agent = crate::robots::product_token(&network.user_agent);
+    let options = serde_json::json!([content, change_by, run.traps, network.max_body, agent, seeds]);
+    xxh3_64(options.to_string().as_bytes())
+}
+
+impl Visitor {
+    pub(super) fn tracking(&self, revisit: Revisit) -> Tracking {
+        let memory = match &revisit.legacy {
+            Some(legacy) if revisit.granted.memory.is_empty() => legacy.last.to_memory(&self.rules),
+            // Unreadable memory only makes the page count as new.
+            _ => Memory::decode(revisit.granted.memory.clone()).unwrap_or_default(),
+        };
+        Tracking { revisit, memory, asked: false, body: None, leads_to: None }
+    }
+
+    /// The hash of all that decides what the body of `work` yields.
+    pub(super) fn context(&self, work: &LeasedTask, rules: Option<&RuleVersion>) -> u64 {
+        let seed = self.options_hash ^ u64::from(self.rules.rank(work.task.depth));
+        let seed = xxh3_64_with_seed(work.task.scope_root().unwrap_or_default().as_bytes(), seed);
+        xxh3_64_with_seed(rules.map_or("", |rules| &rules.id).as_bytes(), seed)
+    }
+
+    fn marks_changes(&self, tracking: &Tracking) -> bool {
+        self.recrawls || tracking.round() > 0 || tracking.revisit.legacy.is_some()
+    }
+
+    pub(super) fn comparison(&self, work: &LeasedTask, tracking: &Tracking) -> Comparison {
+        let last = tracking.memory.body.as_ref().and_then(|body| body.items.clone()).unwrap_or_default();
+        let canonical = || canonicalize(work.url.clone(), &self.rules.canonical).ok().map(String::from);
+        let id_url = tracking.returns().then(canonical).flatten();
+        Comparison { last, marks: self.marks_changes(tracking), only_changes: self.run.only_changes, id_url }
+    }
+
+    /// `None` if the record does not show what the URL holds, as after a timeout or a 403.
+    fn found(&self, record: &mut Draft, exchange: Option<&Exchange>) -> Option<Found> {
+        let Draft { page, tracking, .. } = record;
+        match page.status? {
+            404 | 410 => Some(Found::Gone),
+            _ if page.error.is_some() || page.cap.as_deref() == Some(Cut::Incomplete.as_str()) => None,
+            304 if tracking.asked => Some(Found::NotModified),
+            200..=299 => {
+                let body = tracking.body.take()?;
+                let capture = exchange.filter(|_| body.conditional().is_some()).map(Capture::of);
+                Some(Found::Body(Body { capture, ..body }))
+            }
+            status => {
+                let target = redirect_key(page.redirect_to.as_ref()?, &self.rules.canonical);
+                let for_good =
+                    matches!(status, 301 | 308) && target != redirect_key(&page.url, &self.rules.canonical);
+                Some(Found::Redirect { target, for_good })
+            }
+        }
+    }
+
+    /// Marks the record's change, and returns what its completion stores.
+    pub(super) fn track(
+        &self,
+        work: &LeasedTask,
+        record: &mut Draft,
+        exchange: Option<&Exchange>,
+    ) -> Option<Box<Extras>> {
+        let found = self.found(record, exchange);
+        let Draft { page, tracking, optional, items } = record;
+        let has_content = matches!(found, Some(Found::Body(_) | Found::NotModified));
+        let (returns, schedule) = (tracking.returns(), self.run.schedule());
+        let updated =
+            found.map(|found| tracking.memory.update(found, self.run.change_by.unwrap_or_default(), returns));
+        let (change, lost) = updated.unzip();
+        if let Some(last) = lost.flatten().and_then(|body| body.items) {
+            let (with, rules) =
+                (Comparison { last, ..self.comparison(work, tracking) }, self.extractor.current());
+            *items =
+                with.gone_lines(&Digests::default(), &page.url, &page.fetched_at, rules.as_deref()).into();
+        }
+        if self.marks_changes(tracking) {
+            let is_unknown = |change: &&str| *change == "new" && tracking.revisit.has_no_history();
+            optional.change = change.map(|change| change.as_str()).filter(|change| !is_unknown(change));
+            self.watch.stats.count_change(optional.change.unwrap_or("unknown"));
+        }
+        let memory = &mut tracking.memory;
+        if let Some((change, schedule)) = change.zip(schedule) {
+            memory.adapt(change, schedule);
+        }
+        if memory.encoded_len() > PAYLOAD_BYTES {
+            memory.body.iter_mut().for_each(|body| body.items = None);
+            page.notes.push("the page has too many items to compare; they count as new at each visit".into());
+        }
+        // Other URLs are revisited only as often as the redirect or sitemap that leads to them.
+        let leads_on =
+            tracking.leads_to.is_some() || UrlOutcome::parse(&page.outcome) == Some(UrlOutcome::Sitemap);
+        let visit = Visit {
+            sequence: 0,
+            fingerprint: self.rules.fingerprint(&work.task.url).into(),
+            memory: change.map(|_| memory.encode_to_vec().into()),
+            answered: change.is_some(),
+            leads_to: tracking.leads_to.map(Into::into),
+            has_content,
+            interval_ms: if leads_on { 0 } else { memory.interval_ms },
+            rank: self.rules.rank(work.task.depth),
+        };
+        let capture = memory.body.as_ref().filter(|_| has_content).and_then(|body| body.capture.clone());
+        self.rules.has_rounds.then(|| Box::new(Extras { visit: Some(visit), capture, ..Extras::default() }))
+    }
+
+    /// The URL's next visit under `--every`, in a cluster that cannot have rounds yet.
+    pub(super) fn next_legacy_visit(&self, work: &LeasedTask, record: &mut Draft) -> Option<NewMessage> {
+        let delay_ms = self.run.every_ms.filter(|_| !self.rules.has_rounds)?;
+        Some(record.tracking.revisit.legacy.take().unwrap_or_default().next(
+            &self.rules,
+            work,
+            &record.page,
+            delay_ms,
+        ))
+    }
+}

@@ -1,0 +1,98 @@
+//! The Rounds service: `job refresh`, and the state of a job's recrawl.
+
+use dolomedes_netproto::wire::v1::{
+    self,
+    rounds_client::RoundsClient,
+    rounds_server::{Rounds, RoundsServer},
+};
+use dolomedes_raft::{
+    command::{
+        Extension, QueueId, QueueState,
+        rounds::{SINCE, SetRounds},
+    },
+    group::Group,
+};
+use tonic::{Request, Response, Status};
+
+use super::{cancelled, config_of, find, queue_name};
+use crate::{
+    api::{Api, read, submit},
+    jobs::Spec,
+};
+
+pub(in crate::api) struct RoundService(Api);
+
+pub(in crate::api) fn service(api: Api) -> RoundsServer<RoundService> {
+    RoundsServer::new(RoundService(api))
+}
+
+#[tonic::async_trait]
+impl Rounds for RoundService {
+    async fn refresh_job(
+        &self,
+        request: Request<v1::RefreshJobRequest>,
+    ) -> Result<Response<v1::RefreshJobReply>, Status> {
+        self.0.require(SINCE, "job refresh").await?;
+        let group = self.0.node.group_of(&queue_name(&request.get_ref().name));
+        let there = |channel, request| async move { RoundsClient::new(channel).refresh_job(request).await };
+        self.0.serve(group, request, refresh, there).await
+    }
+
+    async fn show_round(
+        &self,
+        request: Request<v1::ShowRoundRequest>,
+    ) -> Result<Response<v1::Round>, Status> {
+        let group = self.0.node.group_of(&queue_name(&request.get_ref().name));
+        let here = |group: Group, request: v1::ShowRoundRequest| async move {
+            let (info, _) = find(&group, &request.name).await?;
+            let rounds = read(&group, move |state| state.rounds(info.id)).await?.unwrap_or_default();
+            let pages = info.counters.units.saturating_sub(rounds.units_before);
+            Ok(v1::Round { number: rounds.round, pages, past_results: rounds.past_results })
+        };
+        let there = |channel, request| async move { RoundsClient::new(channel).show_round(request).await };
+        self.0.serve(group, request, here, there).await
+    }
+}
+
+async fn refresh(group: Group, request: v1::RefreshJobRequest) -> Result<v1::RefreshJobReply, Status> {
+    let _turn = super::lifecycle::UPDATING.lock().await;
+    let (info, spec) = find(&group, &request.name).await?;
+    let spec = Spec::read(&spec.unwrap_or_default())
+        .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
+    let (queue, schedule, counters) = (info.id, config_of(&spec)?.run.schedule(), info.counters);
+    let started = match info.state {
+        QueueState::Cancelled => return Err(cancelled(&request.name)),
+        QueueState::Finished | QueueState::BudgetReached => true,
+        QueueState::Running => schedule.is_some(),
+        QueueState::Paused => schedule.is_some() || counters.ready + counters.delayed + counters.leased == 0,
+    };
+    if started {
+        set_schedule(&group, queue, &spec, schedule.is_some()).await?;
+        send(
+            &group,
+            Extension::SetRounds(SetRounds { queue, schedule, refresh: true, ..SetRounds::default() }),
+        )
+        .await?;
+    }
+    Ok(v1::RefreshJobReply { started })
+}
+
+/// Gives a job's queue the schedule of `spec`. `had_every`: the job had one until now.
+pub(super) async fn set_schedule(
+    group: &Group,
+    queue: QueueId,
+    spec: &Spec,
+    had_every: bool,
+) -> Result<(), Status> {
+    let schedule = config_of(spec)?.run.schedule();
+    for extension in dolomedes_crawl::crawl::schedule_commands(queue, schedule, had_every, false) {
+        send(group, extension).await?;
+    }
+    Ok(())
+}
+
+/// The caller has checked the cluster version.
+async fn send(group: &Group, extension: Extension) -> Result<(), Status> {
+    let command = extension.to_command(SINCE).map_err(|refusal| Status::internal(refusal.to_string()))?;
+    submit(group, command, None).await.map(drop)
+}

@@ -1,0 +1,63 @@
+//! `job refresh`: starts a round of a job's recrawl.
+
+use clap::Args;
+use dolomedes_netproto::wire::{
+    Client, ClientError,
+    v1::{self, rounds_client::RoundsClient},
+};
+
+use super::{lifecycle::condition, say, wait};
+use crate::cli::{Exit, outdated, to::To};
+
+#[derive(Args)]
+pub(super) struct RefreshArgs {
+    #[command(flatten)]
+    to: To,
+    /// Job name
+    name: String,
+    /// Wait until the job ends
+    #[arg(long)]
+    wait: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(RefreshArgs { to, name, wait: waits, json }: RefreshArgs) -> anyhow::Result<Exit> {
+    let (client, name) = (to.client()?, name.as_str());
+    if waits {
+        let options: serde_json::Value =
+            serde_json::from_str(&client.show_job(name).await?.options).unwrap_or_default();
+        let advice = "a job with --every never ends; leave out --wait";
+        anyhow::ensure!(options["every"].is_null(), crate::cli::Usage(anyhow::anyhow!(advice)));
+    }
+    let call = |connection| async move {
+        RoundsClient::new(connection).refresh_job(v1::RefreshJobRequest { name: name.to_owned() }).await
+    };
+    let started =
+        client.with_members(call).await.map_err(outdated::explain("job refresh"))?.into_inner().started;
+    let action = if started {
+        "has started a new round"
+    } else {
+        "has not ended its last round, so no new one starts"
+    };
+    let text = format!("job {name} {action}; {}", condition(&client.show_job(name).await?));
+    if waits {
+        eprintln!("{text}");
+        return wait(&client, name, json, None).await;
+    }
+    say(&if json { serde_json::json!({"name": name, "started": started}).to_string() } else { text })
+}
+
+/// The job's current round. In a release without this call, that is the first.
+pub(super) async fn round(client: &Client, name: &str) -> anyhow::Result<v1::Round> {
+    let call = |connection| async move {
+        RoundsClient::new(connection).show_round(v1::ShowRoundRequest { name: name.to_owned() }).await
+    };
+    match client.with_members(call).await {
+        Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => {
+            Ok(v1::Round::default())
+        }
+        reply => Ok(reply?.into_inner()),
+    }
+}

@@ -1,0 +1,73 @@
+//! The row of a message in a queue with rounds.
+
+use bytes::Bytes;
+use dolomedes_storage::{Error, Result};
+use prost::Message as _;
+
+use super::{VERSION, open};
+use crate::command::{MessageId, rounds::Fingerprint};
+
+const WHAT: &str = "tracked message";
+
+/// What is known about a message. The message itself is in one of the message tables. It has ended exactly if it is among the
+/// dead letters, or the completed messages at `ended_at`, so commands that requeue it need not touch this row.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(in crate::machine) struct Tracked {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint32, tag = "2")]
+    pub ordinal: u32,
+    #[prost(uint64, tag = "3")]
+    pub ended_at: u64,
+    /// Its time in [`Table::Due`](crate::machine::tables::Table::Due).
+    #[prost(uint64, optional, tag = "4")]
+    pub due: Option<u64>,
+    #[prost(uint64, tag = "5")]
+    pub interval_ms: u64,
+    /// The round of its latest visit.
+    #[prost(uint64, tag = "6")]
+    pub round: u64,
+    #[prost(bool, tag = "7")]
+    pub dependent: bool,
+    /// For a dependent message, how many others lead to it.
+    #[prost(uint64, tag = "8")]
+    pub references: u64,
+    /// It has lost its last reference, and is deleted when it next ends.
+    #[prost(bool, tag = "9")]
+    pub retiring: bool,
+    #[prost(message, optional, tag = "10")]
+    pub leads_to: Option<Fingerprint>,
+    #[prost(bool, tag = "11")]
+    pub has_content: bool,
+    #[prost(bytes = "bytes", tag = "12")]
+    pub memory: Bytes,
+    #[prost(uint32, tag = "13")]
+    pub rank: u32,
+    /// A payload of a lower rank that was put while the message was queued.
+    #[prost(bytes = "bytes", optional, tag = "14")]
+    pub better: Option<Bytes>,
+    #[prost(uint64, tag = "15")]
+    pub modified_ms: u64,
+}
+
+impl Tracked {
+    pub(in crate::machine) fn new(id: MessageId, round: u64) -> Self {
+        Self { index: id.index, ordinal: id.ordinal, round, ..Self::default() }
+    }
+
+    pub(in crate::machine) fn id(&self) -> MessageId {
+        MessageId { index: self.index, ordinal: self.ordinal }
+    }
+
+    pub(in crate::machine) fn to_row(&self) -> Vec<u8> {
+        let mut row = Vec::with_capacity(1 + self.encoded_len());
+        row.push(VERSION);
+        self.encode_raw(&mut row);
+        row
+    }
+
+    pub(in crate::machine) fn from_row(row: Vec<u8>) -> Result<Self> {
+        open(WHAT, &row)?;
+        Self::decode(Bytes::from(row).slice(1..)).map_err(|error| Error::corrupt(WHAT, error.to_string()))
+    }
+}

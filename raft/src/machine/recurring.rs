@@ -1,0 +1,322 @@
+//! One message of a queue with rounds: its [`Tracked`] row, and how it ends, comes due again and is deleted.
+
+use bytes::Bytes;
+use dolomedes_storage::{Result, engine::Family};
+
+use super::{
+    apply::ApplyContext,
+    key_context::KeyContext,
+    put::SeenLookup,
+    records::{Dead, Done, Stored, Tracked, take},
+    rows::Rows,
+    tables::Tables,
+};
+use crate::command::{
+    LogTime, MessageId, NewMessage, PutStatus, QueueId,
+    rounds::{Fingerprint, Recurring, Visit},
+};
+
+/// Dependent messages that one visit deletes in a chain.
+const MAX_CHAIN: usize = 32;
+/// A time of change may be given as a date, and so be this much too early.
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+
+/// A message that was taken out of the completed messages or the dead letters.
+pub(super) struct Ended {
+    id: MessageId,
+    key: Bytes,
+    pub(super) message: Stored,
+}
+
+fn load(rows: &Rows<'_>, tables: Tables, queue: QueueId, fingerprint: u128) -> Result<Option<Tracked>> {
+    rows.get(Family::State, &tables.tracked(queue, fingerprint))?.map(Tracked::from_row).transpose()
+}
+
+impl KeyContext<'_, '_> {
+    /// The payload to grant.
+    pub(super) fn with_memory(&self, payload: Bytes) -> Result<Bytes> {
+        let Some(rounds) = &self.queue.rounds else { return Ok(payload) };
+        if rounds.round == 0 && !Recurring::is_one(&payload) {
+            return Ok(payload);
+        }
+        let row = |of: Option<Fingerprint>| {
+            of.map_or(Ok(None), |of| load(self.rows, self.tables, self.id, of.into()))
+        };
+        let mut granted =
+            Recurring { round: rounds.round, refreshes: rounds.refreshes, ..Recurring::wrap(&payload) };
+        if let Some(own) = row(granted.fingerprint)? {
+            granted.round = if own.dependent { own.round } else { rounds.round };
+            granted.payload = own.better.unwrap_or(granted.payload);
+            granted.memory = own.memory;
+        }
+        if granted.subject.is_some() {
+            granted.memory = row(granted.subject)?.unwrap_or_default().memory;
+        }
+        if granted.lost {
+            granted.memory.clear();
+        }
+        Ok(granted.to_payload())
+    }
+
+    /// Gives a leased message the fingerprint that its first visit reports. `None` if it has none.
+    pub(super) fn name_message(&self, message: &mut Stored, visit: Option<&Visit>) -> Option<Recurring> {
+        self.queue.rounds.as_ref()?;
+        let mut recurring = Recurring::wrap(&message.payload);
+        if recurring.fingerprint.is_none() {
+            recurring.fingerprint = Some(visit?.fingerprint);
+            message.payload = recurring.to_payload();
+        }
+        Some(recurring)
+    }
+}
+
+impl ApplyContext<'_, '_> {
+    pub(super) fn tracked(&self, id: QueueId, fingerprint: u128) -> Result<Option<Tracked>> {
+        load(&self.store.rows, self.tables, id, fingerprint)
+    }
+
+    pub(super) fn track(&mut self, id: QueueId, fingerprint: u128, row: &Tracked) {
+        self.store.rows.put(Family::State, self.tables.tracked(id, fingerprint), row.to_row());
+    }
+
+    /// A put that makes a known message ready counts as accepted.
+    pub(super) fn put_recurring(
+        &mut self,
+        id: QueueId,
+        message_id: MessageId,
+        fingerprint: u128,
+        message: &NewMessage,
+        lookup: Option<SeenLookup>,
+    ) -> Result<PutStatus> {
+        let hints = Recurring::of(&message.payload);
+        let stored = |hints: &Recurring| {
+            let (payload, subject) = (hints.payload.clone(), hints.subject);
+            Recurring { payload, subject, fingerprint: Some(fingerprint.into()), ..Recurring::default() }
+        };
+        let named =
+            hints.as_ref().map(|hints| NewMessage { payload: stored(hints).to_payload(), ..message.clone() });
+        let status = self.put_one(id, message_id, named.as_ref().unwrap_or(message), lookup)?;
+        let round = self.existing(id)?.round();
+        if let (PutStatus::Accepted, Some(hints)) = (status, &hints) {
+            let mut row = Tracked::new(message_id, if hints.dependent { hints.round } else { round });
+            (row.dependent, row.rank, row.modified_ms) = (hints.dependent, hints.rank, hints.modified_ms);
+            self.track(id, fingerprint, &row);
+        }
+        if status != PutStatus::Duplicate {
+            return Ok(status);
+        }
+        let Some(before) = self.tracked(id, fingerprint)? else { return Ok(status) };
+        let (hints, mut row) = (hints.unwrap_or_else(|| Recurring::wrap(&message.payload)), before.clone());
+        let of_put = if hints.dependent { hints.round } else { round };
+        let is_better = round > 0 && hints.rank > 0 && hints.rank < row.rank;
+        let wakes = is_better || row.dependent && row.round < of_put;
+        row.dependent &= hints.dependent;
+        row.retiring = false;
+        let mut status = status;
+        if wakes {
+            (row.round, row.rank) = (of_put, hints.rank);
+            match self.take_ended(id, row.id(), row.ended_at)? {
+                Some(mut ended) => {
+                    ended.message.priority = message.priority;
+                    self.requeue(id, ended, &stored(&hints))?;
+                    status = PutStatus::Accepted;
+                }
+                None => row.better = Some(hints.payload),
+            }
+        } else if hints.modified_ms > row.modified_ms {
+            if hints.modified_ms.saturating_add(DAY_MS) > row.ended_at || row.modified_ms > 0 {
+                self.set_due(id, fingerprint, &mut row, 0)?;
+            }
+            row.modified_ms = hints.modified_ms;
+        }
+        if before.dependent && !row.dependent && row.due.is_none() {
+            let interval_ms = row.interval_ms;
+            self.set_due(id, fingerprint, &mut row, interval_ms)?;
+        }
+        if row != before {
+            self.track(id, fingerprint, &row);
+        }
+        Ok(status)
+    }
+
+    /// Updates the rows for a message that has just ended.
+    pub(super) fn after_visit(
+        &mut self,
+        id: QueueId,
+        message: MessageId,
+        recurring: &Recurring,
+        visit: Option<&Visit>,
+    ) -> Result<()> {
+        let fingerprint = u128::from(recurring.fingerprint.unwrap_or_default());
+        let round = self.existing(id)?.round();
+        let mut row = self.tracked(id, fingerprint)?.unwrap_or_else(|| Tracked::new(message, round));
+        if let Some(memory) = visit.and_then(|visit| visit.memory.clone()) {
+            match recurring.subject.map(u128::from).filter(|subject| *subject != fingerprint) {
+                None => row.memory = memory,
+                Some(subject) => {
+                    if let Some(shared) = self.tracked(id, subject)? {
+                        self.track(id, subject, &Tracked { memory, ..shared });
+                    }
+                }
+            }
+        }
+        if row.id() != message {
+            // A second message for one fingerprint, from before rounds were enabled.
+            self.track(id, fingerprint, &row);
+            return self.delete_ended(id, message, self.now);
+        }
+        let led_to = row.leads_to;
+        if let Some(visit) = visit.filter(|visit| visit.answered) {
+            (row.leads_to, row.has_content) =
+                (visit.leads_to, visit.has_content && recurring.subject.is_none());
+        }
+        row.ended_at = self.now;
+        row.round = if row.dependent { row.round } else { round };
+        let (rank, interval_ms) = visit.map_or((row.rank, row.interval_ms), |it| (it.rank, it.interval_ms));
+        row.interval_ms = interval_ms;
+        self.set_due(id, fingerprint, &mut row, interval_ms)?;
+        match row.better.take() {
+            Some(payload) => self.replace_payload(id, &row, payload, rank > row.rank && row.rank > 0)?,
+            None => row.rank = rank,
+        }
+        self.track(id, fingerprint, &row);
+        if row.leads_to != led_to {
+            if let Some(target) = row.leads_to.map(u128::from)
+                && let Some(next) = self.tracked(id, target)?.filter(|next| next.dependent)
+            {
+                let references = next.references.saturating_add(1);
+                self.track(id, target, &Tracked { references, retiring: false, ..next });
+            }
+            self.release_target(id, led_to)?;
+        }
+        // The steps above may have changed this row, if its chain is a cycle.
+        if let Some(row) = self.tracked(id, fingerprint)?.filter(|it| row.retiring && it.retiring)
+            && self.forget(id, fingerprint, &row)?
+        {
+            self.release_target(id, row.leads_to)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the payload of a message that has just ended. With `again`, its visit used the old one and is repeated.
+    fn replace_payload(&mut self, id: QueueId, row: &Tracked, payload: Bytes, again: bool) -> Result<()> {
+        let replaced = |old: &Bytes| Recurring { payload: payload.clone(), ..Recurring::wrap(old) };
+        let (done, dead) = (self.tables.done(id, row.ended_at, row.id()), self.tables.dead(id, row.id()));
+        if again {
+            let Some(ended) = self.take_ended(id, row.id(), row.ended_at)? else { return Ok(()) };
+            let recurring = replaced(&ended.message.payload);
+            self.requeue(id, ended, &recurring)?;
+        } else if let Some(mut found) =
+            self.store.rows.get(Family::State, &done)?.map(Done::decode).transpose()?
+        {
+            found.message.payload = replaced(&found.message.payload).to_payload();
+            self.store.rows.put(Family::State, done, found.encode());
+        } else if let Some(mut found) =
+            self.store.rows.get(Family::State, &dead)?.map(Dead::decode).transpose()?
+        {
+            found.message.payload = replaced(&found.message.payload).to_payload();
+            self.store.rows.put(Family::State, dead, found.encode());
+        }
+        Ok(())
+    }
+
+    /// Takes a reference from `target`. Without any left, a dependent message is deleted, after a last visit if it has content.
+    fn release_target(&mut self, id: QueueId, mut target: Option<Fingerprint>) -> Result<()> {
+        for _ in 0..MAX_CHAIN {
+            let Some(fingerprint) = target.map(u128::from) else { break };
+            let Some(mut row) = self.tracked(id, fingerprint)?.filter(|row| row.dependent) else { break };
+            row.references = row.references.saturating_sub(1);
+            row.retiring = row.references == 0;
+            if row.retiring && !row.has_content && self.forget(id, fingerprint, &row)? {
+                target = row.leads_to;
+                continue;
+            }
+            let round = self.existing(id)?.round();
+            if row.retiring
+                && let Some(mut ended) = self.take_ended(id, row.id(), row.ended_at)?
+            {
+                // Last, so that another message has time to lead here.
+                (ended.message.priority, row.round) = (0, round);
+                self.requeue_due(id, ended)?;
+            }
+            self.track(id, fingerprint, &row);
+            break;
+        }
+        Ok(())
+    }
+
+    /// Deletes a message with all its rows, unless it is queued. Returns whether it did.
+    fn forget(&mut self, id: QueueId, fingerprint: u128, row: &Tracked) -> Result<bool> {
+        if self.take_ended(id, row.id(), row.ended_at)?.is_none() {
+            return Ok(false);
+        }
+        take(&mut self.existing(id)?.counters.accepted, 1, "accepted messages")?;
+        self.store.rows.delete(Family::State, self.tables.tracked(id, fingerprint));
+        self.store.rows.delete(Family::Seen, self.tables.seen(id, fingerprint));
+        Ok(true)
+    }
+
+    /// Deletes a message that has ended and has no row of its own.
+    pub(super) fn delete_ended(&mut self, id: QueueId, message: MessageId, ended_at: LogTime) -> Result<()> {
+        let deleted = self.take_ended(id, message, ended_at)?.is_some();
+        take(&mut self.existing(id)?.counters.accepted, deleted.into(), "accepted messages")
+    }
+
+    /// Under a schedule, makes an independent message due `interval_ms` after its last visit. The caller stores the row.
+    pub(super) fn set_due(
+        &mut self,
+        id: QueueId,
+        fingerprint: u128,
+        row: &mut Tracked,
+        interval_ms: u64,
+    ) -> Result<()> {
+        if let Some(due) = row.due.take() {
+            self.store.rows.delete(Family::State, self.tables.due(id, due, fingerprint));
+        }
+        let Some(rounds) = &mut self.existing(id)?.rounds else { return Ok(()) };
+        let Some(schedule) = rounds.schedule.filter(|_| !row.dependent) else { return Ok(()) };
+        let due = row.ended_at.saturating_add(schedule.bound(interval_ms));
+        rounds.due_from = Some(rounds.due_from.map_or(due, |from| from.min(due)));
+        row.due = Some(due);
+        self.store.rows.put(Family::State, self.tables.due(id, due, fingerprint), Vec::new());
+        Ok(())
+    }
+
+    /// Takes a message out of its table and its counter; `None` if it is queued.
+    pub(super) fn take_ended(
+        &mut self,
+        id: QueueId,
+        message: MessageId,
+        at: LogTime,
+    ) -> Result<Option<Ended>> {
+        let (done, dead) = (self.tables.done(id, at, message), self.tables.dead(id, message));
+        let (row, key, stored) = if let Some(value) = self.store.rows.get(Family::State, &done)? {
+            take(&mut self.existing(id)?.counters.done, 1, "completed messages")?;
+            Done::decode(value).map(|it| (done, it.key, it.message))?
+        } else if let Some(value) = self.store.rows.get(Family::State, &dead)? {
+            take(&mut self.existing(id)?.counters.dead, 1, "dead letters")?;
+            Dead::decode(value).map(|it| (dead, it.key, it.message))?
+        } else {
+            return Ok(None);
+        };
+        self.store.rows.delete(Family::State, row);
+        if let Some(rounds) = &mut self.existing(id)?.rounds {
+            rounds.past_results = rounds.past_results.saturating_add(1);
+        }
+        Ok(Some(Ended { id: message, key, message: stored }))
+    }
+
+    /// Makes a message ready that has come due.
+    pub(super) fn requeue_due(&mut self, id: QueueId, ended: Ended) -> Result<()> {
+        let recurring = Recurring { scheduled: true, lost: false, ..Recurring::wrap(&ended.message.payload) };
+        self.requeue(id, ended, &recurring)
+    }
+
+    fn requeue(&mut self, id: QueueId, ended: Ended, recurring: &Recurring) -> Result<()> {
+        let (now, payload) = (self.now, recurring.to_payload());
+        let mut context = self.recreated_key(id, &ended.key)?;
+        context.check_budget()?;
+        context.add_ready(ended.id, &Stored { attempts: 0, lost: 0, free: 0, payload, ..ended.message }, now);
+        Ok(())
+    }
+}
