@@ -61,8 +61,9 @@ impl ApplyContext<'_, '_> {
             let has_work = refresh || set.schedule.is_some();
             rounds.pass = has_work.then(|| Pass { refresh, began: now, ..Pass::default() });
         }
-        if set.refresh {
-            rounds.refreshes = rounds.refreshes.saturating_add(1);
+        rounds.refreshes = rounds.refreshes.saturating_add(set.refresh.into());
+        // A new schedule can make messages due at once, and their dependents run only once per round.
+        if set.refresh || rescheduled && set.schedule.is_some() && has_ended {
             begin_round(queue, now);
         }
         for (table, is_obsolete) in [(Table::Done, replaces), (Table::Due, rescheduled)] {

@@ -47,7 +47,7 @@ async fn a_refused_completion_ends_the_wait_for_a_full_spool() {
         sinks: node.dir().sinks(),
         warc_name: String::new(),
     };
-    let job = open::take_job(&node.group(), &config).await.unwrap();
+    let (job, _) = open::take_job(&node.group(), &config, &Default::default()).await.unwrap();
     let queue = job.queue;
     let open::Job { consumer, spool, supervisor, rules, .. } =
         open::open(&frontier, &dirs, job, &config, &Arc::default(), clock).await.unwrap();

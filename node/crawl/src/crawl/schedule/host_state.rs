@@ -46,7 +46,7 @@ pub(crate) struct Session {
     pub cookies: Bytes,
     /// `None` if an earlier release wrote the state.
     #[prost(message, optional, tag = "3")]
-    identity: Option<Identity>,
+    pub identity: Option<Identity>,
     /// The last refresh that has fetched robots.txt.
     #[prost(uint64, tag = "4")]
     pub refreshes: u64,
