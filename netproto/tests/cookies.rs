@@ -53,16 +53,11 @@ fn cookies_are_sent_only_to_matching_urls() {
         ("https://a.test/", "__Host-n=v; Secure; Path=/; Domain=a.test", "https://a.test/", ""),
         ("https://a.test/", "__Secure-n=v", "https://a.test/", ""),
         ("http://a.test/", "garbage", "http://a.test/", ""),
-        ("http://a.test/", "n=ü", "http://a.test/", ""),
+        ("http://a.test/", "n=v; Expires=1 Jan 1970 00:00:01 UTC", "http://a.test/", ""),
+        ("http://a.test/", "n=v; Expires=never", "http://a.test/", "n=v"),
     ] {
         let jar = CookieJar::new(100);
-        if cookie == "n=ü" {
-            let mut headers = HeaderMap::new();
-            headers.append(SET_COOKIE, HeaderValue::from_bytes(b"n=\xfc").unwrap());
-            assert!(!jar.store(1, &url(from), &headers));
-        } else {
-            set(&jar, 1, from, &[cookie]);
-        }
+        set(&jar, 1, from, &[cookie]);
         assert_eq!(sent(&jar, 1, to), expected, "{cookie} from {from} to {to}");
         assert_eq!(sent(&jar, 2, to), "", "another partition sees {cookie}");
     }
@@ -159,4 +154,13 @@ fn a_pile_of_cookies_keeps_the_header_small_and_the_login() {
             assert!(from != "/" || header.contains(&format!("viewed{n}=")), "{bytes} {n}");
         }
     }
+}
+
+#[test]
+fn a_value_that_is_not_utf_8_is_sent_as_it_came_also_by_the_next_node() {
+    let (jar, next, site) = (CookieJar::new(1), CookieJar::new(1), url("http://a.test/"));
+    let value = HeaderValue::from_bytes(b"n=\xfc").unwrap();
+    assert!(jar.store(1, &site, &[(SET_COOKIE, value.clone())].into_iter().collect()));
+    next.import(1, &jar.export(1, &site));
+    assert_eq!(next.header(1, &site), Some(value));
 }

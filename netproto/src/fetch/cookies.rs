@@ -2,12 +2,13 @@
 //! (a job) and site (registrable domain), so jobs share none and no site can exhaust memory. `cookie_store`
 //! parses and matches; this module adds the public suffix rules, the limits and serialization.
 
+mod syntax;
 mod transfer;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use cookie_store::{Cookie, CookieDomain, CookieExpiration, CookieStore, RawCookie};
@@ -18,14 +19,14 @@ pub use self::transfer::SavedCookie;
 use self::transfer::{CookieId, id, unix_ms};
 
 /// Cookies of one site at most; beyond that, one is evicted.
-pub const MAX_PER_SITE: usize = 50;
+pub const MAX_PER_SITE: usize = 180;
 /// Maximum size of a `Set-Cookie` header. Larger ones are ignored.
 pub const MAX_COOKIE_BYTES: usize = 4096;
 /// Maximum size of the `Cookie` header. Common servers reject a header line, or a whole request head, of 8
 /// KiB.
 const MAX_HEADER_BYTES: usize = 7 * 1024;
 /// Maximum number of `Set-Cookie` headers processed per response.
-const MAX_PER_RESPONSE: usize = 50;
+const MAX_PER_RESPONSE: usize = MAX_PER_SITE;
 /// Number of independently locked shards.
 const SHARDS: usize = 32;
 /// The first line of a serialized jar.
@@ -39,6 +40,9 @@ pub struct CookieJar {
     sites_per_shard: usize,
     clock: AtomicU64,
     sites: AtomicU64,
+    /// The first site that lost a cookie to the limits, and whether that has been reported.
+    first_eviction: OnceLock<Box<str>>,
+    eviction_taken: AtomicBool,
 }
 
 type Key = (u64, Box<str>);
@@ -64,7 +68,23 @@ impl CookieJar {
     pub fn new(max_sites: usize) -> Self {
         let shards = (0..SHARDS).map(|_| Mutex::default()).collect();
         let sites_per_shard = max_sites.div_ceil(SHARDS).max(1);
-        Self { shards, sites_per_shard, clock: AtomicU64::new(0), sites: AtomicU64::new(0) }
+        Self {
+            shards,
+            sites_per_shard,
+            clock: AtomicU64::new(0),
+            sites: AtomicU64::new(0),
+            first_eviction: OnceLock::new(),
+            eviction_taken: AtomicBool::new(false),
+        }
+    }
+
+    /// The first site that has lost a cookie to the limits. It is returned once.
+    #[doc(hidden)]
+    pub fn take_first_eviction(&self) -> Option<&str> {
+        self.first_eviction
+            .get()
+            .filter(|_| !self.eviction_taken.swap(true, Ordering::Relaxed))
+            .map(|site| &**site)
     }
 
     /// The `Cookie` header for a request; `None` if there is nothing to send. Longer paths first (RFC 6265 5.4), then by name.
@@ -95,7 +115,7 @@ impl CookieJar {
             }
             header.push_str(value);
         }
-        if header.is_empty() { None } else { HeaderValue::from_bytes(header.as_bytes()).ok() }
+        if header.is_empty() { None } else { HeaderValue::from_bytes(&syntax::to_bytes(&header)).ok() }
     }
 
     /// Stores the `Set-Cookie` headers of a response from `url`. Returns whether the jar changed.
@@ -107,10 +127,10 @@ impl CookieJar {
         let Some(site) = site(url) else { return false };
         let mut changed = false;
         for value in values {
-            let Ok(text) = std::str::from_utf8(value.as_bytes()) else { continue };
-            if text.len() <= MAX_COOKIE_BYTES
+            let text = syntax::to_text(value.as_bytes());
+            if value.len() <= MAX_COOKIE_BYTES
                 && !text.bytes().any(|b| b.is_ascii_control() && b != b'\t')
-                && let Some(cookie) = acceptable(text, url)
+                && let Some(cookie) = acceptable(&text, url)
             {
                 changed |= self.insert((partition, site.clone()), &cookie, url, None);
             }
@@ -140,7 +160,7 @@ impl CookieJar {
             }
             self.sites.fetch_add(1, Ordering::Relaxed);
         }
-        let Site { store, changed: times, used } = shard.entry(key).or_default();
+        let Site { store, changed: times, used } = shard.entry(key.clone()).or_default();
         *used = self.tick();
         if imported.is_some() && cookie.is_expired() {
             // The store records a deletion only of a cookie that it has.
@@ -152,7 +172,9 @@ impl CookieJar {
             return false;
         }
         times.insert(cookie_id, changed);
-        bound(store, url, raw.name());
+        if bound(store, url, raw.name()) {
+            self.first_eviction.get_or_init(|| key.1);
+        }
         times.retain(|(domain, path, name), _| store.contains_any(domain, path, name));
         true
     }
@@ -234,7 +256,7 @@ fn site(url: &Url) -> Option<Box<str>> {
 
 /// Parses a `Set-Cookie` value and applies the rules that need to know about suffixes and schemes.
 fn acceptable(text: &str, url: &Url) -> Option<RawCookie<'static>> {
-    let mut cookie = RawCookie::parse(text.to_owned()).ok()?;
+    let mut cookie = RawCookie::parse(syntax::with_standard_dates(text)).ok()?;
     let secure = cookie.secure() == Some(true);
     // RFC 6265bis 5.7: a page without TLS cannot set secure cookies.
     if secure && url.scheme() != "https" {
@@ -272,8 +294,10 @@ fn sent_bytes(cookie: &Cookie<'_>) -> usize {
 fn victim<'a>(cookies: &[&'a Cookie<'static>], newest: &str) -> Option<&'a Cookie<'static>> {
     let family =
         |cookie: &'a Cookie<'static>| cookie.name().bytes().take_while(|b| !b.is_ascii_digit()).take(4);
+    let mut families = HashMap::<Vec<u8>, usize>::new();
+    cookies.iter().for_each(|cookie| *families.entry(family(cookie).collect()).or_default() += 1);
     cookies.iter().copied().min_by_key(|&cookie| {
-        let relatives = cookies.iter().filter(|other| family(other).eq(family(cookie))).count();
+        let relatives = families.get(&family(cookie).collect::<Vec<u8>>()).copied();
         let expires = match &cookie.expires {
             CookieExpiration::AtUtc(at) => at.unix_timestamp(),
             CookieExpiration::SessionEnd => i64::MAX,
@@ -283,20 +307,23 @@ fn victim<'a>(cookies: &[&'a Cookie<'static>], newest: &str) -> Option<&'a Cooki
     })
 }
 
-/// Evicts cookies until the site has no more than allowed and those for `url` fit into one header.
-fn bound(store: &mut CookieStore, url: &Url, newest: &str) {
+/// Evicts cookies until the site has no more than allowed and those for `url` fit into one header. Returns whether any of them
+/// was live.
+fn bound(store: &mut CookieStore, url: &Url, newest: &str) -> bool {
+    let mut evicted = false;
     loop {
         let mut candidates: Vec<_> = store.iter_any().collect();
         if candidates.len() <= MAX_PER_SITE {
             candidates = store.matches(url);
             if candidates.iter().map(|cookie| sent_bytes(cookie)).sum::<usize>() <= MAX_HEADER_BYTES {
-                return;
+                return evicted;
             }
         }
-        let Some(first) = victim(&candidates, newest) else { return };
+        let Some(first) = victim(&candidates, newest) else { return evicted };
+        evicted |= !first.is_expired();
         let (domain, path, name) = id(first);
         if store.remove(&domain, &path, &name).is_none() {
-            return;
+            return evicted;
         }
     }
 }

@@ -8,6 +8,7 @@ pub mod document;
 pub mod file;
 pub mod host_pattern;
 pub mod options;
+pub mod proxy;
 mod recrawl;
 pub mod redact;
 mod secret;

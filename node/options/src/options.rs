@@ -174,7 +174,7 @@ options! {
     /// Also trust the certificates in this PEM file
     #[arg(long, value_name = "PEM", help_heading = "Network")]
     ca_file: Option<PathBuf> [since 1],
-    /// Fetch through this proxy (http, https or socks5h URL)
+    /// Fetch through this proxy (http, https or socks5h URL, or HOST:PORT:USER:PASSWORD)
     #[arg(long, value_name = "URL", help_heading = "Network")]
     proxy: Option<String> [since 1],
     /// Resolve a host name or `*.` pattern to a fixed address (repeatable)
@@ -305,7 +305,7 @@ options! {
     /// Maximum concurrent requests in total [default: 64]
     #[arg(long, value_name = "N", help_heading = "Politeness")]
     concurrency: Option<u32> [since 1],
-    /// Ignore robots.txt, meta robots and nofollow; use only on your own sites
+    /// Ignore the rules of robots.txt, meta robots and nofollow; use only on your own sites
     #[arg(long, help_heading = "Politeness")]
     ignore_robots: bool [since 1],
     /// Upper limit for a Crawl-delay in robots.txt [default: 1m]
@@ -340,6 +340,10 @@ options! {
     /// Do not read the sitemaps listed in robots.txt
     #[arg(long, help_heading = "Scope")]
     no_sitemaps: bool [since 1],
+    /// Follow logout links even if the crawl has credentials
+    #[arg(long, help_heading = "Scope")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    follow_logout: bool [since 3],
     /// Keep session and tracking parameters in URLs
     #[arg(long, help_heading = "Scope")]
     keep_tracking: bool [since 1],
@@ -388,6 +392,10 @@ options! {
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Budgets")]
     #[serde(deserialize_with = "units::de::millis")]
     retry_delay: Option<u64> [since 1],
+    /// Also retry responses with this status, such as 403 (repeatable)
+    #[arg(long, value_name = "CODE", value_delimiter = ',', help_heading = "Budgets")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    retry_status: Vec<u16> [since 3],
 
     /// Network options.
     #[command(flatten)]

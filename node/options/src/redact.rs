@@ -2,6 +2,8 @@
 
 use url::{Position, Url};
 
+use crate::proxy::split_listed;
+
 /// What is shown in place of a secret.
 pub const MASK: &str = "REDACTED";
 /// Characters of a value that an error message quotes.
@@ -30,6 +32,10 @@ pub fn excerpt(text: &str) -> String {
 
 /// Masks everything between the scheme and the last `@`, because a password may contain any character.
 fn mask(text: &str) -> String {
+    if let Some((address, login)) = split_listed(text) {
+        // With an `@`, either end may be the login.
+        return if login.contains('@') { MASK.to_owned() } else { format!("{address}:{MASK}") };
+    }
     let Some((before, after)) = text.rsplit_once('@') else { return text.to_owned() };
     match before.split_once("://").filter(|(scheme, _)| !scheme.contains(':')) {
         Some((scheme, _)) => format!("{scheme}://{MASK}@{after}"),

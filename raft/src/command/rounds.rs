@@ -72,6 +72,12 @@ pub struct Recurring {
     /// The record of the last visit was lost, so the message is granted without its memory.
     #[prost(bool, tag = "11")]
     pub lost: bool,
+    /// In a grant: nothing leads to this dependent message any more, so this visit is its last.
+    #[prost(bool, tag = "12")]
+    pub last: bool,
+    /// Its own priority, while it has a lower one.
+    #[prost(uint32, optional, tag = "13")]
+    pub priority: Option<u32>,
 }
 
 impl Recurring {
@@ -193,6 +199,9 @@ pub struct Visit {
     /// See [`Recurring::rank`].
     #[prost(uint32, tag = "8")]
     pub rank: u32,
+    /// Whether it was granted as [`Recurring::last`].
+    #[prost(bool, tag = "9")]
+    pub last: bool,
 }
 
 /// A [`Command::Complete`] whose accepted results also store their visits. → [`Reply::Completed`](super::Reply::Completed)

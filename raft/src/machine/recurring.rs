@@ -6,6 +6,7 @@ use dolomedes_storage::{Result, engine::Family};
 use super::{
     apply::ApplyContext,
     key_context::KeyContext,
+    limits,
     put::SeenLookup,
     records::{Dead, Done, Stored, Tracked, take},
     rows::Rows,
@@ -25,7 +26,18 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 pub(super) struct Ended {
     id: MessageId,
     key: Bytes,
-    pub(super) message: Stored,
+    message: Stored,
+}
+
+impl Ended {
+    /// Restores its own priority, and returns the payload for its next visit.
+    fn come_due(&mut self) -> Recurring {
+        let mut recurring =
+            Recurring { scheduled: true, lost: false, ..Recurring::wrap(&self.message.payload) };
+        let own = recurring.priority.take().and_then(|own| u8::try_from(own).ok());
+        self.message.priority = own.unwrap_or(self.message.priority).min(limits::TOP_PRIORITY);
+        recurring
+    }
 }
 
 fn load(rows: &Rows<'_>, tables: Tables, queue: QueueId, fingerprint: u128) -> Result<Option<Tracked>> {
@@ -46,8 +58,9 @@ impl KeyContext<'_, '_> {
             Recurring { round: rounds.round, refreshes: rounds.refreshes, ..Recurring::wrap(&payload) };
         if let Some(own) = row(granted.fingerprint)? {
             granted.round = if own.dependent { own.round } else { rounds.round };
+            granted.scheduled &= own.better.is_none();
             granted.payload = own.better.unwrap_or(granted.payload);
-            granted.memory = own.memory;
+            (granted.memory, granted.last) = (own.memory, own.retiring);
         }
         if granted.subject.is_some() {
             granted.memory = row(granted.subject)?.unwrap_or_default().memory;
@@ -109,7 +122,7 @@ impl ApplyContext<'_, '_> {
         let (hints, mut row) = (hints.unwrap_or_else(|| Recurring::wrap(&message.payload)), before.clone());
         let of_put = if hints.dependent { hints.round } else { round };
         let is_better = round > 0 && hints.rank > 0 && hints.rank < row.rank;
-        let wakes = is_better || row.dependent && row.round < of_put;
+        let wakes = is_better || row.retiring || row.dependent && row.round < of_put;
         row.dependent &= hints.dependent;
         row.retiring = false;
         let mut status = status;
@@ -176,7 +189,10 @@ impl ApplyContext<'_, '_> {
         row.interval_ms = interval_ms;
         self.set_due(id, fingerprint, &mut row, interval_ms)?;
         match row.better.take() {
-            Some(payload) => self.replace_payload(id, &row, payload, rank > row.rank && row.rank > 0)?,
+            Some(payload) => {
+                let again = rank > row.rank && row.rank > 0 || visit.is_some_and(|visit| visit.last);
+                self.replace_payload(id, &row, payload, again)?;
+            }
             None => row.rank = rank,
         }
         self.track(id, fingerprint, &row);
@@ -200,7 +216,8 @@ impl ApplyContext<'_, '_> {
 
     /// Replaces the payload of a message that has just ended. With `again`, its visit used the old one and is repeated.
     fn replace_payload(&mut self, id: QueueId, row: &Tracked, payload: Bytes, again: bool) -> Result<()> {
-        let replaced = |old: &Bytes| Recurring { payload: payload.clone(), ..Recurring::wrap(old) };
+        let replaced =
+            |old: &Bytes| Recurring { payload: payload.clone(), scheduled: false, ..Recurring::wrap(old) };
         let (done, dead) = (self.tables.done(id, row.ended_at, row.id()), self.tables.dead(id, row.id()));
         if again {
             let Some(ended) = self.take_ended(id, row.id(), row.ended_at)? else { return Ok(()) };
@@ -233,11 +250,11 @@ impl ApplyContext<'_, '_> {
             }
             let round = self.existing(id)?.round();
             if row.retiring
-                && let Some(mut ended) = self.take_ended(id, row.id(), row.ended_at)?
+                && let Some(ended) = self.take_ended(id, row.id(), row.ended_at)?
             {
-                // Last, so that another message has time to lead here.
-                (ended.message.priority, row.round) = (0, round);
-                self.requeue_due(id, ended)?;
+                // Behind the others, which may still lead here.
+                row.round = round;
+                self.requeue_behind(id, ended, &mut row, false)?;
             }
             self.track(id, fingerprint, &row);
             break;
@@ -306,9 +323,31 @@ impl ApplyContext<'_, '_> {
         Ok(Some(Ended { id: message, key, message: stored }))
     }
 
-    /// Makes a message ready that has come due.
-    pub(super) fn requeue_due(&mut self, id: QueueId, ended: Ended) -> Result<()> {
-        let recurring = Recurring { scheduled: true, lost: false, ..Recurring::wrap(&ended.message.payload) };
+    /// Makes a message ready that has come due, at its old place in its key's order.
+    pub(super) fn requeue_due(&mut self, id: QueueId, mut ended: Ended) -> Result<()> {
+        let recurring = ended.come_due();
+        self.requeue(id, ended, &recurring)
+    }
+
+    /// The same behind all others, which would otherwise starve if a key's messages come due faster than they are completed.
+    /// With `may_lead`, one of the top priority keeps it, unless the last message that was granted had it too. The caller stores
+    /// the row.
+    pub(super) fn requeue_behind(
+        &mut self,
+        id: QueueId,
+        mut ended: Ended,
+        row: &mut Tracked,
+        may_lead: bool,
+    ) -> Result<()> {
+        let mut recurring = ended.come_due();
+        let context = self.recreated_key(id, &ended.key)?;
+        let is_next = context.key.ready == 0 || context.key.ready_from.0 > 0;
+        if !(may_lead && is_next && ended.message.priority == limits::TOP_PRIORITY) {
+            recurring.priority = Some(std::mem::take(&mut ended.message.priority).into());
+        }
+        ended.id = MessageId { index: self.index, ordinal: self.ordinal };
+        self.ordinal = self.ordinal.saturating_add(1);
+        (row.index, row.ordinal) = (ended.id.index, ended.id.ordinal);
         self.requeue(id, ended, &recurring)
     }
 

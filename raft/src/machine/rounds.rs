@@ -25,7 +25,12 @@ fn invalid(why: &str) -> Result<Reply> {
 
 /// Gives the queue and its keys their full budgets again.
 fn begin_round(queue: &mut Queue, now: LogTime) {
+    let was_cut_short = queue.is_at_budget() || queue.exhausted > 0;
     let Some(rounds) = &mut queue.rounds else { return };
+    if let Some(schedule) = rounds.schedule.filter(|_| was_cut_short) {
+        // Otherwise the messages that were left over would use up the budget just before the others come due.
+        rounds.horizon = now.saturating_add(schedule.min_ms / 2);
+    }
     rounds.round = rounds.round.saturating_add(1);
     (rounds.began, rounds.units_before, rounds.bytes_before) =
         (now, queue.counters.units, queue.counters.bytes);
@@ -149,13 +154,8 @@ impl ApplyContext<'_, '_> {
     pub(super) fn advance_rounds(&mut self, id: QueueId, steps: &mut usize) -> Result<()> {
         let now = self.now;
         let queue = self.existing(id)?;
-        let was_cut_short = queue.is_at_budget() || queue.exhausted > 0;
-        let Some(rounds) = queue.rounds.as_mut().filter(|it| it.to_replace.is_none()) else { return Ok(()) };
-        if let Some(schedule) = rounds.schedule.filter(|it| now.saturating_sub(rounds.began) >= it.min_ms) {
-            if was_cut_short {
-                // Otherwise the messages that were left over would use up the budget just before the others come due.
-                rounds.horizon = now.saturating_add(schedule.min_ms / 2);
-            }
+        let Some(rounds) = queue.rounds.as_ref().filter(|it| it.to_replace.is_none()) else { return Ok(()) };
+        if rounds.schedule.is_some_and(|it| now.saturating_sub(rounds.began) >= it.min_ms) {
             begin_round(queue, now);
         }
         self.continue_pass(id, steps)?;
@@ -233,7 +233,7 @@ impl ApplyContext<'_, '_> {
         while *steps > 0 {
             let now = self.now;
             let Some(rounds) = &self.existing(id)?.rounds else { break };
-            let until = now.max(rounds.horizon);
+            let (horizon, until) = (rounds.horizon, now.max(rounds.horizon));
             let Some(from) = rounds.due_from.filter(|from| *from <= until) else { break };
             let (from, to) = self.tables.times(Table::Due, id, from, LogTime::MAX);
             let mut next = None;
@@ -250,10 +250,15 @@ impl ApplyContext<'_, '_> {
                 }
                 *steps -= 1;
                 self.store.rows.delete(Family::State, row);
-                if let Some(tracked) = self.tracked(id, fingerprint)?
-                    && let Some(ended) = self.take_ended(id, tracked.id(), tracked.ended_at)?
-                {
-                    self.requeue_due(id, ended)?;
+                let Some(mut tracked) = self.tracked(id, fingerprint)? else { continue };
+                match self.take_ended(id, tracked.id(), tracked.ended_at)? {
+                    // A budget is spent on the same messages in each round.
+                    Some(ended) if due <= horizon => self.requeue_due(id, ended)?,
+                    Some(ended) => {
+                        self.requeue_behind(id, ended, &mut tracked, true)?;
+                        self.track(id, fingerprint, &tracked);
+                    }
+                    None => {}
                 }
             }
             if let Some(rounds) = &mut self.existing(id)?.rounds {

@@ -124,6 +124,7 @@ fn visit(sequence: u64, hints: &str) -> Visit {
         has_content: hint(hints, "to").is_none(),
         interval_ms: hint(hints, "interval").map_or(0, number),
         rank: hint(hints, "rank").map_or(0, number),
+        last: hint(hints, "last").is_some(),
     }
 }
 
@@ -131,7 +132,18 @@ fn visit(sequence: u64, hints: &str) -> Visit {
 fn tell_payload(payload: &Bytes) -> String {
     let Some(it) = Recurring::of(payload) else { return name(payload) };
     let memory = if it.memory.is_empty() { String::new() } else { format!(" memory {}", name(&it.memory)) };
-    format!("{} round {}{}{memory}", name(&it.payload), it.round, if it.scheduled { " due" } else { "" })
+    format!(
+        "{} round {}{}{memory}",
+        name(&it.payload),
+        it.round,
+        if it.last {
+            " last"
+        } else if it.scheduled {
+            " due"
+        } else {
+            ""
+        }
+    )
 }
 
 /// `id=outcome`, then any of `^attempt`, `~sequence`.

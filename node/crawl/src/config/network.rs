@@ -3,7 +3,7 @@
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
-use dolomedes_options::{HttpChoice, NetworkOptions, host_pattern, redact};
+use dolomedes_options::{HttpChoice, NetworkOptions, host_pattern, proxy, redact};
 use ipnet::IpNet;
 use url::Url;
 
@@ -76,18 +76,16 @@ pub fn network(options: &NetworkOptions) -> anyhow::Result<NetworkConfig> {
             .with_context(|| format!("--header `{name}`: the value contains a control character"))?;
         headers.push((name.trim().to_owned(), value.trim().to_owned()));
     }
-    let proxy = match &options.proxy {
-        None => None,
-        Some(text) => {
-            let shown = redact::excerpt(text);
-            let url = Url::parse(text).with_context(|| format!("--proxy `{shown}` is not a URL"))?;
-            ensure!(
-                matches!(url.scheme(), "http" | "https" | "socks5h"),
-                "--proxy `{shown}`: the scheme must be http, https or socks5h (names are resolved by the proxy)"
-            );
-            Some(url)
-        }
+    let parse_proxy = |text: &String| {
+        proxy::parse(text).with_context(|| {
+            format!(
+                "--proxy `{}` must be {}; names are resolved by the proxy",
+                redact::excerpt(text),
+                proxy::FORMS
+            )
+        })
     };
+    let proxy = options.proxy.as_ref().map(parse_proxy).transpose()?;
     if let Some(path) = &options.ca_file {
         std::fs::metadata(path).with_context(|| format!("--ca-file: cannot read `{}`", path.display()))?;
     }

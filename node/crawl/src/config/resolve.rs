@@ -181,7 +181,10 @@ mod tests {
             (with_job(|job| job.max_pages = Some(0)), "--max-pages must be at least 1"),
             (with_network(|network| network.header = vec!["x".into()]), "not of the form"),
             (with_network(|network| network.header = vec!["a b: x".into()]), "no header name"),
-            (with_network(|network| network.proxy = Some("ftp://x".into())), "the scheme must be"),
+            (
+                with_network(|network| network.proxy = Some("ftp://x".into())),
+                "must be an http, https or socks5h URL",
+            ),
             (with_network(|network| network.ca_file = Some("/nonexistent".into())), "--ca-file"),
             (with_network(|network| network.total_timeout = Some(0)), "--total-timeout"),
             (

@@ -55,6 +55,7 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     ),
     (&["only-changes"], Warns(|it| switch(it.run.only_changes))),
     (&["max-body"], Warns(|it| format!("{} bytes", it.network.max_body))),
+    (&["follow-logout"], Warns(|it| switch(it.run.follow_logout))),
     (&["traps"], Warns(|it| switch(it.run.traps))),
     // A new Cookie header also drops the stored cookies.
     (&["header", "credentials-host", "middleware", "send-traceparent"], Applies),
@@ -67,7 +68,7 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["allow-net", "ca-file", "proxy", "resolve", "http", "early-data", "tls-profile"], Applies),
     (&["client-cert", "client-key", "client-pem"], Applies),
     (&["dns-timeout", "connect-timeout", "tls-timeout", "first-byte-timeout"], Applies),
-    (&["idle-timeout", "total-timeout", "min-rate"], Applies),
+    (&["idle-timeout", "total-timeout", "min-rate", "retry-status"], Applies),
 ];
 
 impl JobSpec {

@@ -31,6 +31,10 @@ pub struct RunConfig {
     pub max_attempts: u32,
     /// Initial retry delay, in milliseconds.
     pub retry_delay_ms: u64,
+    /// Further statuses to retry.
+    pub retry_statuses: Vec<u16>,
+    /// Whether a crawl with credentials follows logout links.
+    pub follow_logout: bool,
     /// The size in bytes at which WARC files rotate.
     pub warc_size: u64,
     /// Whether trap detection is enabled.
@@ -56,7 +60,13 @@ impl RunConfig {
     }
 
     pub(super) fn resolve(options: &JobOptions) -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            options.retry_status.iter().all(|status| (400..600).contains(status)),
+            "--retry-status must be 400 to 599"
+        );
         Ok(Self {
+            retry_statuses: options.retry_status.clone(),
+            follow_logout: options.follow_logout,
             delay_ms: options.delay.unwrap_or(1_000),
             per_host: bounded("--per-host", options.per_host, 1, MAX_CONCURRENCY)?,
             concurrency: bounded("--concurrency", options.concurrency, 64, MAX_CONCURRENCY)?,

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use dolomedes_options::clock::Clock;
+use dolomedes_options::clock::{Clock, rfc3339_ms};
 use dolomedes_raft::{
     command::{Command, Consumer, LeaseRef, NewMessage, QueueId, QueueState, Reply},
     group::SubmitError,
@@ -33,7 +33,10 @@ use super::{
     schedule::scheduler::{HostId, HostScheduler},
     status::{summary::End, watch::Watch},
 };
+use crate::politeness::FetchResult;
 
+/// A longer pause that a host has asked for gets a warning.
+const LONG_WAIT_MS: u64 = 20_000;
 /// Grace period for requests in flight at shutdown.
 const STOP_TIMEOUT_MS: u64 = 3_000;
 /// Interval of status updates and lease renewal checks.
@@ -339,6 +342,20 @@ impl Run {
                     watch.on_breaker(&visitor.job, transition, blocked, now);
                 }
                 let after = scheduler.handle_result(host, visited.host, now);
+                if let Some(FetchResult::Response { status: status @ (429 | 503), .. }) = visited.host
+                    && let Some(hold_ms) =
+                        after.pace.as_ref().map(|pace| pace.hold_ms).filter(|ms| *ms > LONG_WAIT_MS)
+                {
+                    let (host, until) =
+                        (String::from_utf8_lossy(&lease.key), rfc3339_ms(now.saturating_add(hold_ms)));
+                    let until = until.get(..19).unwrap_or_default();
+                    watch.warn(
+                        "waits",
+                        &visitor.job,
+                        now,
+                        format!("{host} answered {status}; its URLs wait until {until}Z"),
+                    );
+                }
                 let result = Finished::new(lease, work.id, work.attempt, visited.outcome, after);
                 let result = result.with_record(visited.record).with_extras(visited.extras);
                 self.finish(result.with_outlinks(visited.outlinks))?;

@@ -11,8 +11,8 @@ pub enum ErrorCode {
     Fetch(FailureKind),
     /// The response has an error status.
     Status(u16),
-    /// The body ended early.
-    Incomplete,
+    /// The body ended early or cannot be decoded.
+    Body(Cut),
     /// A redirect names no target.
     RedirectWithoutLocation,
     /// A redirect's target is not a URL.
@@ -23,6 +23,8 @@ pub enum ErrorCode {
     RedirectLoop,
     /// A chain of redirects is too long.
     TooManyRedirects,
+    /// No redirect leads to the URL any more, and no link ever did. It is not requested.
+    Unlinked,
     /// No request was made.
     NotRequested(NotRequested),
 }
@@ -33,12 +35,13 @@ impl ErrorCode {
         Cow::Borrowed(match self {
             Self::Fetch(kind) => kind.as_str(),
             Self::Status(status) => return format!("status_{status}").into(),
-            Self::Incomplete => Cut::Incomplete.as_str(),
+            Self::Body(cut) => cut.as_str(),
             Self::RedirectWithoutLocation => "redirect_without_location",
             Self::RedirectInvalid => "redirect_invalid",
             Self::RedirectScheme => "redirect_scheme",
             Self::RedirectLoop => "redirect_loop",
             Self::TooManyRedirects => "too_many_redirects",
+            Self::Unlinked => "unlinked",
             Self::NotRequested(reason) => reason.as_str(),
         })
     }

@@ -264,6 +264,7 @@ async fn work_on(
                 || config.run.change_by.is_some()
                 || config.run.only_changes,
             options_hash,
+            sign_ins: fetch::login::SignIns::default(),
             causes: fetch::preflight::Causes::new(),
             large_sitemaps: fetch::large_sitemaps::LargeSitemaps::new(config.network.max_body),
             nothing_reached: (embedded && config.seed_file.is_none() && watch.counters().units == 0).into(),
@@ -361,7 +362,8 @@ pub fn limits(config: &CrawlConfig) -> SchedulerLimits {
     let breaker_failures = run.max_attempts;
     SchedulerLimits {
         concurrency: run.concurrency as usize,
-        robots: !config.job.ignore_robots,
+        // robots.txt also names the sitemaps.
+        robots: !config.job.ignore_robots || config.job.sitemaps,
         max_crawl_delay_ms: run.max_crawl_delay_ms,
         pace: PolitenessRules {
             delay_ms: run.delay_ms,

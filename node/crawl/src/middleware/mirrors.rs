@@ -79,13 +79,16 @@ impl Mirrors {
             return mirrored;
         }
         // A mirror may lack a page that the site has.
-        let direct = next.run(call).await;
-        if !status_below(&direct, 500) && is_missing(&mirrored) { mirrored } else { direct }
+        next.run(call).await
     }
 
     async fn site_first<'a>(&'a self, call: Call<'a>, next: Next<'a>) -> Reply {
         let mut reply = next.run(call.clone()).await;
         let failed = !status_below(&reply, 500);
+        // The host's pause must follow, and a mirror would hide it.
+        if reply.result.as_ref().is_ok_and(|response| response.headers.contains_key(header::RETRY_AFTER)) {
+            return reply;
+        }
         // robots.txt is usually a static file, so its speed says little about the site.
         if !failed && call.is_robots {
             return reply;
@@ -109,8 +112,8 @@ impl Mirrors {
                 self.switch(Some(base), if failed { "is failing" } else { "is slow" }, &call, next);
                 return if failed { mirrored } else { reply };
             }
-            // A mirror without robots.txt does not show that the site has none.
-            if failed && (served || fallback.is_none() && is_missing(&mirrored) && !call.is_robots) {
+            // A page that the mirror lacks is retried on the site.
+            if failed && served {
                 mirrored.result.iter_mut().for_each(|response| response.room = None);
                 fallback = Some(mirrored);
             }
@@ -119,7 +122,7 @@ impl Mirrors {
     }
 }
 
-/// Sends the call to a mirror, without the site's credentials, and presents the response as the site's.
+/// Sends the call to a mirror, without the site's credentials and cookies, and presents the response as the site's.
 async fn from_mirror<'a>(base: &Url, call: &Call<'a>, next: Next<'a>) -> Reply {
     let original = &call.request.url;
     let mut url = base.clone();
@@ -127,6 +130,7 @@ async fn from_mirror<'a>(base: &Url, call: &Call<'a>, next: Next<'a>) -> Reply {
     url.set_query(original.query());
     let mut mirrored = call.clone();
     mirrored.request.url = url.clone();
+    (mirrored.cookies, mirrored.is_mirrored) = (Vec::new(), true);
     let public = call.request.headers.iter().filter(|(_, value)| !value.is_sensitive());
     mirrored.request.headers = public.map(|(name, value)| (name.clone(), value.clone())).collect();
     let mut reply = next.run(mirrored).await;

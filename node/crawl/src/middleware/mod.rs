@@ -57,12 +57,21 @@ pub struct Call<'a> {
     pub proxy: Option<Url>,
     /// Exported cookies to merge into the crawl's jar first.
     pub(crate) cookies: Vec<u8>,
+    /// A mirror has a jar of its own, because cookies do not tell ports or a domain's hosts apart.
+    pub(crate) is_mirrored: bool,
 }
 
 impl Call<'_> {
     /// A call for a page without a referrer.
     pub fn new(request: Request) -> Self {
-        Self { request, referrer: None, is_robots: false, proxy: None, cookies: Vec::new() }
+        Self {
+            request,
+            referrer: None,
+            is_robots: false,
+            proxy: None,
+            cookies: Vec::new(),
+            is_mirrored: false,
+        }
     }
 }
 
@@ -141,6 +150,8 @@ struct Step {
 #[derive(Clone, Default)]
 pub struct Chain {
     steps: Vec<Step>,
+    /// Whether a built-in step sends a login, a token or cookies.
+    pub(crate) has_credentials: bool,
 }
 
 impl Chain {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use dolomedes_options::{document::read_text, file::check_key, host_pattern, redact, units};
+use dolomedes_options::{document::read_text, file::check_key, host_pattern, proxy, redact, units};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -202,6 +202,8 @@ impl Step {
             !hosts.is_empty() || !headers.values().any(HeaderValue::is_sensitive),
             "its credentials would go to every site; name their recipients with `hosts`"
         );
+        chain.has_credentials |= headers.values().any(HeaderValue::is_sensitive)
+            || self.0.keys().any(|key| key.starts_with("cookies-"));
         if !headers.is_empty() {
             chain.push_for(&hosts, SetHeaders(headers));
         }
@@ -293,10 +295,7 @@ impl Step {
     }
 
     fn proxies(&self) -> anyhow::Result<ProxyPool> {
-        let is_proxy = |url: &Url| matches!(url.scheme(), "http" | "https" | "socks5h") && url.has_host();
-        let urls = self.list("proxies", "an http, https or socks5h URL", |text| {
-            Url::parse(text).ok().filter(is_proxy)
-        })?;
+        let urls = self.list("proxies", proxy::FORMS, proxy::parse)?;
         let failures =
             self.typed("proxy-failures").ok().context("`proxy-failures` must be a whole number")?;
         Ok(ProxyPool::new(urls, failures.unwrap_or(3), self.duration("proxy-cooldown", 30_000)?))

@@ -157,6 +157,28 @@ async fn a_host_keeps_its_proxy_except_while_that_fails() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_proxy_is_blamed_only_if_the_site_answers_through_another() {
+    let (network, chain) =
+        (Network::default(), chain("proxies: ['http://p', 'http://q', 'http://r', 'http://s']"));
+    let own = network.get(&chain, "http://a/").await.1;
+    ["p", "q", "r", "s"].iter().for_each(|proxy| network.set(proxy, 0, 0));
+    for _ in 0..9 {
+        network.get(&chain, "https://dead/").await;
+    }
+    ["p", "q", "r", "s"].iter().for_each(|proxy| network.set(proxy, 200, 0));
+    assert_eq!(network.get(&chain, "http://a/").await.1, own);
+    assert_eq!(*network.events.lock().unwrap(), [""; 0]);
+
+    // A 502 may have come from the site, so it is not repeated at once. The retry takes another proxy.
+    network.set(&own, 502, 0);
+    let mut is_own = Vec::new();
+    for _ in 0..8 {
+        is_own.push(network.get(&chain, "http://a/").await.1 == own);
+    }
+    assert_eq!(is_own, [true, false, true, false, true, false, false, false]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn mirrors_take_over_and_hand_back() {
     let (network, chain) =
         (Network::default(), chain("{hosts: a, bearer-token: t, mirrors: 'http://m/copy'}"));
@@ -172,6 +194,7 @@ async fn mirrors_take_over_and_hand_back() {
         (30, (200, 10), (200, 10), "/recovered", "a", false),
         (0, (403, 10), (200, 10), "/forbidden", "a", false),
         (0, (0, 0), (404, 10), "/robots.txt", "a m", false),
+        (0, (500, 10), (404, 10), "/to-be-retried", "a m", false),
         (0, (503, 10), (200, 10), "/failing", "a m", true),
         (0, (200, 10), (429, 10), "/mirror-refuses", "m a", false),
         (0, (200, 10), (200, 10), "/back", "a", false),

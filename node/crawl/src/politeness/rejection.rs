@@ -1,12 +1,15 @@
 //! The circuit breaker for a host that rejects the crawler with 403 or 429. A core.
 //!
 //! A run of rejections may only be a forbidden section. So the breaker first probes a page that the host has served, and
-//! opens only if that is rejected too.
+//! opens only if that is rejected too. Likewise, a probe tells a broken section that answers 503 from an overloaded host.
 
 use super::FetchResult;
 
 /// Longest URL that is kept for probes.
 const MAX_PROBE_URL: usize = 2_048;
+
+/// Responses with 503 and no `Retry-After` in a row that lead to a probe.
+const UNAVAILABLE_BEFORE_PROBE: u32 = 2;
 
 /// When the breaker for 403 and 429 opens, and for how long.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,12 +45,37 @@ pub(crate) struct RejectionBreaker {
     /// The last URL that the host served.
     #[prost(string, tag = "5")]
     served: String,
+    /// Responses with 503 and no `Retry-After` since the last probe or success.
+    #[prost(uint32, tag = "6")]
+    unavailable: u32,
+    /// The last probe after a 503 was served. From then on each 503 is followed by a probe instead of a pause.
+    #[prost(bool, tag = "7")]
+    has_broken_section: bool,
 }
 
 impl RejectionBreaker {
     /// Whether the next request must be a probe, with no other in flight.
     pub(crate) fn needs_probe(&self, rules: &RejectionRules) -> bool {
+        self.is_rejected(rules) || rules.threshold > 0 && self.doubts_outage()
+    }
+
+    fn is_rejected(&self, rules: &RejectionRules) -> bool {
         rules.threshold > 0 && self.rejections >= rules.threshold
+    }
+
+    fn doubts_outage(&self) -> bool {
+        !self.served.is_empty()
+            && self.unavailable >= if self.has_broken_section { 1 } else { UNAVAILABLE_BEFORE_PROBE }
+    }
+
+    /// What `result` says about the whole host. In a broken section, a 503 is one page's error.
+    pub(crate) fn for_host(&self, result: FetchResult) -> FetchResult {
+        match result {
+            FetchResult::Response { status: 503, retry_after_ms: None } if self.has_broken_section => {
+                FetchResult::Response { status: 500, retry_after_ms: None }
+            }
+            other => other,
+        }
     }
 
     /// Whether it is open or half-open.
@@ -81,6 +109,15 @@ impl RejectionBreaker {
         is_probe: bool,
         now_ms: u64,
     ) -> Option<Transition> {
+        let is_served = matches!(result, FetchResult::Response { status: 200..=299 | 304, .. });
+        if is_probe && self.doubts_outage() {
+            (self.unavailable, self.has_broken_section) = (0, is_served);
+        } else if result == (FetchResult::Response { status: 503, retry_after_ms: None }) {
+            self.unavailable = self.unavailable.saturating_add(1);
+        } else if is_served {
+            self.unavailable = 0;
+        }
+        let is_probe = is_probe && self.is_rejected(rules);
         match result {
             FetchResult::Response { status: status @ (403 | 429), .. } => {
                 self.status = status.into();
@@ -110,6 +147,26 @@ impl RejectionBreaker {
 #[cfg(test)]
 mod tests {
     use super::{Transition::*, *};
+
+    #[test]
+    fn a_503_pauses_the_host_unless_a_probe_has_shown_that_it_is_up() {
+        let rules = RejectionRules { threshold: 9, cooldown_ms: 100, probes: 2 };
+        // `?` marks a probe, and `!` a pause.
+        for expected in
+            ["503! 503! 503!", "200 503! 200 503! 503! ?200 503 ?200 200 503 ?503! 503! 503! ?503! 503!"]
+        {
+            let mut breaker = RejectionBreaker::default();
+            let told = expected.split(' ').map(|word| {
+                let status = word.trim_matches(['?', '!']).parse().unwrap();
+                let (result, is_probe) =
+                    (FetchResult::Response { status, retry_after_ms: None }, breaker.needs_probe(&rules));
+                assert_eq!(breaker.on_result(&rules, "http://a/", result, is_probe, 0), None);
+                let pauses = status == 503 && breaker.for_host(result) == result;
+                format!("{}{status}{}", if is_probe { "?" } else { "" }, if pauses { "!" } else { "" })
+            });
+            assert_eq!(told.collect::<Vec<_>>().join(" "), expected);
+        }
+    }
 
     #[test]
     fn only_a_rejected_probe_opens_the_breaker() {

@@ -7,6 +7,7 @@
 pub mod char_ref;
 pub mod charset;
 pub mod content_type;
+pub mod css;
 pub mod element;
 pub mod links;
 mod prescan;

@@ -90,7 +90,7 @@ pub struct SitemapReport {
     pub broken: bool,
 }
 
-/// Parses a file and calls `on_entry` for each entry. Never fails: errors are counted in the report.
+/// Parses a file and calls `on_entry` for each entry, and for each translation that one names. Never fails: errors are counted in the report.
 pub fn read(file: &[u8], limits: &SitemapLimits, mut on_entry: impl FnMut(SitemapEntry)) -> SitemapReport {
     if file.starts_with(&[0x1f, 0x8b]) {
         read_decoded(BufReader::new(MultiGzDecoder::new(file)), limits, &mut on_entry)
@@ -108,6 +108,16 @@ pub fn is_sitemap(file: &[u8]) -> bool {
         SitemapFormat::Text => report.entries > report.errors,
         _ => true,
     }
+}
+
+/// Skips the warnings that a server's script has printed before a sitemap's root element. Any other file is returned whole.
+pub fn after_notices(file: &[u8]) -> &[u8] {
+    let head = &file[..file.len().min(8 << 10)];
+    let root = ["<urlset", "<sitemapindex"]
+        .iter()
+        .filter_map(|root| memchr::memmem::find(head, root.as_bytes()))
+        .min();
+    root.filter(|_| !is_sitemap(file)).map_or(file, |at| &file[at..])
 }
 
 fn read_decoded<R: BufRead>(
@@ -164,6 +174,13 @@ impl Output<'_> {
         } else {
             self.entries += 1;
             (self.on_entry)(entry);
+        }
+    }
+
+    /// A translation of an entry. It does not count towards the limit on entries.
+    fn alternate(&mut self, loc: String) {
+        if (1..=self.limits.max_loc_bytes).contains(&loc.len()) {
+            (self.on_entry)(SitemapEntry { loc, ..SitemapEntry::default() });
         }
     }
 

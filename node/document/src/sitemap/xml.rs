@@ -95,6 +95,9 @@ impl Scanner<'_> {
             self.on_root(name);
             return;
         };
+        if format == SitemapFormat::UrlSet && local == "link" && self.draft.is_some() {
+            return alternate(tag).into_iter().for_each(|loc| self.output.alternate(loc));
+        }
         if !self.is_own(name) {
             return;
         }
@@ -219,7 +222,7 @@ fn entry_name(format: SitemapFormat) -> &'static str {
     }
 }
 
-/// The target of an Atom link that leads to the entry itself (RFC 4287 section 4.2.7.2).
+/// The target of an Atom link that leads to the entry itself (RFC 4287 section 4.2.7.2), or of a sitemap's `xhtml:link`.
 fn alternate(tag: &BytesStart<'_>) -> Option<String> {
     let attribute = |name: &str| {
         let found =

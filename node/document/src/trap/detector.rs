@@ -44,6 +44,8 @@ pub struct Page<'a> {
     pub is_html: bool,
     /// Hash of what extraction rules found in it, if any applied.
     pub data: Option<u64>,
+    /// Whether a new link extends its URL by the directory name by which that extends its referrer; see [`reproduces`].
+    pub reproduces: bool,
 }
 
 /// Evidence that a page is part of a trap.
@@ -53,6 +55,8 @@ pub struct Stale {
     /// The run that stops a pattern.
     limit: u32,
     kind: TrapKind,
+    /// Whether its referrer was stale too. Until then, nothing shows that such pages lead only to more of them.
+    is_inherited: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,6 +76,22 @@ struct State {
 pub struct Detector {
     rules: TrapRules,
     state: Mutex<State>,
+}
+
+/// The hash of a host's content, and the first of its two slots. With two, frequent hashes do not keep evicting each other.
+fn slot(host: u64, content: u64) -> (u64, usize) {
+    let hash = xxh3_64_with_seed(&content.to_le_bytes(), host);
+    (hash, (hash as usize % CONTENT_SLOTS) & !1)
+}
+
+/// The link by which `page` would reproduce itself, if it is one directory below `referrer`: that directory's name once more.
+/// Trees of numbers or hashes repeat their names legitimately, so the name must be a word.
+pub fn reproduces(referrer: &str, page: &str) -> Option<String> {
+    let suffix =
+        page.strip_prefix(referrer).filter(|suffix| referrer.ends_with('/') && suffix.ends_with('/'))?;
+    let is_word = suffix.len() > 3
+        && suffix.bytes().any(|byte| byte.is_ascii_alphabetic() && !byte.is_ascii_hexdigit());
+    is_word.then(|| [page, suffix].concat())
 }
 
 impl Detector {
@@ -113,6 +133,12 @@ impl Detector {
         let new_items = known_data == Some(false) && !self.is_suspicious(page.url);
         let stale = (duplicate || templated) && !new_items;
 
+        let mark = |url: &str| xxh3_64_with_seed(url.as_bytes(), 2);
+        let is_inherited = stale && self.has_seen(host, mark(page.referrer));
+        if stale {
+            self.seen(host, mark(page.url.as_str()));
+        }
+
         let counters = &mut self.state().counters;
         if let Some(pattern) = pattern {
             let counter = counters.get_or_insert_mut(pattern, Counter::default);
@@ -129,6 +155,7 @@ impl Detector {
             run: counter.stale_run,
             limit: if duplicate { self.rules.max_same_content } else { TEMPLATE_RUN },
             kind: suspicion.unwrap_or(TrapKind::SameContent),
+            is_inherited,
         })
     }
 
@@ -146,6 +173,9 @@ impl Detector {
             if let Some(stem) = stem.filter(|stem| link.as_str().starts_with(stem)) {
                 return Some(SuspectedTrap::new(TrapKind::PathRepetition, &format!("{stem}*")));
             }
+            if !stale.is_inherited {
+                return None;
+            }
             let pattern = pattern::of(link);
             if stale.run.min(self.counter(xxh3_64(pattern.as_bytes())).stale_run) >= stale.limit {
                 return Some(SuspectedTrap::new(stale.kind, &pattern));
@@ -160,6 +190,9 @@ impl Detector {
         if let Some(suspicion) = suspect(page.url, &self.rules) {
             return Some(suspicion.kind);
         }
+        if page.reproduces {
+            return Some(TrapKind::PathVariants);
+        }
         if pattern::adds_filter(page.referrer, page.url.as_str()) {
             return Some(TrapKind::Facets);
         }
@@ -171,15 +204,18 @@ impl Detector {
 
     /// Records a content hash of a host and returns whether it was there already.
     fn seen(&self, host: u64, content: u64) -> bool {
-        let hash = xxh3_64_with_seed(&content.to_le_bytes(), host);
-        // Two slots per hash, so that two frequent hashes do not keep evicting each other.
-        let at = (hash as usize % CONTENT_SLOTS) & !1;
+        let (hash, at) = slot(host, content);
         let slots = &mut self.state().contents[at..at + 2];
         let seen = slots.contains(&hash);
         if slots[0] != hash {
             slots[1] = std::mem::replace(&mut slots[0], hash);
         }
         seen
+    }
+
+    fn has_seen(&self, host: u64, content: u64) -> bool {
+        let (hash, at) = slot(host, content);
+        self.state().contents[at..at + 2].contains(&hash)
     }
 
     fn counter(&self, key: u64) -> Counter {

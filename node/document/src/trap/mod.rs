@@ -10,7 +10,7 @@ mod tests;
 
 use std::fmt;
 
-pub use detector::{Detector, Page};
+pub use detector::{Detector, Page, reproduces};
 pub use shape::suspect;
 
 /// Thresholds for trap detection.

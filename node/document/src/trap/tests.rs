@@ -31,6 +31,8 @@ fn crawl(site: Site, hosts: usize, max_pages: usize) -> (usize, usize) {
             content: &text,
             is_html: true,
             data: None,
+            reproduces: super::reproduces(&referrer, url.as_str())
+                .is_some_and(|it| links.iter().any(|link| link.as_str() == it)),
         };
         let reasons = detector
             .observe(&page)
@@ -52,7 +54,13 @@ fn word(of: impl ToString) -> String {
 
 #[test]
 fn traps_end() {
-    let traps: [(&str, usize, Site); 10] = [
+    let traps: [(&str, usize, Site); 11] = [
+        ("relative menu, echoed", 500, |url, _| {
+            (
+                format!("Shop, news, help. {} was not found", url.path()),
+                ["shop/", "news/", "help/", "jobs/", "press/"].map(String::from).into(),
+            )
+        }),
         ("tracking pixel", 2_000, |url, _| {
             (format!("Home<img src={}>", word(url)), vec!["a/".into(), "b/".into()])
         }),
@@ -78,7 +86,21 @@ fn traps_end() {
 
 #[test]
 fn sites_that_yield_new_content_lose_nothing() {
-    let sites: [(&str, Site); 5] = [
+    let sites: [(&str, Site); 7] = [
+        ("alike pages that each lead to a file", |url, n| match (url.path(), url.query()) {
+            ("/", _) => (
+                word(n),
+                (0..300).map(|k| format!("/get?{n}={k}")).chain([format!("/?page={}", n + 1)]).collect(),
+            ),
+            (_, Some(query)) if !query.ends_with("&now") => {
+                ("Your download is ready".into(), vec![format!("?{query}&now")])
+            }
+            _ => (word(url), Vec::new()),
+        }),
+        ("tree of dates", |url, _| match url.path().len() {
+            ..10 => (format!("Index of {}", url.path()), (1..30).map(|k| format!("{k:02}/")).collect()),
+            _ => (word(url), Vec::new()),
+        }),
         ("ids like dates", |_, n| (word(n), vec![format!("/product/48213/01/{}", n + 1)])),
         ("catalogue", |_, n| {
             (format!("Item {n}"), (1..4).map(|k| format!("/?a=b&c=d&id={}", n * 3 + k)).collect())

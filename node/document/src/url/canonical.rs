@@ -310,6 +310,16 @@ fn is_tracking(name: &[u8]) -> bool {
     starts_with_ignoring_case(name, b"utm_") || NAMES.iter().any(|known| name.eq_ignore_ascii_case(known))
 }
 
+/// The `name=value` in a URL's query that is dropped as a session id only because of its value's form. Such a name may also
+/// select content.
+pub fn doubtful_session_id(url: &str) -> Option<&str> {
+    url.split_once('?')?.1.split('&').find(|parameter| {
+        parameter.split_once('=').is_some_and(|(name, value)| {
+            is_session(name.as_bytes(), value.as_bytes()) && !is_session(name.as_bytes(), b"")
+        })
+    })
+}
+
 fn is_session(name: &[u8], value: &[u8]) -> bool {
     const ALWAYS: [&[u8]; 2] = [b"phpsessid", b"jsessionid"];
     const WITH_TOKEN: [&[u8]; 4] = [b"sid", b"sessid", b"sessionid", b"session_id"];

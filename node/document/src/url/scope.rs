@@ -182,7 +182,7 @@ pub struct Scope {
 
 impl Scope {
     /// Prepares a scope around canonical `seeds`. Patterns are regular expressions (syntax of the `regex` crate) that
-    /// are searched for anywhere in the canonical URL. With include patterns, one of them has to match; an exclude
+    /// are searched for anywhere in the canonical URL, and in its percent-decoded form. With include patterns, one of them has to match; an exclude
     /// pattern that matches always wins.
     pub fn new(
         kind: ScopeKind,
@@ -209,14 +209,28 @@ impl Scope {
             (None, _) | (_, Some(None)) => {}
             (Some(OutReason::Host), Some(Some(reason))) | (Some(reason), _) => return Verdict::Out(reason),
         }
-        if self.include.as_ref().is_some_and(|patterns| !patterns.is_match(url.as_str())) {
+        if self.include.as_ref().is_some_and(|patterns| !matches(patterns, url)) {
             return Verdict::Out(OutReason::NotIncluded);
         }
-        if self.exclude.as_ref().is_some_and(|patterns| patterns.is_match(url.as_str())) {
+        if self.is_excluded(url) {
             return Verdict::Out(OutReason::Excluded);
         }
         Verdict::In
     }
+
+    /// Whether an exclude pattern matches, wherever the URL is.
+    #[doc(hidden)]
+    pub fn is_excluded(&self, url: &Url) -> bool {
+        self.exclude.as_ref().is_some_and(|patterns| matches(patterns, url))
+    }
+}
+
+/// Tries the URL as it is sent, and as an address bar shows it.
+fn matches(patterns: &RegexSet, url: &Url) -> bool {
+    let text = url.as_str();
+    patterns.is_match(text)
+        || text.contains('%')
+            && patterns.is_match(&percent_encoding::percent_decode_str(text).decode_utf8_lossy())
 }
 
 /// Host and explicit port. Default ports are omitted, so http and https count as one host.

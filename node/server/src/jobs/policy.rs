@@ -159,9 +159,9 @@ fn allow_list<T>(
 }
 
 fn proxy(text: &str) -> anyhow::Result<Url> {
-    let is_proxy = |url: &Url| matches!(url.scheme(), "http" | "https" | "socks5h") && url.has_host();
-    let url = Url::parse(text).ok().filter(is_proxy);
-    url.with_context(|| format!("the proxy `{}` is not an http, https or socks5h URL", redact::excerpt(text)))
+    dolomedes_options::proxy::parse(text).with_context(|| {
+        format!("the proxy `{}` is not {}", redact::excerpt(text), dolomedes_options::proxy::FORMS)
+    })
 }
 
 /// A proxy's scheme, host and port, without its login.

@@ -122,6 +122,10 @@ impl Digests {
         self.rules.iter().find(|rule| rule.name == name)
     }
 
+    pub(super) fn rule_names(&self) -> impl Iterator<Item = &str> {
+        self.rules.iter().map(|rule| rule.name.as_str())
+    }
+
     /// Whether the page had no items.
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()

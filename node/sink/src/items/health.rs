@@ -29,6 +29,7 @@ struct Rule {
     successes: u32,
     /// The highest number of successes in a sample since the last warning.
     best: u32,
+    has_unchanged_items: bool,
 }
 
 impl Health {
@@ -54,6 +55,13 @@ impl Health {
             }
         }
         warnings
+    }
+
+    /// Notes that a page still has these items, although it was not downloaded.
+    pub fn confirm(&mut self, items: &super::Digests) {
+        for name in items.rule_names() {
+            self.rules.get_mut(name).into_iter().for_each(|rule| rule.has_unchanged_items = true);
+        }
     }
 
     /// Warnings for the rules that have had no result so far.
@@ -95,6 +103,7 @@ impl Rule {
         let RuleCounts { pages, items, empty, missing_required, .. } = self.counts;
         let problem = match (pages, items) {
             _ if self.offered == 0 => return None,
+            (_, 0) if self.has_unchanged_items => return None,
             (0, _) => "has matched no page; check its `match`",
             _ if empty == pages => "has produced no item; check its selectors",
             (_, 1..) if missing_required == items => {

@@ -24,7 +24,7 @@ pub use self::pool::EXTRACTION_THREAD;
 
 /// The name of the output file.
 pub const FILE: &str = "items.jsonl";
-const TRUNCATED: &str = "the page is incomplete, so values may be cut off or missing; see --max-body";
+const TRUNCATED: &str = "the page is incomplete, so values may be cut off or missing; `cap` in its record says why, and --max-body raises the size limit";
 /// Bytes of item lines per page. Each line repeats the URL, so the engine's limit on field data does not bound them.
 const MAX_ITEM_BYTES: usize = 32 << 20;
 

@@ -43,7 +43,7 @@ pub(super) async fn run(RefreshArgs { to, name, wait: waits, json }: RefreshArgs
     };
     let text = format!("job {name} {action}; {}", condition(&client.show_job(name).await?));
     if waits {
-        eprintln!("{text}");
+        eprintln!("job {name} {action}");
         return wait(&client, name, json, None).await;
     }
     say(&if json { serde_json::json!({"name": name, "started": started}).to_string() } else { text })

@@ -22,7 +22,7 @@ fn a_broken_section_does_not_mark_the_host_dead() {
         let done = crawl(&site, [site.url("a.test", "/")], |job| {
             job.set("--retry-delay", "5");
             if ignore_robots {
-                job.flag("--ignore-robots");
+                job.flag("--ignore-robots").flag("--no-sitemaps");
             }
         });
         assert_titles(&done.records, ["/good"]);

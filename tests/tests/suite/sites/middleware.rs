@@ -44,7 +44,8 @@ fn a_slow_host_gets_a_longer_delay() {
         job.set("--middleware", "adaptive-delay: 6")
             .set("--delay", "10")
             .set("--per-host", "1")
-            .flag("--ignore-robots");
+            .flag("--ignore-robots")
+            .flag("--no-sitemaps");
     });
     assert!(site.log().min_gap("a.test") >= Some(Duration::from_millis(250)));
 }

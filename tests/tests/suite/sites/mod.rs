@@ -5,6 +5,7 @@ mod credentials;
 mod failures;
 mod groups;
 mod middleware;
+mod ordinary;
 mod recrawl;
 mod redirects;
 mod sitemaps;

@@ -143,6 +143,38 @@ fn every_and_refresh_can_be_swapped() {
 }
 
 #[test]
+fn a_schedule_that_cannot_keep_up_starves_no_page() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| {
+        let next = request.path[1..].parse().map_or(0, |page: u32| (page + 3).min(11));
+        Reply::page("", (next.saturating_sub(2)..=next).map(|page| format!("/{page}")))
+    });
+    let mut job = Job::new(&site);
+    let running = job.seed(site.url("a.test", "/")).set("--delay", "250").set("--every", "1s").start();
+    eventually("every page is revisited", DEADLINE, || {
+        let hits: Vec<usize> = (0..12).map(|page| site.log().hits("a.test", &format!("/{page}"))).collect();
+        if hits.iter().all(|hits| *hits >= 2) { Ok(()) } else { Err(format!("{hits:?}")) }
+    });
+    running.kill();
+}
+
+#[test]
+fn links_that_a_header_hid_are_found_when_it_is_gone() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| {
+        let page = Reply::page("", ["/b"]).header("ETag", "\"1\"");
+        match (request.header("if-none-match"), request.visit) {
+            (Some(_), _) => Reply::status(304),
+            (_, 1) => page.header("X-Robots-Tag", "nofollow"),
+            _ => page,
+        }
+    });
+    let mut job = Job::new(&site);
+    job.seed(site.url("a.test", "/")).flag("--refresh");
+    assert_eq!([paths_of_run(&job, &site), paths_of_run(&job, &site)], [&["/"][..], &["/", "/b"]]);
+}
+
+#[test]
 fn an_adaptive_schedule_follows_changes_and_lastmod() {
     let site = Site::start();
     site.host("a.test", |request: &Request| match request.path.as_str() {

@@ -33,7 +33,7 @@ fn a_loop_that_sets_cookies_ends() {
         Reply::redirect(302, to).header("Set-Cookie", format!("n={}", request.visit))
     });
     let mut job = Job::new(&site);
-    job.seed(site.url("a.test", "/")).flag("--ignore-robots").complete(DEADLINE);
+    job.seed(site.url("a.test", "/")).flag("--ignore-robots").flag("--no-sitemaps").complete(DEADLINE);
     assert_eq!((site.log().len(), job.records().all.last().unwrap().error()), (6, "redirect_loop"));
 }
 

@@ -18,7 +18,7 @@ use crate::{crawl::ErrorCode, politeness::FetchResult};
 pub enum ResponseClass {
     /// A response to keep, whatever its status.
     Page,
-    /// A page whose body ended early.
+    /// A page whose body ended early or is corrupt.
     Incomplete,
     /// A redirect, with its target.
     Redirect(Url),
@@ -51,9 +51,13 @@ pub fn classify(url: &Url, exchange: &Result<Fetched, FetchFailure>) -> Response
         Err(RedirectError::Scheme(_)) => return ResponseClass::BrokenRedirect(ErrorCode::RedirectScheme),
     }
     match response.status.as_u16() {
-        // RFC 9110 15.5.9, RFC 8470 5.2, RFC 6585 4, and the statuses that gateways use for a failing origin.
-        status @ (408 | 425 | 429 | 500 | 502 | 503 | 504) => ResponseClass::Retry(ErrorCode::Status(status)),
-        200..=299 if response.truncated == Some(Cut::Incomplete) => ResponseClass::Incomplete,
+        // RFC 9110 15.5.9, RFC 8470 5.2, RFC 6585 4, and the statuses that gateways and CDNs use for a failing origin.
+        status @ (408 | 425 | 429 | 500 | 502..=504 | 520..=524 | 530) => {
+            ResponseClass::Retry(ErrorCode::Status(status))
+        }
+        200..=299 if matches!(response.truncated, Some(Cut::Incomplete | Cut::Framing | Cut::Damaged)) => {
+            ResponseClass::Incomplete
+        }
         _ => ResponseClass::Page,
     }
 }

@@ -5,6 +5,7 @@ pub(super) mod classify;
 pub(super) mod credentials;
 pub(super) mod hsts;
 pub(super) mod large_sitemaps;
+pub(super) mod login;
 pub(super) mod preflight;
 pub(super) mod redirect;
 pub(super) mod request;

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     crawl::{parse::link_rules::Source, schedule::scheduler::LeasedTask},
+    politeness::FetchResult,
     robots::RobotsVerdict,
 };
 
@@ -81,11 +82,25 @@ impl Visitor {
         pause: Duration,
         sent: &(dyn Fn() + Send + Sync),
     ) -> (RobotsFetched, Vec<NewMessage>) {
-        let mut fetched = if self.rules.ignore_robots {
+        let mut fetched = if self.rules.ignore_robots && !self.rules.sitemaps {
             self.requester.probe(host, sent).await
         } else {
             self.requester.robots(host, previous, pause, sent).await
         };
+        let sitemaps = fetched.verdict.take_sitemaps();
+        if self.rules.ignore_robots {
+            fetched.verdict = self.requester.without_rules().verdict;
+            if fetched.cause.is_some() && self.rules.sitemaps {
+                let text =
+                    format!("the robots.txt of {host} cannot be read, so its sitemaps are not crawled");
+                self.watch.warn("sitemaps", &self.job, self.clock.now_ms(), text);
+            }
+            match fetched.result {
+                FetchResult::Response { .. } => fetched.cause = None,
+                // Only the pages count against the host. A probe without a response still fails.
+                _ => fetched.result = FetchResult::Abandoned,
+            }
+        }
         match fetched.cause.take() {
             None => self.on_reached(),
             Some(cause) => {
@@ -98,7 +113,6 @@ impl Visitor {
                 self.causes.put(host, cause);
             }
         }
-        let sitemaps = fetched.verdict.take_sitemaps();
         let next =
             next.filter(|_| !self.extractor.current().is_some_and(|version| version.rules.follow_only()));
         let messages =

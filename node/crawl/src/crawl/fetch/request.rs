@@ -55,7 +55,7 @@ pub struct Requester {
     clock: Clock,
 }
 
-/// The single partition of the jar: one process crawls one job.
+/// The jar's partition for the crawled sites.
 pub(crate) const JOB: u64 = 0;
 
 impl Requester {
@@ -240,7 +240,7 @@ impl Requester {
         fetched
     }
 
-    fn without_rules(&self) -> RobotsFetched {
+    pub(super) fn without_rules(&self) -> RobotsFetched {
         let verdict = RobotsVerdict::from_answer(
             RobotsAnswer::RedirectsExceeded,
             &self.robots,

@@ -2,7 +2,9 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use dolomedes_netproto::fetch::{ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions};
+use dolomedes_netproto::fetch::{
+    ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions, cookies::MAX_PER_SITE,
+};
 use http::header;
 use lru::LruCache;
 use url::Url;
@@ -13,6 +15,8 @@ use super::{
 };
 use crate::middleware::{BoxFuture, Call, Reply, Transport};
 
+/// The jar's partition for mirrors.
+const MIRRORS: u64 = JOB + 1;
 /// Proxies whose connections are kept.
 const MAX_PROXIES: usize = 1_024;
 
@@ -68,8 +72,9 @@ impl Transport for Sender<'_> {
                 headers.remove(header::PROXY_AUTHORIZATION);
             }
             headers.extend(request.headers);
-            cookies.import(JOB, &call.cookies);
-            if let Some(cookie) = cookies.header(JOB, &url) {
+            let jar = if call.is_mirrored { MIRRORS } else { JOB };
+            cookies.import(jar, &call.cookies);
+            if let Some(cookie) = cookies.header(jar, &url) {
                 merge_cookies(&mut headers, cookie);
             }
             request.headers = headers;
@@ -79,7 +84,13 @@ impl Transport for Sender<'_> {
             };
             let result = self.requester.telemetry.fetch(&fetcher, request, self.sent).await;
             let cookies_changed =
-                result.as_ref().is_ok_and(|response| cookies.store(JOB, &url, &response.headers));
+                result.as_ref().is_ok_and(|response| cookies.store(jar, &url, &response.headers));
+            if let Some(site) = cookies.take_first_eviction() {
+                self.announce(format!(
+                    "warning: {site} has over {MAX_PER_SITE} cookies or 7 KiB of them, so some are dropped; if a login is \
+                     lost, give fewer cookies. Further sites are not reported"
+                ));
+            }
             Reply { cookies_changed, ..Reply::new(result) }
         })
     }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use dolomedes_document::scan::{ContentType, DocumentKind};
-use dolomedes_netproto::fetch::{FailureKind, FetchFailure, Fetched};
+use dolomedes_netproto::fetch::{Cut, FailureKind, FetchFailure, Fetched};
 use dolomedes_options::clock::Clock;
 use dolomedes_raft::command::{NewMessage, Outcome};
 use dolomedes_sink::{
@@ -29,6 +29,7 @@ use super::{
     cause::Cause,
     classify::{self, ResponseClass},
     large_sitemaps::LargeSitemaps,
+    login::SignIns,
     preflight::Causes,
     redirect::{self, Hop},
     request::Requester,
@@ -105,6 +106,7 @@ pub(crate) struct Visitor {
     /// See [`options_hash`].
     pub options_hash: u64,
     pub causes: Causes,
+    pub sign_ins: SignIns,
     pub large_sitemaps: LargeSitemaps,
     /// See [`Cause::attempts`].
     pub nothing_reached: AtomicBool,
@@ -119,6 +121,10 @@ impl Visitor {
         sent: &(dyn Fn() + Send + Sync),
     ) -> Visited {
         let mut record = self.blank_record(work, revisit);
+        if record.tracking.is_last() {
+            sent();
+            return Visited { host: Some(FetchResult::Abandoned), ..self.retire(work, record) };
+        }
         let fingerprint = self.rules.fingerprint(&work.task.url);
         let (max_body, _permit) = self.large_sitemaps.allowance(fingerprint, work.task.kind).await.unzip();
         let attempt = observe::attempt(&self.job, fingerprint, work);
@@ -132,7 +138,13 @@ impl Visitor {
             let Reply { result: exchange, source, cookies_changed, .. } = reply;
             record.optional.source = source.map(String::from);
             let host = Some(classify::host_result(&exchange, SystemTime::now()));
-            let class = classify::classify(&work.url, &exchange);
+            let status = exchange.as_ref().map_or(0, |response| response.status.as_u16());
+            let class = match classify::classify(&work.url, &exchange) {
+                ResponseClass::Page if self.run.retry_statuses.contains(&status) => {
+                    ResponseClass::Retry(ErrorCode::Status(status))
+                }
+                class => class,
+            };
             describe(&mut record.page, &exchange);
             self.watch.activity().request(&work.url, &record.page);
             if let Ok(response) = &exchange {
@@ -150,7 +162,8 @@ impl Visitor {
                 ResponseClass::Incomplete
                     if work.failures + 1 < self.run.max_attempts.min(INCOMPLETE_ATTEMPTS) =>
                 {
-                    self.retry(work, record, exchange, ErrorCode::Incomplete)
+                    let cut = exchange.as_ref().ok().and_then(|response| response.truncated);
+                    self.retry(work, record, exchange, ErrorCode::Body(cut.unwrap_or(Cut::Incomplete)))
                 }
                 ResponseClass::Incomplete => self.page(work, record, exchange).await,
                 ResponseClass::Redirect(target) => {
@@ -176,6 +189,9 @@ impl Visitor {
         reason: NotRequested,
     ) -> Visited {
         let mut record = self.blank_record(&work, revisit);
+        if record.tracking.is_last() {
+            return self.retire(&work, record);
+        }
         let code = ErrorCode::NotRequested(reason);
         if reason == NotRequested::Robots {
             self.warn_of_seed(
@@ -242,7 +258,7 @@ impl Visitor {
             extracted =
                 self.extractor.extract(version, &work.url, &response, &record.page.fetched_at, with).await;
         }
-        let unchanged = record.tracking.has_processed(&response.body, context);
+        let unchanged = record.tracking.has_processed(&response, context);
         let follow = RuleResults {
             links: &extracted.rest.follow,
             only: follow_only,
@@ -254,7 +270,7 @@ impl Visitor {
             let _span = observe::parse_span();
             parse_response(&source, response, follow, record)
         };
-        let Parsed { outlinks, skipped, is_page, reloads, leads_to } = if inline {
+        let Parsed { outlinks, skipped, warnings, is_page, reloads, leads_to } = if inline {
             read(&response, &mut record.page)
         } else {
             tokio::task::block_in_place(|| read(&response, &mut record.page))
@@ -263,7 +279,7 @@ impl Visitor {
             return Visited::again(0, "cookie".into(), true);
         }
         record.tracking.leads_to = leads_to;
-        record.tracking.read(&record.page, &mut extracted, has_rules, context);
+        record.tracking.read(&record.page, &response, &mut extracted, has_rules, context);
         record.optional.content = record.optional.content.and(Some(extracted.rest.content));
         record.items = extracted.lines;
         record.page.notes.extend(extracted.rest.notes);
@@ -273,11 +289,21 @@ impl Visitor {
                 self.watch.warn("traps", &self.job, self.clock.now_ms(), text);
             }
         }
+        for (topic, text) in warnings {
+            self.watch.warn(topic, &self.job, self.clock.now_ms(), text);
+        }
         self.report_dead_end(work, &record.page);
         let status = response.status;
         let confirmed = record.tracking.confirm(&mut record.page);
+        if confirmed {
+            self.watch.stats.rule_health().confirm(&self.comparison(work, &record.tracking).last);
+        }
         let error =
             (!confirmed && !self.requester.is_success(status)).then_some(ErrorCode::Status(status.as_u16()));
+        let undecodable = |cut: &Cut| {
+            status.is_success() && matches!(cut, Cut::Framing | Cut::Damaged | Cut::UnknownCoding)
+        };
+        let error = error.or(response.truncated.filter(undecodable).map(ErrorCode::Body));
         let outcome = if is_page { UrlOutcome::Fetched } else { UrlOutcome::Sitemap };
         let mut visited = self.complete(work, record, Ok(response), outcome, error);
         visited.outlinks.splice(..0, outlinks);
@@ -308,6 +334,13 @@ impl Visitor {
             }
         };
         record.page.redirect_to = Some(url.to_string());
+        if self.sign_ins.is_repeated(&url) && self.rules.has_credentials {
+            let page = &url[..url::Position::AfterPath];
+            let text = format!(
+                "pages keep redirecting to {page}; the login may have expired, so renew it and run again with --refresh"
+            );
+            self.watch.warn("logins", &self.job, self.clock.now_ms(), text);
+        }
         let temporary = matches!(record.page.status, Some(302 | 303 | 307));
         let first_hop = work.failures == 0 && work.task.via.is_empty() && !work.task.is_seed();
         let may_be_gate = cookies_changed
@@ -414,8 +447,19 @@ impl Visitor {
             Stats::add(&self.watch.stats.pages, 1);
             Stats::add(&self.watch.stats.ok, u64::from(error.is_none()));
         }
-        let done = Outcome::Done { units: u32::from(is_page), bytes: record.page.bytes_decoded };
-        self.recorded(work, record, exchange.ok(), outcome, error, done)
+        let (units, bytes) = (u32::from(is_page), record.page.bytes_decoded);
+        let result = match error {
+            // What could be read is kept, and `--retry-failed` tries again.
+            Some(error @ ErrorCode::Body(_)) => Outcome::Dead { reason: error.text().into(), units, bytes },
+            _ => Outcome::Done { units, bytes },
+        };
+        self.recorded(work, record, exchange.ok(), outcome, error, result)
+    }
+
+    /// Records as gone a URL that a fresh crawl would no longer reach.
+    fn retire(&self, work: &LeasedTask, record: Draft) -> Visited {
+        let done = Outcome::Done { units: 0, bytes: 0 };
+        self.recorded(work, record, None, UrlOutcome::Refused, Some(ErrorCode::Unlinked), done)
     }
 
     fn refuse(&self, work: &LeasedTask, record: Draft, code: ErrorCode) -> Visited {

@@ -10,6 +10,7 @@ use dolomedes_document::{
         scope::{OutReason, Scope, ScopeError, ScopeKind, SeedIndex, Verdict},
     },
 };
+use dolomedes_options::redact;
 use dolomedes_raft::command::{NewMessage, rounds::Recurring};
 use url::Url;
 
@@ -17,7 +18,7 @@ use crate::{
     config::CrawlConfig,
     crawl::{
         commit::known::KnownCache,
-        fetch::hsts::Hsts,
+        fetch::{hsts::Hsts, login},
         schedule::scheduler::LeasedTask,
         task::{Task, TaskKind},
     },
@@ -52,6 +53,9 @@ pub(crate) struct LinkRules {
     pub agent: String,
     /// Key of the fingerprint hash.
     pub hash_seed: u64,
+    /// Whether the user has given a login, token or cookies.
+    pub has_credentials: bool,
+    skips_logout: bool,
     /// Whether the frontier has rounds, and so reads [`Recurring`] payloads.
     pub has_rounds: bool,
     /// Whether a sitemap's `lastmod` makes a URL due.
@@ -71,6 +75,8 @@ pub(crate) enum LinkVerdict {
     New(NewMessage),
     /// Out of scope.
     OutOfScope,
+    /// It would probably end the crawl's session.
+    Logout(Url),
     /// Not a URL that can be crawled.
     Unusable(CanonicalError),
 }
@@ -88,7 +94,16 @@ impl LinkRules {
             .flat_map(|seed| [www_twin(&seed), Some(seed)])
             .flatten()
             .collect();
+        let has_credentials = config.network.headers.iter().any(|(name, _)| redact::is_credential(name))
+            || config.network.middleware.has_credentials
+            || job
+                .seeds
+                .iter()
+                .filter_map(|seed| Url::parse(seed).ok())
+                .any(|seed| redact::has_credentials(&seed));
         Ok(Self {
+            has_credentials,
+            skips_logout: has_credentials && !config.run.follow_logout,
             scope: Scope::new(job.scope, &seeds, &job.include, &job.exclude)?,
             canonical,
             scope_kind: job.scope,
@@ -190,6 +205,22 @@ impl<'a> Source<'a> {
     ///
     /// Most links are already canonical and known, so the fast path does not parse them. `lastmod` comes from a sitemap.
     pub(crate) fn link(&self, link: &str, depth: u32, kind: TaskKind, lastmod: Option<&str>) -> LinkVerdict {
+        self.classify(link, depth, kind, lastmod, false)
+    }
+
+    /// The same for a resource of this page, to which the prefix and `--include` do not apply.
+    pub(crate) fn asset(&self, link: &str) -> LinkVerdict {
+        self.classify(link, self.task.depth.saturating_add(1), TaskKind::Page, None, true)
+    }
+
+    fn classify(
+        &self,
+        link: &str,
+        depth: u32,
+        kind: TaskKind,
+        lastmod: Option<&str>,
+        is_asset: bool,
+    ) -> LinkVerdict {
         let rules = self.rules;
         let rank = if self.round > 0 { rules.rank(depth) } else { 0 };
         let lastmod = lastmod.filter(|_| rules.uses_lastmod && rules.has_rounds);
@@ -201,7 +232,7 @@ impl<'a> Source<'a> {
             return LinkVerdict::Known;
         }
         let is_page = kind == TaskKind::Page;
-        let cacheable = is_page && self.root.is_none();
+        let cacheable = is_page && !is_asset && self.root.is_none();
         if cacheable && rules.foreign.contains(as_written) {
             return LinkVerdict::OutOfScope;
         }
@@ -213,6 +244,9 @@ impl<'a> Source<'a> {
         let wanted = match self.scope(&written) {
             Verdict::In => true,
             Verdict::Out(OutReason::Excluded | OutReason::Scheme) => false,
+            Verdict::Out(OutReason::Prefix | OutReason::NotIncluded) if is_asset => {
+                !rules.scope.is_excluded(&written)
+            }
             // A site may keep its sitemaps anywhere, under any name.
             Verdict::Out(_) => !is_page,
         };
@@ -221,6 +255,9 @@ impl<'a> Source<'a> {
                 rules.foreign.insert(as_written);
             }
             return LinkVerdict::OutOfScope;
+        }
+        if rules.skips_logout && !is_asset && login::is_logout(&written) {
+            return LinkVerdict::Logout(written);
         }
         let url = rules.hsts.upgrade(written, self.now_ms);
         let identity = rules.fingerprint(url.as_str());

@@ -1,13 +1,18 @@
 //! Parses a fetched page or sitemap into a record and outlinks: decodes the charset, extracts the title,
 //! links and directives in one pass, and classifies each link. A pure core, and the hot path of a crawl.
 
-use std::borrow::Cow;
+mod sitemap;
+
+use std::collections::HashSet;
 
 use dolomedes_document::{
-    scan::{self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax},
-    sitemap::{self, SitemapFormat, SitemapLimits},
+    scan::{
+        self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax,
+        links::MAX_LINKS,
+    },
+    sitemap::{after_notices, is_sitemap},
     trap::{self, SuspectedTrap},
-    url::CanonicalError,
+    url::{CanonicalError, canonical::doubtful_session_id, host_key},
 };
 use dolomedes_netproto::fetch::{Fetched, link_header};
 use dolomedes_raft::command::NewMessage;
@@ -24,13 +29,12 @@ use crate::crawl::{
 
 /// Seconds up to which a refresh is a redirect. A later one, such as a session timeout, is an ordinary link.
 const MAX_REDIRECT_DELAY: u32 = 10;
+/// Different session ids on one page that suggest that they are something else.
+const SESSION_IDS: usize = 4;
 /// Maximum number of notes per record.
 const MAX_NOTES: usize = 8;
 /// Maximum total size of one page's outlink messages.
 const OUTLINK_BYTES: usize = 8 << 20;
-
-/// The same for a sitemap, which has absolute URLs and may be 50 MiB long.
-const SITEMAP_OUTLINK_BYTES: usize = 96 << 20;
 
 /// The approximate size of an outlink message.
 pub(crate) fn message_bytes(message: &NewMessage) -> usize {
@@ -42,6 +46,8 @@ pub(crate) struct Parsed {
     pub outlinks: Vec<NewMessage>,
     /// One entry for each link that was skipped as part of a trap.
     pub skipped: Vec<SuspectedTrap>,
+    /// For the user, each with its topic.
+    pub warnings: Vec<(&'static str, String)>,
     /// False for a sitemap that robots.txt or an index named.
     pub is_page: bool,
     /// The page requests an immediate reload.
@@ -78,6 +84,7 @@ pub(crate) fn parse_response(
         record,
         outlinks: Vec::new(),
         skipped: Vec::new(),
+        warnings: Vec::new(),
         outlink_room: OUTLINK_BYTES,
         nofollow_page: false,
         reloads: false,
@@ -93,14 +100,22 @@ pub(crate) fn parse_response(
     // Skip an error page's links: they are either known navigation or junk.
     let readable = response.status.is_success();
     let labelled_html = matches!(kind, DocumentKind::Html | DocumentKind::Xhtml);
+    let body = match task.kind {
+        TaskKind::Sitemap { .. } => after_notices(body),
+        TaskKind::Page => &body[..],
+    };
     // Scripts often serve sitemaps and feeds as text/html.
     let is_sitemap = readable
         && !(labelled_html && DocumentKind::of(None, body) == DocumentKind::Html)
-        && sitemap::is_sitemap(body);
+        && is_sitemap(body);
     let is_html = readable && labelled_html && !is_sitemap;
     // A URL is fetched once, so a page that was announced as a sitemap still has to be read as a page.
     let is_page = task.kind == TaskKind::Page || is_html && source.scope(url).is_in();
+    if readable && is_page && task.kind != TaskKind::Page {
+        basket.note(|| "it was announced as a sitemap, but is an HTML page; its links were read".into());
+    }
     match task.kind {
+        TaskKind::Sitemap { .. } if !readable => {}
         TaskKind::Sitemap { nesting } if !is_page => basket.sitemap(url, body, nesting),
         _ if is_html => basket.page(url, body, content_type.as_ref(), kind, headers, robots),
         _ => {
@@ -109,6 +124,11 @@ pub(crate) fn parse_response(
                 let digest = basket.record.digest.clone().unwrap_or_default();
                 basket.rule_links();
                 basket.header_links(url, headers);
+                if rules.assets && content_type.as_ref().is_some_and(|it| it.essence == "text/css") {
+                    let named =
+                        scan::css::style_sheet(String::from_utf8_lossy(body).trim_start_matches('\u{feff}'));
+                    basket.assets(named.len(), named.iter().filter_map(|it| url.join(it).ok()));
+                }
                 basket.skip_traps(&digest, false);
                 basket.refresh(None, headers);
             }
@@ -123,6 +143,7 @@ pub(crate) fn parse_response(
     Parsed {
         outlinks: basket.outlinks,
         skipped: basket.skipped,
+        warnings: basket.warnings,
         is_page,
         reloads: basket.reloads,
         leads_to: basket.leads_to,
@@ -141,6 +162,7 @@ struct LinkCollector<'a> {
     record: &'a mut PageRecord,
     outlinks: Vec<NewMessage>,
     skipped: Vec<SuspectedTrap>,
+    warnings: Vec<(&'static str, String)>,
     /// Bytes left for outlinks.
     outlink_room: usize,
     nofollow_page: bool,
@@ -162,6 +184,34 @@ impl LinkCollector<'_> {
             let note = note();
             if !self.record.notes.contains(&note) {
                 self.record.notes.push(note);
+            }
+        }
+    }
+
+    /// A note that the user also gets as a warning.
+    fn warn(&mut self, topic: &'static str, text: String) {
+        if self.warnings.len() < MAX_NOTES {
+            self.note(|| text.clone());
+            self.warnings.push((topic, text));
+        }
+    }
+
+    /// Takes the resources of a page or style sheet, whatever its depth. `uncounted` of them are not yet in `links.found`.
+    fn assets(&mut self, uncounted: usize, urls: impl Iterator<Item = Url>) {
+        let links = &mut self.record.links;
+        links.found = links.found.saturating_add(u32::try_from(uncounted).unwrap_or(u32::MAX));
+        if uncounted >= MAX_LINKS {
+            self.note(|| "the page has too many links; the rest were ignored".into());
+        }
+        if self.follow.only {
+            return;
+        }
+        let mut taken = HashSet::new();
+        for url in urls.filter(|url| taken.insert(self.rules.fingerprint(url.as_str()))) {
+            if self.nofollow_page {
+                self.record.links.nofollow += 1;
+            } else {
+                self.take(self.source.asset(url.as_str()));
             }
         }
     }
@@ -217,15 +267,32 @@ impl LinkCollector<'_> {
         self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
         self.rule_links();
         if !self.at_last_depth() && !self.follow.only {
-            for link in scan::resolve(&page, url, text.encoding).iter() {
-                if link.kind.is_asset() && !self.rules.assets {
-                    continue;
+            let mut session_ids = HashSet::new();
+            for link in scan::resolve(&page, url, text.encoding).iter().filter(|link| !link.kind.is_asset()) {
+                if self.rules.canonical.strip_session_ids
+                    && let Some(id) = doubtful_session_id(link.url)
+                    && session_ids.insert(id.to_owned())
+                    && session_ids.len() == SESSION_IDS
+                {
+                    let (name, host) = (id.split('=').next().unwrap_or_default(), host_key(url));
+                    self.warn("session ids", format!(
+                        "`{name}` is removed from links on {host} as a session id, but one page has many values of it; if \
+                         it selects content, pass --keep-tracking --fresh"
+                    ));
                 }
                 let shuns =
                     link.rel.nofollow && !self.rules.ignore_robots && link.kind != LinkKind::Canonical;
                 self.link(link.url, shuns);
             }
             self.header_links(url, headers);
+        }
+        if self.rules.assets {
+            let further = scan::css::page(&text.text, options.syntax);
+            let scanned = page.links.iter().filter(|link| link.kind.is_asset()).map(|link| &*link.href);
+            self.assets(
+                further.len(),
+                scanned.chain(further.iter().map(String::as_str)).filter_map(absolute),
+            );
         }
         self.skip_traps(&text.text, true);
         self.refresh(
@@ -257,7 +324,11 @@ impl LinkCollector<'_> {
         }
         let (Some(traps), Some(referrer)) = (&self.rules.traps, self.task.referrer_url()) else { return };
         let title = self.record.title.as_deref().unwrap_or_default();
+        let reproduction =
+            trap::reproduces(referrer, self.source.url.as_str()).map(|link| self.rules.fingerprint(&link));
         let page = trap::Page {
+            reproduces: reproduction.is_some()
+                && self.outlinks.iter().any(|link| link.fingerprint == reproduction),
             url: self.source.url,
             referrer,
             depth: self.task.depth,
@@ -310,6 +381,17 @@ impl LinkCollector<'_> {
                 self.outlinks.push(message);
             }
             LinkVerdict::OutOfScope => self.record.links.out_of_scope += 1,
+            LinkVerdict::Logout(url) => {
+                self.record.links.out_of_scope += 1;
+                // Its query often holds a token.
+                let page = &url[..url::Position::AfterPath];
+                self.warn(
+                    "logins",
+                    format!(
+                        "the logout link {page} is skipped to keep the login; --follow-logout follows it"
+                    ),
+                );
+            }
             LinkVerdict::Unusable(error @ CanonicalError::TooLong { .. }) => {
                 self.note(|| format!("link skipped: {error}"))
             }
@@ -378,50 +460,6 @@ impl LinkCollector<'_> {
                 self.record.links.found += 1;
                 self.link(target.as_str(), link.has_rel("nofollow") && !self.rules.ignore_robots);
             }
-        }
-    }
-
-    fn sitemap(&mut self, url: &Url, body: &[u8], nesting: u8) {
-        let mut entries = Vec::new();
-        let report =
-            sitemap::read(body, &SitemapLimits::default(), |entry| entries.push((entry.loc, entry.lastmod)));
-        self.outlink_room = SITEMAP_OUTLINK_BYTES;
-        let nested = report.format == SitemapFormat::Index;
-        self.record.links.found = report.entries;
-        if report.errors > 0 {
-            self.note(|| format!("{} entries of the sitemap cannot be read", report.errors));
-        }
-        if report.cap.is_some() {
-            self.note(|| "the sitemap exceeds a parsing limit; the rest was ignored".into());
-        }
-        if report.broken {
-            self.note(|| {
-                "the sitemap's gzip stream is corrupt; only the entries before the error were read".into()
-            });
-        }
-        let kind = match nested {
-            true if nesting >= sitemap::MAX_DEPTH => {
-                return self.note(|| "sitemap indexes are nested too deeply".into());
-            }
-            true => TaskKind::Sitemap { nesting: nesting + 1 },
-            false => TaskKind::Page,
-        };
-        let depth = match (report.format, self.task.kind) {
-            (SitemapFormat::Index, _) => self.task.depth,
-            // A sitemap's pages count as linked from a seed; the entries of a linked feed are ordinary links.
-            (SitemapFormat::UrlSet, _) | (_, TaskKind::Sitemap { .. }) => 1,
-            _ => self.task.depth + 1,
-        };
-        if !nested && self.rules.max_depth == Some(0) {
-            return;
-        }
-        for (loc, lastmod) in entries {
-            let link: Cow<'_, str> = match url.join(&loc) {
-                Ok(absolute) => String::from(absolute).into(),
-                Err(_) => loc.into(),
-            };
-            let verdict = self.source.link(&link, depth, kind, lastmod.as_deref());
-            self.take(verdict);
         }
     }
 }

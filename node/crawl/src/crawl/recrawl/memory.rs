@@ -35,6 +35,9 @@ pub(crate) struct Body {
     /// `None` if no rules ran.
     #[prost(message, optional, tag = "7")]
     pub items: Option<Digests>,
+    /// The hash of the response headers that decide which links it yields.
+    #[prost(fixed64, tag = "8")]
+    pub headers: u64,
 }
 
 /// What is stored with a URL in the frontier.

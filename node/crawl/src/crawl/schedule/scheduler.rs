@@ -477,7 +477,7 @@ impl HostScheduler {
         let lost = LeaseUpdate { pace: None, release: false };
         let Some(host) = self.hosts.get_mut(&id) else { return lost };
         host.in_flight = host.in_flight.saturating_sub(1);
-        if let Some(result) = result {
+        if let Some(result) = result.map(|result| host.session.breaker.for_host(result)) {
             let penalty = |pace: &HostThrottle| (pace.failures(), pace.blocked_until(now));
             let before = penalty(&host.pace);
             let signal = host.signal(result, self.limits.worker, now);

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use dolomedes_tests::{
     process::Job,
-    site::{Reply, Request, Site},
+    site::{Answer, Reply, Request, Script, Site},
 };
 use serde_json::Value;
 
@@ -93,6 +93,46 @@ fn only_changes_writes_new_changed_and_gone_items_to_every_sink() {
     let column = csv.headers().unwrap().iter().position(|name| name == "_change").unwrap();
     let changes: Vec<String> = csv.records().map(|row| row.unwrap()[column].to_owned()).collect();
     assert_eq!(changes, items.iter().map(|item| item["change"].as_str().unwrap()).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_value_that_was_cut_off_is_corrected_by_the_next_visit() {
+    const PAGE: &str = "<li><b>tea</b><i>125</i><li><b>jam</b><i>2</i>";
+    let site = Site::start();
+    site.host("a.test", |request: &Request| match (request.path.as_str(), request.visit) {
+        ("/", 2) => Script::ok("Content-Type: text/html\r\nContent-Length: 99\r\n").send(&PAGE[..19]).into(),
+        ("/", _) => Answer::from(Reply::html(PAGE)),
+        _ => Reply::not_found().into(),
+    });
+    let mut job = Job::new(&site);
+    job.seed(site.url("a.test", "/"))
+        .flag("--refresh")
+        .flag("--only-changes")
+        .set("--rules-text", RULES)
+        .set("--max-attempts", "1");
+    (0..3).for_each(|_| drop(job.complete(DEADLINE)));
+    let prices: Vec<Value> = items(&job.out()).iter().map(|item| item["data"]["price"].clone()).collect();
+    assert_eq!(prices, ["125", "2", "12", "125", "2"]);
+}
+
+#[test]
+fn a_target_that_no_redirect_leads_to_is_gone_with_its_items() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| match (request.path.as_str(), request.header("if-none-match")) {
+        ("/", _) => Reply::page("", ["/r"]),
+        ("/r", _) => Reply::redirect(302, format!("/{}", request.visit.min(2))),
+        (_, Some(_)) => Reply::status(304),
+        (path, None) => Reply::html(format!("<li><b>{path}</b>")).header("ETag", "\"1\""),
+    });
+    let mut job = Job::new(&site);
+    job.seed(site.url("a.test", "/")).flag("--refresh").flag("--only-changes").set("--rules-text", RULES);
+    let [.., last] = [(); 3].map(|()| job.complete(DEADLINE));
+    assert_eq!(history(&job.out(), &site.url("a.test", "/1")), "200 new, null gone");
+    let of_first: Vec<Value> =
+        items(&job.out()).into_iter().filter(|item| item["url"] == site.url("a.test", "/1")).collect();
+    assert_eq!(of_first.iter().map(|item| &item["change"]).collect::<Vec<_>>(), ["new", "gone"]);
+    assert_eq!((last.number("urls"), last.number("failed")), (3, 0));
+    assert!(!last.stderr.contains("warning"), "the rule's items are only unchanged: {}", last.stderr);
 }
 
 #[test]

@@ -285,6 +285,16 @@ fn check(seed: u64) {
         if world.has_index {
             assert_eq!(refreshed, digests(&fresh), "{context}");
         }
+        // A file that its page has stopped redirecting to is gone, with its items.
+        let is_replaced = |url: &str| {
+            url.split_once("-file?").is_some_and(|(page, _)| {
+                !refreshed.contains_key(url)
+                    && added.iter().any(|it| it.url() == page && !it.text("change").is_empty())
+            })
+        };
+        let stale =
+            known.keys().copied().chain(known_items.keys().map(String::as_str)).find(|url| is_replaced(url));
+        assert_eq!(stale, None, "{context}");
         assert!(refreshed.keys().all(|url| url.contains("/v1/")), "{context}");
         for record in added.iter().filter(|it| has_content(it) && it.text("change") == "new") {
             // Only a redirect's target is ever forgotten.

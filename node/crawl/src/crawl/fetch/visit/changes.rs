@@ -1,7 +1,8 @@
 //! The recrawl's part of a visit: the conditional request, the record's `change`, and what the frontier stores for next time.
 
 use dolomedes_document::url::canonicalize;
-use dolomedes_netproto::fetch::{Conditional, Cut};
+use dolomedes_netproto::fetch::{Conditional, Cut, Fetched};
+use dolomedes_options::redact::is_credential;
 use dolomedes_raft::{
     command::{NewMessage, rounds::Visit},
     machine::limits::PAYLOAD_BYTES,
@@ -25,6 +26,8 @@ use crate::{
     },
 };
 
+const ROBOTS_TAG: &str = "x-robots-tag";
+
 /// The recrawl state of one visit.
 pub(super) struct Tracking {
     revisit: Revisit,
@@ -40,6 +43,11 @@ pub(super) struct Tracking {
 impl Tracking {
     pub(super) fn round(&self) -> u64 {
         self.revisit.granted.round
+    }
+
+    /// Whether the frontier is about to forget the URL.
+    pub(super) fn is_last(&self) -> bool {
+        self.revisit.granted.last
     }
 
     /// Whether a redirect chain has returned to the URL, so that the memory is that of the chain's start.
@@ -62,9 +70,12 @@ impl Tracking {
     }
 
     /// Whether the last visit has done all that there is to do with this body.
-    pub(super) fn has_processed(&self, body: &[u8], context: u64) -> bool {
+    pub(super) fn has_processed(&self, response: &Fetched, context: u64) -> bool {
         self.processed(context)
-            .is_some_and(|last| Body::parse_digest(&blake3_digest(body)).as_ref() == Some(&last.digest))
+            .filter(|last| last.context.is_none() || last.headers == headers_hash(response))
+            .is_some_and(|last| {
+                Body::parse_digest(&blake3_digest(&response.body)).as_ref() == Some(&last.digest)
+            })
     }
 
     /// Completes the record of a 304 to our own validators, and returns whether it is one.
@@ -74,15 +85,24 @@ impl Tracking {
     }
 
     /// Takes what was read from a body under `context`. `has_rules`: they ran on it.
-    pub(super) fn read(&mut self, record: &PageRecord, output: &mut Output, has_rules: bool, context: u64) {
+    pub(super) fn read(
+        &mut self,
+        record: &PageRecord,
+        response: &Fetched,
+        output: &mut Output,
+        has_rules: bool,
+        context: u64,
+    ) {
         let Some(digest) = record.digest.as_deref().and_then(Body::parse_digest).filter(|_| !output.failed)
         else {
             return;
         };
         let is_complete = !record.truncated && output.rest.notes.is_empty();
-        // A 304 would not repeat a meta refresh.
-        let validator =
-            |header| Body::validator(header).filter(|_| is_complete && record.redirect_to.is_none());
+        // A 304 would neither repeat a meta refresh nor show that a header's `nofollow` is gone.
+        let hides_links = record.robots.nofollow && response.headers.contains_key(ROBOTS_TAG);
+        let validator = |header| {
+            Body::validator(header).filter(|_| is_complete && !hides_links && record.redirect_to.is_none())
+        };
         self.body = Some(Body {
             digest,
             content: output.rest.content.as_ref().map(|content| xxh3_64(content.as_bytes())),
@@ -90,9 +110,17 @@ impl Tracking {
             etag: validator(&record.etag),
             last_modified: validator(&record.last_modified),
             capture: None,
+            headers: headers_hash(response),
             items: has_rules.then(|| std::mem::take(&mut output.digests)),
         });
     }
+}
+
+/// The hash of the response headers that decide which links a body yields.
+fn headers_hash(response: &Fetched) -> u64 {
+    let values =
+        ["content-type", "link", ROBOTS_TAG].into_iter().flat_map(|name| response.headers.get_all(name));
+    values.fold(0, |hash, value| xxh3_64_with_seed(value.as_bytes(), hash))
 }
 
 /// The hash of the options that decide what a body yields. `seeds` are those that define the scope.
@@ -101,7 +129,18 @@ pub(crate) fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
     let content = extract.content.map(|content| (content.format as u8, content.main));
     let change_by = run.change_by.unwrap_or_default() as u8;
     let agent = crate::robots::product_token(&network.user_agent);
-    let options = serde_json::json!([content, change_by, run.traps, network.max_body, agent, seeds]);
+    // A token may be renewed for every run.
+    let headers: Vec<_> = network.headers.iter().filter(|(name, _)| !is_credential(name)).collect();
+    let options = serde_json::json!([
+        content,
+        change_by,
+        run.traps,
+        run.follow_logout,
+        network.max_body,
+        agent,
+        headers,
+        seeds
+    ]);
     xxh3_64(options.to_string().as_bytes())
 }
 
@@ -136,6 +175,10 @@ impl Visitor {
     /// `None` if the record does not show what the URL holds, as after a timeout or a 403.
     fn found(&self, record: &mut Draft, exchange: Option<&Exchange>) -> Option<Found> {
         let Draft { page, tracking, .. } = record;
+        // A chain's return has no content of its own.
+        if tracking.is_last() {
+            return (!tracking.returns()).then_some(Found::Gone);
+        }
         match page.status? {
             404 | 410 => Some(Found::Gone),
             _ if page.error.is_some() || page.cap.as_deref() == Some(Cut::Incomplete.as_str()) => None,
@@ -180,6 +223,11 @@ impl Visitor {
             self.watch.stats.count_change(optional.change.unwrap_or("unknown"));
         }
         let memory = &mut tracking.memory;
+        // The items of an incomplete body were written, so the next ones must be compared with them.
+        let partial = tracking.body.take().and_then(|body| body.items).filter(|_| change.is_none());
+        let partial = partial
+            .zip(memory.body.as_mut())
+            .map(|(items, last)| (last.items, last.context) = (Some(items), None));
         if let Some((change, schedule)) = change.zip(schedule) {
             memory.adapt(change, schedule);
         }
@@ -193,12 +241,13 @@ impl Visitor {
         let visit = Visit {
             sequence: 0,
             fingerprint: self.rules.fingerprint(&work.task.url).into(),
-            memory: change.map(|_| memory.encode_to_vec().into()),
+            memory: (change.is_some() || partial.is_some()).then(|| memory.encode_to_vec().into()),
             answered: change.is_some(),
             leads_to: tracking.leads_to.map(Into::into),
             has_content,
             interval_ms: if leads_on { 0 } else { memory.interval_ms },
             rank: self.rules.rank(work.task.depth),
+            last: tracking.revisit.granted.last,
         };
         let capture = memory.body.as_ref().filter(|_| has_content).and_then(|body| body.capture.clone());
         self.rules.has_rounds.then(|| Box::new(Extras { visit: Some(visit), capture, ..Extras::default() }))

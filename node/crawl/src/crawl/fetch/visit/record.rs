@@ -7,6 +7,7 @@ use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_raft::command::Outcome;
 use dolomedes_sink::record::{Exchange, OptionalKeys, PageRecord, Timings, Truncated, UrlOutcome, millis};
+use dolomedes_sink::totals::Class;
 use http::Version;
 
 use super::{Visited, Visitor, changes::Tracking};
@@ -53,7 +54,9 @@ impl Visitor {
         error: Option<ErrorCode>,
         result: Outcome,
     ) -> Visited {
-        let class = outcome.class(error.is_some());
+        // The end of a redirect is no failure.
+        let class =
+            if error == Some(ErrorCode::Unlinked) { Class::Redirect } else { outcome.class(error.is_some()) };
         record.page.outcome = outcome.as_str().into();
         record.page.error = error.map(ErrorCode::text);
         observe::recorded(&record.page);

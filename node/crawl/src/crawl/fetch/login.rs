@@ -1,0 +1,87 @@
+//! Recognises the URLs that end a login or ask for one. A core.
+
+use std::sync::{Mutex, PoisonError};
+
+use url::{Position, Url};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Without `-` and `_`.
+const LOGOUT: [&str; 10] = [
+    "logout",
+    "logoff",
+    "signout",
+    "signoff",
+    "abmelden",
+    "ausloggen",
+    "deconnexion",
+    "cerrarsesion",
+    "uitloggen",
+    "dologout",
+];
+const SIGN_IN: [&str; 9] =
+    ["login", "logon", "signin", "signon", "wplogin", "authorize", "anmelden", "connexion", "inloggen"];
+/// Redirects to one sign-in page that lead to a warning.
+const REDIRECTS: u32 = 5;
+
+fn is_one_of(names: &[&str], text: &str) -> bool {
+    let letters =
+        || text.bytes().filter(|byte| !matches!(byte, b'-' | b'_')).map(|byte| byte.to_ascii_lowercase());
+    names.iter().any(|name| letters().eq(name.bytes()))
+}
+
+/// The path's last segment, without an extension.
+fn name(url: &Url) -> &str {
+    let segment = url.path().trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    segment.split(['.', ';']).next().unwrap_or_default()
+}
+
+/// Whether the last path segment, a parameter's name, or the value of one that names an action says so.
+pub(crate) fn is_logout(url: &Url) -> bool {
+    let in_query = |parameter: &str| {
+        let (key, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+        is_one_of(&LOGOUT, key)
+            || is_one_of(&["action", "do", "mode", "op", "task", "cmd", "route"], key)
+                && value.split(['/', '.']).any(|it| is_one_of(&LOGOUT, it))
+    };
+    is_one_of(&LOGOUT, name(url)) || url.query().is_some_and(|query| query.split('&').any(in_query))
+}
+
+/// Counts the redirects to the sign-in page that was last redirected to.
+#[derive(Default)]
+pub(crate) struct SignIns(Mutex<(u64, u32)>);
+
+impl SignIns {
+    /// Counts a redirect to `target`, and returns whether it is one of many to a sign-in page.
+    pub(crate) fn is_repeated(&self, target: &Url) -> bool {
+        if !is_one_of(&SIGN_IN, name(target)) {
+            return false;
+        }
+        let page = xxh3_64(target[..Position::AfterPath].as_bytes());
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = (page, if last.0 == page { last.1.saturating_add(1) } else { 1 });
+        last.1 >= REDIRECTS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logout_links_are_told_from_pages_about_them() {
+        let is = |path: &str| is_logout(&format!("http://a.test{path}").parse().unwrap());
+        for path in [
+            "/logout",
+            "/u/Sign_Out/",
+            "/log-off.aspx?x=1",
+            "/wp-login.php?action=logout&n=1",
+            "/?logout",
+            "/?route=account/logout",
+        ] {
+            assert!(is(path), "{path}");
+        }
+        for path in ["/", "/help/how-to-logout", "/logout/faq", "/search?q=logout", "/blogout"] {
+            assert!(!is(path), "{path}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Takes the entries of a sitemap or feed as links.
+
+use std::{borrow::Cow, collections::HashSet};
+
+use dolomedes_document::sitemap::{self, SitemapFormat, SitemapLimits};
+use url::Url;
+
+use super::LinkCollector;
+use crate::crawl::TaskKind;
+
+/// Maximum total size of the outlink messages. A sitemap has absolute URLs and may be 50 MiB long.
+const SITEMAP_OUTLINK_BYTES: usize = 96 << 20;
+
+impl LinkCollector<'_> {
+    pub(super) fn sitemap(&mut self, url: &Url, body: &[u8], nesting: u8) {
+        let (mut entries, mut listed) = (Vec::new(), HashSet::new());
+        let report = sitemap::read(body, &SitemapLimits::default(), |entry| {
+            // Each translation is listed once for every other.
+            if listed.insert(self.rules.fingerprint(&entry.loc)) || entry.lastmod.is_some() {
+                entries.push((entry.loc, entry.lastmod));
+            }
+        });
+        if report.entries == 0 && (report.errors > 0 || report.format == SitemapFormat::Unknown) {
+            self.warn(
+                "sitemaps",
+                format!("the sitemap {url} cannot be read, so the pages that only it lists are missing"),
+            );
+        }
+        self.outlink_room = SITEMAP_OUTLINK_BYTES;
+        let nested = report.format == SitemapFormat::Index;
+        self.record.links.found = report.entries;
+        if report.errors > 0 {
+            self.note(|| format!("{} entries of the sitemap cannot be read", report.errors));
+        }
+        if report.cap.is_some() {
+            self.note(|| "the sitemap exceeds a parsing limit; the rest was ignored".into());
+        }
+        if report.broken {
+            self.note(|| {
+                "the sitemap's gzip stream is corrupt; only the entries before the error were read".into()
+            });
+        }
+        let kind = match nested {
+            true if nesting >= sitemap::MAX_DEPTH => {
+                return self.note(|| "sitemap indexes are nested too deeply".into());
+            }
+            true => TaskKind::Sitemap { nesting: nesting + 1 },
+            false => TaskKind::Page,
+        };
+        let depth = match (report.format, self.task.kind) {
+            (SitemapFormat::Index, _) => self.task.depth,
+            // A sitemap's pages count as linked from a seed; the entries of a linked feed are ordinary links.
+            (SitemapFormat::UrlSet, _) | (_, TaskKind::Sitemap { .. }) => 1,
+            _ => self.task.depth + 1,
+        };
+        if !nested && self.rules.max_depth == Some(0) {
+            return;
+        }
+        for (loc, lastmod) in entries {
+            let link: Cow<'_, str> = match url.join(&loc) {
+                Ok(absolute) => String::from(absolute).into(),
+                Err(_) => loc.into(),
+            };
+            let verdict = self.source.link(&link, depth, kind, lastmod.as_deref());
+            self.take(verdict);
+        }
+    }
+}
