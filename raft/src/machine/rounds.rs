@@ -233,7 +233,7 @@ impl ApplyContext<'_, '_> {
         while *steps > 0 {
             let now = self.now;
             let Some(rounds) = &self.existing(id)?.rounds else { break };
-            let (horizon, until) = (rounds.horizon, now.max(rounds.horizon));
+            let (follows_cut, until) = (rounds.horizon > rounds.began, now.max(rounds.horizon));
             let Some(from) = rounds.due_from.filter(|from| *from <= until) else { break };
             let (from, to) = self.tables.times(Table::Due, id, from, LogTime::MAX);
             let mut next = None;
@@ -252,8 +252,8 @@ impl ApplyContext<'_, '_> {
                 self.store.rows.delete(Family::State, row);
                 let Some(mut tracked) = self.tracked(id, fingerprint)? else { continue };
                 match self.take_ended(id, tracked.id(), tracked.ended_at)? {
-                    // A budget is spent on the same messages in each round.
-                    Some(ended) if due <= horizon => self.requeue_due(id, ended)?,
+                    // A budget that is too small is spent on the same messages in each round.
+                    Some(ended) if follows_cut => self.requeue_due(id, ended)?,
                     Some(ended) => {
                         self.requeue_behind(id, ended, &mut tracked, true)?;
                         self.track(id, fingerprint, &tracked);
