@@ -4,9 +4,12 @@ mod items;
 mod options;
 mod property;
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
 
+use dolomedes_storage::engine::{Family, Reader as _};
+use dolomedes_storage::rocks::{RocksEngine, RocksOptions};
 use dolomedes_tests::cluster::Cluster;
 use dolomedes_tests::outcome::Records;
 use dolomedes_tests::process::Job;
@@ -215,6 +218,35 @@ fn a_round_that_reaches_nothing_fails_and_leaves_one_dead_letter_per_url() {
         assert_eq!(job.run(DEADLINE).expect_code(1).number("dead"), 2);
     }
     assert_eq!(paths_of_run(job.unset("--refresh").flag("--retry-failed"), &site), ["/", "/a"]);
+}
+
+#[test]
+fn the_state_does_not_grow_with_the_rounds() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| match (request.path.as_str(), request.visit) {
+        ("/", _) => Reply::page("front", ["/session", "/signed", "/failing", "/missing"]),
+        ("/session", visit) => Reply::redirect(302, format!("/session?jsessionid={visit}")),
+        ("/signed", visit) => Reply::redirect(301, format!("/file?signature={visit}")),
+        ("/failing", _) => Reply::status(500),
+        ("/missing", _) => Reply::not_found(),
+        _ => leaf(request),
+    });
+    let mut job = Job::new(&site);
+    job.seed(site.url("a.test", "/")).flag("--refresh");
+    let rows = [(); 6].map(|()| {
+        job.complete(DEADLINE);
+        let engine = RocksEngine::open(job.data().join("db"), RocksOptions::default()).unwrap();
+        [Family::State, Family::Seen].map(|family| {
+            let mut rows = 0;
+            let mut count = |_: &[u8], _: &[u8]| {
+                rows += 1;
+                ControlFlow::Continue(())
+            };
+            engine.scan(family, &[], &[0xff], &mut count).unwrap();
+            rows
+        })
+    });
+    assert_eq!((rows, rows[0][1]), ([rows[0]; 6], 7));
 }
 
 #[test]
