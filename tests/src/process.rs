@@ -194,6 +194,12 @@ impl Job {
         words.extend(self.args().into_iter().map(Into::into));
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).current_dir(self.dir.path());
+        // They cause warnings.
+        for (name, _) in std::env::vars_os()
+            .filter(|(name, _)| name.to_ascii_lowercase().as_encoded_bytes().ends_with(b"_proxy"))
+        {
+            command.env_remove(name);
+        }
         Process::start(command)
     }
 

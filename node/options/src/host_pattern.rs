@@ -7,9 +7,14 @@ use super::redact;
 
 /// Returns `host`, `*.domain`, `host:port` or `scheme://host[:port]`, in lower case and punycode.
 pub fn normalize(text: &str) -> anyhow::Result<String> {
+    normalize_for("--credentials-host", text)
+}
+
+/// The same, with the name of another option in the error.
+pub fn normalize_for(option: &str, text: &str) -> anyhow::Result<String> {
     parse(&text.trim().to_ascii_lowercase()).with_context(|| {
         format!(
-            "--credentials-host `{}` is not valid; use a form such as example.com, *.example.com, example.com:8443 or \
+            "{option} `{}` is not valid; use a form such as example.com, *.example.com, example.com:8443 or \
              http://example.com:8080",
             redact::excerpt(text)
         )

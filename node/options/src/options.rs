@@ -174,8 +174,8 @@ options! {
     /// Also trust the certificates in this PEM file
     #[arg(long, value_name = "PEM", help_heading = "Network")]
     ca_file: Option<PathBuf> [since 1],
-    /// Fetch through this proxy (http, https or socks5h URL, or HOST:PORT:USER:PASSWORD)
-    #[arg(long, value_name = "URL", help_heading = "Network")]
+    /// Fetch through this proxy (http, https or socks5h URL, HOST:PORT:USER:PASSWORD, or `env` for $HTTPS_PROXY)
+    #[arg(long, value_name = "URL", value_parser = crate::proxy::argument, help_heading = "Network")]
     proxy: Option<String> [since 1],
     /// Resolve a host name or `*.` pattern to a fixed address (repeatable)
     #[arg(long, value_name = "NAME=ADDR", help_heading = "Network")]
@@ -340,6 +340,10 @@ options! {
     /// Do not read the sitemaps listed in robots.txt
     #[arg(long, help_heading = "Scope")]
     no_sitemaps: bool [since 1],
+    /// With --assets, also fetch the assets on this host, or on *.DOMAIN (repeatable)
+    #[arg(long, value_name = "HOST", help_heading = "Scope")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    assets_host: Vec<String> [since 3],
     /// Follow logout links even if the crawl has credentials
     #[arg(long, help_heading = "Scope")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]

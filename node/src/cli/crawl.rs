@@ -24,6 +24,7 @@ pub(super) struct CrawlArgs {
 
 /// Runs the command.
 pub(super) fn run(CrawlArgs { options, http }: CrawlArgs) -> anyhow::Result<Exit> {
+    super::proxy_variables::warn(&options.job.network);
     let config = config::resolve::resolve(options).map_err(Usage)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("crawl")

@@ -36,6 +36,7 @@ pub(super) struct FetchArgs {
 /// Runs the command.
 pub(super) fn run(args: FetchArgs) -> anyhow::Result<Exit> {
     let url = config::resolve::seed(&args.url).map_err(Usage)?;
+    super::proxy_variables::warn(&args.network);
     let network = config::resolve::network(&args.network).map_err(Usage)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let hops = runtime.block_on(fetch(url, &network, !args.body))?;

@@ -17,6 +17,7 @@ mod node;
 mod outdated;
 mod problems;
 mod progress;
+mod proxy_variables;
 mod queue;
 mod redundancy;
 #[cfg(test)]

@@ -55,6 +55,7 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     ),
     (&["only-changes"], Warns(|it| switch(it.run.only_changes))),
     (&["max-body"], Warns(|it| format!("{} bytes", it.network.max_body))),
+    (&["assets-host"], Warns(|it| format!("[{}]", it.run.assets_hosts.join(", ")))),
     (&["follow-logout"], Warns(|it| switch(it.run.follow_logout))),
     (&["traps"], Warns(|it| switch(it.run.traps))),
     // A new Cookie header also drops the stored cookies.
@@ -143,13 +144,15 @@ mod tests {
             "max-depth" | "max-body" => "=1",
             "content" => "=html",
             "traps" => "=off",
+            "assets-host" => "=b.test",
             _ => "",
         };
-        let first = config(RULES);
         for (flags, class) in OPTIONS.iter().filter(|(_, class)| matches!(class, Warns(_) | Refused(_))) {
+            let base = if flags[0] == "assets-host" { format!("{RULES}|--assets") } else { RULES.to_owned() };
+            let first = config(&base);
             let second = config(&match flags[0] {
                 "rules" => RULES.replace("css: a", "css: b"),
-                flag => format!("{RULES}|--{flag}{}", value(flag)),
+                flag => format!("{base}|--{flag}{}", value(flag)),
             });
             let mut stored = first.job.clone();
             assert_eq!([stored.begin_run(&first), stored.begin_run(&first)], [[""; 0]; 2]);

@@ -33,6 +33,8 @@ pub struct RunConfig {
     pub retry_delay_ms: u64,
     /// Further statuses to retry.
     pub retry_statuses: Vec<u16>,
+    /// The patterns of out-of-scope hosts whose assets are fetched.
+    pub assets_hosts: Vec<String>,
     /// Whether a crawl with credentials follows logout links.
     pub follow_logout: bool,
     /// The size in bytes at which WARC files rotate.
@@ -64,7 +66,13 @@ impl RunConfig {
             options.retry_status.iter().all(|status| (400..600).contains(status)),
             "--retry-status must be 400 to 599"
         );
+        anyhow::ensure!(options.assets || options.assets_host.is_empty(), "--assets-host needs --assets");
+        let assets_hosts = options
+            .assets_host
+            .iter()
+            .map(|host| dolomedes_options::host_pattern::normalize_for("--assets-host", host));
         Ok(Self {
+            assets_hosts: assets_hosts.collect::<anyhow::Result<_>>()?,
             retry_statuses: options.retry_status.clone(),
             follow_logout: options.follow_logout,
             delay_ms: options.delay.unwrap_or(1_000),

@@ -13,6 +13,8 @@ pub enum ErrorCode {
     Status(u16),
     /// The body ended early or cannot be decoded.
     Body(Cut),
+    /// The response is a bot challenge or a CAPTCHA.
+    Challenge,
     /// A redirect names no target.
     RedirectWithoutLocation,
     /// A redirect's target is not a URL.
@@ -36,6 +38,7 @@ impl ErrorCode {
             Self::Fetch(kind) => kind.as_str(),
             Self::Status(status) => return format!("status_{status}").into(),
             Self::Body(cut) => cut.as_str(),
+            Self::Challenge => "challenge",
             Self::RedirectWithoutLocation => "redirect_without_location",
             Self::RedirectInvalid => "redirect_invalid",
             Self::RedirectScheme => "redirect_scheme",

@@ -80,7 +80,7 @@ pub enum SitemapCap {
 pub struct SitemapReport {
     /// Its format.
     pub format: SitemapFormat,
-    /// Number of entries emitted.
+    /// Number of entries emitted, translations included.
     pub entries: u32,
     /// Number of invalid entries and syntax errors.
     pub errors: u32,
@@ -127,7 +127,7 @@ fn read_decoded<R: BufRead>(
 ) -> SitemapReport {
     let capped = Capped { inner: input, left: limits.max_bytes, is_capped: false, is_broken: false };
     let mut input = Decoded::new(capped);
-    let output = Output { limits, on_entry, entries: 0, errors: 0, cap: None };
+    let output = Output { limits, on_entry, entries: 0, alternates: 0, errors: 0, cap: None };
     let (format, mut output) = if starts_with_markup(&mut input) {
         xml::read(&mut input, output)
     } else {
@@ -138,7 +138,7 @@ fn read_decoded<R: BufRead>(
     }
     SitemapReport {
         format,
-        entries: output.entries,
+        entries: output.entries.saturating_add(output.alternates),
         errors: output.errors,
         cap: output.cap,
         broken: input.inner.is_broken,
@@ -156,6 +156,7 @@ struct Output<'a> {
     limits: &'a SitemapLimits,
     on_entry: &'a mut dyn FnMut(SitemapEntry),
     entries: u32,
+    alternates: u32,
     errors: u32,
     cap: Option<SitemapCap>,
 }
@@ -177,9 +178,10 @@ impl Output<'_> {
         }
     }
 
-    /// A translation of an entry. It does not count towards the limit on entries.
+    /// A translation of an entry. Only the limit on bytes bounds their number.
     fn alternate(&mut self, loc: String) {
         if (1..=self.limits.max_loc_bytes).contains(&loc.len()) {
+            self.alternates = self.alternates.saturating_add(1);
             (self.on_entry)(SitemapEntry { loc, ..SitemapEntry::default() });
         }
     }

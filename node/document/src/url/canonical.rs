@@ -10,7 +10,7 @@
 //! 2. user name and password are dropped;
 //! 3. one trailing dot of the host is dropped (`example.com.` is the same name);
 //! 4. percent-encoding (RFC 3986 section 6.2.2): hex digits in upper case, unreserved characters decoded, everything
-//!    else kept encoded (`%2F` is not `/`), a `%` that begins no escape becomes `%25`;
+//!    else kept encoded (`%2F` is not `/`), a `%` that begins neither an escape nor `%uXXXX` becomes `%25`;
 //! 5. session ids are dropped ([`CanonicalRules::strip_session_ids`]);
 //! 6. tracking parameters are dropped ([`CanonicalRules::strip_tracking`]);
 //! 7. the query is sorted by parameter ([`CanonicalRules::sort_query`], off by default: order can matter);
@@ -225,6 +225,12 @@ fn escape(bytes: &[u8]) -> Option<(u8, bool)> {
     Some((byte, !high.is_ascii_lowercase() && !low.is_ascii_lowercase()))
 }
 
+/// Whether `bytes` begin with `%uXXXX`, which is not standard but which IIS and ASP decode.
+fn is_utf16_escape(bytes: &[u8]) -> bool {
+    let digits = bytes.strip_prefix(b"%u").and_then(|rest| rest.get(..4));
+    digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+}
+
 /// RFC 3986 section 2.3.
 fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
@@ -244,7 +250,7 @@ fn push_normal_escapes(mut text: &str, out: &mut String) {
                 text = &text[3..];
             }
             None => {
-                out.push_str("%25");
+                out.push_str(if is_utf16_escape(text.as_bytes()) { "%" } else { "%25" });
                 text = &text[1..];
             }
         }
@@ -363,6 +369,7 @@ mod tests {
             ("http://example.com/%7Euser", "http://example.com/~user"),
             ("http://example.com/%2f", "http://example.com/%2F"),
             ("http://example.com/%zz", "http://example.com/%25zz"),
+            ("http://example.com/%u011f?a=%u00E9%u12", "http://example.com/%u011f?a=%u00E9%25u12"),
             ("http://example.com/a%", "http://example.com/a%25"),
             ("http://example.com/%%41", "http://example.com/%25A"),
             ("http://example.com/%25%34%31", "http://example.com/%2541"),

@@ -59,8 +59,8 @@ struct Changes {
     /// Add a request header, or replace the one with this name (repeatable)
     #[arg(long, value_name = "NAME: VALUE")]
     header: Option<Vec<String>>,
-    /// Fetch through this proxy (http, https or socks5h URL)
-    #[arg(long, value_name = "URL")]
+    /// Fetch through this proxy (http, https or socks5h URL, HOST:PORT:USER:PASSWORD, or `env` for $HTTPS_PROXY)
+    #[arg(long, value_name = "URL", value_parser = dolomedes_options::proxy::argument)]
     proxy: Option<String>,
     /// Replace all middleware steps, such as a proxy pool or a bearer token (repeatable)
     #[arg(long, value_name = "YAML")]

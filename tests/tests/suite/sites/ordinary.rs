@@ -181,3 +181,57 @@ fn a_dropped_cookie_gets_a_warning() {
     });
     job.complete(DEADLINE).says(&["a.test has over 180 cookies or 7 KiB"]);
 }
+
+#[test]
+fn assets_on_other_hosts_are_named_and_fetched_on_request() {
+    let (site, mut job) = job_for("/", |request| {
+        let cdn = request.origin_of("s.cdn.test");
+        Reply::html(format!(
+            "<link rel=stylesheet href={cdn}/css><img src={cdn}/excluded><a href={cdn}/page>a</a>"
+        ))
+    });
+    site.host("s.cdn.test", |request: &Request| match request.path.as_str() {
+        "/css" => Reply::redirect(302, "/v2.css"),
+        "/v2.css" => Reply::with("text/css", "p{b:url(font)}"),
+        _ => leaf(request),
+    });
+    job.set("--assets-host", "*.cdn.test").run(DEADLINE).expect_code(2).says(&["needs --assets"]);
+    job.unset("--assets-host").flag("--assets").set("--exclude", "excluded");
+    job.complete(DEADLINE).says(&["--assets-host s.cdn.test"]);
+    assert!(site.log().of("s.cdn.test").is_empty());
+    job.set("--assets-host", "*.cdn.test").flag("--refresh").complete(DEADLINE);
+    assert_eq!(
+        site.log().paths("s.cdn.test"),
+        ["/css", "/font", "/robots.txt", "/v2.css"].map(String::from).into()
+    );
+}
+
+#[test]
+fn a_bot_challenge_is_a_failure_and_no_change() {
+    let (site, mut job) = job_for("/", |request| match (request.path.as_str(), request.visit) {
+        ("/", _) => Reply::page("", ["/now", "/later", "/busy"]),
+        ("/now", 1) => Reply::page("wait", ["/solve"]).code(202).header("x-amzn-waf-action", "challenge"),
+        ("/later", 2) => Reply::html("<script id=\"anubis_challenge\">{}</script>"),
+        ("/busy", 1) => Reply::status(502).header("x-vercel-mitigated", "challenge"),
+        _ => leaf(request),
+    });
+    let run = job.complete(DEADLINE).says(&["a.test answers with a bot challenge of AWS WAF"]);
+    assert_eq!((run.number("ok"), run.number("dead")), (3, 1));
+    assert_eq!(job.records().at(&site.url("a.test", "/now")).error(), "challenge");
+    assert_eq!(job.flag("--retry-failed").complete(DEADLINE).number("dead"), 0);
+    assert_eq!(job.unset("--retry-failed").flag("--refresh").complete(DEADLINE).number("dead"), 1);
+    assert_eq!(job.complete(DEADLINE).summary()["changes"]["unchanged"], 4);
+    assert_requested(&site, "/ /now /later /busy");
+}
+
+#[test]
+fn the_proxy_of_the_environment_is_used_only_on_request() {
+    let (site, mut job) = job_for("/", leaf);
+    let proxy = Site::start();
+    proxy.host("a.test", leaf);
+    job.through(["env", &format!("HTTPS_PROXY=127.0.0.1:{}", proxy.port()), "NO_PROXY=a.test"]);
+    job.complete(DEADLINE).says(&["HTTPS_PROXY is ignored", "--proxy env"]);
+    assert!(proxy.log().is_empty());
+    job.set("--proxy", "env").flag("--refresh").complete(DEADLINE).says(&["NO_PROXY is ignored"]);
+    assert_eq!([&site, &proxy].map(|it| it.log().hits("a.test", "/")), [1, 1]);
+}

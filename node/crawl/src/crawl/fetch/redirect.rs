@@ -35,6 +35,7 @@ pub(crate) fn next_hop(
     let canonical = canonicalize(literal.clone(), &rules.canonical)?;
     let wanted = from.kind != TaskKind::Page
         || source.scope(&canonical).is_in()
+        || rules.is_on_assets_host(&canonical)
         || (from.is_seed() || promises_return(source, &canonical)) && same_site(source.url, &canonical);
 
     let mut via = from.via.clone();

@@ -27,6 +27,7 @@ pub(crate) use self::changes::options_hash;
 use self::record::{Draft, describe};
 use super::{
     cause::Cause,
+    challenge,
     classify::{self, ResponseClass},
     large_sitemaps::LargeSitemaps,
     login::SignIns,
@@ -157,7 +158,18 @@ impl Visitor {
                 }
             }
             self.report_seed_failure(work, &exchange);
+            let challenge = exchange.as_ref().ok().and_then(|it| challenge::vendor(&it.headers, &it.body));
+            if let Some(vendor) = challenge {
+                self.report_challenge(work, &mut record.page, vendor);
+            }
             let visited = match class {
+                ResponseClass::Retry(_) if challenge.is_some() => {
+                    self.retry(work, record, exchange, ErrorCode::Challenge)
+                }
+                ResponseClass::Page | ResponseClass::Incomplete if challenge.is_some() => {
+                    self.watch.stats.error(&ErrorCode::Challenge.text());
+                    self.fail(work, record, exchange, UrlOutcome::Failed, ErrorCode::Challenge)
+                }
                 ResponseClass::Page => self.page(work, record, exchange).await,
                 ResponseClass::Incomplete
                     if work.failures + 1 < self.run.max_attempts.min(INCOMPLETE_ATTEMPTS) =>
@@ -208,6 +220,15 @@ impl Visitor {
         self.watch.stats.error(reason.as_str());
         record.page.notes.extend(self.causes.get(&work.url).map(|cause| cause.to_string()));
         self.give_up(&work, record, None, UrlOutcome::Failed, code)
+    }
+
+    fn report_challenge(&self, work: &LeasedTask, record: &mut PageRecord, vendor: &str) {
+        record.notes.push(format!("the response is a bot challenge of {vendor}"));
+        let text = format!(
+            "{} answers with a bot challenge of {vendor}; ask its owner for access or raise --delay, then use --retry-failed",
+            work.url.host_str().unwrap_or_default()
+        );
+        self.watch.warn("challenges", &self.job, self.clock.now_ms(), text);
     }
 
     /// Notes that a server has responded.

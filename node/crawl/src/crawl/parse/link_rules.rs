@@ -10,7 +10,7 @@ use dolomedes_document::{
         scope::{OutReason, Scope, ScopeError, ScopeKind, SeedIndex, Verdict},
     },
 };
-use dolomedes_options::redact;
+use dolomedes_options::{host_pattern, redact};
 use dolomedes_raft::command::{NewMessage, rounds::Recurring};
 use url::Url;
 
@@ -45,6 +45,7 @@ pub(crate) struct LinkRules {
     pub max_depth: Option<u32>,
     /// Whether embedded resources are wanted.
     pub assets: bool,
+    assets_hosts: Vec<String>,
     /// Whether robots.txt, meta robots and nofollow are disregarded.
     pub ignore_robots: bool,
     /// Whether sitemaps are read.
@@ -75,6 +76,8 @@ pub(crate) enum LinkVerdict {
     New(NewMessage),
     /// Out of scope.
     OutOfScope,
+    /// An asset on an out-of-scope host that `--assets-host` does not name.
+    ForeignAsset(Url),
     /// It would probably end the crawl's session.
     Logout(Url),
     /// Not a URL that can be crawled.
@@ -111,6 +114,7 @@ impl LinkRules {
             traps: config.run.traps.then(|| Detector::new(TrapRules::new(year))),
             max_depth: job.max_depth,
             assets: job.assets,
+            assets_hosts: config.run.assets_hosts.clone(),
             ignore_robots: job.ignore_robots,
             sitemaps: job.sitemaps,
             agent: crate::robots::product_token(&config.network.user_agent).to_owned(),
@@ -130,6 +134,12 @@ impl LinkRules {
     /// The [`Recurring::rank`] of a URL at `depth`. Only a depth limit makes it matter which link is the shortest path.
     pub(crate) fn rank(&self, depth: u32) -> u32 {
         self.max_depth.map_or(0, |_| depth.saturating_add(1))
+    }
+
+    /// Whether `--assets-host` lets in an out-of-scope URL.
+    pub(crate) fn is_on_assets_host(&self, url: &Url) -> bool {
+        self.assets_hosts.iter().any(|pattern| host_pattern::matches(pattern, url))
+            && !self.scope.is_excluded(url)
     }
 
     /// The scope root that `url` needs as a seed: `None` if the job's stored seeds cover it.
@@ -246,6 +256,14 @@ impl<'a> Source<'a> {
             Verdict::Out(OutReason::Excluded | OutReason::Scheme) => false,
             Verdict::Out(OutReason::Prefix | OutReason::NotIncluded) if is_asset => {
                 !rules.scope.is_excluded(&written)
+            }
+            Verdict::Out(OutReason::Host | OutReason::Domain)
+                if is_asset && !rules.scope.is_excluded(&written) =>
+            {
+                if !rules.is_on_assets_host(&written) {
+                    return LinkVerdict::ForeignAsset(written);
+                }
+                true
             }
             // A site may keep its sitemaps anywhere, under any name.
             Verdict::Out(_) => !is_page,

@@ -381,6 +381,14 @@ impl LinkCollector<'_> {
                 self.outlinks.push(message);
             }
             LinkVerdict::OutOfScope => self.record.links.out_of_scope += 1,
+            LinkVerdict::ForeignAsset(url) => {
+                self.record.links.out_of_scope += 1;
+                let host = url.host_str().unwrap_or_default();
+                self.warn(
+                    "assets",
+                    format!("the assets on {host} are left out; --assets-host {host} fetches them"),
+                );
+            }
             LinkVerdict::Logout(url) => {
                 self.record.links.out_of_scope += 1;
                 // Its query often holds a token.

@@ -136,6 +136,7 @@ pub(crate) fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
         change_by,
         run.traps,
         run.follow_logout,
+        run.assets_hosts,
         network.max_body,
         agent,
         headers,
