@@ -70,8 +70,10 @@ async fn live(lives: Vec<Incarnation>) {
     let dir = TempDir::new().unwrap();
     let mut engine = MemoryEngine::new();
     let mut known = Known::default();
-    for life in lives {
-        let group = open(Arc::new(engine.clone()), dir.path(), options()).await;
+    let mut snapshots = dir.path().join("first");
+    std::fs::create_dir(&snapshots).unwrap();
+    for (number, life) in lives.into_iter().enumerate() {
+        let group = open(Arc::new(engine.clone()), &snapshots, options()).await;
         known.check(&group).await;
         let mut replies = Vec::new();
         for counter in &life.counts {
@@ -90,8 +92,11 @@ async fn live(lives: Vec<Incarnation>) {
         assert!(group.submit(Command::Tick).await.is_err());
         assert!(group.failed().await.contains("failed"));
         check_log(&engine);
+        // Unlike after a real crash, a snapshot may still be being written to the old path.
+        let moved = dir.path().join(number.to_string());
+        std::fs::rename(std::mem::replace(&mut snapshots, moved), &snapshots).unwrap();
     }
-    let group = open(Arc::new(engine), dir.path(), options()).await;
+    let group = open(Arc::new(engine), &snapshots, options()).await;
     known.check(&group).await;
 }
 
