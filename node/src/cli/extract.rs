@@ -11,6 +11,7 @@ use std::{
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
+use dolomedes_crawl::crawl::challenge_vendor;
 use dolomedes_document::scan::ContentType;
 use dolomedes_netproto::fetch::{Limits, decode_body};
 use dolomedes_sink::{
@@ -135,6 +136,10 @@ impl Run {
             body,
             Limits { wire_bytes: MAX_BODY, decoded_bytes: MAX_BODY, ..Limits::default() },
         );
+        if let Some(vendor) = challenge_vendor(&headers, &body) {
+            eprintln!("warning: {url}: skipped, because it is a bot challenge of {vendor}");
+            return Ok(());
+        }
         let input = Input {
             url: url.clone(),
             content_type: ContentType::of(&headers),

@@ -32,6 +32,7 @@ use self::{commit::finisher::Finisher, driver::Driver, fetch::visit::Visitor};
 pub use self::{
     error_code::{ErrorCode, NotRequested},
     fetch::{
+        challenge::vendor as challenge_vendor,
         classify::{ResponseClass, classify},
         hsts::Hsts,
         request::Requester,

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use dolomedes_tests::{
-    process::Job,
+    process::{self, Job},
     site::{Reply, Request, Site, zoo::encodings::gzip},
     wait::eventually,
+    warc,
 };
 
 use super::leaf;
@@ -139,14 +140,18 @@ fn sitemaps_are_read_after_notices_with_alternates_and_without_obeying_robots() 
 #[test]
 fn a_crawl_with_credentials_skips_logout_links_and_notices_a_lost_login() {
     let (site, mut job) = job_for("/", |request| match request.path_only() {
-        "/" => Reply::page("", (0..6).map(|n| format!("/member/{n}")).chain(["/logout?token=secret".into()])),
+        "/" => Reply::page(
+            "",
+            (0..6).map(|n| format!("/member/{n}")).chain(["/logout?token=secret".into(), "/go".into()]),
+        ),
+        "/go" => Reply::redirect(302, "/logout?token=secret"),
         path if path.starts_with("/member/") => Reply::redirect(302, "/login"),
         _ => leaf(request),
     });
     let run = job
         .set("--header", "Cookie: a=b")
         .complete(DEADLINE)
-        .says(&["/logout is skipped", "keep redirecting to"]);
+        .says(&["/logout?… is skipped", "keep redirecting to"]);
     assert!(!run.stderr.contains("secret"));
     assert_eq!(site.log().hits("a.test", "/logout?token=secret"), 0);
     job.flag("--follow-logout").flag("--refresh").complete(DEADLINE);
@@ -186,8 +191,11 @@ fn a_dropped_cookie_gets_a_warning() {
 fn assets_on_other_hosts_are_named_and_fetched_on_request() {
     let (site, mut job) = job_for("/", |request| {
         let cdn = request.origin_of("s.cdn.test");
+        if request.path == "/moved" {
+            return Reply::redirect(302, format!("{cdn}/font"));
+        }
         Reply::html(format!(
-            "<link rel=stylesheet href={cdn}/css><img src={cdn}/excluded><a href={cdn}/page>a</a>"
+            "<link rel=stylesheet href={cdn}/css><img src=/moved><img src={cdn}/excluded><a href={cdn}/page>a</a>"
         ))
     });
     site.host("s.cdn.test", |request: &Request| match request.path.as_str() {
@@ -197,7 +205,7 @@ fn assets_on_other_hosts_are_named_and_fetched_on_request() {
     });
     job.set("--assets-host", "*.cdn.test").run(DEADLINE).expect_code(2).says(&["needs --assets"]);
     job.unset("--assets-host").flag("--assets").set("--exclude", "excluded");
-    job.complete(DEADLINE).says(&["--assets-host s.cdn.test"]);
+    job.complete(DEADLINE).says(&["--assets-host s.cdn.test fetches", "redirects to s.cdn.test"]);
     assert!(site.log().of("s.cdn.test").is_empty());
     job.set("--assets-host", "*.cdn.test").flag("--refresh").complete(DEADLINE);
     assert_eq!(
@@ -234,4 +242,20 @@ fn the_proxy_of_the_environment_is_used_only_on_request() {
     assert!(proxy.log().is_empty());
     job.set("--proxy", "env").flag("--refresh").complete(DEADLINE).says(&["NO_PROXY is ignored"]);
     assert_eq!([&site, &proxy].map(|it| it.log().hits("a.test", "/")), [1, 1]);
+}
+
+#[test]
+fn a_challenge_is_neither_rules_for_robots_nor_an_item_in_an_archive() {
+    let (_site, mut job) = job_for("/", |request| match request.path.as_str() {
+        "/" => Reply::page("front", ["/a"]),
+        _ => Reply::page("wait", [""; 0]).header("cf-mitigated", "challenge"),
+    });
+    job.flag("--warc").complete(DEADLINE).says(&["robots.txt of", "bot challenge of Cloudflare, so"]);
+    let rules = job.dir().join("rules.yaml");
+    std::fs::write(&rules, "rules: [{name: a, fields: {title: {css: title}}}]").unwrap();
+    let args = ["extract".into(), "--rules".into(), rules]
+        .into_iter()
+        .chain(warc::files(&job.out().join("warc")).unwrap());
+    let run = process::run(args).expect_code(0).says(&["/a: skipped"]);
+    assert!(run.stdout.contains("front") && run.stdout.lines().count() == 1, "{}", run.stdout);
 }

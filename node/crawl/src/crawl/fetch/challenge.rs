@@ -23,7 +23,7 @@ const TAGS: [(&str, &str, &str); 4] = [
 const MAX_BODY: usize = 32 << 10;
 
 /// Whose challenge or CAPTCHA a response is, if it is one.
-pub(crate) fn vendor(headers: &HeaderMap, body: &[u8]) -> Option<&'static str> {
+pub fn vendor(headers: &HeaderMap, body: &[u8]) -> Option<&'static str> {
     let has_header = |name: &str, value: &str| headers.get(name).is_some_and(|found| found == value);
     if let Some((vendor, ..)) = HEADERS.into_iter().find(|(_, name, value)| has_header(name, value)) {
         return Some(vendor);

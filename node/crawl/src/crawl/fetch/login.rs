@@ -46,6 +46,12 @@ pub(crate) fn is_logout(url: &Url) -> bool {
     is_one_of(&LOGOUT, name(url)) || url.query().is_some_and(|query| query.split('&').any(in_query))
 }
 
+/// The warning for a skipped logout URL. It hides the query, which often holds a token.
+pub(crate) fn skipped(url: &Url) -> String {
+    let (page, query) = (&url[..Position::AfterPath], if url.query().is_some() { "?…" } else { "" });
+    format!("the logout link {page}{query} is skipped to keep the login; --follow-logout follows it")
+}
+
 /// Counts the redirects to the sign-in page that was last redirected to.
 #[derive(Default)]
 pub(crate) struct SignIns(Mutex<(u64, u32)>);

@@ -1,7 +1,7 @@
 //! Stage 2: sends requests and classifies the responses.
 
 pub(super) mod cause;
-mod challenge;
+pub(super) mod challenge;
 pub(super) mod classify;
 pub(super) mod credentials;
 pub(super) mod hsts;

@@ -87,6 +87,12 @@ impl Visitor {
         } else {
             self.requester.robots(host, previous, pause, sent).await
         };
+        if let Some(vendor) = fetched.challenge {
+            let text = format!(
+                "the robots.txt of {host} is a bot challenge of {vendor}, so its rules and sitemaps are unknown; ask its owner for access"
+            );
+            self.watch.warn("challenges", &self.job, self.clock.now_ms(), text);
+        }
         let sitemaps = fetched.verdict.take_sitemaps();
         if self.rules.ignore_robots {
             fetched.verdict = self.requester.without_rules().verdict;

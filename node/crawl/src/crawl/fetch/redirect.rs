@@ -17,6 +17,8 @@ const MAX_VISITS: usize = 3;
 pub(crate) enum Hop {
     Follow(NewMessage),
     OutOfScope,
+    /// It would probably end the crawl's session.
+    Logout,
     /// To exactly the URL that was requested.
     ToItself,
     Loop,
@@ -56,6 +58,7 @@ pub(crate) fn next_hop(
     let key = match visits(&url) {
         _ if url.as_str() == from.url => return Ok((url, Hop::ToItself)),
         0 if !wanted => return Ok((url, Hop::OutOfScope)),
+        0 if rules.skips_logout && super::login::is_logout(&url) => return Ok((url, Hop::Logout)),
         0 => rules.fingerprint(url.as_str()),
         // No URL contains a space, so this key is no other URL's. It is the same when this hop is repeated after a crash.
         1..MAX_VISITS if has_cookies => rules.fingerprint(&format!("{url} {via:x?}")),

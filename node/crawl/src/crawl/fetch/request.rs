@@ -247,7 +247,13 @@ impl Requester {
             None,
             self.clock.now_ms(),
         );
-        RobotsFetched { verdict, result: FetchResult::Abandoned, redirected: false, cause: None }
+        RobotsFetched {
+            verdict,
+            result: FetchResult::Abandoned,
+            redirected: false,
+            cause: None,
+            challenge: None,
+        }
     }
 
     /// Fetches a host's robots.txt and returns the verdict and the result for the host throttle. Waits for
@@ -291,6 +297,8 @@ impl Requester {
                     fetched.verdict =
                         verdict(*answer.as_ref().unwrap_or(&RobotsAnswer::Unreachable), Some(&url));
                     fetched.cause = answer.err();
+                    fetched.challenge =
+                        exchange.as_ref().ok().and_then(|it| super::challenge::vendor(&it.headers, &it.body));
                     break;
                 }
             }
@@ -324,4 +332,6 @@ pub struct RobotsFetched {
     pub redirected: bool,
     /// Why the file is unreachable, if it is.
     pub cause: Option<Cause>,
+    /// Whose bot challenge came in its place.
+    pub challenge: Option<&'static str>,
 }

@@ -30,7 +30,7 @@ use super::{
     challenge,
     classify::{self, ResponseClass},
     large_sitemaps::LargeSitemaps,
-    login::SignIns,
+    login::{self, SignIns},
     preflight::Causes,
     redirect::{self, Hop},
     request::Requester,
@@ -225,7 +225,7 @@ impl Visitor {
     fn report_challenge(&self, work: &LeasedTask, record: &mut PageRecord, vendor: &str) {
         record.notes.push(format!("the response is a bot challenge of {vendor}"));
         let text = format!(
-            "{} answers with a bot challenge of {vendor}; ask its owner for access or raise --delay, then use --retry-failed",
+            "{} answers with a bot challenge of {vendor}; ask its owner for access or raise --delay, then use --retry-failed, or `queue redrive` for a job",
             work.url.host_str().unwrap_or_default()
         );
         self.watch.warn("challenges", &self.job, self.clock.now_ms(), text);
@@ -406,11 +406,23 @@ impl Visitor {
                 record.tracking.leads_to = message.fingerprint;
                 outlinks.push(message);
             }
+            Hop::Logout => {
+                record.page.links.out_of_scope += 1;
+                record.page.notes.push(login::skipped(&url));
+                self.watch.warn("logins", &self.job, self.clock.now_ms(), login::skipped(&url));
+            }
             Hop::OutOfScope => {
                 record.page.links.out_of_scope += 1;
                 record.page.notes.push(
                     "the redirect leaves the crawl's scope; add its target as a seed to crawl it".into(),
                 );
+                if self.rules.assets && url.host_str() != work.url.host_str() {
+                    let host = url.host_str().unwrap_or_default();
+                    let text = format!(
+                        "redirects to {host} are not followed; if it serves assets, pass --assets-host {host}"
+                    );
+                    self.watch.warn("assets", &self.job, self.clock.now_ms(), text);
+                }
                 self.report_dead_end(work, &record.page);
             }
         }

@@ -56,7 +56,7 @@ pub(crate) struct LinkRules {
     pub hash_seed: u64,
     /// Whether the user has given a login, token or cookies.
     pub has_credentials: bool,
-    skips_logout: bool,
+    pub skips_logout: bool,
     /// Whether the frontier has rounds, and so reads [`Recurring`] payloads.
     pub has_rounds: bool,
     /// Whether a sitemap's `lastmod` makes a URL due.

@@ -23,7 +23,10 @@ use url::Url;
 
 use super::link_rules::{LinkRules, LinkVerdict, Source};
 use crate::crawl::{
-    fetch::redirect::{self, Hop},
+    fetch::{
+        login,
+        redirect::{self, Hop},
+    },
     task::{Task, TaskKind},
 };
 
@@ -391,14 +394,7 @@ impl LinkCollector<'_> {
             }
             LinkVerdict::Logout(url) => {
                 self.record.links.out_of_scope += 1;
-                // Its query often holds a token.
-                let page = &url[..url::Position::AfterPath];
-                self.warn(
-                    "logins",
-                    format!(
-                        "the logout link {page} is skipped to keep the login; --follow-logout follows it"
-                    ),
-                );
+                self.warn("logins", login::skipped(&url));
             }
             LinkVerdict::Unusable(error @ CanonicalError::TooLong { .. }) => {
                 self.note(|| format!("link skipped: {error}"))
@@ -442,6 +438,7 @@ impl LinkCollector<'_> {
                 self.outlinks.insert(0, message);
             }
             Hop::OutOfScope => self.record.links.out_of_scope += 1,
+            Hop::Logout => self.take(LinkVerdict::Logout(url.clone())),
             Hop::Loop => self.note(|| "the refresh is not followed: redirect loop".into()),
             Hop::TooMany => self.note(|| "the refresh is not followed: too many redirects".into()),
         }
