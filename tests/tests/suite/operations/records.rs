@@ -16,6 +16,10 @@ use serde_json::Value;
 use super::{entries, ok, prints, words};
 use crate::jobs::Lab;
 
+/// A host takes longer than the 10 seconds after which a node that started late gets its share of the hosts.
+const PAGES: usize = 90;
+const LATENCY: Duration = Duration::from_millis(150);
+
 /// What `cluster remove` would do with the records on a node.
 fn plan(lab: &Lab, place: usize) -> Vec<Value> {
     let plan = ok(&lab.cluster, &format!("cluster remove {} --dry-run --json", lab.cluster.nodes[place].id));
@@ -37,7 +41,7 @@ fn remove(lab: &mut Lab, place: usize) -> Finished {
 #[test]
 fn records_follow_removals_from_node_to_node_and_nothing_is_fetched_again() {
     let mut lab = Lab::new(3);
-    let web = lab.web(7, 9, 60, Duration::from_millis(150));
+    let web = lab.web(7, 9, PAGES, LATENCY);
     lab.submit("whole", &web, &["--warc", "--sink", "csv"]);
     wait_until_all_have_records(&lab);
     assert_eq!(plan(&lab, 2)[0]["action"], "hand_over");
@@ -76,7 +80,7 @@ fn records_follow_removals_from_node_to_node_and_nothing_is_fetched_again() {
 #[test]
 fn losing_a_receiver_fetches_the_received_pages_again_and_a_cancelled_job_reports_its_loss() {
     let mut lab = Lab::new(4);
-    let (web, other) = (lab.web(8, 12, 12, Duration::from_millis(150)), Site::start());
+    let (web, other) = (lab.web(8, 12, PAGES, LATENCY), Site::start());
     lab.submit("kept", &web, &[]);
     let shop = Shop { pages: 100_000, items: 1 }.install(&other);
     let network = "--resolve *.test=127.0.0.1 --allow-net 127.0.0.0/8 --scope any --traps off";
@@ -109,7 +113,7 @@ fn losing_a_receiver_fetches_the_received_pages_again_and_a_cancelled_job_report
 #[test]
 fn a_hand_over_that_fails_keeps_the_node_and_its_records() {
     let lab = Lab::new(2);
-    let web = lab.web(9, 6, 20, Duration::from_millis(150));
+    let web = lab.web(9, 6, PAGES, LATENCY);
     lab.submit("docs", &web, &[]);
     wait_until_all_have_records(&lab);
     let (obstacle, id) = (lab.cluster.nodes[0].dir().join("jobs/transit"), lab.cluster.nodes[1].id);
@@ -129,7 +133,7 @@ fn a_hand_over_that_fails_keeps_the_node_and_its_records() {
 #[test]
 fn a_partial_export_needs_no_quorum() {
     let mut lab = Lab::new(3);
-    let web = lab.web(10, 9, 12, Duration::from_millis(150));
+    let web = lab.web(10, 9, PAGES, LATENCY);
     lab.submit("docs", &web, &[]);
     wait_until_all_have_records(&lab);
     lab.assert_whole("docs", &web);
@@ -148,7 +152,7 @@ fn a_partial_export_needs_no_quorum() {
 #[test]
 fn an_export_of_an_unfinished_job_does_not_replace_a_fuller_one() {
     let mut lab = Lab::new(2);
-    let web = lab.web(11, 6, 20, Duration::from_millis(150));
+    let web = lab.web(11, 6, PAGES, LATENCY);
     lab.submit("watch", &web, &["--every", "1h"]);
     wait_until_all_have_records(&lab);
     eventually("the first round is complete", TIMEOUT, || {
