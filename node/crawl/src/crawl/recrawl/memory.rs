@@ -54,6 +54,9 @@ pub(crate) struct Memory {
     /// The adaptive interval.
     #[prost(uint64, tag = "4")]
     pub interval_ms: u64,
+    /// The round in which `hidden` was set.
+    #[prost(uint64, tag = "5")]
+    pub hidden_in: u64,
 }
 
 /// What a visit found at a URL.
@@ -63,6 +66,7 @@ pub(crate) enum Found {
     Redirect {
         target: u64,
         for_good: bool,
+        round: u64,
     },
     Body(Body),
     /// A 304.
@@ -151,10 +155,10 @@ impl Memory {
             Found::Redirect { .. } if returns => {
                 return (if is_new { Change::New } else { Change::Unchanged }, None);
             }
-            Found::Redirect { target, for_good } => {
-                // The second redirect in a row shows that the first did not return.
-                let lost = self.body.take_if(|_| for_good || self.hidden);
-                (self.redirect, self.hidden) = (Some(target), self.body.is_some());
+            Found::Redirect { target, for_good, round } => {
+                // A redirect in a later round shows that the first did not return. Within a round, it may still be under way.
+                let lost = self.body.take_if(|_| for_good || self.hidden && self.hidden_in != round);
+                (self.redirect, self.hidden, self.hidden_in) = (Some(target), self.body.is_some(), round);
                 return (
                     if is_new { Change::New } else { Change::if_differs(redirect != Some(target)) },
                     lost,
@@ -187,16 +191,20 @@ impl Memory {
 mod tests {
     use super::*;
 
-    /// `a`: a body; `a1`: with content 1; `>x` and `=>x`: a temporary and a permanent redirect; `^`: on a chain's return.
+    /// `a`: a body; `a1`: with content 1; `>x` and `=>x`: a temporary and a permanent redirect; `^`: on a chain's return;
+    /// `+`: in the round of the last visit.
     fn changes(visits: &str, by: ChangeBy) -> String {
         let mut memory = Memory::default();
+        let mut round = 0;
         let step = |visit: &str| {
+            round += u64::from(!visit.starts_with(['+', '^']));
+            let visit = visit.trim_start_matches('+');
             let (returns, visit) = visit.strip_prefix('^').map_or((false, visit), |rest| (true, rest));
             let found = match (visit, visit.split_once('>')) {
                 ("404", _) => Found::Gone,
                 ("304", _) => Found::NotModified,
                 (_, Some((kind, to))) => {
-                    Found::Redirect { target: xxh3_64(to.as_bytes()), for_good: kind == "=" }
+                    Found::Redirect { target: xxh3_64(to.as_bytes()), for_good: kind == "=", round }
                 }
                 _ => Found::Body(Body {
                     digest: visit[..1].into(),
@@ -216,6 +224,7 @@ mod tests {
             ("a a b 304 404 404 b", "new unchanged changed unchanged gone! gone new"),
             ("a =>x =>x =>y a", "new changed! unchanged changed changed"),
             ("a >x >x a", "new changed unchanged! changed"),
+            ("a >x +>x ^304 >x >x", "new changed unchanged unchanged unchanged unchanged!"),
             ("a >x a a", "new changed changed unchanged"),
             (
                 ">x ^a >x ^a >x ^304 a >x ^b",

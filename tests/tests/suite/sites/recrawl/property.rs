@@ -5,7 +5,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::Range,
     sync::{Arc, Mutex},
 };
 
@@ -325,7 +324,7 @@ fn check(seed: u64) {
     }
 }
 
-fn check_all(seeds: Range<u64>) {
+fn check_all(seeds: impl Iterator<Item = u64> + Send) {
     let seeds = Mutex::new(seeds);
     let next = || seeds.lock().unwrap().next();
     std::thread::scope(|scope| {
@@ -335,7 +334,8 @@ fn check_all(seeds: Range<u64>) {
 
 #[test]
 fn a_refresh_yields_what_a_fresh_crawl_would() {
-    check_all(0..16);
+    // In seed 367, a shorter path has a page visited again before its redirect returns.
+    check_all((0..16).chain([367]));
 }
 
 #[test]

@@ -193,7 +193,7 @@ impl Visitor {
                 let target = redirect_key(page.redirect_to.as_ref()?, &self.rules.canonical);
                 let for_good =
                     matches!(status, 301 | 308) && target != redirect_key(&page.url, &self.rules.canonical);
-                Some(Found::Redirect { target, for_good })
+                Some(Found::Redirect { target, for_good, round: tracking.round() })
             }
         }
     }
