@@ -5,7 +5,7 @@ use std::{env, error::Error, fs, path::PathBuf};
 /// The node-to-node protocol, relative to `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The public API.
-const API: [&str; 13] = [
+const API: [&str; 14] = [
     "dolomedes/v1/queue.proto",
     "dolomedes/v1/cluster.proto",
     "dolomedes/v1/authority.proto",
@@ -13,6 +13,7 @@ const API: [&str; 13] = [
     "dolomedes/v1/records.proto",
     "dolomedes/v1/problems.proto",
     "dolomedes/v1/rounds.proto",
+    "dolomedes/v1/explain.proto",
     "dolomedes/v1/lock.proto",
     "dolomedes/v1/registry.proto",
     "dolomedes/v1/checkpoint.proto",

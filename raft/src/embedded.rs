@@ -20,7 +20,10 @@ use dolomedes_storage::{
 };
 use tokio::runtime::{Builder, Runtime};
 
-use crate::group::{Clock, Group, GroupError, GroupOptions, GroupStart};
+use crate::{
+    group::{Clock, Group, GroupError, GroupOptions, GroupStart, snapshot::read_position},
+    machine::read::State,
+};
 
 /// The group of an embedded node. Group 0 is reserved for cluster metadata.
 const GROUP: u32 = 1;
@@ -95,6 +98,13 @@ impl Embedded {
                 Err(error)
             }
         }
+    }
+
+    /// Reads the state in a data directory, which another process may be using. See [`RocksEngine::inspect`].
+    #[doc(hidden)]
+    pub fn inspect<T>(dir: &Path, read: impl FnOnce(&State<'_>) -> T) -> Result<T> {
+        let reader = RocksEngine::inspect(&dir.join("db"))?;
+        Ok(read(&State::new(&*reader, GROUP, read_position(&*reader, GROUP)?.generation)))
     }
 
     /// The group.

@@ -261,6 +261,10 @@ options! {
     /// Also write WARC 1.1 files with an index to OUT/warc
     #[arg(long, help_heading = "Files")]
     warc: bool [since 1],
+    /// Also write every link that is not followed, with its reason and referrer, to OUT/skipped.jsonl
+    #[arg(long, help_heading = "Files")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    skipped: bool [since 3],
     /// Start a new WARC file at this size, rounded up to whole MiB; a bare number is MiB [default: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = units::mebibytes, help_heading = "Files")]
     #[serde(deserialize_with = "units::de::mebibytes")]

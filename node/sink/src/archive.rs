@@ -18,9 +18,12 @@ const MAX_FIELDS: usize = 1_024;
 /// Bytes of a body that are read.
 pub const MAX_BODY: u64 = 64 << 20;
 
+/// Our extension field for the canonical form of a URL that was requested in another.
+pub(crate) const CANONICAL_URI: &str = "Dolomedes-Canonical-URI";
+
 /// A `response` or `revisit` record.
 pub struct Capture {
-    /// The requested URL.
+    /// The requested URL, in canonical form if the record has that.
     pub url: Url,
     /// When it was fetched, as the archive states it.
     pub date: String,
@@ -56,7 +59,9 @@ impl Reader {
             };
             let length = field("content-length").parse().context("a record has no valid Content-Length")?;
             let mut block = self.0.by_ref().take(length);
-            let url = Url::parse(field("warc-target-uri").trim_matches(['<', '>'])).ok();
+            let url = Url::parse(&field(CANONICAL_URI))
+                .or_else(|_| Url::parse(field("warc-target-uri").trim_matches(['<', '>'])))
+                .ok();
             let capture = match (url.filter(|url| url.scheme().starts_with("http")), &*field("warc-type")) {
                 (Some(url), kind @ ("response" | "revisit")) => {
                     let (start, headers) = head(&mut block)?.unwrap_or_default();

@@ -4,10 +4,12 @@
 mod envelope;
 mod outcome;
 mod page;
+mod skip;
 
 pub use self::page::OptionalKeys;
 pub use self::{
     envelope::{Capture, Envelope, Exchange, Extras, Truncated},
     outcome::UrlOutcome,
     page::{LinkCounts, PageRecord, RobotsFlags, Timings, Word, blake3_digest, millis},
+    skip::{SKIPPED_FILE, SkipCounts, SkipReason, SkippedLink},
 };

@@ -5,7 +5,7 @@ use std::{io::Write as _, sync::Arc, time::Duration};
 use anyhow::Context as _;
 use dolomedes_crawl::{
     config::{self, CrawlConfig},
-    crawl::{self, End, Summary, Watch},
+    crawl::{self, End, FullSummary, Watch},
 };
 use dolomedes_options::CrawlOptions;
 use dolomedes_server::web::{self, CrawlBackend, HttpArgs};
@@ -57,7 +57,7 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
     }
     let signal = if stop.is_cancelled() { signalled.await.ok() } else { None };
     let summary = result?;
-    print(&summary, output.json, stdout_is_sink)?;
+    print(&FullSummary { summary: &summary, skips: watch.stats.skips() }, output.json, stdout_is_sink)?;
     Ok(match (summary.end, signal) {
         (End::Stopped, Some(number)) => Exit::Stopped(number),
         (End::Stopped, None) => Exit::Failed,
@@ -102,7 +102,7 @@ async fn second(mut interrupt: Signal, mut terminate: Signal) {
     std::process::exit(128 + number);
 }
 
-fn print(summary: &Summary, json: bool, stdout_is_sink: bool) -> anyhow::Result<()> {
+fn print(summary: &FullSummary<'_>, json: bool, stdout_is_sink: bool) -> anyhow::Result<()> {
     let text = if json { serde_json::to_string(summary)? } else { summary.to_string() };
     if stdout_is_sink {
         eprintln!("{text}");

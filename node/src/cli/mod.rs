@@ -23,6 +23,7 @@ mod redundancy;
 #[cfg(test)]
 mod reference;
 mod registry;
+mod report;
 mod rules;
 mod scaling;
 mod signals;
@@ -30,6 +31,7 @@ mod snapshot;
 pub mod time;
 mod to;
 mod token;
+mod why;
 
 use std::process::ExitCode;
 
@@ -68,6 +70,10 @@ enum Command {
     Crawl(Box<crawl::CrawlArgs>),
     /// Fetch one URL and show its redirects, protocol, TLS, timings, headers and robots.txt verdict
     Fetch(Box<fetch::FetchArgs>),
+    /// Explain why a crawl has fetched a URL, or has not
+    Why(why::WhyArgs),
+    /// Write an HTML report on a crawl's output: broken links, redirects, slow pages, duplicates and skipped links
+    Report(report::ReportArgs),
     /// Check and try extraction rules, and publish them to a job
     Rules(rules::RulesArgs),
     /// Extract items from WARC files and print them as JSON lines
@@ -134,6 +140,8 @@ pub fn main() -> ExitCode {
     let result = match cli.command {
         Command::Crawl(options) => crawl::run(*options),
         Command::Fetch(args) => fetch::run(*args),
+        Command::Why(args) => why::run(args),
+        Command::Report(args) => report::run(&args),
         Command::Rules(args) => rules::run(args),
         Command::Extract(args) => extract::run(&args),
         Command::Node(args) => node::run(*args),

@@ -54,7 +54,7 @@ pub struct Recurring {
     /// In a grant, the round of the visit. A dependent put passes it on.
     #[prost(uint64, tag = "5")]
     pub round: u64,
-    /// In a put: the payload replaces one of a higher rank. 0 for none.
+    /// In a put: the payload replaces one of a higher rank. 0 for none. A plain payload counts as rank 1.
     #[prost(uint32, tag = "6")]
     pub rank: u32,
     /// In a put: when the message's subject last changed, in milliseconds since 1970. A newer time makes it due.
@@ -78,6 +78,10 @@ pub struct Recurring {
     /// Its own priority, while it has a lower one.
     #[prost(uint32, optional, tag = "13")]
     pub priority: Option<u32>,
+    /// In a grant: a temporary copy of a message that was visited in this round under a higher rank. The consumer only repeats
+    /// the puts of that visit, and the copy is deleted when it ends.
+    #[prost(bool, tag = "14")]
+    pub links_only: bool,
 }
 
 impl Recurring {
@@ -202,6 +206,9 @@ pub struct Visit {
     /// Whether it was granted as [`Recurring::last`].
     #[prost(bool, tag = "9")]
     pub last: bool,
+    /// Whether its puts depend on its rank; see [`Recurring::links_only`].
+    #[prost(bool, tag = "10")]
+    pub has_links: bool,
 }
 
 /// A [`Command::Complete`] whose accepted results also store their visits. → [`Reply::Completed`](super::Reply::Completed)

@@ -19,6 +19,7 @@ mod lock;
 mod overlay;
 mod put;
 mod queue;
+mod rank;
 pub mod read;
 mod records;
 mod recurring;

@@ -8,6 +8,7 @@ use super::{
     key_context::KeyContext,
     limits,
     put::SeenLookup,
+    rank::{Replaced, with_payload},
     records::{Dead, Done, Stored, Tracked, take},
     rows::Rows,
     tables::Tables,
@@ -75,7 +76,7 @@ impl KeyContext<'_, '_> {
     pub(super) fn name_message(&self, message: &mut Stored, visit: Option<&Visit>) -> Option<Recurring> {
         self.queue.rounds.as_ref()?;
         let mut recurring = Recurring::wrap(&message.payload);
-        if recurring.fingerprint.is_none() {
+        if recurring.fingerprint.is_none() && !recurring.links_only {
             recurring.fingerprint = Some(visit?.fingerprint);
             message.payload = recurring.to_payload();
         }
@@ -119,15 +120,27 @@ impl ApplyContext<'_, '_> {
             return Ok(status);
         }
         let Some(before) = self.tracked(id, fingerprint)? else { return Ok(status) };
+        let rank = hints.as_ref().map_or(before.rank.min(1), |hints| hints.rank);
         let (hints, mut row) = (hints.unwrap_or_else(|| Recurring::wrap(&message.payload)), before.clone());
         let of_put = if hints.dependent { hints.round } else { round };
-        let is_better = round > 0 && hints.rank > 0 && hints.rank < row.rank;
-        let wakes = is_better || row.retiring || row.dependent && row.round < of_put;
+        let is_better = rank > 0 && rank < row.rank;
+        let wakes = row.retiring || (is_better || row.dependent) && row.round < of_put;
         row.dependent &= hints.dependent;
         row.retiring = false;
         let mut status = status;
+        if is_better && !wakes {
+            row.rank = rank;
+            match self.replace_payload(id, &row, &hints.payload)? {
+                Replaced::Done(key) if row.has_links => {
+                    self.add_links_only(id, &key, message.priority, hints.payload.clone())?;
+                    status = PutStatus::Accepted;
+                }
+                Replaced::Done(_) | Replaced::Dead => {}
+                Replaced::Queued => row.better = Some(hints.payload.clone()),
+            }
+        }
         if wakes {
-            (row.round, row.rank) = (of_put, hints.rank);
+            (row.round, row.rank) = (of_put, rank);
             match self.take_ended(id, row.id(), row.ended_at)? {
                 Some(mut ended) => {
                     ended.message.priority = message.priority;
@@ -160,6 +173,9 @@ impl ApplyContext<'_, '_> {
         recurring: &Recurring,
         visit: Option<&Visit>,
     ) -> Result<()> {
+        if recurring.links_only {
+            return self.delete_links_only(id, message);
+        }
         let fingerprint = u128::from(recurring.fingerprint.unwrap_or_default());
         let round = self.existing(id)?.round();
         let mut row = self.tracked(id, fingerprint)?.unwrap_or_else(|| Tracked::new(message, round));
@@ -184,14 +200,24 @@ impl ApplyContext<'_, '_> {
                 (visit.leads_to, visit.has_content && recurring.subject.is_none());
         }
         row.ended_at = self.now;
+        row.has_links = visit.is_some_and(|visit| visit.has_links);
         row.round = if row.dependent { row.round } else { round };
         let (rank, interval_ms) = visit.map_or((row.rank, row.interval_ms), |it| (it.rank, it.interval_ms));
         row.interval_ms = interval_ms;
         self.set_due(id, fingerprint, &mut row, interval_ms)?;
         match row.better.take() {
+            // It was put again during what would have been its last visit.
+            Some(payload) if visit.is_some_and(|visit| visit.last) => {
+                if let Some(ended) = self.take_ended(id, row.id(), row.ended_at)? {
+                    let recurring = with_payload(&ended.message.payload, &payload);
+                    self.requeue(id, ended, &recurring)?;
+                }
+            }
             Some(payload) => {
-                let again = rank > row.rank && row.rank > 0 || visit.is_some_and(|visit| visit.last);
-                self.replace_payload(id, &row, payload, again)?;
+                let repeats = row.has_links && rank > row.rank && row.rank > 0;
+                if let (Replaced::Done(key), true) = (self.replace_payload(id, &row, &payload)?, repeats) {
+                    self.add_links_only(id, &key, limits::TOP_PRIORITY, payload)?;
+                }
             }
             None => row.rank = rank,
         }
@@ -210,29 +236,6 @@ impl ApplyContext<'_, '_> {
             && self.forget(id, fingerprint, &row)?
         {
             self.release_target(id, row.leads_to)?;
-        }
-        Ok(())
-    }
-
-    /// Replaces the payload of a message that has just ended. With `again`, its visit used the old one and is repeated.
-    fn replace_payload(&mut self, id: QueueId, row: &Tracked, payload: Bytes, again: bool) -> Result<()> {
-        let replaced =
-            |old: &Bytes| Recurring { payload: payload.clone(), scheduled: false, ..Recurring::wrap(old) };
-        let (done, dead) = (self.tables.done(id, row.ended_at, row.id()), self.tables.dead(id, row.id()));
-        if again {
-            let Some(ended) = self.take_ended(id, row.id(), row.ended_at)? else { return Ok(()) };
-            let recurring = replaced(&ended.message.payload);
-            self.requeue(id, ended, &recurring)?;
-        } else if let Some(mut found) =
-            self.store.rows.get(Family::State, &done)?.map(Done::decode).transpose()?
-        {
-            found.message.payload = replaced(&found.message.payload).to_payload();
-            self.store.rows.put(Family::State, done, found.encode());
-        } else if let Some(mut found) =
-            self.store.rows.get(Family::State, &dead)?.map(Dead::decode).transpose()?
-        {
-            found.message.payload = replaced(&found.message.payload).to_payload();
-            self.store.rows.put(Family::State, dead, found.encode());
         }
         Ok(())
     }

@@ -125,12 +125,16 @@ fn visit(sequence: u64, hints: &str) -> Visit {
         interval_ms: hint(hints, "interval").map_or(0, number),
         rank: hint(hints, "rank").map_or(0, number),
         last: hint(hints, "last").is_some(),
+        has_links: hint(hints, "links").is_some(),
     }
 }
 
 /// A granted payload, with what a queue with rounds adds to it.
 fn tell_payload(payload: &Bytes) -> String {
     let Some(it) = Recurring::of(payload) else { return name(payload) };
+    if it.links_only {
+        return format!("{} links only", name(&it.payload));
+    }
     let memory = if it.memory.is_empty() { String::new() } else { format!(" memory {}", name(&it.memory)) };
     format!(
         "{} round {}{}{memory}",

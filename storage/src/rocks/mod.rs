@@ -96,6 +96,16 @@ impl RocksEngine {
         })
     }
 
+    /// Reads the database in `dir` as it is now, without locking or changing it.
+    ///
+    /// # Errors
+    /// Opening and reading can also fail because a process that has it open deletes a file. Trying again helps then.
+    #[doc(hidden)]
+    pub fn inspect(dir: &Path) -> Result<Box<dyn Reader>> {
+        let bounds = RocksOptions::default();
+        open_read_only(dir, &bounds, &Cache::new_lru_cache(bounds.cache_bytes))
+    }
+
     /// The counters of writes and syncs.
     pub fn work(&self) -> Arc<WriteStats> {
         self.work.clone()
@@ -147,6 +157,14 @@ impl RocksEngine {
             .ingest_external_file_cf_opts(self.view().handle(family)?, &options, files)
             .map_err(|error| self.translate(error))
     }
+}
+
+fn open_read_only(dir: &Path, bounds: &RocksOptions, cache: &Cache) -> Result<Box<dyn Reader>> {
+    // RocksDB would create the directory for its info log, which would block a later checkpoint there.
+    fs::metadata(dir).map_err(|error| Error::io("open", dir, error))?;
+    let (database, families) = (options::database(bounds, None), options::families(bounds, cache));
+    let db = DB::open_cf_descriptors_read_only(&database, dir, families, false);
+    Ok(Box::new(Frozen { db: db.map_err(|error| translate(dir, error))?, dir: dir.to_owned() }))
 }
 
 impl Reader for RocksEngine {
@@ -220,16 +238,7 @@ impl Engine for RocksEngine {
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Box<dyn Reader>> {
-        // RocksDB would create the directory for its info log, which would block a later checkpoint there.
-        fs::metadata(dir).map_err(|error| Error::io("open", dir, error))?;
-        let db = DB::open_cf_descriptors_read_only(
-            &options::database(&self.bounds, None),
-            dir,
-            options::families(&self.bounds, &self.cache),
-            false,
-        )
-        .map_err(|error| translate(dir, error))?;
-        Ok(Box::new(Frozen { db, dir: dir.to_owned() }))
+        open_read_only(dir, &self.bounds, &self.cache)
     }
 
     fn ingest(&self, family: Family, rows: &mut dyn Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<()> {

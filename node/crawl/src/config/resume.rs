@@ -57,6 +57,7 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["max-body"], Warns(|it| format!("{} bytes", it.network.max_body))),
     (&["assets-host"], Warns(|it| format!("[{}]", it.run.assets_hosts.join(", ")))),
     (&["follow-logout"], Warns(|it| switch(it.run.follow_logout))),
+    (&["skipped"], Warns(|it| switch(it.run.skipped))),
     (&["traps"], Warns(|it| switch(it.run.traps))),
     // A new Cookie header also drops the stored cookies.
     (&["header", "credentials-host", "middleware", "send-traceparent"], Applies),

@@ -37,6 +37,8 @@ pub struct RunConfig {
     pub assets_hosts: Vec<String>,
     /// Whether a crawl with credentials follows logout links.
     pub follow_logout: bool,
+    /// Whether skipped.jsonl is written.
+    pub skipped: bool,
     /// The size in bytes at which WARC files rotate.
     pub warc_size: u64,
     /// Whether trap detection is enabled.
@@ -74,6 +76,7 @@ impl RunConfig {
         Ok(Self {
             assets_hosts: assets_hosts.collect::<anyhow::Result<_>>()?,
             retry_statuses: options.retry_status.clone(),
+            skipped: options.skipped,
             follow_logout: options.follow_logout,
             delay_ms: options.delay.unwrap_or(1_000),
             per_host: bounded("--per-host", options.per_host, 1, MAX_CONCURRENCY)?,

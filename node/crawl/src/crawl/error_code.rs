@@ -32,6 +32,11 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
+    /// Whether a later attempt could fix this error in a final response, for example with a renewed login.
+    pub(crate) fn may_pass(self) -> bool {
+        matches!(self, Self::Body(_) | Self::Status(401..=403 | 407 | 409 | 421 | 423 | 451 | 500..))
+    }
+
     /// The text form.
     pub fn text(self) -> Cow<'static, str> {
         Cow::Borrowed(match self {

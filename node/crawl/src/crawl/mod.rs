@@ -5,6 +5,7 @@ pub mod commit;
 mod control;
 mod driver;
 mod error_code;
+pub mod explain;
 mod fetch;
 mod frontier;
 mod open;
@@ -13,7 +14,7 @@ mod recrawl;
 mod schedule;
 mod seeding;
 pub mod status;
-mod task;
+pub(crate) mod task;
 
 use std::{
     convert::Infallible,
@@ -54,7 +55,7 @@ pub use self::{
     status::{
         blocked::BlockedHost,
         stats::Stats,
-        summary::{End, Summary},
+        summary::{End, FullSummary, Summary},
         watch::Watch,
     },
     task::{Task, TaskKind},

@@ -13,7 +13,9 @@ use dolomedes_raft::{
     machine::read::State,
 };
 use dolomedes_sink::{
-    sink::{CommittedOffsets, Items, JsonLines, Origin, Outputs, Sink, Warc, WarcOptions},
+    sink::{
+        CommittedOffsets, JsonLines, Lines, LinesFile, Origin, Outputs, Sink, SkipLog, Warc, WarcOptions,
+    },
     totals::Class,
 };
 use dolomedes_storage::{
@@ -129,8 +131,13 @@ pub(super) async fn open(
     let mut rules = LinkRules::new(&whole, spec.hash_seed, year(clock))?;
 
     let offsets = CommittedOffsets::open(&dirs.sinks)?;
-    let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&config.job.out, &offsets)?)];
-    let had_rules = Items::was_used(&offsets)?;
+    let records = JsonLines::open(&config.job.out, &offsets)?;
+    let skip_log = SkipLog::open(&offsets, records.delivered_upto())?;
+    let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(skip_log), Box::new(records)];
+    if config.run.skipped {
+        sinks.push(Box::new(Lines::open(LinesFile::Skipped, &config.job.out, &offsets)?));
+    }
+    let had_rules = LinesFile::Items.was_used(&offsets)?;
     if config.extract.rules.is_some() {
         if !had_rules && offsets.start() > 0 {
             watch.notify(
@@ -138,7 +145,7 @@ pub(super) async fn open(
                     .into(),
             );
         }
-        sinks.push(Box::new(Items::open(&config.job.out, &offsets)?));
+        sinks.push(Box::new(Lines::open(LinesFile::Items, &config.job.out, &offsets)?));
     } else if had_rules {
         bail!("this crawl extracts items; resume it with --rules, or use --fresh to start over");
     }

@@ -38,13 +38,13 @@ pub(super) async fn add_seeds(
     watch: &Watch,
 ) -> anyhow::Result<()> {
     let canonical = CanonicalRules::for_options(config.job.keep_tracking, config.job.sort_query);
-    let message = |url| crate::seeds::message(url, &canonical, attached.spec.hash_seed);
+    let message = |url| crate::seeds::spelled_message(url, &canonical, attached.spec.hash_seed, true);
     let seeds = config
         .job
         .seeds
         .iter()
-        .map(|seed| message(dolomedes_document::url::canonical::parse(seed, &canonical)?))
-        .collect::<Result<Vec<NewMessage>, _>>()?;
+        .map(|seed| Ok(message(crate::config::resolve::seed(seed)?)?))
+        .collect::<anyhow::Result<Vec<NewMessage>>>()?;
     let mut added = enqueue(frontier, attached.queue, seeds, |_| {}).await?;
     if let Some(file) = file {
         let (mut batches, mut read, mut bad) = (read_ahead(file)?, 0, 0);

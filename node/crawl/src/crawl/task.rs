@@ -3,11 +3,17 @@
 use bytes::Bytes;
 use dolomedes_raft::command::rounds::Recurring;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
+use url::{Position, Url};
 
 use super::recrawl::legacy::LegacyRevisit;
 
 /// Redirects followed from one URL, as in the Fetch Standard.
 pub const MAX_HOPS: usize = 20;
+
+/// A longer spelling is requested in canonical form.
+const MAX_SPELLING_BYTES: usize = 8 << 10;
+/// Combined by XOR with an entry of [`Task::via`] whose URL was requested in another spelling.
+pub(crate) const RESPELLED: u128 = 1;
 
 /// The kind of resource expected at a URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +30,7 @@ pub enum TaskKind {
 /// One URL to fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {
-    /// The URL to request: canonical, unless a redirect requires another spelling.
+    /// Canonical, unless a redirect requires another spelling.
     pub url: String,
     /// Links followed from a seed; redirects do not add to it.
     pub depth: u32,
@@ -51,7 +57,7 @@ impl Task {
     }
 
     /// The referring page, without the scope root.
-    pub(super) fn referrer_url(&self) -> Option<&str> {
+    pub(crate) fn referrer_url(&self) -> Option<&str> {
         self.referrer.as_deref()?.split('#').next()
     }
 
@@ -61,7 +67,7 @@ impl Task {
     }
 
     /// The value of [`Task::referrer`] for a link on `page`.
-    pub(super) fn referrer_of(page: &str, scope_root: Option<&url::Url>) -> String {
+    pub(super) fn referrer_of(page: &str, scope_root: Option<&Url>) -> String {
         scope_root.map_or_else(|| page.to_owned(), |root| format!("{page}#{root}"))
     }
 
@@ -75,6 +81,11 @@ impl Task {
 
     /// The message payload.
     pub fn encode(&self) -> Vec<u8> {
+        self.encode_spelled(None)
+    }
+
+    /// The payload with a [`spelling`]. Only cluster version 3 can read one.
+    pub(crate) fn encode_spelled(&self, spelling: Option<&str>) -> Vec<u8> {
         let mut out = Encoder::versioned(1);
         out.str(&self.url).uint(u64::from(self.depth));
         match self.kind {
@@ -87,11 +98,19 @@ impl Task {
         out.option(self.referrer.as_deref(), |out, referrer| {
             out.str(referrer);
         });
+        if let Some(spelling) = spelling {
+            out.str(spelling);
+        }
         out.finish()
     }
 
     /// Reads a message payload.
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
+        Ok(Self::decode_spelled(payload)?.0)
+    }
+
+    /// Also returns the [`spelling`].
+    pub(crate) fn decode_spelled(payload: &[u8]) -> Result<(Self, Option<String>), DecodeError> {
         let granted =
             Recurring::is_one(payload).then(|| Recurring::of(&Bytes::copy_from_slice(payload))).flatten();
         let payload = granted.as_ref().map_or(payload, |granted| &granted.payload);
@@ -111,9 +130,22 @@ impl Task {
         // A URL that has come due starts a chain of its own.
         via.retain(|_| !granted.as_ref().is_some_and(|granted| granted.scheduled));
         let referrer = input.option(|input| Ok(input.str()?.to_owned()))?;
+        let spelling = (input.remaining() > 0).then(|| input.str().map(str::to_owned)).transpose()?;
         input.finish()?;
-        Ok(Self { url, depth, kind, via, referrer })
+        Ok((Self { url, depth, kind, via, referrer }, spelling))
     }
+}
+
+/// The path and query of `written`, if they differ from those of its `canonical` form. They are what is requested.
+pub(crate) fn spelling<'a>(written: &'a Url, canonical: &Url) -> Option<&'a str> {
+    let tail = &written[Position::BeforePath..Position::AfterQuery];
+    (tail != &canonical[Position::BeforePath..] && tail.len() <= MAX_SPELLING_BYTES).then_some(tail)
+}
+
+/// The inverse of [`spelling`].
+pub(crate) fn respell(canonical: &Url, spelling: &str) -> Option<Url> {
+    let written = Url::parse(&[&canonical[..Position::BeforePath], spelling].concat()).ok()?;
+    (written.origin() == canonical.origin()).then_some(written)
 }
 
 #[cfg(test)]
@@ -130,7 +162,9 @@ mod tests {
         {
             let kind = nesting.map_or(TaskKind::Page, |nesting| TaskKind::Sitemap { nesting });
             let task = Task { url, depth, kind, via, referrer };
-            prop_assert_eq!(Task::decode(&task.encode()).unwrap(), task);
+            prop_assert_eq!(Task::decode(&task.encode()).unwrap(), task.clone());
+            let spelled = Task::decode_spelled(&task.encode_spelled(Some("/%7e")));
+            prop_assert_eq!(spelled.unwrap(), (task, Some("/%7e".into())));
         }
 
         #[test]

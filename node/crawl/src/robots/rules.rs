@@ -94,6 +94,12 @@ impl RobotsRules {
         self.robots.is_url_allowed(url)
     }
 
+    /// The pattern of the `Disallow` line that decides, if one does.
+    pub(super) fn disallowed_by(&self, url: &Url) -> Option<&str> {
+        let rule = self.robots.matching_rule(&url[url::Position::BeforePath..url::Position::AfterQuery]);
+        rule.filter(|_| !self.allows(url)).map(|rule| rule.pattern())
+    }
+
     /// The site's minimum time between requests, capped at [`MAX_CRAWL_DELAY`].
     pub fn crawl_delay(&self) -> Option<Duration> {
         self.crawl_delay

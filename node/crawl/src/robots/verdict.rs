@@ -176,6 +176,11 @@ impl RobotsVerdict {
         }
     }
 
+    /// The line of the file that disallows the URL, in normal form.
+    pub(crate) fn disallowing_line(&self, url: &Url) -> Option<String> {
+        self.rules.disallowed_by(url).map(|pattern| format!("Disallow: {pattern}"))
+    }
+
     /// When the file has to be fetched (again), in milliseconds since 1970.
     pub fn expires_ms(&self) -> u64 {
         self.expires_ms

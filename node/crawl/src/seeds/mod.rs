@@ -19,20 +19,30 @@ use dolomedes_raft::command::NewMessage;
 use url::Url;
 
 pub use self::reader::{BadLine, SeedLine, SeedReader};
-use crate::crawl::Task;
+use crate::crawl::{Task, task};
 
 /// Builds the queue message of a seed, for a job whose fingerprints are keyed with `hash_seed`.
 ///
 /// # Errors
 /// If the URL has no canonical form.
 pub fn message(url: Url, rules: &CanonicalRules, hash_seed: u64) -> Result<NewMessage, CanonicalError> {
-    let url = canonicalize(url, rules)?;
+    spelled_message(url, rules, hash_seed, false)
+}
+
+/// As [`message`]. `as_written`: the seed is requested as it is given, which needs cluster version 3.
+pub fn spelled_message(
+    written: Url,
+    rules: &CanonicalRules,
+    hash_seed: u64,
+    as_written: bool,
+) -> Result<NewMessage, CanonicalError> {
+    let url = canonicalize(written.clone(), rules)?;
     let task = Task::page(url.as_str().to_owned(), 0);
     Ok(NewMessage {
         key: host_key(&url).into_owned().into(),
         priority: task.priority(),
         delay_ms: 0,
         fingerprint: Some(fingerprint(url.as_str(), hash_seed)),
-        payload: task.encode().into(),
+        payload: task.encode_spelled(task::spelling(&written, &url).filter(|_| as_written)).into(),
     })
 }

@@ -1,6 +1,7 @@
 //! The gRPC service for crawl jobs. A job's queue and metadata are in the group that its name hashes to. Its
 //! records are on the nodes that fetched them.
 
+pub(super) mod explain;
 mod lifecycle;
 mod listing;
 pub(super) mod rounds;
@@ -118,7 +119,8 @@ impl JobsApi for JobService {
         if let Some(definition) = &request.get_ref().definition {
             self.require_options(&definition.options).await?;
         }
-        let here = |group, request| seeds::add(&self.jobs.policy, group, request);
+        let as_written = self.api.node.cluster_version() >= dolomedes_raft::command::rounds::SINCE;
+        let here = |group, request| seeds::add(&self.jobs.policy, group, request, as_written);
         self.api.serve(group, request, here, there!(add_seeds)).await
     }
 

@@ -126,6 +126,7 @@ pub fn services(
             v1::snapshots_server::SnapshotsServer::new(snapshots).max_encoding_message_size(MESSAGE_BYTES);
         let (authority, certificates) = authority::services(api.clone());
         let rounds = jobs::rounds::service(api.clone());
+        let explain = jobs::explain::service(api.clone(), jobs.clone());
         let records = records::service(api.clone(), jobs.clone());
         let jobs = v1::jobs_server::JobsServer::new(jobs::JobService { api, jobs })
             .max_decoding_message_size(MESSAGE_BYTES)
@@ -153,6 +154,7 @@ pub fn services(
             .add_service(jobs)
             .add_service(records)
             .add_service(rounds)
+            .add_service(explain)
             .add_service(problems)
             .add_service(locks)
             .add_service(registry)

@@ -14,6 +14,7 @@ const MARKER_AT: usize = 24;
 const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Read, "Checkpoints", &["GetCheckpoint", "CheckpointHistory", "WatchCheckpoints"]),
     (Role::Read, "Cluster", &["Status"]),
+    (Role::Read, "Explain", &["Why", "SearchNode"]),
     (Role::Read, "Jobs", &["ListJobs", "ShowJob", "JobOnNode", "Export"]),
     (Role::Read, "Locks", &["DescribeLock"]),
     (Role::Read, "Monitor", &["Health", "JobActivity"]),

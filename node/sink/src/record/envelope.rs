@@ -94,7 +94,7 @@ impl Truncated {
 const FORMAT: u8 = 1;
 /// The format of records with items: this byte, then [`Extended`].
 const ITEMS_FORMAT: u8 = 2;
-/// The same with a visit or a capture.
+/// The same with a visit, a capture or skipped links.
 const VISIT_FORMAT: u8 = 3;
 
 #[derive(prost::Message)]
@@ -108,6 +108,8 @@ struct Extended {
     visit: Option<Visit>,
     #[prost(message, optional, tag = "4")]
     capture: Option<Capture>,
+    #[prost(bytes = "bytes", tag = "5")]
+    skipped: Bytes,
 }
 
 /// What a spool record holds besides its [`Envelope`], so that all of it is committed together.
@@ -119,6 +121,8 @@ pub struct Extras {
     pub visit: Option<Visit>,
     /// For a 304, the capture that it confirms. For another response, its own capture if a later 304 may confirm it.
     pub capture: Option<Capture>,
+    /// Lines of skipped.jsonl.
+    pub skipped: Bytes,
 }
 
 /// Identifies a response in the WARC files.
@@ -186,13 +190,13 @@ impl Envelope {
 
     /// The bytes of a spool record with extras, in the oldest format that can hold them.
     #[doc(hidden)]
-    pub fn encode_with(&self, Extras { items, visit, capture }: Extras) -> Vec<u8> {
-        let format = match (&visit, &capture) {
-            (None, None) if items.is_empty() => return self.encode(),
-            (None, None) => ITEMS_FORMAT,
+    pub fn encode_with(&self, Extras { items, visit, capture, skipped }: Extras) -> Vec<u8> {
+        let format = match (&visit, &capture, skipped.is_empty()) {
+            (None, None, true) if items.is_empty() => return self.encode(),
+            (None, None, true) => ITEMS_FORMAT,
             _ => VISIT_FORMAT,
         };
-        let record = Extended { envelope: self.encode().into(), items, visit, capture };
+        let record = Extended { envelope: self.encode().into(), items, visit, capture, skipped };
         let mut bytes = Vec::with_capacity(1 + record.encoded_len());
         bytes.push(format);
         record.encode_raw(&mut bytes);
@@ -206,9 +210,10 @@ impl Envelope {
         const PLACE: &str = "a spool record";
         match bytes.first() {
             Some(&(ITEMS_FORMAT | VISIT_FORMAT)) => {
-                let Extended { envelope, items, visit, capture } = Extended::decode(bytes.slice(1..))
-                    .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
-                Ok((Self::decode_current(&envelope)?, Extras { items, visit, capture }))
+                let Extended { envelope, items, visit, capture, skipped } =
+                    Extended::decode(bytes.slice(1..))
+                        .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
+                Ok((Self::decode_current(&envelope)?, Extras { items, visit, capture, skipped }))
             }
             Some(&found) if found > VISIT_FORMAT => Err(Error::UnknownFormat {
                 place: PLACE.into(),

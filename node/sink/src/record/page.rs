@@ -78,6 +78,12 @@ pub struct OptionalKeys {
     /// The mirror URL that served the page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
+    /// The URL as it was requested, if that differs from its canonical form.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requested_url: Option<String>,
+    /// The page's links that were not followed.
+    #[serde(skip_serializing_if = "super::SkipCounts::is_empty")]
+    pub skips: super::SkipCounts,
     /// In a recrawl: `new`, `changed`, `unchanged` or `gone`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<&'static str>,

@@ -13,7 +13,7 @@ use dolomedes_storage::{
 };
 
 use super::{
-    OutDir, Result, SinkError, jsonl, offset_file,
+    LinesFile, OutDir, Result, SinkError, jsonl, offset_file,
     output::{Output, create_dir, sync_dir},
     warc,
 };
@@ -128,7 +128,7 @@ impl CommittedOffsets {
         }
         let out = locked.path();
         super::offset::discard(dir, out)?;
-        for name in [super::items::NAME, jsonl::NAME, warc::NAME] {
+        for name in [LinesFile::Items.name(), LinesFile::Skipped.name(), jsonl::NAME, warc::NAME] {
             let paths = [offsets.path(name), offsets.off_path(name)];
             for path in &paths {
                 let Some(committed) = read(path)? else { continue };

@@ -176,7 +176,8 @@ impl Delivery {
                         if entry.seq > sink.delivered_upto() {
                             self.unsynced_bytes +=
                                 sink.write_captured(entry.seq, &record, extras.capture.as_ref())?
-                                    + sink.write_items(&extras.items)?;
+                                    + sink.write_items(&extras.items)?
+                                    + sink.write_skipped(&extras.skipped)?;
                         }
                     }
                 }

@@ -17,9 +17,9 @@ mod committed;
 mod delivery;
 mod destination;
 mod head;
-mod items;
 mod jsonl;
 mod kinds;
+mod lines;
 mod offset;
 mod offset_file;
 mod output;
@@ -28,6 +28,7 @@ mod owner;
 mod pipeline;
 mod progress;
 mod remote;
+mod skip_log;
 mod spec;
 mod table;
 #[cfg(test)]
@@ -43,8 +44,8 @@ pub use columns::ColumnTypes;
 pub use committed::CommittedOffsets;
 pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
 pub use head::{request_head, response_head};
-pub use items::Items;
 pub use jsonl::JsonLines;
+pub use lines::{Lines, LinesFile};
 pub use offset::finished_files;
 pub use output::files_below;
 pub use outputs::{Origin, Outputs};
@@ -52,6 +53,7 @@ pub use owner::OutDir;
 pub use progress::Progress;
 pub use progress::SinkStatus;
 pub use remote::{RemoteSink, SinkPattern};
+pub use skip_log::SkipLog;
 pub use spec::{SinkConfig, SinkSettings};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
@@ -82,6 +84,12 @@ pub trait Sink: Send {
 
     /// Takes the items of the record just written, as JSON lines. Returns the bytes added to its files.
     fn write_items(&mut self, _lines: &[u8]) -> Result<u64> {
+        Ok(0)
+    }
+
+    /// Takes the skipped links of the record just written, as JSON lines. Returns the bytes added to its files.
+    #[doc(hidden)]
+    fn write_skipped(&mut self, _lines: &[u8]) -> Result<u64> {
         Ok(0)
     }
 

@@ -20,6 +20,8 @@ use super::sinks::has_remote_sinks;
 use crate::cli::cluster::health;
 
 const PAGES: &str = "pages.jsonl";
+/// The files that combine the lines of all nodes.
+const COMBINED: [&str; 3] = [PAGES, ITEMS, dolomedes_sink::record::SKIPPED_FILE];
 /// `--partial` does not wait for a node that has sent no heartbeat for this long.
 const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 
@@ -122,7 +124,7 @@ pub(super) async fn download(
     let holders = if job.is_some() { handed_over(client, name).await? } else { Vec::new() };
     let out = std::path::absolute(out).context("--out")?;
     let locked = OutDir::lock(&out)?;
-    for file in [PAGES, ITEMS].map(|name| out.join(name)) {
+    for file in COMBINED.map(|name| out.join(name)) {
         ensure!(
             replace || !file.exists(),
             "`{}` exists; choose another --out, or pass --replace",

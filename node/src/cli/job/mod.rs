@@ -97,6 +97,8 @@ enum JobCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Explain why a job has fetched a URL, or has not
+    Why(super::why::JobWhyArgs),
     /// Download a job's records from all nodes, in the same format as `crawl`
     Export {
         #[command(flatten)]
@@ -171,6 +173,7 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Resume { to, name } => lifecycle::resume(&to, &name).await,
         JobCommand::Update(args) => lifecycle::update(*args).await,
         JobCommand::Refresh(args) => refresh::run(args).await,
+        JobCommand::Why(args) => super::why::run_for_job(args).await,
         JobCommand::AddSeeds(args) => lifecycle::add_seeds(args).await,
         JobCommand::Delete(args) => lifecycle::delete(args).await,
         JobCommand::Cancel { to, name } => set(&to, &name, v1::JobState::Cancelled, "cancelled").await,

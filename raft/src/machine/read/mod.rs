@@ -1,6 +1,7 @@
 //! Read-only queries of one group's state. They are linearizable only if the [`Reader`] is.
 
 mod cluster;
+mod find;
 mod locks;
 mod pending;
 mod registry;
@@ -16,6 +17,7 @@ use dolomedes_storage::{
 
 pub use self::{
     cluster::{ClusterInfo, NodeInfo, RemovedInfo, TokenInfo},
+    find::Place,
     locks::{LockInfo, SessionInfo},
     pending::PendingMessage,
     registry::{Events, Feed, KeyEntry, PastVersion, RegistryPage},

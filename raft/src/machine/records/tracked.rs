@@ -48,6 +48,8 @@ pub(in crate::machine) struct Tracked {
     pub better: Option<Bytes>,
     #[prost(uint64, tag = "15")]
     pub modified_ms: u64,
+    #[prost(bool, tag = "16")]
+    pub has_links: bool,
 }
 
 impl Tracked {

@@ -104,7 +104,7 @@ fn e04_percent_encoding_has_one_spelling_and_does_not_grow() {
     let stray: Vec<&String> = found.iter().filter(|path| path.contains("zz")).collect();
     assert!(stray == ["/%zz"] || stray == ["/%25zz"], "{found:?}");
     let others: BTreeSet<String> = found.iter().filter(|path| !path.contains("zz")).cloned().collect();
-    assert_eq!(others, set(&["/", "/~user", "/x%2Fy", "/a%20b", "/%C3%BC"]));
+    assert_eq!(others, set(&["/", "/%7Euser", "/x%2fy", "/a%20b", "/%C3%BC"]), "each in its first spelling");
     let grown = paths(&site, "grow.e04.test");
     assert_eq!(grown.len(), 4, "{grown:?}");
     assert!(grown.contains("/deep/%25252525"), "{grown:?}");

@@ -61,7 +61,7 @@ fn a_lasting_ban_fails_the_rest_and_a_retry_fetches_it() {
     });
     assert_eq!(done.records.all.iter().filter(|record| record.error() == "host_blocked").count(), 19);
     assert_eq!(site.log().len(), 13);
-    assert_eq!(done.job.flag("--retry-failed").complete(DEADLINE).number("ok"), 20);
+    assert_eq!(done.job.flag("--retry-failed").complete(DEADLINE).number("ok"), 30);
 }
 
 #[test]

@@ -3,22 +3,14 @@
 use std::collections::BTreeSet;
 
 use dolomedes_tests::{
-    process::{self, Job},
+    process,
     site::{Reply, Request, Site, zoo::encodings::gzip},
     wait::eventually,
     warc,
 };
 
-use super::leaf;
+use super::{job_for, leaf};
 use crate::mini::DEADLINE;
-
-fn job_for(seed: &str, serve: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> (Site, Job) {
-    let site = Site::start();
-    site.host("a.test", serve);
-    let mut job = Job::new(&site);
-    job.seed(site.url("a.test", seed));
-    (site, job)
-}
 
 #[track_caller]
 fn assert_requested(site: &Site, paths: &str) {
@@ -118,7 +110,7 @@ fn patterns_match_the_decoded_url() {
 #[test]
 fn many_values_of_a_session_parameter_get_a_warning() {
     let (_site, job) = job_for("/", |_| Reply::page("", (0..9).map(|n| format!("/story?sid={n:032x}"))));
-    job.complete(DEADLINE).says(&["`sid` is removed", "--keep-tracking"]);
+    job.complete(DEADLINE).says(&["differ only in `sid`", "--keep-tracking"]);
 }
 
 #[test]
@@ -258,4 +250,16 @@ fn a_challenge_is_neither_rules_for_robots_nor_an_item_in_an_archive() {
         .chain(warc::files(&job.out().join("warc")).unwrap());
     let run = process::run(args).expect_code(0).says(&["/a: skipped"]);
     assert!(run.stdout.contains("front") && run.stdout.lines().count() == 1, "{}", run.stdout);
+}
+
+#[test]
+fn retry_failed_reaches_the_statuses_that_may_pass() {
+    let (site, mut job) = job_for("/", |request| match (request.path[1..].parse(), request.visit) {
+        (Ok(status), 1) => Reply::status(status),
+        _ if request.path == "/" => Reply::page("", ["/401", "/403", "/501", "/404", "/410"]),
+        _ => leaf(request),
+    });
+    assert_eq!(job.complete(DEADLINE).number("failed"), 5);
+    assert_eq!(job.flag("--retry-failed").complete(DEADLINE).number("failed"), 2);
+    assert_eq!(["/401", "/403", "/501", "/404"].map(|path| site.log().hits("a.test", path)), [2, 2, 2, 1]);
 }

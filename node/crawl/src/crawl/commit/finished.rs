@@ -115,7 +115,11 @@ impl Finished {
             record.line.len() + record.items.len() + body
         });
         let memory = self.extras.as_ref().and_then(|extras| extras.visit.as_ref()?.memory.as_ref());
-        record + memory.map_or(0, Bytes::len) + self.outlinks.iter().map(message_bytes).sum::<usize>()
+        let skipped = self.extras.as_ref().map_or(0, |extras| extras.skipped.len());
+        record
+            + skipped
+            + memory.map_or(0, Bytes::len)
+            + self.outlinks.iter().map(message_bytes).sum::<usize>()
     }
 
     /// Roughly how long no request depends on this result: the host's politeness delay, unless it holds a memory permit.

@@ -4,6 +4,8 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use dolomedes_raft::command::{NewMessage, rounds::Recurring};
+
 /// Entries per set. A full set evicts its least recently used entry.
 const WAYS: usize = 8;
 /// Independently locked parts.
@@ -15,6 +17,20 @@ const EMPTY: u128 = 0;
 
 /// Fingerprints, the most recently used first.
 type Set = [u128; WAYS];
+
+/// The entry for a fingerprint together with a small number, such as a rank. With 0, that is the fingerprint.
+pub(crate) fn entry(fingerprint: u128, number: u32) -> u128 {
+    fingerprint ^ u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)
+}
+
+/// The entry that makes another put of this message pointless. `None` if the frontier must hear of it each time.
+pub(super) fn entry_of(message: &NewMessage) -> Option<u128> {
+    match Recurring::of(&message.payload) {
+        None => message.fingerprint,
+        Some(hints) if hints.dependent || hints.modified_ms > 0 => None,
+        Some(hints) => Some(entry(message.fingerprint?, hints.rank)),
+    }
+}
 
 /// A bounded, set-associative table of fingerprints. It starts small, so that a small crawl's table fits in the CPU cache.
 #[derive(Debug)]

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use dolomedes_raft::command::{NewMessage, PutStatus, Reply, rounds::Recurring};
+use dolomedes_raft::command::{NewMessage, PutStatus, Reply};
 
-use super::ReplyError;
+use super::{ReplyError, known};
 
 /// The maximum number of links in one `Put`.
 const MAX_MESSAGES: usize = 4_096;
@@ -63,12 +63,10 @@ impl Outbox {
             match status {
                 PutStatus::Accepted | PutStatus::Duplicate => {
                     accepted += u64::from(status == PutStatus::Accepted);
-                    // After a redirect to a URL, the frontier must still hear of the first link to it.
-                    message
-                        .fingerprint
-                        .filter(|_| !Recurring::is_one(&message.payload))
-                        .into_iter()
-                        .for_each(&on_known);
+                    if let Some(entry) = known::entry_of(&message) {
+                        on_known(entry);
+                        message.fingerprint.filter(|own| *own != entry).into_iter().for_each(&on_known);
+                    }
                 }
                 PutStatus::Full => retry.push(message),
                 PutStatus::Invalid => {

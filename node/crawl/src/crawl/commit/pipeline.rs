@@ -12,8 +12,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use dolomedes_raft::command::{
-    Command, Consumer, LeaseRef, NewMessage, QueueId, Reply,
-    rounds::{CompleteVisits, Recurring},
+    Command, Consumer, LeaseRef, NewMessage, QueueId, Reply, rounds::CompleteVisits,
 };
 
 use super::{
@@ -195,10 +194,7 @@ impl Pipeline {
             self.linger_until = None;
             let mut links = std::mem::take(&mut self.filling.links);
             let mut seen = HashSet::with_capacity(links.len());
-            // A recurring payload says more than that the URL exists.
-            links.retain(|link| {
-                Recurring::is_one(&link.payload) || link.fingerprint.is_none_or(|it| seen.insert(it))
-            });
+            links.retain(|link| super::known::entry_of(link).is_none_or(|entry| seen.insert(entry)));
             self.outbox = Outbox::new(links);
             self.putting = Some(std::mem::take(&mut self.filling));
         }

@@ -2,11 +2,12 @@
 
 use dolomedes_document::url::{CanonicalError, OutReason, Verdict, canonicalize, registrable_domain};
 use dolomedes_raft::{command::NewMessage, machine::limits::TOP_PRIORITY};
+use dolomedes_sink::record::SkipReason;
 use url::Url;
 
 use crate::crawl::{
-    parse::link_rules::{Source, message},
-    task::{MAX_HOPS, Task, TaskKind},
+    parse::link_rules::{Source, skip_reason},
+    task::{MAX_HOPS, RESPELLED, Task, TaskKind},
 };
 
 /// How often one chain may request the same URL.
@@ -16,9 +17,7 @@ const MAX_VISITS: usize = 3;
 #[derive(Debug)]
 pub(crate) enum Hop {
     Follow(NewMessage),
-    OutOfScope,
-    /// It would probably end the crawl's session.
-    Logout,
+    Skipped(SkipReason),
     /// To exactly the URL that was requested.
     ToItself,
     Loop,
@@ -41,34 +40,45 @@ pub(crate) fn next_hop(
         || (from.is_seed() || promises_return(source, &canonical)) && same_site(source.url, &canonical);
 
     let mut via = from.via.clone();
-    via.push(rules.fingerprint(&from.url));
-    let visits = |url: &Url| {
-        let fingerprint = rules.fingerprint(url.as_str());
-        via.iter().filter(|hop| **hop == fingerprint).count()
-    };
+    via.push(rules.fingerprint(&from.url) ^ if source.requested == source.url { 0 } else { RESPELLED });
+    let count = |entry: u128| via.iter().filter(|hop| **hop == entry).count();
+    let visits = |url: &Url| count(rules.fingerprint(url.as_str()));
+    let identity = rules.fingerprint(canonical.as_str());
+    let was_respelled = count(identity ^ RESPELLED) > 0;
     literal.set_fragment(None);
     // Neither can fail on an http URL.
     let _ = (literal.set_username(""), literal.set_password(None));
     // A server that redirects away from the canonical form requires its own form of the URL, such as one with a session
     // id.
-    let subject = (visits(&canonical) > 0).then(|| rules.fingerprint(canonical.as_str()));
+    let subject = (count(identity) > 0 || was_respelled).then_some(identity);
     let insists = subject.is_some() && literal.as_str().len() <= 2 * rules.canonical.max_bytes;
-    let url = if insists { literal } else { canonical };
+    let has_own_key = !was_respelled || insists && literal != canonical;
+    let (url, written) = if insists { (literal, None) } else { (canonical, Some(literal)) };
+    // No URL contains a space, so this key is no other URL's. It is the same when this hop is repeated after a crash.
+    let key_of_repeat = || rules.fingerprint(&format!("{url} {via:x?}"));
 
     let key = match visits(&url) {
-        _ if url.as_str() == from.url => return Ok((url, Hop::ToItself)),
-        0 if !wanted => return Ok((url, Hop::OutOfScope)),
-        0 if rules.skips_logout && super::login::is_logout(&url) => return Ok((url, Hop::Logout)),
-        0 => rules.fingerprint(url.as_str()),
-        // No URL contains a space, so this key is no other URL's. It is the same when this hop is repeated after a crash.
-        1..MAX_VISITS if has_cookies => rules.fingerprint(&format!("{url} {via:x?}")),
+        _ if url == *source.requested => return Ok((url, Hop::ToItself)),
+        0 if !wanted && subject.is_none() => {
+            let reason = match source.scope(&url) {
+                Verdict::Out(reason) => skip_reason(reason),
+                Verdict::In => SkipReason::Scope,
+            };
+            return Ok((url, Hop::Skipped(reason)));
+        }
+        0 if rules.skips_logout && super::login::is_logout(&url) => {
+            return Ok((url, Hop::Skipped(SkipReason::Logout)));
+        }
+        0 if has_own_key => rules.fingerprint(url.as_str()),
+        0 => key_of_repeat(),
+        1..MAX_VISITS if has_cookies => key_of_repeat(),
         _ => return Ok((url, Hop::Loop)),
     };
     if via.len() > MAX_HOPS {
         return Ok((url, Hop::TooMany));
     }
     let task = Task { url: url.to_string(), via, ..from.clone() };
-    let hop = Hop::Follow(source.dependent(message(&url, &task, key), subject));
+    let hop = Hop::Follow(source.dependent(source.message(&url, written.as_ref(), &task, key), subject));
     Ok((url, hop))
 }
 
@@ -76,7 +86,8 @@ pub(crate) fn next_hop(
 /// source is retried instead, and the chain does not remember it.
 pub(crate) fn to_gate(source: &Source<'_>, gate: &Url) -> NewMessage {
     let task = Task { url: gate.to_string(), via: vec![0], ..source.task.clone() };
-    let hop = source.dependent(message(gate, &task, source.rules.fingerprint(gate.as_str())), None);
+    let hop =
+        source.dependent(source.message(gate, None, &task, source.rules.fingerprint(gate.as_str())), None);
     NewMessage { priority: TOP_PRIORITY, ..hop }
 }
 

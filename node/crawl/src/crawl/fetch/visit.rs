@@ -19,7 +19,7 @@ use dolomedes_options::clock::Clock;
 use dolomedes_raft::command::{NewMessage, Outcome};
 use dolomedes_sink::{
     items::Output,
-    record::{Extras, PageRecord, UrlOutcome},
+    record::{Extras, PageRecord, SkipReason, UrlOutcome},
 };
 use url::Url;
 
@@ -129,9 +129,11 @@ impl Visitor {
         let fingerprint = self.rules.fingerprint(&work.task.url);
         let (max_body, _permit) = self.large_sitemaps.allowance(fingerprint, work.task.kind).await.unzip();
         let attempt = observe::attempt(&self.job, fingerprint, work);
+        let requested = record.tracking.written().unwrap_or(&work.url).clone();
+        record.optional.requested_url = record.tracking.written().map(Url::to_string);
         let visit = async {
             let mut call =
-                Call { referrer: work.task.referrer_url(), ..self.requester.call(&work.url, max_body) };
+                Call { referrer: work.task.referrer_url(), ..self.requester.call(&requested, max_body) };
             call.request.conditional =
                 record.tracking.ask(self.context(work, self.extractor.current().as_deref()));
             let reply = self.requester.send(call, sent).await;
@@ -140,7 +142,7 @@ impl Visitor {
             record.optional.source = source.map(String::from);
             let host = Some(classify::host_result(&exchange, SystemTime::now()));
             let status = exchange.as_ref().map_or(0, |response| response.status.as_u16());
-            let class = match classify::classify(&work.url, &exchange) {
+            let class = match classify::classify(&requested, &exchange) {
                 ResponseClass::Page if self.run.retry_statuses.contains(&status) => {
                     ResponseClass::Retry(ErrorCode::Status(status))
                 }
@@ -261,7 +263,9 @@ impl Visitor {
         };
         let version = self.extractor.current();
         let follow_only = version.as_ref().is_some_and(|version| version.rules.follow_only());
-        let source = Source::new(&self.rules, work, self.clock.now_ms()).in_round(record.tracking.round());
+        let written = record.tracking.written().cloned();
+        let source = Source::new(&self.rules, work, self.clock.now_ms())
+            .visited(record.tracking.round(), written.as_ref());
         let context = self.context(work, version.as_deref());
         // A URL is fetched once, so a page or feed that was announced as a sitemap gets its rules now.
         let has_content = || {
@@ -279,19 +283,23 @@ impl Visitor {
             extracted =
                 self.extractor.extract(version, &work.url, &response, &record.page.fetched_at, with).await;
         }
+        if !record.tracking.is_links_only() {
+            self.extractor.count(&extracted);
+        }
         let unchanged = record.tracking.has_processed(&response, context);
         let follow = RuleResults {
             links: &extracted.rest.follow,
             only: follow_only,
             data_hash: extracted.data_hash,
             unchanged,
+            links_only: record.tracking.is_links_only(),
         };
         let inline = response.body.len() <= INLINE_BODY;
         let read = |response: &Fetched, record: &mut PageRecord| {
             let _span = observe::parse_span();
             parse_response(&source, response, follow, record)
         };
-        let Parsed { outlinks, skipped, warnings, is_page, reloads, leads_to } = if inline {
+        let Parsed { outlinks, traps, skips, has_links, warnings, is_page, reloads, leads_to } = if inline {
             read(&response, &mut record.page)
         } else {
             tokio::task::block_in_place(|| read(&response, &mut record.page))
@@ -299,12 +307,12 @@ impl Visitor {
         if reloads && work.attempt == 1 && response.headers.contains_key(http::header::SET_COOKIE) {
             return Visited::again(0, "cookie".into(), true);
         }
-        record.tracking.leads_to = leads_to;
+        (record.tracking.leads_to, record.tracking.has_links, record.skips) = (leads_to, has_links, skips);
         record.tracking.read(&record.page, &response, &mut extracted, has_rules, context);
         record.optional.content = record.optional.content.and(Some(extracted.rest.content));
         record.items = extracted.lines;
         record.page.notes.extend(extracted.rest.notes);
-        for reason in skipped {
+        for reason in traps {
             if self.watch.stats.skip(&reason.pattern) {
                 let text = format!("{reason}; skipping its links (--traps off follows them)");
                 self.watch.warn("traps", &self.job, self.clock.now_ms(), text);
@@ -340,7 +348,9 @@ impl Visitor {
         cookies_changed: bool,
     ) -> Visited {
         let has_cookies = cookies_changed || self.requester.has_cookies(&target);
-        let source = Source::new(&self.rules, work, self.clock.now_ms()).in_round(record.tracking.round());
+        let written = record.tracking.written().cloned();
+        let source = Source::new(&self.rules, work, self.clock.now_ms())
+            .visited(record.tracking.round(), written.as_ref());
         let (url, hop) = match redirect::next_hop(&source, target, has_cookies) {
             Ok(next) => next,
             Err(error) => {
@@ -403,15 +413,17 @@ impl Visitor {
             }
             Hop::Follow(message) => {
                 record.page.links.followed += 1;
-                record.tracking.leads_to = message.fingerprint;
+                (record.tracking.leads_to, record.tracking.has_links) = (message.fingerprint, true);
                 outlinks.push(message);
             }
-            Hop::Logout => {
+            Hop::Skipped(SkipReason::Logout) => {
+                record.skips.add(&source, url.as_str(), SkipReason::Logout, Some("redirect"));
                 record.page.links.out_of_scope += 1;
                 record.page.notes.push(login::skipped(&url));
                 self.watch.warn("logins", &self.job, self.clock.now_ms(), login::skipped(&url));
             }
-            Hop::OutOfScope => {
+            Hop::Skipped(reason) => {
+                record.skips.add(&source, url.as_str(), reason, Some("redirect"));
                 record.page.links.out_of_scope += 1;
                 record.page.notes.push(
                     "the redirect leaves the crawl's scope; add its target as a seed to crawl it".into(),
@@ -462,6 +474,9 @@ impl Visitor {
         outcome: UrlOutcome,
         error: Option<ErrorCode>,
     ) -> Visited {
+        if record.tracking.is_links_only() {
+            return self.unrecorded(work, error);
+        }
         let is_page = outcome == UrlOutcome::Fetched;
         if let Some(error) = error.map(ErrorCode::text) {
             self.watch.stats.error(if outcome == UrlOutcome::Sitemap {
@@ -482,8 +497,8 @@ impl Visitor {
         }
         let (units, bytes) = (u32::from(is_page), record.page.bytes_decoded);
         let result = match error {
-            // What could be read is kept, and `--retry-failed` tries again.
-            Some(error @ ErrorCode::Body(_)) => Outcome::Dead { reason: error.text().into(), units, bytes },
+            // The response is kept, and `--retry-failed` tries again.
+            Some(error) if error.may_pass() => Outcome::Dead { reason: error.text().into(), units, bytes },
             _ => Outcome::Done { units, bytes },
         };
         self.recorded(work, record, exchange.ok(), outcome, error, result)
@@ -496,6 +511,9 @@ impl Visitor {
     }
 
     fn refuse(&self, work: &LeasedTask, record: Draft, code: ErrorCode) -> Visited {
+        if record.tracking.is_links_only() {
+            return self.unrecorded(work, Some(code));
+        }
         self.watch.stats.error(&code.text());
         let done = Outcome::Done { units: 0, bytes: 0 };
         self.recorded(work, record, None, UrlOutcome::Refused, Some(code), done)
@@ -528,6 +546,9 @@ impl Visitor {
         outcome: UrlOutcome,
         code: ErrorCode,
     ) -> Visited {
+        if record.tracking.is_links_only() {
+            return self.unrecorded(work, Some(code));
+        }
         Stats::add(&self.watch.stats.failed, 1);
         let dead = Outcome::Dead { reason: code.text().into(), units: 0, bytes: 0 };
         self.recorded(work, record, response, outcome, Some(code), dead)

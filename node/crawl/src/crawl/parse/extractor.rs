@@ -114,16 +114,23 @@ impl Extractor {
         };
         // If no rule applies any more, the last visit's items are gone.
         let version = version.filter(|version| version.rules.applies(&input.page()) || !with.last.is_empty());
-        let output = match (version, self.content) {
+        match (version, self.content) {
             (None, None) => Output::default(),
             (version, content) => Pending::compare(input, version, content, with).finish().await,
-        };
+        }
+    }
+
+    /// Counts an output that is going to be recorded.
+    pub(crate) fn count(&self, output: &Output) {
         if !output.rest.notes.is_empty() {
             self.watch.stats.error("extraction");
         }
-        let warnings = self.watch.stats.rule_health().count(&output.rest.counts);
-        warnings.into_iter().for_each(|text| self.watch.warn("rules", &self.job, self.clock.now_ms(), text));
-        output
+        if !output.rest.counts.is_empty() {
+            let warnings = self.watch.stats.rule_health().count(&output.rest.counts);
+            warnings
+                .into_iter()
+                .for_each(|text| self.watch.warn("rules", &self.job, self.clock.now_ms(), text));
+        }
     }
 
     /// Reports the health of the rules at the end of a run.

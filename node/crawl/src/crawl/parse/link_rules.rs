@@ -12,15 +12,16 @@ use dolomedes_document::{
 };
 use dolomedes_options::{host_pattern, redact};
 use dolomedes_raft::command::{NewMessage, rounds::Recurring};
+use dolomedes_sink::record::SkipReason;
 use url::Url;
 
 use crate::{
-    config::CrawlConfig,
+    config::{CrawlConfig, JobSpec},
     crawl::{
-        commit::known::KnownCache,
+        commit::known::{self, KnownCache},
         fetch::{hsts::Hsts, login},
         schedule::scheduler::LeasedTask,
-        task::{Task, TaskKind},
+        task::{self, Task, TaskKind},
     },
 };
 
@@ -28,6 +29,8 @@ use crate::{
 const KNOWN_BYTES: usize = 32 << 20;
 /// Size in bytes of the cache of out-of-scope URLs.
 const FOREIGN_BYTES: usize = 1 << 20;
+/// Size in bytes of the cache of skipped links that were logged.
+const LOGGED_BYTES: usize = 8 << 20;
 
 /// A job's compiled link rules and their caches.
 #[derive(Debug)]
@@ -63,8 +66,12 @@ pub(crate) struct LinkRules {
     uses_lastmod: bool,
     /// Fingerprints of canonical URLs that the frontier knows.
     pub known: KnownCache,
-    /// Fingerprints of out-of-scope absolute URLs, before canonicalization.
+    /// Fingerprints of out-of-scope absolute URLs, before canonicalization, each with its reason.
     foreign: KnownCache,
+    /// The reasons that `foreign` can hold.
+    foreign_reasons: Vec<SkipReason>,
+    /// The same for skipped links that were logged. `None` with `--skipped`, which logs every occurrence.
+    logged: Option<KnownCache>,
 }
 
 /// The decision about a link.
@@ -74,14 +81,31 @@ pub(crate) enum LinkVerdict {
     Known,
     /// To be enqueued.
     New(NewMessage),
-    /// Out of scope.
-    OutOfScope,
-    /// An asset on an out-of-scope host that `--assets-host` does not name.
-    ForeignAsset(Url),
-    /// It would probably end the crawl's session.
-    Logout(Url),
-    /// Not a URL that can be crawled.
-    Unusable(CanonicalError),
+    /// Not to be followed.
+    Skipped(SkipReason),
+    /// Not an HTTP URL.
+    Unusable,
+}
+
+/// The scope of a job. Invalid seeds are skipped here, and reported when they are enqueued.
+pub(crate) fn scope_of(job: &JobSpec, canonical: &CanonicalRules) -> Result<Scope, ScopeError> {
+    let seeds: Vec<Url> = job
+        .seeds
+        .iter()
+        .filter_map(|seed| canonical::parse(seed, canonical).ok())
+        .flat_map(|seed| [www_twin(&seed), Some(seed)])
+        .flatten()
+        .collect();
+    Scope::new(job.scope, &seeds, &job.include, &job.exclude)
+}
+
+/// The name of an out-of-scope verdict in the output.
+pub(crate) fn skip_reason(reason: OutReason) -> SkipReason {
+    match reason {
+        OutReason::NotIncluded => SkipReason::Include,
+        OutReason::Excluded => SkipReason::Exclude,
+        OutReason::Scheme | OutReason::Host | OutReason::Domain | OutReason::Prefix => SkipReason::Scope,
+    }
 }
 
 impl LinkRules {
@@ -89,14 +113,11 @@ impl LinkRules {
     pub(crate) fn new(config: &CrawlConfig, hash_seed: u64, year: u16) -> Result<Self, ScopeError> {
         let job = &config.job;
         let canonical = CanonicalRules::for_options(job.keep_tracking, job.sort_query);
-        // Invalid seeds are reported when they are enqueued. Here they are skipped.
-        let seeds: Vec<Url> = job
-            .seeds
-            .iter()
-            .filter_map(|seed| canonical::parse(seed, &canonical).ok())
-            .flat_map(|seed| [www_twin(&seed), Some(seed)])
-            .flatten()
-            .collect();
+        let foreign_reasons = [
+            (SkipReason::Scope, job.scope != ScopeKind::Any),
+            (SkipReason::Include, !job.include.is_empty()),
+            (SkipReason::Exclude, !job.exclude.is_empty()),
+        ];
         let has_credentials = config.network.headers.iter().any(|(name, _)| redact::is_credential(name))
             || config.network.middleware.has_credentials
             || job
@@ -107,7 +128,7 @@ impl LinkRules {
         Ok(Self {
             has_credentials,
             skips_logout: has_credentials && !config.run.follow_logout,
-            scope: Scope::new(job.scope, &seeds, &job.include, &job.exclude)?,
+            scope: scope_of(job, &canonical)?,
             canonical,
             scope_kind: job.scope,
             hsts: Hsts::default(),
@@ -123,6 +144,11 @@ impl LinkRules {
             uses_lastmod: config.run.every_max_ms.is_some(),
             known: KnownCache::with_bytes(KNOWN_BYTES),
             foreign: KnownCache::with_bytes(FOREIGN_BYTES),
+            foreign_reasons: foreign_reasons
+                .into_iter()
+                .filter_map(|(it, applies)| applies.then_some(it))
+                .collect(),
+            logged: (!config.run.skipped).then(|| KnownCache::with_bytes(LOGGED_BYTES)),
         })
     }
 
@@ -134,6 +160,19 @@ impl LinkRules {
     /// The [`Recurring::rank`] of a URL at `depth`. Only a depth limit makes it matter which link is the shortest path.
     pub(crate) fn rank(&self, depth: u32) -> u32 {
         self.max_depth.map_or(0, |_| depth.saturating_add(1))
+    }
+
+    /// Whether to log this occurrence of a skipped link. The spool can hold such lines only from cluster version 3.
+    pub(crate) fn logs_skip(&self, link: &str, reason: SkipReason) -> bool {
+        let is_first = |logged: &KnownCache| {
+            let entry = known::entry(self.fingerprint(link), reason as u32);
+            let is_first = !logged.contains(entry);
+            if is_first {
+                logged.insert(entry);
+            }
+            is_first
+        };
+        self.has_rounds && self.logged.as_ref().is_none_or(is_first)
     }
 
     /// Whether `--assets-host` lets in an out-of-scope URL.
@@ -153,7 +192,13 @@ impl LinkRules {
 
     /// The message of a seed.
     pub(crate) fn seed(&self, seed: &str) -> Result<NewMessage, CanonicalError> {
-        crate::seeds::message(canonical::parse(seed, &self.canonical)?, &self.canonical, self.hash_seed)
+        let url = canonical::parse(seed, &self.canonical)?;
+        crate::seeds::spelled_message(
+            Url::parse(seed).unwrap_or(url),
+            &self.canonical,
+            self.hash_seed,
+            self.has_rounds,
+        )
     }
 }
 
@@ -161,6 +206,8 @@ impl LinkRules {
 pub(crate) struct Source<'a> {
     pub rules: &'a LinkRules,
     pub url: &'a Url,
+    /// `url` as it was requested, which is the base of its links.
+    pub requested: &'a Url,
     pub task: &'a Task,
     pub now_ms: u64,
     /// The round of the visit.
@@ -182,11 +229,25 @@ impl<'a> Source<'a> {
             let seeds: Vec<Url> = www_twin(root).into_iter().chain([root.clone()]).collect();
             SeedIndex::new(rules.scope_kind, &seeds)
         });
-        Self { rules, url, task, now_ms, round: 0, root, root_scope }
+        Self { rules, url, requested: url, task, now_ms, round: 0, root, root_scope }
     }
 
-    pub(crate) fn in_round(self, round: u64) -> Self {
-        Self { round, ..self }
+    /// Sets the round of the visit, and the URL's other spelling if that was requested.
+    pub(crate) fn visited(self, round: u64, written: Option<&'a Url>) -> Self {
+        Self { round, requested: written.unwrap_or(self.url), ..self }
+    }
+
+    /// The frontier message of a task for `url`, deduplicated by `fingerprint` and requested as `written`.
+    pub(crate) fn message(
+        &self,
+        url: &Url,
+        written: Option<&Url>,
+        task: &Task,
+        fingerprint: u128,
+    ) -> NewMessage {
+        let spelling =
+            written.filter(|_| self.rules.has_rounds).and_then(|written| task::spelling(written, url));
+        spelled_message(url, spelling, task, fingerprint)
     }
 
     /// Marks the message of a redirect's target, which is revisited only when a redirect leads there again. `subject`: the URL
@@ -223,6 +284,60 @@ impl<'a> Source<'a> {
         self.classify(link, self.task.depth.saturating_add(1), TaskKind::Page, None, true)
     }
 
+    /// Why a link is skipped that the page may not follow because of `reason`. `None` if that costs nothing, as far as this node
+    /// knows.
+    pub(crate) fn withheld(&self, link: &str, reason: SkipReason) -> Option<SkipReason> {
+        let (known, as_written) = (&self.rules.known, self.rules.fingerprint(link));
+        if known.contains(as_written) {
+            return None;
+        }
+        match self.admit(link, as_written, true, false) {
+            Ok(url) => (!known.contains(self.rules.fingerprint(url.as_str()))).then_some(reason),
+            Err(other) => other,
+        }
+    }
+
+    /// The canonical form of a link that may be followed. The error has no reason if it is not an HTTP URL.
+    fn admit(
+        &self,
+        link: &str,
+        as_written: u128,
+        is_page: bool,
+        is_asset: bool,
+    ) -> Result<Url, Option<SkipReason>> {
+        let rules = self.rules;
+        let cacheable = is_page && !is_asset && self.root.is_none();
+        let entry = |reason: SkipReason| known::entry(as_written, reason as u32);
+        if cacheable
+            && let Some(reason) = rules.foreign_reasons.iter().find(|it| rules.foreign.contains(entry(**it)))
+        {
+            return Err(Some(*reason));
+        }
+        let url = canonical::parse(link, &rules.canonical).map_err(|error| {
+            matches!(error, CanonicalError::TooLong { .. }).then_some(SkipReason::TooLong)
+        })?;
+        crate::observe::saw_url(&url);
+        let skipped = match self.scope(&url) {
+            Verdict::In => None,
+            Verdict::Out(reason @ (OutReason::Excluded | OutReason::Scheme)) => Some(skip_reason(reason)),
+            Verdict::Out(_) if is_asset && rules.scope.is_excluded(&url) => Some(SkipReason::Exclude),
+            Verdict::Out(OutReason::Prefix | OutReason::NotIncluded) if is_asset => None,
+            Verdict::Out(_) if is_asset => (!rules.is_on_assets_host(&url)).then_some(SkipReason::AssetsHost),
+            // A site may keep its sitemaps anywhere, under any name.
+            Verdict::Out(reason) => is_page.then(|| skip_reason(reason)),
+        };
+        if let Some(reason) = skipped {
+            if cacheable {
+                rules.foreign.insert(entry(reason));
+            }
+            return Err(skipped);
+        }
+        if rules.skips_logout && !is_asset && login::is_logout(&url) {
+            return Err(Some(SkipReason::Logout));
+        }
+        Ok(rules.hsts.upgrade(url, self.now_ms))
+    }
+
     fn classify(
         &self,
         link: &str,
@@ -232,65 +347,34 @@ impl<'a> Source<'a> {
         is_asset: bool,
     ) -> LinkVerdict {
         let rules = self.rules;
-        let rank = if self.round > 0 { rules.rank(depth) } else { 0 };
+        // The frontier must hear of a link once for each rank, and of every time of change.
+        let rank = if rules.has_rounds { rules.rank(depth) } else { 0 };
         let lastmod = lastmod.filter(|_| rules.uses_lastmod && rules.has_rounds);
         let modified_ms = lastmod.and_then(|text| modified_ms(text, self.now_ms)).unwrap_or(0);
-        // With either, the frontier must hear of a link that it knows.
-        let is_plain = rank == 0 && modified_ms == 0;
+        let is_known =
+            |fingerprint| modified_ms == 0 && rules.known.contains(known::entry(fingerprint, rank));
         let as_written = rules.fingerprint(link);
-        if is_plain && rules.known.contains(as_written) {
+        if is_known(as_written) {
             return LinkVerdict::Known;
         }
-        let is_page = kind == TaskKind::Page;
-        let cacheable = is_page && !is_asset && self.root.is_none();
-        if cacheable && rules.foreign.contains(as_written) {
-            return LinkVerdict::OutOfScope;
-        }
-        let written = match canonical::parse(link, &rules.canonical) {
+        let url = match self.admit(link, as_written, kind == TaskKind::Page, is_asset) {
             Ok(url) => url,
-            Err(error) => return LinkVerdict::Unusable(error),
+            Err(reason) => return reason.map_or(LinkVerdict::Unusable, LinkVerdict::Skipped),
         };
-        crate::observe::saw_url(&written);
-        let wanted = match self.scope(&written) {
-            Verdict::In => true,
-            Verdict::Out(OutReason::Excluded | OutReason::Scheme) => false,
-            Verdict::Out(OutReason::Prefix | OutReason::NotIncluded) if is_asset => {
-                !rules.scope.is_excluded(&written)
-            }
-            Verdict::Out(OutReason::Host | OutReason::Domain)
-                if is_asset && !rules.scope.is_excluded(&written) =>
-            {
-                if !rules.is_on_assets_host(&written) {
-                    return LinkVerdict::ForeignAsset(written);
-                }
-                true
-            }
-            // A site may keep its sitemaps anywhere, under any name.
-            Verdict::Out(_) => !is_page,
-        };
-        if !wanted {
-            if cacheable {
-                rules.foreign.insert(as_written);
-            }
-            return LinkVerdict::OutOfScope;
-        }
-        if rules.skips_logout && !is_asset && login::is_logout(&written) {
-            return LinkVerdict::Logout(written);
-        }
-        let url = rules.hsts.upgrade(written, self.now_ms);
         let identity = rules.fingerprint(url.as_str());
-        if is_plain && rules.known.contains(identity) {
+        if is_known(identity) {
             return LinkVerdict::Known;
         }
+        let written = (identity != as_written).then(|| Url::parse(link).ok()).flatten();
         let referrer = Some(Task::referrer_of(&self.task.url, self.root.as_ref()));
-        let mut message =
-            message(&url, &Task { kind, referrer, ..Task::page(url.as_str().to_owned(), depth) }, identity);
+        let task = Task { kind, referrer, ..Task::page(url.as_str().to_owned(), depth) };
+        let mut message = self.message(&url, written.as_ref(), &task, identity);
         if self.task.kind == TaskKind::Page
             && rules.traps.as_ref().is_some_and(|traps| traps.is_suspicious(&url))
         {
             message.priority = 0;
         }
-        if !is_plain {
+        if rank > 0 || modified_ms > 0 {
             message.payload =
                 Recurring { rank, modified_ms, ..Recurring::wrap(&message.payload) }.to_payload();
         }
@@ -310,16 +394,13 @@ impl<'a> Source<'a> {
             .root
             .as_ref()
             .map(|root| Task::referrer_of(&format!("{}/robots.txt", host_key(self.url)), Some(root)));
-        let to_message = |url: Url| {
+        let to_message = |written: Url| {
+            let url = canonical::canonicalize(written.clone(), &rules.canonical).ok()?;
             let kind = TaskKind::Sitemap { nesting: 0 };
             let task = Task { kind, referrer: referrer.clone(), ..Task::page(url.to_string(), 0) };
-            message(&url, &task, rules.fingerprint(url.as_str()))
+            Some(self.message(&url, Some(&written), &task, rules.fingerprint(url.as_str())))
         };
-        sitemaps
-            .into_iter()
-            .filter_map(|url| canonical::canonicalize(url, &rules.canonical).ok())
-            .map(to_message)
-            .collect()
+        sitemaps.into_iter().filter_map(to_message).collect()
     }
 }
 
@@ -342,7 +423,7 @@ fn modified_ms(text: &str, now_ms: u64) -> Option<u64> {
 }
 
 /// The seed with `www.` added or removed. Most sites treat the two as one and redirect between them.
-fn www_twin(seed: &Url) -> Option<Url> {
+pub(crate) fn www_twin(seed: &Url) -> Option<Url> {
     let host = seed.domain()?;
     let twin = match host.strip_prefix("www.") {
         Some(bare) => bare.to_owned(),
@@ -355,12 +436,16 @@ fn www_twin(seed: &Url) -> Option<Url> {
 
 /// The frontier message of a task, deduplicated by `fingerprint`.
 pub(crate) fn message(url: &Url, task: &Task, fingerprint: u128) -> NewMessage {
+    spelled_message(url, None, task, fingerprint)
+}
+
+fn spelled_message(url: &Url, spelling: Option<&str>, task: &Task, fingerprint: u128) -> NewMessage {
     NewMessage {
         key: bytes::Bytes::from(host_key(url).into_owned()),
         priority: task.priority(),
         delay_ms: 0,
         fingerprint: Some(fingerprint),
-        payload: bytes::Bytes::from(task.encode()),
+        payload: task.encode_spelled(spelling).into(),
     }
 }
 

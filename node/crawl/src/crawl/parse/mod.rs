@@ -3,3 +3,4 @@
 pub(super) mod extractor;
 pub(super) mod link_rules;
 pub(super) mod page;
+pub(super) mod skips;

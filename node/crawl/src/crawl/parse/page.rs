@@ -12,16 +12,19 @@ use dolomedes_document::{
     },
     sitemap::{after_notices, is_sitemap},
     trap::{self, SuspectedTrap},
-    url::{CanonicalError, canonical::doubtful_session_id, host_key},
+    url::{canonical::doubtful_session_id, host_key},
 };
 use dolomedes_netproto::fetch::{Fetched, link_header};
 use dolomedes_raft::command::NewMessage;
 use dolomedes_rules::Follow;
-use dolomedes_sink::record::{PageRecord, RobotsFlags, blake3_digest};
+use dolomedes_sink::record::{PageRecord, RobotsFlags, SkipReason, blake3_digest};
 use http::{HeaderMap, header};
 use url::Url;
 
-use super::link_rules::{LinkRules, LinkVerdict, Source};
+use super::{
+    link_rules::{LinkRules, LinkVerdict, Source},
+    skips::Skips,
+};
 use crate::crawl::{
     fetch::{
         login,
@@ -48,7 +51,10 @@ pub(crate) fn message_bytes(message: &NewMessage) -> usize {
 pub(crate) struct Parsed {
     pub outlinks: Vec<NewMessage>,
     /// One entry for each link that was skipped as part of a trap.
-    pub skipped: Vec<SuspectedTrap>,
+    pub traps: Vec<SuspectedTrap>,
+    pub skips: Skips,
+    /// Whether what it leads to depends on its depth.
+    pub has_links: bool,
     /// For the user, each with its topic.
     pub warnings: Vec<(&'static str, String)>,
     /// False for a sitemap that robots.txt or an index named.
@@ -68,6 +74,8 @@ pub(crate) struct RuleResults<'a> {
     pub data_hash: Option<u64>,
     /// The last visit processed the same body under the same options, which does not indicate a trap.
     pub unchanged: bool,
+    /// The page is read again for its links, so the trap detector has seen it.
+    pub links_only: bool,
 }
 
 /// Parses the response to `source`: fills the record's content fields and returns the links to queue.
@@ -77,16 +85,24 @@ pub(crate) fn parse_response(
     follow: RuleResults<'_>,
     record: &mut PageRecord,
 ) -> Parsed {
-    let Source { rules, url, task, .. } = *source;
+    let Source { rules, requested: url, task, .. } = *source;
     let Fetched { headers, body, .. } = response;
     let mut basket = LinkCollector {
         follow,
+        followed_by_rules: follow
+            .links
+            .iter()
+            .filter(|_| follow.only)
+            .map(|link| link.url.as_str())
+            .collect(),
         source,
         rules,
         task,
         record,
         outlinks: Vec::new(),
-        skipped: Vec::new(),
+        traps: Vec::new(),
+        skips: Skips::default(),
+        has_links: false,
         warnings: Vec::new(),
         outlink_room: OUTLINK_BYTES,
         nofollow_page: false,
@@ -113,7 +129,7 @@ pub(crate) fn parse_response(
         && is_sitemap(body);
     let is_html = readable && labelled_html && !is_sitemap;
     // A URL is fetched once, so a page that was announced as a sitemap still has to be read as a page.
-    let is_page = task.kind == TaskKind::Page || is_html && source.scope(url).is_in();
+    let is_page = task.kind == TaskKind::Page || is_html && source.scope(source.url).is_in();
     if readable && is_page && task.kind != TaskKind::Page {
         basket.note(|| "it was announced as a sitemap, but is an HTML page; its links were read".into());
     }
@@ -135,17 +151,16 @@ pub(crate) fn parse_response(
                 basket.skip_traps(&digest, false);
                 basket.refresh(None, headers);
             }
-            if is_sitemap
-                && (task.is_seed() || rules.sitemaps && !follow.only && !basket.nofollow_page)
-                && !basket.at_last_depth()
-            {
+            if is_sitemap && (task.is_seed() || rules.sitemaps) {
                 basket.sitemap(url, body, 0);
             }
         }
     }
     Parsed {
         outlinks: basket.outlinks,
-        skipped: basket.skipped,
+        traps: basket.traps,
+        skips: basket.skips,
+        has_links: basket.has_links,
         warnings: basket.warnings,
         is_page,
         reloads: basket.reloads,
@@ -159,12 +174,16 @@ fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<
 
 struct LinkCollector<'a> {
     follow: RuleResults<'a>,
+    /// With `follow-only`, the links that rules selected.
+    followed_by_rules: HashSet<&'a str>,
     source: &'a Source<'a>,
     rules: &'a LinkRules,
     task: &'a Task,
     record: &'a mut PageRecord,
     outlinks: Vec<NewMessage>,
-    skipped: Vec<SuspectedTrap>,
+    traps: Vec<SuspectedTrap>,
+    skips: Skips,
+    has_links: bool,
     warnings: Vec<(&'static str, String)>,
     /// Bytes left for outlinks.
     outlink_room: usize,
@@ -212,9 +231,9 @@ impl LinkCollector<'_> {
         let mut taken = HashSet::new();
         for url in urls.filter(|url| taken.insert(self.rules.fingerprint(url.as_str()))) {
             if self.nofollow_page {
-                self.record.links.nofollow += 1;
+                self.nofollow(url.as_str());
             } else {
-                self.take(self.source.asset(url.as_str()));
+                self.take(url.as_str(), self.source.asset(url.as_str()));
             }
         }
     }
@@ -269,26 +288,29 @@ impl LinkCollector<'_> {
         }
         self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
         self.rule_links();
-        if !self.at_last_depth() && !self.follow.only {
-            let mut session_ids = HashSet::new();
-            for link in scan::resolve(&page, url, text.encoding).iter().filter(|link| !link.kind.is_asset()) {
-                if self.rules.canonical.strip_session_ids
-                    && let Some(id) = doubtful_session_id(link.url)
-                    && session_ids.insert(id.to_owned())
-                    && session_ids.len() == SESSION_IDS
-                {
-                    let (name, host) = (id.split('=').next().unwrap_or_default(), host_key(url));
-                    self.warn("session ids", format!(
-                        "`{name}` is removed from links on {host} as a session id, but one page has many values of it; if \
-                         it selects content, pass --keep-tracking --fresh"
-                    ));
-                }
-                let shuns =
-                    link.rel.nofollow && !self.rules.ignore_robots && link.kind != LinkKind::Canonical;
-                self.link(link.url, shuns);
-            }
-            self.header_links(url, headers);
+        let (links, withheld) = (scan::resolve(&page, url, text.encoding), self.withheld());
+        if links.counts.too_long > 0 {
+            *self.skips.counts.entry(SkipReason::TooLong).or_default() += links.counts.too_long as u64;
+            self.note(|| "links longer than 8 KiB were ignored".into());
         }
+        let mut session_ids = HashSet::new();
+        for link in links.iter().filter(|link| !link.kind.is_asset()) {
+            if withheld.is_none()
+                && self.rules.canonical.strip_session_ids
+                && let Some(id) = doubtful_session_id(link.url)
+                && session_ids.insert(id.to_owned())
+                && session_ids.len() == SESSION_IDS
+            {
+                let (name, host) = (id.split('=').next().unwrap_or_default(), host_key(url));
+                self.warn("session ids", format!(
+                    "links on {host} that differ only in `{name}` count as one URL, but one page has many values of it; if \
+                     it selects content, pass --keep-tracking --fresh"
+                ));
+            }
+            let shuns = link.rel.nofollow && !self.rules.ignore_robots && link.kind != LinkKind::Canonical;
+            self.link(link.url, shuns, withheld);
+        }
+        self.header_links(url, headers);
         if self.rules.assets {
             let further = scan::css::page(&text.text, options.syntax);
             let scanned = page.links.iter().filter(|link| link.kind.is_asset()).map(|link| &*link.href);
@@ -306,13 +328,11 @@ impl LinkCollector<'_> {
 
     /// Takes the links that rules selected. They go first, so that their priority wins over a plain link's.
     fn rule_links(&mut self) {
-        if self.at_last_depth() {
-            return;
-        }
+        let withheld = self.at_last_depth().then_some(SkipReason::Depth);
         for link in self.follow.links {
             let position = self.outlinks.len();
             self.record.links.found = self.record.links.found.saturating_add(1);
-            self.link(link.url.as_str(), false);
+            self.link(link.url.as_str(), false, withheld);
             if let Some((message, priority)) = self.outlinks.get_mut(position).zip(link.priority) {
                 message.priority = priority;
             }
@@ -325,7 +345,8 @@ impl LinkCollector<'_> {
             // The first visit has queued or skipped each of them.
             return self.outlinks.clear();
         }
-        let (Some(traps), Some(referrer)) = (&self.rules.traps, self.task.referrer_url()) else { return };
+        let traps = self.rules.traps.as_ref().filter(|_| !self.follow.links_only);
+        let (Some(traps), Some(referrer)) = (traps, self.task.referrer_url()) else { return };
         let title = self.record.title.as_deref().unwrap_or_default();
         let reproduction =
             trap::reproduces(referrer, self.source.url.as_str()).map(|link| self.rules.fingerprint(&link));
@@ -344,14 +365,18 @@ impl LinkCollector<'_> {
         let target = |message: &NewMessage| Url::parse(&Task::decode(&message.payload).ok()?.url).ok();
         let Some(links) = self.outlinks.iter().map(target).collect::<Option<Vec<Url>>>() else { return };
         let reasons = traps.check(&page, &stale, &links);
-        for (message, reason) in std::mem::take(&mut self.outlinks).into_iter().zip(reasons) {
+        for ((message, reason), link) in
+            std::mem::take(&mut self.outlinks).into_iter().zip(reasons).zip(&links)
+        {
             match reason {
                 None => self.outlinks.push(message),
                 Some(reason) => {
                     self.record.links.followed -= 1;
                     self.record.links.trap += 1;
                     self.note(|| reason.to_string());
-                    self.skipped.push(reason);
+                    let detail = format!("{}: {}", reason.kind, reason.pattern);
+                    self.skips.add(self.source, link.as_str(), SkipReason::Trap, Some(&detail));
+                    self.traps.push(reason);
                 }
             }
         }
@@ -361,59 +386,84 @@ impl LinkCollector<'_> {
         self.rules.max_depth.is_some_and(|most| self.task.depth >= most)
     }
 
-    fn link(&mut self, link: &str, nofollow: bool) {
-        if nofollow || self.nofollow_page {
-            self.record.links.nofollow += 1;
-            return;
-        }
-        let verdict = self.source.link(link, self.task.depth + 1, TaskKind::Page, None);
-        self.take(verdict);
+    /// Why the page may not follow its ordinary links.
+    fn withheld(&self) -> Option<SkipReason> {
+        self.at_last_depth()
+            .then_some(SkipReason::Depth)
+            .or(self.follow.only.then_some(SkipReason::FollowOnly))
     }
 
-    fn take(&mut self, verdict: LinkVerdict) {
-        match verdict {
-            LinkVerdict::Known => self.record.links.followed += 1,
+    fn withhold(&mut self, link: &str, reason: SkipReason) {
+        let is_followed = reason == SkipReason::FollowOnly && self.followed_by_rules.contains(link);
+        if !is_followed && let Some(reason) = self.source.withheld(link, reason) {
+            self.skips.add(self.source, link, reason, None);
+        }
+    }
+
+    fn nofollow(&mut self, link: &str) {
+        self.record.links.nofollow += 1;
+        let place = if self.nofollow_page { "meta robots or X-Robots-Tag" } else { "rel attribute" };
+        self.skips.add(self.source, link, SkipReason::Nofollow, Some(place));
+    }
+
+    fn link(&mut self, link: &str, nofollow: bool, withheld: Option<SkipReason>) {
+        if nofollow || self.nofollow_page {
+            return self.nofollow(link);
+        }
+        self.has_links = true;
+        match withheld {
+            Some(reason) => self.withhold(link, reason),
+            None => self.take(link, self.source.link(link, self.task.depth + 1, TaskKind::Page, None)),
+        }
+    }
+
+    fn take(&mut self, link: &str, verdict: LinkVerdict) {
+        let reason = match verdict {
+            LinkVerdict::Unusable => return,
+            LinkVerdict::Known => return self.record.links.followed += 1,
+            // Short links resolved against a long base URL can be far larger than the page itself.
+            LinkVerdict::New(message) if message_bytes(&message) > self.outlink_room => SkipReason::TooMany,
             LinkVerdict::New(message) => {
-                let bytes = message_bytes(&message);
-                // Short links resolved against a long base URL can be far larger than the page itself.
-                if bytes > self.outlink_room {
-                    return self.note(|| "the page's links exceed 8 MiB; the rest were ignored".into());
-                }
-                self.outlink_room -= bytes;
+                self.outlink_room -= message_bytes(&message);
                 self.record.links.followed += 1;
-                self.outlinks.push(message);
+                return self.outlinks.push(message);
             }
-            LinkVerdict::OutOfScope => self.record.links.out_of_scope += 1,
-            LinkVerdict::ForeignAsset(url) => {
-                self.record.links.out_of_scope += 1;
-                let host = url.host_str().unwrap_or_default();
+            LinkVerdict::Skipped(reason) => reason,
+        };
+        self.skips.add(self.source, link, reason, None);
+        match reason {
+            SkipReason::TooMany => {
+                return self.note(|| "the page's links exceed 8 MiB; the rest were ignored".into());
+            }
+            SkipReason::TooLong => {
+                return self.note(|| "link skipped: it is over the limit of 4096 bytes".into());
+            }
+            SkipReason::AssetsHost => {
+                let url = Url::parse(link).ok();
+                let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
                 self.warn(
                     "assets",
                     format!("the assets on {host} are left out; --assets-host {host} fetches them"),
                 );
             }
-            LinkVerdict::Logout(url) => {
-                self.record.links.out_of_scope += 1;
-                self.warn("logins", login::skipped(&url));
+            SkipReason::Logout => {
+                if let Ok(url) = dolomedes_document::url::canonical::parse(link, &self.rules.canonical) {
+                    self.warn("logins", login::skipped(&url));
+                }
             }
-            LinkVerdict::Unusable(error @ CanonicalError::TooLong { .. }) => {
-                self.note(|| format!("link skipped: {error}"))
-            }
-            LinkVerdict::Unusable(_) => {}
+            _ => {}
         }
+        self.record.links.out_of_scope += 1;
     }
 
     /// A `Refresh` header, or else a meta refresh, is a redirect: its target takes this page's depth and one hop more.
     fn refresh(&mut self, meta: Option<(u32, Url)>, headers: &HeaderMap) {
-        let from_header = header_text(headers, &header::REFRESH)
-            .and_then(scan::refresh::parse)
-            .and_then(|(delay, href)| Some((delay, self.source.url.join(href.unwrap_or_default()).ok()?)));
+        let from_header = header_text(headers, &header::REFRESH).and_then(scan::refresh::parse).and_then(
+            |(delay, href)| Some((delay, self.source.requested.join(href.unwrap_or_default()).ok()?)),
+        );
         let Some((delay, target)) = from_header.or(meta).filter(|_| !self.nofollow_page) else { return };
         if delay > MAX_REDIRECT_DELAY {
-            if !self.at_last_depth() && !self.follow.only {
-                self.link(target.as_str(), false);
-            }
-            return;
+            return self.link(target.as_str(), false, self.withheld());
         }
         let canonical =
             |url: &Url| dolomedes_document::url::canonicalize(url.clone(), &self.rules.canonical).ok();
@@ -433,12 +483,11 @@ impl LinkCollector<'_> {
             }
             Hop::Follow(message) => {
                 self.record.links.followed += 1;
-                self.leads_to = message.fingerprint;
+                (self.leads_to, self.has_links) = (message.fingerprint, true);
                 // Ahead of a plain link to the same URL, which would add to its depth.
                 self.outlinks.insert(0, message);
             }
-            Hop::OutOfScope => self.record.links.out_of_scope += 1,
-            Hop::Logout => self.take(LinkVerdict::Logout(url.clone())),
+            Hop::Skipped(reason) => self.take(url.as_str(), LinkVerdict::Skipped(reason)),
             Hop::Loop => self.note(|| "the refresh is not followed: redirect loop".into()),
             Hop::TooMany => self.note(|| "the refresh is not followed: too many redirects".into()),
         }
@@ -447,7 +496,7 @@ impl LinkCollector<'_> {
 
     /// `Link` headers (RFC 8288) of the relations that lead to pages.
     fn header_links(&mut self, url: &Url, headers: &HeaderMap) {
-        if !headers.contains_key(header::LINK) || self.at_last_depth() || self.follow.only {
+        if !headers.contains_key(header::LINK) {
             return;
         }
         for link in link_header::links(headers) {
@@ -463,7 +512,11 @@ impl LinkCollector<'_> {
             let leads = ["canonical", "alternate", "next", "prev", "first", "last"];
             if leads.iter().any(|rel| link.has_rel(rel)) {
                 self.record.links.found += 1;
-                self.link(target.as_str(), link.has_rel("nofollow") && !self.rules.ignore_robots);
+                self.link(
+                    target.as_str(),
+                    link.has_rel("nofollow") && !self.rules.ignore_robots,
+                    self.withheld(),
+                );
             }
         }
     }

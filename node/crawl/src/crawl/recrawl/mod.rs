@@ -24,6 +24,8 @@ use super::Frontier;
 pub(crate) struct Revisit {
     pub granted: Recurring,
     pub legacy: Option<LegacyRevisit>,
+    /// The URL as it was written, if that is not its canonical form.
+    pub written: Option<url::Url>,
 }
 
 impl Revisit {
@@ -32,7 +34,11 @@ impl Revisit {
         let granted = Recurring::of(payload);
         let legacy =
             LegacyRevisit::from_payload(granted.as_ref().map_or(payload, |granted| &granted.payload));
-        (granted.is_some() || legacy.is_some()).then(|| Self { granted: granted.unwrap_or_default(), legacy })
+        (granted.is_some() || legacy.is_some()).then(|| Self {
+            granted: granted.unwrap_or_default(),
+            legacy,
+            written: None,
+        })
     }
 
     /// Whether a release that kept no memory made the last visit.

@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use dolomedes_sink::items::Health;
+use dolomedes_sink::{items::Health, record::SkipCounts};
 
 /// Trap patterns counted one by one; further ones are summed up as `other`.
 const MAX_PATTERNS: usize = 1_000;
@@ -45,6 +45,7 @@ pub struct Stats {
     errors: Mutex<BTreeMap<String, u64>>,
     /// Links skipped as parts of traps, by URL pattern.
     skipped: Mutex<BTreeMap<String, u64>>,
+    skips: Mutex<SkipCounts>,
     changes: Mutex<BTreeMap<&'static str, u64>>,
     rule_health: Mutex<Health>,
 }
@@ -78,6 +79,19 @@ impl Stats {
     /// Links skipped as parts of traps so far, by URL pattern.
     pub fn skipped(&self) -> BTreeMap<String, u64> {
         self.skipped.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn count_skips(&self, counts: &SkipCounts) {
+        if !counts.is_empty() {
+            let mut skips = self.skips.lock().unwrap_or_else(PoisonError::into_inner);
+            counts.iter().for_each(|(reason, count)| *skips.entry(*reason).or_default() += count);
+        }
+    }
+
+    /// All skipped links so far, by reason.
+    #[doc(hidden)]
+    pub fn skips(&self) -> SkipCounts {
+        self.skips.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn count_change(&self, change: &'static str) {

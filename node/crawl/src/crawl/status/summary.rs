@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, path::PathBuf};
 
 use dolomedes_rules::RuleCounts;
-use dolomedes_sink::items;
+use dolomedes_sink::{items, record::SkipCounts};
 use serde::Serialize;
 
 /// Why a run ended.
@@ -71,8 +71,30 @@ impl Summary {
     }
 }
 
+/// What `crawl` prints. The released [`Summary`] cannot get further fields.
+#[derive(Debug, Serialize)]
+pub struct FullSummary<'a> {
+    /// The released keys.
+    #[serde(flatten)]
+    pub summary: &'a Summary,
+    /// The links that this run skipped.
+    pub skips: SkipCounts,
+}
+
+impl fmt::Display for FullSummary<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.summary.write(f, &self.skips)
+    }
+}
+
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, &SkipCounts::new())
+    }
+}
+
+impl Summary {
+    fn write(&self, f: &mut fmt::Formatter<'_>, skips: &SkipCounts) -> fmt::Result {
         let head = match (self.end, self.already_finished) {
             _ if self.no_seed_reached() => {
                 "failed: no seed could be reached; fix the cause and run the same command again"
@@ -104,6 +126,11 @@ impl fmt::Display for Summary {
             let errors: Vec<String> =
                 self.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
             writeln!(f, "  errors: {}", errors.join(", "))?;
+        }
+        if !skips.is_empty() {
+            let skips: Vec<String> =
+                skips.iter().map(|(reason, count)| format!("{} {count}", reason.as_str())).collect();
+            writeln!(f, "  links not followed: {} (`dolomedes why URL` explains one)", skips.join(", "))?;
         }
         if !self.skipped.is_empty() {
             let links: u64 = self.skipped.values().sum();

@@ -29,6 +29,7 @@ pub(super) async fn add(
     policy: &Policy,
     group: Group,
     request: v1::AddSeedsRequest,
+    as_written: bool,
 ) -> Result<v1::AddSeedsReply, Status> {
     let v1::AddSeedsRequest { name, seeds, definition } = request;
     if seeds.len() > MAX_SEEDS {
@@ -53,7 +54,7 @@ pub(super) async fn add(
     }
 
     let total = seeds.len();
-    let (mut messages, rejected) = tokio::task::spawn_blocking(move || messages(&spec, &seeds))
+    let (mut messages, rejected) = tokio::task::spawn_blocking(move || messages(&spec, &seeds, as_written))
         .await
         .map_err(|error| Status::internal(error.to_string()))?;
     let mut added = 0;
@@ -78,7 +79,7 @@ pub(super) async fn add(
 }
 
 /// Builds one message per distinct valid seed.
-fn messages(spec: &Spec, urls: &[String]) -> (Vec<NewMessage>, Vec<v1::RejectedSeed>) {
+fn messages(spec: &Spec, urls: &[String], as_written: bool) -> (Vec<NewMessage>, Vec<v1::RejectedSeed>) {
     let rules = spec.canonical_rules();
     let stored: HashSet<&str> = spec.seeds.iter().map(String::as_str).collect();
     let build = |text: &str| {
@@ -88,7 +89,7 @@ fn messages(spec: &Spec, urls: &[String]) -> (Vec<NewMessage>, Vec<v1::RejectedS
             "`{}`: credentials cannot be added to an existing job; submit this seed as a new job",
             redact::excerpt(text)
         );
-        let message = seeds::message(url, &rules, spec.hash_seed)?;
+        let message = seeds::spelled_message(url, &rules, spec.hash_seed, as_written)?;
         ensure!(message.key.len() <= KEY_BYTES, "`{}`: the host name is too long", redact::excerpt(text));
         Ok(message)
     };

@@ -81,6 +81,7 @@ pub(super) fn fetch<'a>(
     let about = CommonHeaders {
         exchange,
         url: escape_url(&exchange.url),
+        canonical: canonical_url(&envelope.line, &exchange.url),
         date: rfc3339_ms(exchange.fetched_at_ms),
         ip: exchange.remote_ip.map(|ip| ip.to_string()),
         info_id,
@@ -97,10 +98,25 @@ pub(super) fn fetch<'a>(
     [response, request(&about, &request_id), metadata(&about, &metadata_id)]
 }
 
+/// The `url` of a record's line, unless that is what was `requested`.
+fn canonical_url(line: &[u8], requested: &str) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct Line {
+        url: String,
+    }
+    let rest = line.strip_prefix(br#"{"url":""#)?.strip_prefix(requested.as_bytes());
+    if rest.is_some_and(|rest| rest.starts_with(b"\"")) {
+        return None;
+    }
+    let Line { url } = serde_json::from_slice(line).ok()?;
+    (url != requested).then(|| escape_url(&url))
+}
+
 /// The header values that the records of one fetch share.
 struct CommonHeaders<'a, 'b> {
     exchange: &'a Exchange,
     url: String,
+    canonical: Option<String>,
     date: String,
     ip: Option<String>,
     info_id: Option<&'b str>,
@@ -111,6 +127,9 @@ impl CommonHeaders<'_, '_> {
     fn begin(&self, kind: &str, id: &str) -> Vec<u8> {
         let mut header = begin(kind, id, &self.date);
         push(&mut header, "WARC-Target-URI", &self.url);
+        if let Some(canonical) = &self.canonical {
+            push(&mut header, crate::archive::CANONICAL_URI, canonical);
+        }
         if let Some(ip) = &self.ip {
             push(&mut header, "WARC-IP-Address", ip);
         }

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use dolomedes_sink::sink::{files_below, merge_indexes};
 
-use super::{ITEMS, PAGES, superseded};
+use super::{COMBINED, PAGES, superseded};
 
 const INDEX: &str = "index.cdxj";
 
@@ -27,17 +27,19 @@ impl Files {
     pub(super) fn new(out: PathBuf) -> anyhow::Result<Self> {
         let mut files = Self { out, lengths: Lengths::new() };
         files.begin(PAGES)?;
-        // The items of a replaced export must not stay beside the new records.
-        if files.out.join(ITEMS).exists() {
-            files.begin(ITEMS)?;
+        // The lines of a replaced export must not stay beside the new records.
+        for name in COMBINED {
+            if files.out.join(name).exists() {
+                files.begin(name)?;
+            }
         }
         Ok(files)
     }
 
-    /// Creates the file `name`. pages.jsonl and items.jsonl combine all nodes, so they may exist already.
+    /// Creates the file `name`. One that combines all nodes may exist already.
     pub(super) fn begin(&mut self, name: &str) -> anyhow::Result<()> {
         if self.lengths.contains_key(name) {
-            ensure!(name == PAGES || name == ITEMS, "two nodes have a file `{name}`");
+            ensure!(COMBINED.contains(&name), "two nodes have a file `{name}`");
             return Ok(());
         }
         ensure!(

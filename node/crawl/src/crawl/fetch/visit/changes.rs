@@ -38,11 +38,21 @@ pub(super) struct Tracking {
     body: Option<Body>,
     /// The fingerprint of the redirect's message.
     pub leads_to: Option<u128>,
+    /// See [`Visit::has_links`].
+    pub has_links: bool,
 }
 
 impl Tracking {
     pub(super) fn round(&self) -> u64 {
         self.revisit.granted.round
+    }
+
+    pub(super) fn written(&self) -> Option<&url::Url> {
+        self.revisit.written.as_ref()
+    }
+
+    pub(super) fn is_links_only(&self) -> bool {
+        self.revisit.granted.links_only
     }
 
     /// Whether the frontier is about to forget the URL.
@@ -137,6 +147,7 @@ pub(crate) fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
         run.traps,
         run.follow_logout,
         run.assets_hosts,
+        run.skipped,
         network.max_body,
         agent,
         headers,
@@ -152,7 +163,7 @@ impl Visitor {
             // Unreadable memory only makes the page count as new.
             _ => Memory::decode(revisit.granted.memory.clone()).unwrap_or_default(),
         };
-        Tracking { revisit, memory, asked: false, body: None, leads_to: None }
+        Tracking { revisit, memory, asked: false, body: None, leads_to: None, has_links: false }
     }
 
     /// The hash of all that decides what the body of `work` yields.
@@ -206,7 +217,7 @@ impl Visitor {
         exchange: Option<&Exchange>,
     ) -> Option<Box<Extras>> {
         let found = self.found(record, exchange);
-        let Draft { page, tracking, optional, items } = record;
+        let Draft { page, tracking, optional, items, .. } = record;
         let has_content = matches!(found, Some(Found::Body(_) | Found::NotModified));
         let (returns, schedule) = (tracking.returns(), self.run.schedule());
         let updated =
@@ -249,6 +260,7 @@ impl Visitor {
             interval_ms: if leads_on { 0 } else { memory.interval_ms },
             rank: self.rules.rank(work.task.depth),
             last: tracking.revisit.granted.last,
+            has_links: self.rules.max_depth.is_some() && (tracking.has_links || page.status == Some(304)),
         };
         let capture = memory.body.as_ref().filter(|_| has_content).and_then(|body| body.capture.clone());
         self.rules.has_rounds.then(|| Box::new(Extras { visit: Some(visit), capture, ..Extras::default() }))

@@ -12,7 +12,10 @@ use http::Version;
 
 use super::{Visited, Visitor, changes::Tracking};
 use crate::{
-    crawl::{ErrorCode, commit::finisher::Recorded, recrawl::Revisit, schedule::scheduler::LeasedTask},
+    crawl::{
+        ErrorCode, commit::finisher::Recorded, parse::skips::Skips, recrawl::Revisit,
+        schedule::scheduler::LeasedTask,
+    },
     observe,
 };
 
@@ -22,6 +25,7 @@ pub(super) struct Draft {
     pub optional: OptionalKeys,
     pub tracking: Tracking,
     pub items: Bytes,
+    pub skips: Skips,
 }
 
 impl Visitor {
@@ -42,7 +46,29 @@ impl Visitor {
             content: self.extractor.adds_content().then_some(None),
             ..OptionalKeys::default()
         };
-        Draft { page, optional, tracking: self.tracking(revisit), items: Bytes::new() }
+        Draft {
+            page,
+            optional,
+            tracking: self.tracking(revisit),
+            items: Bytes::new(),
+            skips: Skips::default(),
+        }
+    }
+
+    /// Ends a visit that only read the links of a page again, because a shorter path to it was found. It has a record already.
+    pub(super) fn unrecorded(&self, work: &LeasedTask, error: Option<ErrorCode>) -> Visited {
+        if let Some(error) = error {
+            self.watch.stats.error("links_unread");
+            let text = format!(
+                "cannot read the links of {} again after a shorter path to it was found ({}), so pages within --max-depth \
+                 may be missing; a refresh adds them",
+                work.task.url,
+                error.text()
+            );
+            self.watch.warn("the depth limit", &self.job, self.clock.now_ms(), text);
+        }
+        let outcome = Outcome::Done { units: 0, bytes: 0 };
+        Visited { outcome, outlinks: Vec::new(), record: None, extras: None, host: None, feedback: None }
     }
 
     pub(super) fn recorded(
@@ -61,8 +87,18 @@ impl Visitor {
         record.page.error = error.map(ErrorCode::text);
         observe::recorded(&record.page);
         let _room = response.as_ref().and_then(|response| response.room.clone());
-        let exchange = response.and_then(|response| self.exchange(work, &record.page, response));
-        let extras = self.track(work, &mut record, exchange.as_ref());
+        let exchange = response.and_then(|response| self.exchange(work, &record, response));
+        let mut extras = self.track(work, &mut record, exchange.as_ref());
+        let Skips { counts, lines, is_cut } = std::mem::take(&mut record.skips);
+        if let Some(extras) = &mut extras {
+            extras.skipped = lines.into();
+        }
+        record
+            .page
+            .notes
+            .extend(is_cut.then(|| "its skipped links exceed 16 MiB; the rest are only counted".into()));
+        self.watch.stats.count_skips(&counts);
+        record.optional.skips = counts;
         let outlinks = self.next_legacy_visit(work, &mut record).into_iter().collect();
         self.watch.activity().record(&record.page, &record.items);
         let line = match record.page.to_line_with(&record.optional) {
@@ -84,7 +120,8 @@ impl Visitor {
     }
 
     /// The raw exchange for the WARC sink, if it was kept.
-    fn exchange(&self, work: &LeasedTask, record: &PageRecord, response: Fetched) -> Option<Exchange> {
+    fn exchange(&self, work: &LeasedTask, draft: &Draft, response: Fetched) -> Option<Exchange> {
+        let record = &draft.page;
         let protocol = response.protocol().to_owned();
         let tls = response.tls.as_ref().and_then(|tls| tls.version).and_then(|version| match version {
             "TLSv1.2" => Some("tls/1.2".to_owned()),
@@ -92,7 +129,7 @@ impl Visitor {
             _ => None,
         });
         Some(Exchange {
-            url: work.task.url.clone(),
+            url: draft.optional.requested_url.clone().unwrap_or_else(|| work.task.url.clone()),
             fetched_at_ms: self
                 .clock
                 .now_ms()

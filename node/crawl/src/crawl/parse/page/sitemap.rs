@@ -3,6 +3,7 @@
 use std::{borrow::Cow, collections::HashSet};
 
 use dolomedes_document::sitemap::{self, SitemapFormat, SitemapLimits};
+use dolomedes_sink::record::SkipReason;
 use url::Url;
 
 use super::LinkCollector;
@@ -53,16 +54,20 @@ impl LinkCollector<'_> {
             (SitemapFormat::UrlSet, _) | (_, TaskKind::Sitemap { .. }) => 1,
             _ => self.task.depth + 1,
         };
-        if !nested && self.rules.max_depth == Some(0) {
-            return;
-        }
+        let is_linked = self.task.kind == TaskKind::Page && !self.task.is_seed();
+        let is_too_deep = !nested && self.rules.max_depth.is_some_and(|most| depth > most);
+        let withheld = is_too_deep.then_some(SkipReason::Depth).or(self.withheld().filter(|_| is_linked));
+        self.has_links = true;
         for (loc, lastmod) in entries {
             let link: Cow<'_, str> = match url.join(&loc) {
                 Ok(absolute) => String::from(absolute).into(),
                 Err(_) => loc.into(),
             };
-            let verdict = self.source.link(&link, depth, kind, lastmod.as_deref());
-            self.take(verdict);
+            match withheld {
+                _ if is_linked && self.nofollow_page => self.nofollow(&link),
+                Some(reason) => self.withhold(&link, reason),
+                None => self.take(&link, self.source.link(&link, depth, kind, lastmod.as_deref())),
+            }
         }
     }
 }

@@ -53,18 +53,18 @@ impl HostScheduler {
                 host.on_refresh(revisit.granted.refreshes);
                 host.revisits.insert(message.id, revisit);
             }
-            let task = Task::decode(&message.payload).ok();
-            match task.and_then(|task| Some((Url::parse(&task.url).ok()?, task))) {
-                Some((url, task)) => host.queue.push_back(LeasedTask {
-                    id: message.id,
-                    attempt: message.attempt,
-                    failures: message.failures,
-                    lost: message.lost,
-                    task,
-                    url,
-                }),
-                None => unreadable.push(message.id),
+            let task = Task::decode_spelled(&message.payload).ok();
+            let Some((url, (task, spelling))) = task.and_then(|it| Some((Url::parse(&it.0.url).ok()?, it)))
+            else {
+                unreadable.push(message.id);
+                continue;
+            };
+            if let Some(spelling) = spelling {
+                host.revisits.entry(message.id).or_default().written =
+                    crate::crawl::task::respell(&url, &spelling);
             }
+            let (id, attempt, failures, lost) = (message.id, message.attempt, message.failures, message.lost);
+            host.queue.push_back(LeasedTask { id, attempt, failures, lost, task, url });
         }
         if host.is_done() {
             self.leaving.push(id);
@@ -75,7 +75,11 @@ impl HostScheduler {
 
     /// What the frontier has said about a URL that has just been started.
     pub(crate) fn take_revisit(&mut self, id: HostId, message: MessageId) -> Revisit {
-        self.hosts.get_mut(&id).and_then(|host| host.revisits.remove(&message)).unwrap_or_default()
+        let Some(host) = self.hosts.get_mut(&id) else { return Revisit::default() };
+        let mut revisit = host.revisits.remove(&message).unwrap_or_default();
+        // Sites often disallow their own session and tracking parameters, but not the pages.
+        revisit.written.take_if(|url| matches!(&host.robots, Robots::Known(verdict) if !verdict.allows(url)));
+        revisit
     }
 
     fn admit(&mut self, grant: &Grant, until: u64, now: u64) -> HostId {

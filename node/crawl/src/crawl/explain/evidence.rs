@@ -1,0 +1,95 @@
+//! What the files of a crawl say about one URL. They are read from start to end, and may be growing.
+
+use std::{
+    fs::File,
+    io::{self, BufRead as _, BufReader},
+    path::Path,
+};
+
+use anyhow::Context as _;
+use dolomedes_sink::{
+    record::{SkipReason, SkippedLink},
+    sink::SkipLog,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub(super) const RECORDS: &str = "pages.jsonl";
+
+/// The lines about one URL.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Evidence {
+    /// The latest record, without its content.
+    pub(super) record: Option<Value>,
+    /// The first skipped link for each reason.
+    pub(super) skips: Vec<SkippedLink<'static>>,
+    /// What could not be searched.
+    pub gaps: Vec<String>,
+}
+
+impl Evidence {
+    /// Searches one node's files of a job for the canonical `url`. `sinks` is the directory of committed offsets.
+    pub fn search(sinks: &Path, out: &Path, url: &str) -> anyhow::Result<Self> {
+        let mut found = Self::default();
+        each_line(&out.join(RECORDS), url, "", |line| {
+            if let Ok(Value::Object(mut record)) = serde_json::from_slice(line) {
+                record.remove("content");
+                found.add_record(record.into());
+            }
+        })?;
+        // A logout link is stored without its query.
+        let bare = url.split('?').next().unwrap_or_default();
+        each_line(&SkipLog::path(sinks), bare, "?", |line| {
+            let skip = serde_json::from_slice::<SkippedLink<'static>>(line).ok();
+            let wanted = |skip: &SkippedLink<'_>| {
+                skip.url == if skip.reason == SkipReason::Logout { bare } else { url }
+            };
+            skip.filter(wanted).into_iter().for_each(|skip| found.add_skip(skip));
+        })?;
+        Ok(found)
+    }
+
+    /// Adds what another node has found.
+    pub fn merge(&mut self, other: Self) {
+        other.record.into_iter().for_each(|record| self.add_record(record));
+        other.skips.into_iter().for_each(|skip| self.add_skip(skip));
+        self.gaps.extend(other.gaps);
+    }
+
+    fn add_record(&mut self, record: Value) {
+        if self
+            .record
+            .as_ref()
+            .is_none_or(|last| last["fetched_at"].as_str() <= record["fetched_at"].as_str())
+        {
+            self.record = Some(record);
+        }
+    }
+
+    fn add_skip(&mut self, skip: SkippedLink<'static>) {
+        if self.skips.iter().all(|known| known.reason != skip.reason) {
+            self.skips.push(skip);
+        }
+    }
+}
+
+/// Visits the lines whose first key is `url`, with the value `start` or one that continues with a character of `or_then`. A missing file has none.
+fn each_line(path: &Path, start: &str, or_then: &str, mut visit: impl FnMut(&[u8])) -> anyhow::Result<()> {
+    let mut prefix = format!(r#"{{"url":{}"#, Value::from(start));
+    prefix.pop();
+    let mut read = || -> io::Result<()> {
+        let (mut file, mut line) = (BufReader::with_capacity(1 << 20, File::open(path)?), Vec::new());
+        while file.read_until(b'\n', &mut line)? > 0 {
+            let next = line.strip_prefix(prefix.as_bytes()).and_then(|rest| rest.first());
+            if next.is_some_and(|next| *next == b'"' || or_then.as_bytes().contains(next)) {
+                visit(&line);
+            }
+            line.clear();
+        }
+        Ok(())
+    };
+    match read() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.with_context(|| format!("cannot read `{}`", path.display())),
+    }
+}

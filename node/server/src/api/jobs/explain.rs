@@ -1,0 +1,117 @@
+//! The Explain service: `job why`.
+
+use std::{sync::Arc, time::Duration};
+
+use dolomedes_crawl::{
+    config::{JobSpec, resolve},
+    crawl::explain::{self, Evidence, Facts},
+};
+use dolomedes_netproto::wire::v1::{
+    self,
+    explain_client::ExplainClient,
+    explain_server::{Explain, ExplainServer},
+};
+use dolomedes_raft::group::Group;
+use futures_util::future::join_all;
+use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use tonic::{Request, Response, Status};
+
+use super::{bad, config_of, find, queue_name};
+use crate::{
+    api::{Api, read},
+    jobs::{Jobs, Spec},
+};
+
+/// How long a node may search its files. The client must get an answer before its own timeout.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
+/// Each search reads all of a job's records on this node.
+const CONCURRENT_SEARCHES: usize = 2;
+
+pub(in crate::api) struct ExplainService {
+    api: Api,
+    jobs: Arc<Jobs>,
+    searches: Arc<Semaphore>,
+}
+
+pub(in crate::api) fn service(api: Api, jobs: Arc<Jobs>) -> ExplainServer<ExplainService> {
+    ExplainServer::new(ExplainService { api, jobs, searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)) })
+}
+
+fn internal(error: impl Into<anyhow::Error>) -> Status {
+    Status::internal(format!("{:#}", error.into()))
+}
+
+#[tonic::async_trait]
+impl Explain for ExplainService {
+    async fn why(&self, request: Request<v1::WhyRequest>) -> Result<Response<v1::WhyReply>, Status> {
+        let group = self.api.node.group_of(&queue_name(&request.get_ref().name));
+        let there = |channel, request| async move { ExplainClient::new(channel).why(request).await };
+        self.api.serve(group, request, |group, request| self.answer(group, request), there).await
+    }
+
+    async fn search_node(
+        &self,
+        request: Request<v1::SearchNodeRequest>,
+    ) -> Result<Response<v1::SearchNodeReply>, Status> {
+        let here = |v1::SearchNodeRequest { name, url, .. }| async move {
+            let dirs = self.jobs.stored(&name).await.map_err(internal)?;
+            let turn = self.searches.clone().acquire_owned().await.map_err(internal)?;
+            let search = move || {
+                let (_turn, mut found) = (turn, Evidence::default());
+                for dir in dirs {
+                    found.merge(Evidence::search(&dir.join("sinks"), &dir.join("out"), &url)?);
+                }
+                anyhow::Ok(v1::SearchNodeReply { evidence: serde_json::to_string(&found)? })
+            };
+            spawn_blocking(search).await.map_err(internal)?.map_err(internal)
+        };
+        let there = |channel, request| async move { ExplainClient::new(channel).search_node(request).await };
+        self.api.serve_on(request.get_ref().node, request, here, there).await
+    }
+}
+
+impl ExplainService {
+    async fn answer(
+        &self,
+        group: Group,
+        v1::WhyRequest { name, url }: v1::WhyRequest,
+    ) -> Result<v1::WhyReply, Status> {
+        let url = resolve::seed(&url).map_err(bad)?;
+        let (info, spec) = find(&group, &name).await?;
+        let spec = Spec::read(&spec.unwrap_or_default())
+            .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
+        let job = JobSpec { hash_seed: spec.hash_seed, ..config_of(&spec)?.job };
+        let facts =
+            read(&group, move |state| Ok(Facts::read(state, info.id, &job, &url))).await?.map_err(bad)?;
+
+        let (name, url) = (&name, facts.url.as_str());
+        let searches = self.api.node.members().into_keys().map(|node| async move {
+            let request =
+                Request::new(v1::SearchNodeRequest { name: name.clone(), url: url.to_owned(), node });
+            let cause = match timeout(SEARCH_TIMEOUT, self.search_node(request)).await {
+                Ok(Ok(reply)) => match serde_json::from_str(&reply.get_ref().evidence) {
+                    Ok(found) => return Ok(found),
+                    Err(error) => error.to_string(),
+                },
+                Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
+                    "it needs an upgrade".to_owned()
+                }
+                Ok(Err(status)) => status.message().to_owned(),
+                Err(_) => format!("no reply within {} s", SEARCH_TIMEOUT.as_secs()),
+            };
+            Err(format!(
+                "the records of node {node} were not searched, so this answer may be incomplete: {cause}"
+            ))
+        });
+        let mut evidence = Evidence::default();
+        for found in join_all(searches).await {
+            match found {
+                Ok(found) => evidence.merge(found),
+                Err(gap) => evidence.gaps.push(gap),
+            }
+        }
+        Ok(v1::WhyReply {
+            answer: serde_json::to_string(&explain::of_job(facts, evidence)).map_err(internal)?,
+        })
+    }
+}
