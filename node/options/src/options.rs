@@ -294,6 +294,10 @@ options! {
     #[arg(long, help_heading = "Extraction")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     main_content: bool [since 2],
+    /// Add each page's description, author, dates, image, OpenGraph, JSON-LD and detected language to its record
+    #[arg(long, help_heading = "Extraction")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    metadata: bool [since 3],
 
     /// Delay between requests to a host, such as 500ms or 2s; a bare number is milliseconds [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]

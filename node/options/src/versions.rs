@@ -1,6 +1,8 @@
 //! The cluster version that introduced each job option. A node that predates an option would crawl without it, so a job
 //! may only use the option once every node has it.
 
+use dolomedes_rules::RuleSet;
+
 use crate::{JobOptions, NetworkOptions};
 
 fn all() -> impl Iterator<Item = &'static (&'static str, u32)> {
@@ -21,6 +23,9 @@ pub fn of(option: &str) -> Option<u32> {
 pub fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, String)> {
     match (option.as_str(), value.as_str()) {
         ("http", Some(value @ ("3" | "tcp"))) => Some((2, format!("http {value}"))),
+        ("rules-text", Some(text)) if RuleSet::parse(text).is_ok_and(|rules| rules.cluster_version() > 2) => {
+            Some((3, "rules with selectors or types of this release".to_owned()))
+        }
         ("every", Some(_)) => Some((3, "every with a range".to_owned())),
         _ => Some((of(&option)?, option)),
     }

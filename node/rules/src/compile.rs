@@ -1,6 +1,8 @@
 //! Validates a rule file and compiles its selectors.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use regex::Regex;
 
@@ -8,11 +10,11 @@ use super::convert::{Conversion, Locale, Type, date_format};
 use super::document::Format;
 use super::json::Projection;
 use super::rule::{Field, Filter, Link, Rule, RuleSet, Source};
-use super::select::{Attribute, Css, EmbeddedJson, JsonPath, Selector};
+use super::select::{Attribute, Css, EmbeddedJson, JsonLd, JsonPath, Selector, skips_tbody};
 use super::xpath::XPath;
 use super::yaml::{Result, Yaml};
 
-const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "attr", "regex"];
+const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "json-ld", "attr", "regex"];
 const FIELD_KEYS: &[&str] = &["type", "all", "required", "default", "trim", "locale", "format", "fields"];
 const MAX_PRIORITY: u8 = 9;
 
@@ -30,7 +32,14 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
         rule.project(&mut projection);
         rules.push(rule);
     }
-    Ok(RuleSet { rules, follow_only: file.flag_at("follow-only")?.unwrap_or(false), projection })
+    let Findings { warnings, is_extended } = scope.findings.take();
+    Ok(RuleSet {
+        rules,
+        warnings,
+        is_extended,
+        follow_only: file.flag_at("follow-only")?.unwrap_or(false),
+        projection,
+    })
 }
 
 /// Settings that rules and fields inherit.
@@ -38,9 +47,32 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
 struct Scope {
     namespaces: BTreeMap<String, String>,
     locale: Option<Locale>,
+    findings: Rc<RefCell<Findings>>,
+}
+
+/// See the fields of [`RuleSet`].
+#[derive(Default)]
+struct Findings {
+    warnings: Vec<String>,
+    is_extended: bool,
 }
 
 impl Scope {
+    fn extended_if(&self, condition: bool) {
+        self.findings.borrow_mut().is_extended |= condition;
+    }
+
+    /// Takes note of a valid CSS or XPath selector.
+    fn review(&self, yaml: &Yaml, is_extended: fn(&str) -> bool) -> Result<()> {
+        let text = yaml.compile(|text| Ok(text.to_owned()))?;
+        self.extended_if(is_extended(&text));
+        if skips_tbody(&text) {
+            let warning = "in HTML, a row is in a `tbody` and never a child of its table; write `table tr` or `table//tr`";
+            self.findings.borrow_mut().warnings.push(yaml.error(warning).to_string());
+        }
+        Ok(())
+    }
+
     fn nested(&self, yaml: &Yaml) -> Result<Self> {
         let mut scope = self.clone();
         scope.locale = yaml.compile_at("locale", Locale::parse)?.or(self.locale);
@@ -112,6 +144,7 @@ impl Scope {
             forbid(yaml, &["type", "trim"], "has no effect next to `fields`; move it into a nested field")?;
         }
         let kind = yaml.compile_at("type", Type::parse)?;
+        self.extended_if(matches!(kind, Some(Type::Boolean | Type::Text | Type::Markdown)));
         if kind != Some(Type::Date) {
             forbid(yaml, &["format"], "applies only to dates; add `type: date`")?;
         }
@@ -134,7 +167,14 @@ impl Scope {
 
     fn link(&self, yaml: &Yaml) -> Result<Link> {
         let priority = yaml.get("priority").map(|value| {
-            let priority = value.json().as_u64().and_then(|number| u8::try_from(number).ok());
+            let priority = value.json();
+            self.extended_if(priority.is_string());
+            let priority = priority
+                .as_str()
+                .map_or_else(|| priority.to_string(), str::to_owned)
+                .trim()
+                .parse::<u8>()
+                .ok();
             priority
                 .filter(|priority| *priority <= MAX_PRIORITY)
                 .ok_or_else(|| value.error("`priority` must be an integer from 0 to 9"))
@@ -170,11 +210,13 @@ impl Scope {
         let mut selectors: Vec<Box<dyn Selector>> = Vec::new();
         for css in yaml.list_at("css")? {
             selectors.push(Box::new(css.compile(Css::compile)?));
+            self.review(css, Css::is_extended)?;
         }
         for xpath in yaml.list_at("xpath")? {
             let compile =
                 |text: &str| XPath::compile(text, &self.namespaces).map_err(|error| error.to_string());
             selectors.push(Box::new(xpath.compile(compile)?));
+            self.review(xpath, |text| text.contains("re:test"))?;
         }
         let paths: Vec<_> = yaml
             .list_at("json")?
@@ -183,6 +225,17 @@ impl Scope {
             .collect::<Result<_>>()?;
         let regex = yaml.compile_at("regex", regex)?;
         let source = |selector: Box<dyn Selector>| Source { selector, regex: regex.clone() };
+        if let Some(types) = yaml.get("json-ld") {
+            forbid(
+                yaml,
+                &["css", "xpath", "attr"],
+                "cannot be next to `json-ld`; use `first-of` for a fallback",
+            )?;
+            self.extended_if(true);
+            let name = |text: &str| Ok(text.rsplit(['/', ':', '#']).next().unwrap_or(text).to_owned());
+            let types = types.list()?.iter().map(|it| it.compile(name)).collect::<Result<_>>()?;
+            return Ok(vec![source(Box::new(JsonLd { types, paths }))]);
+        }
         if selectors.is_empty() {
             forbid(yaml, &["attr"], "needs an element; add `css:` or `xpath:`")?;
             if paths.is_empty() {
@@ -242,7 +295,7 @@ fn filter(yaml: &Yaml) -> Result<Filter> {
     })
 }
 
-fn regex(pattern: &str) -> std::result::Result<Regex, String> {
+pub(super) fn regex(pattern: &str) -> std::result::Result<Regex, String> {
     Regex::new(pattern).map_err(|error| {
         let error = error.to_string();
         let cause = error.lines().last().unwrap_or_default().trim_start_matches("error: ");

@@ -14,7 +14,7 @@ use typed_arena::Arena;
 use url::Url;
 
 use super::budget::{Budget, MAX_OUTPUT, MAX_WORK};
-use super::json::Projection;
+use super::json::{Embedded, Projection};
 use super::{html, json, xpath};
 
 const MAX_NOTES: usize = 16;
@@ -42,6 +42,13 @@ pub(super) enum Format {
 impl Page<'_> {
     pub(super) fn essence(&self) -> &str {
         self.content_type.map_or("", |content_type| &content_type.essence)
+    }
+
+    /// Whether it is a PDF file, whatever its `Content-Type` says.
+    #[doc(hidden)]
+    pub fn is_pdf(&self) -> bool {
+        self.body.trim_ascii_start().starts_with(b"%PDF-")
+            || self.essence() == "application/pdf" && self.format() == Format::Binary
     }
 
     pub(super) fn format(&self) -> Format {
@@ -116,6 +123,7 @@ pub(super) struct Storage {
     html: OnceCell<Html>,
     xpath: OnceCell<Result<xpath::Document, String>>,
     json: Arena<Value>,
+    embedded: Arena<Embedded>,
 }
 
 pub(super) struct Document<'a> {
@@ -127,7 +135,7 @@ pub(super) struct Document<'a> {
     storage: &'a Storage,
     decoded: OnceCell<Decoded<'a>>,
     base: OnceCell<Url>,
-    embedded: RefCell<HashMap<String, Result<&'a Value, String>>>,
+    embedded: RefCell<HashMap<String, &'a Embedded>>,
     notes: RefCell<Vec<String>>,
 }
 
@@ -234,18 +242,17 @@ impl<'a> Document<'a> {
         })
     }
 
-    pub(super) fn embedded_json(&self, node: &Node<'a>) -> Result<&'a Value, String> {
+    pub(super) fn embedded_json(&self, node: &Node<'a>) -> Result<&'a Embedded, String> {
         let text = self.text(node)?;
         let mut cache = self.embedded.borrow_mut();
         if let Some(parsed) = cache.get(&*text) {
-            return parsed.clone();
+            return Ok(parsed);
         }
         // The cache key and the parsed strings each hold a copy.
         self.json_memory.spend(2 * text.len())?;
-        let parsed =
-            json::parse_embedded(&text, &self.json_memory).map(|value| &*self.storage.json.alloc(value));
-        cache.insert(text.into_owned(), parsed.clone());
-        parsed
+        let parsed = &*self.storage.embedded.alloc(json::parse_embedded(&text, &self.json_memory));
+        cache.insert(text.into_owned(), parsed);
+        Ok(parsed)
     }
 
     /// All text in a node, with its whitespace.

@@ -1,6 +1,5 @@
 //! Applies rules to a page.
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 
 use dolomedes_document::scan::resolve::MAX_URL;
@@ -12,21 +11,31 @@ use super::document::{Document, Format, Node, Page, Storage};
 use super::output::{json_size, string_size};
 use super::rule::{Field, Link, Rule, Source};
 use super::select::{Flow, Visit, visit_all};
-use super::{Content, Data, Extraction, FieldError, Follow, Item, RuleCounts, RuleSet, content};
+use super::values::Reader;
+use super::{Content, Data, Extraction, FieldError, Follow, Item, Metadata, RuleCounts, RuleSet, content};
 
 /// Output bytes reserved for an item's id, timestamp and keys.
 const ITEM_OVERHEAD: usize = 128;
-/// Steps charged for converting one value.
-const CONVERSION_STEPS: usize = 100;
 
 /// Extracts items, links and content from a page. Problems are reported in the result, on an item or as a note.
 pub fn extract(page: &Page<'_>, rules: Option<&RuleSet>, content: Option<Content>) -> Extraction {
+    extract_with_metadata(page, rules, content, false).0
+}
+
+/// As [`extract`], and reads the page's metadata if `wants_metadata`.
+pub fn extract_with_metadata(
+    page: &Page<'_>,
+    rules: Option<&RuleSet>,
+    content: Option<Content>,
+    wants_metadata: bool,
+) -> (Extraction, Option<Metadata>) {
     let storage = Storage::default();
     let document = Document::new(*page, &storage);
     let mut extraction = rules.map(|rules| Evaluator { document: &document }.run(rules)).unwrap_or_default();
     extraction.content = content.and_then(|content| content::render(&document, content));
+    let metadata = wants_metadata.then(|| Metadata::of(&document));
     extraction.notes = document.take_notes();
-    extraction
+    (extraction, metadata)
 }
 
 struct Evaluator<'a> {
@@ -172,7 +181,9 @@ impl<'a> Evaluator<'a> {
                 if !field.fields.is_empty() {
                     return Ok(accept(Ok(self.object(&field.fields, &node, outcome)?)));
                 }
-                self.values(source, &node, field.conversion.kind, field.trim, |value| {
+                let reader =
+                    Reader { regex: source.regex.as_ref(), kind: field.conversion.kind, trim: field.trim };
+                reader.read(self.document, &node, |value| {
                     outcome.found |= !node.is_empty();
                     match field.conversion.apply(value, self.document) {
                         Ok(value) => Ok(accept(Ok(self.charge(value)?))),
@@ -211,56 +222,6 @@ impl<'a> Evaluator<'a> {
         })
     }
 
-    /// Visits the value of a node, or the matches of the source's regex in it, before conversion to `kind`.
-    fn values(
-        &self,
-        source: &Source,
-        node: &Node<'a>,
-        kind: Option<Type>,
-        trim: Option<bool>,
-        mut visit: impl FnMut(Value) -> Result<Flow, String>,
-    ) -> Result<Flow, String> {
-        let document = self.document;
-        let mut visit = |value: Value| {
-            document.work.spend(CONVERSION_STEPS)?;
-            let parsed = !matches!(kind, None | Some(Type::String | Type::Html));
-            if parsed && value.as_str().is_some_and(|text| text.trim().is_empty()) {
-                Ok(Flow::Continue)
-            } else {
-                visit(value)
-            }
-        };
-        let (text, collapse) = match (node, kind) {
-            (Node::Json(value), _) if source.regex.is_none() && !value.is_string() => {
-                document.work.spend(json_size(value))?;
-                return visit((*value).clone());
-            }
-            (Node::Computed(value), _) if source.regex.is_none() => return visit(value.clone()),
-            (_, Some(Type::Html)) => (document.markup(node)?, false),
-            (_, Some(Type::Url)) => match node.attribute("href").or_else(|| node.attribute("src")) {
-                Some(reference) => (reference, false),
-                // The label of a disabled link is not a URL, but the text of RSS's `<link>` is.
-                None if document.format == Format::Html && node.is_element() && source.regex.is_none() => {
-                    return Ok(Flow::Continue);
-                }
-                None => (document.text(node)?, false),
-            },
-            (_, Some(Type::Date)) => {
-                (node.attribute("datetime").map_or_else(|| document.text(node), Ok)?, true)
-            }
-            _ => (document.text(node)?, node.is_element()),
-        };
-        let text = if trim.unwrap_or(collapse) { Cow::Owned(collapse_whitespace(&text)) } else { text };
-        match &source.regex {
-            None if trim == Some(true) && text.is_empty() => Ok(Flow::Continue),
-            None => visit(text.into()),
-            Some(regex) => visit_all(regex.captures_iter(&text), |groups| {
-                let group = groups.iter().skip(1).flatten().next().unwrap_or_else(|| groups.get_match());
-                visit(group.as_str().into())
-            }),
-        }
-    }
-
     fn follow(&self, rules: &[&Rule], root: &Node<'a>) -> Vec<Follow> {
         let mut links: Vec<Follow> = Vec::new();
         let mut positions: HashMap<Url, usize> = HashMap::new();
@@ -282,7 +243,11 @@ impl<'a> Evaluator<'a> {
                     Ok(Flow::Continue)
                 };
                 let result = self.matches(source, root, true, &mut |node| {
-                    self.values(source, &node, kind, None, &mut add)
+                    Reader { regex: source.regex.as_ref(), kind, trim: None }.read(
+                        self.document,
+                        &node,
+                        &mut add,
+                    )
                 });
                 self.report(rule, result);
                 if found {
@@ -316,15 +281,4 @@ fn with_parameter(page: &Url, name: &str, value: &str) -> Url {
     url.set_query(Some(&others.join("&")));
     url.query_pairs_mut().append_pair(name, value);
     url
-}
-
-fn collapse_whitespace(text: &str) -> String {
-    let mut collapsed = String::new();
-    for word in text.split_ascii_whitespace() {
-        if !collapsed.is_empty() {
-            collapsed.push(' ');
-        }
-        collapsed.push_str(word);
-    }
-    collapsed
 }

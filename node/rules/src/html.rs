@@ -1,6 +1,7 @@
 //! HTML parsing within limits. html5ever is quadratic in nesting and in attributes per tag, and can create many
 //! nodes per tag, so a guard between its tokenizer and its tree builder ends the document at the first limit.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 
 use dolomedes_document::scan::Syntax;
@@ -90,6 +91,39 @@ pub(super) fn attribute<'a>(node: &'a Node, name: &str) -> Option<&'a str> {
         local.unwrap_or(name).eq_ignore_ascii_case(&key.local)
     });
     found.map(|(_, value)| &**value)
+}
+
+/// The URL that an element links to or shows, given its attributes. A lazy-loading script replaces the placeholder in `src`.
+pub(super) fn reference<'a>(attribute: impl Fn(&str) -> Option<Cow<'a, str>>) -> Option<Cow<'a, str>> {
+    const LAZY: [&str; 5] = ["data-src", "data-lazy-src", "data-original", "data-lazy", "data-orig-src"];
+    if let Some(href) = attribute("href") {
+        return Some(href);
+    }
+    let is_real = |url: &Cow<'_, str>| {
+        url.contains(['/', '.'])
+            && !url.trim_start().starts_with("data:")
+            && !url.contains('{')
+            && !url.starts_with("about:")
+    };
+    let from_set = |name: &str| {
+        Some(Cow::Owned(dolomedes_document::scan::srcset::urls(&attribute(name)?).next()?.to_owned()))
+    };
+    let lazy = LAZY.into_iter().find_map(|name| attribute(name).filter(is_real));
+    let others = || {
+        ["data-srcset", "data-lazy-srcset", "srcset"]
+            .into_iter()
+            .find_map(|name| from_set(name).filter(is_real))
+    };
+    lazy.or_else(|| attribute("src").filter(|src| !src.is_empty() && !src.starts_with("data:")))
+        .or_else(others)
+        .or_else(|| attribute("src"))
+}
+
+/// Whether the node is a checkbox or a radio button.
+pub(super) fn is_checkable(node: &Node) -> bool {
+    let kind = attribute(node, "type").unwrap_or_default();
+    node.as_element().is_some_and(|element| element.name() == "input")
+        && ["checkbox", "radio"].iter().any(|it| kind.eq_ignore_ascii_case(it))
 }
 
 struct Guard {

@@ -7,6 +7,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use serde_json::{Map, Value};
 
 use super::budget::Budget;
+use super::embedded;
 
 /// Estimated bytes of JSON arrays and objects per page.
 pub(super) const MAX_MEMORY: usize = 128 << 20;
@@ -60,24 +61,45 @@ pub(super) fn parse(text: &str, projection: &Projection, memory: &Budget) -> Res
     if text.trim_ascii().is_empty() {
         return Ok(Value::Null);
     }
-    let mut parser = serde_json::Deserializer::from_str(text);
-    Builder { projection, memory }
-        .deserialize(&mut parser)
-        .and_then(|value| parser.end().map(|()| value))
+    build(text, projection, memory)
+        .or_else(|error| {
+            embedded::without_lone_surrogates(text)
+                .map_or(Err(error), |text| build(&text, projection, memory))
+        })
         .map_err(|error| format!("cannot parse the page as JSON: {error}"))
 }
 
-/// Parses the first object or array in a script or attribute, ignoring wrappers such as `window.state = ...;`.
-pub(super) fn parse_embedded(text: &str, memory: &Budget) -> Result<Value, String> {
-    let start = text
-        .match_indices(['{', '['])
-        .map(|(at, _)| at)
-        .find(|at| !text[..*at].ends_with("<!") && !text[..*at].ends_with("CDATA"));
-    // JSON-LD from templates often has raw line breaks inside strings.
-    let text = text[start.unwrap_or(0)..].replace(['\n', '\r', '\t'], " ");
-    Builder { projection: &EVERYTHING, memory }
-        .deserialize(&mut serde_json::Deserializer::from_str(&text))
-        .map_err(|error| format!("cannot parse the selected text as JSON: {error}"))
+fn build(text: &str, projection: &Projection, memory: &Budget) -> serde_json::Result<Value> {
+    let mut parser = serde_json::Deserializer::from_str(text);
+    Builder { projection, memory }.deserialize(&mut parser).and_then(|value| parser.end().map(|()| value))
+}
+
+/// The objects and arrays in a script or attribute.
+#[derive(Default)]
+pub(super) struct Embedded {
+    pub values: Vec<Value>,
+    /// Why there may be more.
+    pub error: Option<String>,
+}
+
+pub(super) fn parse_embedded(text: &str, memory: &Budget) -> Embedded {
+    const FAILED: &str = "cannot parse the selected text as JSON";
+    let mut found = Embedded::default();
+    for literal in embedded::literals(text) {
+        match literal.map(|json| build(&json, &EVERYTHING, memory)) {
+            Some(Ok(value)) => found.values.push(value),
+            Some(Err(error)) => found.error = Some(format!("{FAILED}: {error}")),
+            None => {
+                _ = found.error.get_or_insert_with(|| {
+                    format!("{FAILED}: an object or array is broken, or nested too deeply")
+                })
+            }
+        }
+    }
+    if found.values.is_empty() {
+        found.error.get_or_insert_with(|| format!("{FAILED}: it has no object or array"));
+    }
+    found
 }
 
 /// Implements the scalar methods of a `Visitor`, given a function from `serde_json::Value` to its output.

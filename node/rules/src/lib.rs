@@ -10,13 +10,17 @@ mod compile;
 mod content;
 mod convert;
 mod document;
+mod embedded;
 mod evaluate;
 mod html;
 mod json;
+mod metadata;
 mod output;
+mod reading;
 mod rule;
 mod select;
 mod types;
+mod values;
 pub mod xpath;
 mod yaml;
 
@@ -25,7 +29,8 @@ mod tests;
 
 pub use content::{Content, ContentFormat};
 pub use document::Page;
-pub use evaluate::extract;
+pub use evaluate::{extract, extract_with_metadata};
+pub use metadata::Metadata;
 pub use output::{Data, Extraction, FieldError, Follow, Item, RuleCounts};
 pub use rule::RuleSet;
 pub use types::{FieldType, ItemTypes, ValueType};

@@ -16,6 +16,10 @@ use super::{RuleError, compile};
 pub struct RuleSet {
     pub(super) rules: Vec<Rule>,
     pub(super) follow_only: bool,
+    /// Likely mistakes, each with its position.
+    pub(super) warnings: Vec<String>,
+    /// Whether it uses syntax that only cluster version 3 knows.
+    pub(super) is_extended: bool,
     /// The parts of a JSON page that any rule can read.
     pub(super) projection: Projection,
 }
@@ -29,6 +33,18 @@ impl RuleSet {
     /// The rule names in file order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().map(|rule| rule.name.as_str())
+    }
+
+    /// Likely mistakes, each with its line and column.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// The cluster version that it needs.
+    #[doc(hidden)]
+    pub fn cluster_version(&self) -> u32 {
+        if self.is_extended { 3 } else { 2 }
     }
 
     /// Whether the crawl follows only the links that the rules select.

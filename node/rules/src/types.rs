@@ -30,6 +30,8 @@ pub enum ValueType {
     Number,
     /// A date or a time.
     Date,
+    /// True or false.
+    Boolean,
 }
 
 impl RuleSet {
@@ -40,7 +42,10 @@ impl RuleSet {
             value: match field.conversion.kind {
                 Some(Type::Number) => ValueType::Number,
                 Some(Type::Date) => ValueType::Date,
-                Some(Type::String | Type::Url | Type::Html) | None => ValueType::Text,
+                Some(Type::Boolean) => ValueType::Boolean,
+                Some(Type::String | Type::Url | Type::Html | Type::Text | Type::Markdown) | None => {
+                    ValueType::Text
+                }
             },
             list: field.all,
         };

@@ -45,6 +45,7 @@ pub(super) struct ExtractArgs {
 /// Runs the command.
 pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Exit> {
     let version = Arc::new(RuleVersion::load(&args.rules).map_err(Usage)?);
+    version.rules.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
     let mut health = Health::default();
     health.set_rules(version.rules.names());
     let out = BufWriter::new(io::stdout().lock());

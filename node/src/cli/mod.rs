@@ -15,6 +15,7 @@ mod job;
 mod lock;
 mod node;
 mod outdated;
+mod pdf;
 mod problems;
 mod progress;
 mod proxy_variables;
@@ -118,6 +119,12 @@ pub(crate) enum Exit {
 
 /// Parses the arguments, runs the command and turns the result into an exit code.
 pub fn main() -> ExitCode {
+    if let [_, command, request] = &std::env::args_os().collect::<Vec<_>>()[..]
+        && command == dolomedes_sink::items::pdf::COMMAND
+    {
+        return pdf::run(&request.to_string_lossy());
+    }
+    dolomedes_sink::items::pdf::enable();
     let cli = match node::arguments(Cli::command).and_then(Cli::try_parse_from) {
         Ok(cli) => cli,
         Err(mut error) => {

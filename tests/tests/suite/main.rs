@@ -12,6 +12,7 @@ mod budgets;
 mod cluster;
 mod conformance;
 mod content;
+mod documents;
 mod extraction;
 mod hosts;
 mod http2;

@@ -68,6 +68,8 @@ pub struct ExtractConfig {
     pub rules_file: Option<PathBuf>,
     /// The content to add to records.
     pub content: Option<Content>,
+    /// Whether to add metadata to records.
+    pub metadata: bool,
 }
 
 /// What to print.

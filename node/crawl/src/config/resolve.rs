@@ -93,6 +93,7 @@ fn extraction(options: &JobOptions) -> anyhow::Result<ExtractConfig> {
     Ok(ExtractConfig {
         rules: version.map(|version| version.text),
         rules_file: options.rules.clone(),
+        metadata: options.metadata,
         content: format.map(|format| Content { format, main: options.main_content }),
     })
 }

@@ -46,6 +46,7 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
         Warns(|it| it.extract.content.map_or(NOT_SET.into(), |it| format!("{:?}", it.format).to_lowercase())),
     ),
     (&["main-content"], Warns(|it| switch(it.extract.content.is_some_and(|content| content.main)))),
+    (&["metadata"], Warns(|it| switch(it.extract.metadata))),
     // Adding or removing the rules is also checked by the output.
     (
         &["rules", "rules-text"],

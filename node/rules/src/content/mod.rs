@@ -1,23 +1,19 @@
 //! A page's content as HTML, text or Markdown, whole or without its navigation.
 
-mod simplify;
+mod boilerplate;
+mod main;
+mod markdown;
+mod markup;
 mod text;
+mod view;
 
-use dolomedes_document::scan::Syntax;
-use dom_smoothie::{Config, Readability};
-use ego_tree::iter::Edge;
-use htmd::HtmlToMarkdown;
-use htmd::options::{BulletListMarker, Options};
-use scraper::{Html, Node};
 use serde::{Deserialize, Serialize};
 
-use super::document::{Document, Format};
-use super::html;
+pub(crate) use self::text::Gap;
+use self::view::View;
+use super::document::{Document, Format, Node};
 use super::output::escaped_size;
-use simplify::{Purpose, simplify};
 
-/// Nodes of the largest page that Readability is run on.
-const MAX_ARTICLE_NODES: usize = 100_000;
 const TRUNCATED: &str = "the page's output exceeded 16 MiB; the content was truncated";
 
 /// Which content to add to a page's record.
@@ -44,16 +40,21 @@ pub enum ContentFormat {
 pub(super) fn render(document: &Document<'_>, content: Content) -> Option<String> {
     let mut rendered = match (document.format, content.format, content.main) {
         (Format::Binary, ..) => return None,
-        (Format::Html, ContentFormat::Html, true) => main_content(document),
+        (Format::Html, ContentFormat::Html, true) => markup::render(document, &main::find(document.html())),
         (Format::Html, format @ (ContentFormat::Text | ContentFormat::Markdown), main) => {
-            let article = main.then(|| html::parse(&main_content(document), Syntax::Html).0);
-            let html = article.as_ref().unwrap_or_else(|| document.html());
-            if format == ContentFormat::Text { text::render(html) } else { markdown(document, html) }
+            let view = if main { main::find(document.html()) } else { View::of(document.html().tree.root()) };
+            if format == ContentFormat::Text {
+                text::render(&view)
+            } else {
+                markdown::render(document, &view)
+            }
         }
         _ => document.decoded().text.to_string(),
     };
     let (mut size, limit) = (0, document.output.left());
-    let excess = rendered.bytes().position(|byte| {
+    // No byte takes more than six in JSON.
+    let mut bytes = rendered.bytes().take(if rendered.len() > limit / 6 { usize::MAX } else { 0 });
+    let excess = bytes.position(|byte| {
         size += escaped_size(byte);
         size > limit
     });
@@ -64,54 +65,35 @@ pub(super) fn render(document: &Document<'_>, content: Content) -> Option<String
     Some(rendered)
 }
 
-fn main_content(document: &Document<'_>) -> String {
-    let html = document.html();
-    let page = simplify(document, html, Purpose::Article);
-    if html.tree.values().len() > MAX_ARTICLE_NODES {
-        document.note("the page is too large to detect its main content; only marked navigation was removed");
-        return page;
-    }
-    // Classes name the language of code blocks.
-    let config = Config { keep_classes: true, disable_json_ld: true, ..Config::default() };
-    let article = Readability::new(page.as_str(), None, Some(config)).and_then(|mut reader| reader.parse());
-    article.map_or(page, |article| article.content.to_string())
-}
-
-fn markdown(document: &Document<'_>, html: &Html) -> String {
-    let options = Options {
-        bullet_list_marker: BulletListMarker::Dash,
-        ul_bullet_spacing: 1,
-        ol_number_spacing: 1,
-        ..Options::default()
-    };
-    let page = simplify(document, html, Purpose::Markdown);
-    HtmlToMarkdown::builder().options(options).build().convert(page.as_str()).unwrap_or_else(|error| {
-        document.note(&format!("cannot convert the page to Markdown: {error}; the content is plain text"));
-        text::render(html)
-    })
-}
-
-/// Traverses the tree without the elements that a browser does not show and those that `skip` names.
-fn visible(html: &Html, skip: impl Fn(&Node) -> bool) -> impl Iterator<Item = Edge<'_, Node>> {
-    let mut skipping = None;
-    html.tree.root().traverse().filter(move |edge| match edge {
-        Edge::Open(node) => {
-            if skipping.is_none() && (is_hidden(node.value()) || skip(node.value())) {
-                skipping = Some(node.id());
-            }
-            skipping.is_none()
+/// A field of type `text` or `markdown`. A string, as in a JSON reply or a feed, is read as HTML.
+pub(super) fn of_field<'a>(
+    document: &Document<'a>,
+    node: &Node<'a>,
+    is_markdown: bool,
+) -> Result<String, String> {
+    /// Steps charged per byte, for parsing and rendering.
+    const STEPS: usize = 8;
+    let source = document.text(node)?;
+    document.work.spend(STEPS * source.len())?;
+    let parsed;
+    let root = match document.as_html(node).filter(|node| node.value().is_element()) {
+        Some(element) => element,
+        None => {
+            let (html, limit) = super::html::parse(&source, dolomedes_document::scan::Syntax::Html);
+            limit.into_iter().for_each(|limit| document.note(limit));
+            parsed = html;
+            parsed.tree.root()
         }
-        Edge::Close(node) => skipping.take_if(|id| *id == node.id()).is_none() && skipping.is_none(),
-    })
+    };
+    Ok(if is_markdown { markdown::render(document, &View::of(root)) } else { text::render(&View::of(root)) })
 }
 
-fn is_hidden(node: &Node) -> bool {
-    const HIDDEN: [&str; 9] =
-        ["head", "title", "script", "style", "template", "svg", "iframe", "noembed", "noframes"];
-    HIDDEN.contains(&tag(node)) || html::attribute(node, "hidden").is_some_and(|value| value != "until-found")
+/// The text of a page's main content.
+pub(super) fn main_text(document: &Document<'_>) -> String {
+    text::render(&main::find(document.html()))
 }
 
 /// The tag name of an element; empty for other nodes.
-fn tag(node: &Node) -> &str {
+pub(crate) fn tag(node: &scraper::Node) -> &str {
     node.as_element().map_or("", |element| element.name())
 }

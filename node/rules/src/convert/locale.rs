@@ -1,11 +1,10 @@
-//! The two conventions that a value alone cannot always reveal: the decimal separator and the order of a date.
+//! What a value alone cannot always reveal: its language, its decimal separator and the order of a date.
 
-const DECIMAL_POINT: &str = "ar bn cy en fa fil ga gu he hi ja kn ko ml mr ms mt sw ta te th ur zh";
-const DECIMAL_COMMA: &str = "af az be bg bs ca cs da de el es et eu fi fr gl hr hu hy id is it ka kk lt lv mk nb nl \
-                             nn no pl pt ro ru sk sl sq sr sv tr uk uz vi";
+use super::cldr::{self, REGION};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Locale {
+    pub(super) language: &'static str,
     pub(super) decimal: char,
     /// Whether 03/04/2025 is in March. `None` if both orders are in use.
     pub(super) month_first: Option<bool>,
@@ -14,27 +13,24 @@ pub(crate) struct Locale {
 impl Locale {
     pub(crate) fn parse(tag: &str) -> Result<Self, String> {
         let lower = tag.to_ascii_lowercase();
-        let mut subtags = lower.split(['-', '_', '.']);
+        let mut subtags = lower.split('.').next().unwrap_or_default().split(['-', '_']);
         let language = subtags.next().unwrap_or_default();
-        let region = subtags.find(|subtag| subtag.len() == 2).unwrap_or_default();
-        let listed = |list: &str| list.split(' ').any(|known| known == language);
-        let decimal = match (language, region) {
-            ("de" | "it", "ch" | "li")
-            | ("es", "do" | "gt" | "hn" | "mx" | "ni" | "pa" | "pe" | "pr" | "sv" | "us") => '.',
-            ("en", "za") => ',',
-            _ if listed(DECIMAL_POINT) => '.',
-            _ if listed(DECIMAL_COMMA) => ',',
-            _ => {
-                return Err(format!(
-                    "unknown locale `{tag}`; use a language tag such as `en-US`, `de` or `pt-BR`"
-                ));
-            }
+        let is_region =
+            |subtag: &&str| subtag.len() == 2 || subtag.len() == 3 && subtag.parse::<u16>().is_ok();
+        let region = subtags.find(is_region).unwrap_or_default();
+        let find = |region: &str| {
+            cldr::entries(REGION).find(|entry| entry.language == language && entry.key == region)
         };
-        let month_first = match (language, region) {
-            ("en", "us" | "ph") | ("fil", _) => Some(true),
-            ("en", "" | "ca") | ("es", "us" | "pa" | "pr") | ("hu" | "ja" | "ko" | "zh", _) => None,
-            _ => Some(false),
+        let entry = find(region).or_else(|| find("*")).ok_or_else(|| {
+            format!("unknown locale `{tag}`; use a language tag such as `en-US`, `de` or `pt-BR`")
+        })?;
+        let month_first = match (language, region, entry.value.chars().last()) {
+            ("en", "" | "ca", _)
+            | ("es", "us" | "pa" | "pr", _)
+            | ("hu" | "ja" | "ko" | "zh", _, Some('y')) => None,
+            (.., first) => Some(first == Some('m')),
         };
-        Ok(Self { decimal, month_first })
+        let decimal = if entry.value.starts_with(',') { ',' } else { '.' };
+        Ok(Self { language: entry.language, decimal, month_first })
     }
 }

@@ -1,8 +1,12 @@
 //! Field types.
 
+mod calendar;
+mod cldr;
 mod date;
 mod locale;
+mod magnitude;
 mod number;
+mod time;
 
 use serde_json::Value;
 
@@ -16,6 +20,11 @@ use super::yaml::unknown;
 /// Bytes of text in which a number or date is looked for.
 const MAX_TEXT: usize = 1024;
 
+/// Stands between two digits that are in different elements.
+pub(super) const JOINT: char = '\u{2063}';
+/// The digits of a `sup` element are replaced by these.
+pub(super) const SUPERSCRIPTS: [char; 10] = ['⁰', '¹', '²', '³', '⁴', '⁵', '⁶', '⁷', '⁸', '⁹'];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Type {
     String,
@@ -23,6 +32,9 @@ pub(super) enum Type {
     Date,
     Url,
     Html,
+    Boolean,
+    Text,
+    Markdown,
 }
 
 impl Type {
@@ -33,6 +45,9 @@ impl Type {
             ("date", Self::Date),
             ("url", Self::Url),
             ("html", Self::Html),
+            ("boolean", Self::Boolean),
+            ("text", Self::Text),
+            ("markdown", Self::Markdown),
         ];
         let found = types.iter().find(|(known, _)| *known == name);
         found.map(|(_, kind)| *kind).ok_or_else(|| unknown("type", name, &types.map(|(name, _)| name)))
@@ -53,46 +68,70 @@ impl Conversion {
         let scalar = value.is_string() || value.is_number();
         let text = match value {
             Value::Number(_) if kind == Type::Number => return Ok(value),
+            Value::Bool(_) if kind == Type::Boolean => return Ok(value),
             Value::String(text) => text,
             other => other.to_string(),
         };
         let trimmed = text.trim();
         let converted = match kind {
-            Type::String | Type::Html => return Ok(text.into()),
+            Type::String | Type::Html | Type::Text | Type::Markdown => return Ok(text.into()),
             _ if !scalar => Err("is not a string or number; select one value"),
             Type::Url => {
                 document.resolve(trimmed).map(|url| String::from(url).into()).map_err(|_| "is not a URL")
             }
             _ if trimmed.len() > MAX_TEXT => Err("is too long to convert; select a part with `regex`"),
+            Type::Boolean => boolean(trimmed),
             Type::Number => number::parse(&to_ascii(trimmed), self.locale),
             Type::Date => match &self.format {
-                Some(format) => date::with_format(trimmed, format).ok_or("does not match the date `format`"),
+                Some(format) => date::with_format(&trimmed.replace(JOINT, ""), format)
+                    .ok_or("does not match the date `format`"),
                 None => date::parse(&to_ascii(trimmed), self.locale),
             }
             .map(Value::String),
         };
         converted.map_err(|cause| {
+            let trimmed = trimmed.replace(JOINT, " ");
             let excerpt = &trimmed[..trimmed.floor_char_boundary(60)];
             format!("`{excerpt}{}` {cause}", if excerpt.len() < trimmed.len() { "..." } else { "" })
         })
     }
 }
 
-/// Replaces full-width, Arabic, Persian and Devanagari digits, and typographic spaces and signs.
+/// A date in metadata, where numeric dates have no known order.
+pub(super) fn date(text: &str) -> Option<String> {
+    Some(text.trim())
+        .filter(|text| text.len() <= MAX_TEXT)
+        .and_then(|text| date::parse(&to_ascii(text), None).ok())
+}
+
+fn boolean(text: &str) -> Result<Value, &'static str> {
+    let lower = text.to_lowercase();
+    match lower.trim_start_matches("https://schema.org/").trim_start_matches("http://schema.org/") {
+        "true" | "yes" | "on" | "1" | "ja" | "oui" | "sí" | "sì" | "sim" | "да" | "✓" | "✔" => {
+            Ok(true.into())
+        }
+        "false" | "no" | "off" | "0" | "nein" | "nee" | "non" | "não" | "нет" | "✗" | "✘" => {
+            Ok(false.into())
+        }
+        _ => Err("is neither true nor false; to test for a text or an element, use `xpath: boolean(...)`"),
+    }
+}
+
+/// Replaces the digits of other scripts, and typographic spaces and signs. Removes the marks of the writing direction.
 fn to_ascii(text: &str) -> String {
-    let shift =
-        |c: char, from: char, to: char| char::from_u32(c as u32 - from as u32 + to as u32).unwrap_or(c);
+    /// Arabic, Persian, the scripts of India, and Thai.
+    const ZEROS: [u32; 12] =
+        [0x660, 0x6f0, 0x966, 0x9e6, 0xa66, 0xae6, 0xb66, 0xbe6, 0xc66, 0xce6, 0xd66, 0xe50];
+    let digit = |c: char| ZEROS.iter().find_map(|zero| char::from_digit((c as u32).checked_sub(*zero)?, 10));
     text.chars()
+        .filter(|c| !matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}'))
         .map(|c| match c {
-            '\u{ff01}'..='\u{ff5e}' => shift(c, '\u{ff01}', '!'),
-            '\u{660}'..='\u{669}' => shift(c, '\u{660}', '0'),
-            '\u{6f0}'..='\u{6f9}' => shift(c, '\u{6f0}', '0'),
-            '\u{966}'..='\u{96f}' => shift(c, '\u{966}', '0'),
-            '\u{66b}' => '.',
+            _ if c.is_ascii_graphic() => c,
+            '\u{ff01}'..='\u{ff5e}' => char::from_u32(c as u32 - 0xff01 + '!' as u32).unwrap_or(c),
             '\u{66c}' | '’' => '\'',
-            '\u{2212}' | '\u{2013}' => '-',
+            '\u{2010}'..='\u{2012}' | '\u{2212}' | '\u{fe63}' => '-',
             _ if c.is_whitespace() => ' ',
-            _ => c,
+            _ => digit(c).unwrap_or(c),
         })
         .collect()
 }

@@ -37,11 +37,20 @@ enum Target {
 }
 
 impl Css {
+    /// Whether the selector needs cluster version 3.
+    pub(crate) fn is_extended(text: &str) -> bool {
+        super::pseudo::rewrite(text).is_ok_and(|rewritten| rewritten.is_some())
+    }
+
     pub(crate) fn compile(text: &str) -> Result<Self, String> {
         let commas = structure(text)?.into_iter().filter(|&(_, c, depth)| c == ',' && depth == 0);
         let (mut parts, mut start) = (Vec::new(), 0);
         for end in commas.map(|(at, ..)| at).chain([text.len()]) {
-            parts.push(Part::compile(text[start..end].trim()).ok_or_else(|| invalid(text))?);
+            let part = text[start..end].trim();
+            parts.push(
+                Part::compile(super::pseudo::rewrite(part)?.as_deref().unwrap_or(part))
+                    .ok_or_else(|| invalid(text))?,
+            );
             start = end + 1;
         }
         let reaches_siblings =
@@ -51,9 +60,7 @@ impl Css {
 }
 
 fn invalid(text: &str) -> String {
-    let remedy = if text.contains(":contains(") {
-        "to match text, use `xpath:` with contains()"
-    } else if text.starts_with('/') || text.starts_with("./") {
+    let remedy = if text.starts_with('/') || text.starts_with("./") {
         "use `xpath:` for an XPath expression"
     } else if text.starts_with(['>', '+', '~']) {
         "put `:scope` before a leading combinator"

@@ -95,6 +95,10 @@ impl Element for Metered<'_> {
         name: &CssLocalName,
         operation: &AttrSelectorOperation<&CssString>,
     ) -> bool {
+        if name.0.starts_with(' ') {
+            let value = super::pseudo::computed(*self.element, &name.0, self.search.work);
+            return value.is_some_and(|value| operation.eval_str(&value));
+        }
         self.attribute(&name.0).is_some() && self.element.attr_matches(namespace, name, operation)
     }
 

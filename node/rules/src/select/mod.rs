@@ -3,13 +3,16 @@
 
 mod css;
 mod element;
+mod json_ld;
 mod json_path;
+mod pseudo;
 
 use std::fmt::Debug;
 
 use serde_json::Value;
 
 pub(super) use css::Css;
+pub(super) use json_ld::{JsonLd, blocks as json_ld_blocks, of_type as json_ld_of_type};
 pub(super) use json_path::JsonPath;
 
 use super::convert::json_number;
@@ -94,6 +97,25 @@ fn structure(text: &str) -> Result<Vec<(usize, char, usize)>, String> {
     Ok(found)
 }
 
+/// Whether a CSS or XPath selector takes `tr` for a child of `table`, which it never is in HTML.
+pub(super) fn skips_tbody(selector: &str) -> bool {
+    static CHILD: std::sync::LazyLock<Option<regex::Regex>> = std::sync::LazyLock::new(|| {
+        regex::Regex::new(r"(^|[\s>+~,/|:(])table([.#:][^\s>+~,/]*)?\s*[>/]\s*tr([^\w-]|$)").ok()
+    });
+    let mut square = 0_usize;
+    let outside_predicates = |c: &char| {
+        square = (square + usize::from(*c == '[')).saturating_sub(usize::from(*c == ']'));
+        square == 0 && *c != ']'
+    };
+    let shape: String = structure(selector)
+        .unwrap_or_default()
+        .into_iter()
+        .map(|(_, c, _)| c)
+        .filter(outside_predicates)
+        .collect();
+    CHILD.as_ref().is_some_and(|pattern| pattern.is_match(&shape))
+}
+
 impl Selector for XPath {
     fn reads(&self, format: Format) -> bool {
         matches!(format, Format::Html | Format::Xml)
@@ -170,17 +192,22 @@ impl Selector for EmbeddedJson {
         // One broken block must not hide the others, so it is reported only if nothing is found.
         let (mut found, mut failure) = (false, None);
         for path in &self.paths {
-            let flow = self.containers.select(document, context, &mut |node| match document
-                .embedded_json(&node)
-            {
-                Ok(json) => path.select(document, &Node::Json(json), &mut |node| {
-                    found |= !node.is_null();
-                    visit(node)
-                }),
-                Err(error) => {
-                    failure.get_or_insert(error);
-                    Ok(Flow::Continue)
+            let flow = self.containers.select(document, context, &mut |node| {
+                let embedded = document.embedded_json(&node)?;
+                failure = failure.take().or_else(|| embedded.error.clone());
+                // The first of a script's values that has the path counts.
+                for json in &embedded.values {
+                    let mut has_path = false;
+                    let flow = path.select(document, &Node::Json(json), &mut |node| {
+                        has_path |= !node.is_null();
+                        visit(node)
+                    })?;
+                    found |= has_path;
+                    if has_path {
+                        return Ok(flow);
+                    }
                 }
+                Ok(Flow::Continue)
             })?;
             if found {
                 return Ok(flow);

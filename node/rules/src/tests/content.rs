@@ -13,12 +13,66 @@ fn renders_each_format() {
     assert_eq!(content(Text, false, page), "A & B\nSee this\na\n  b\nk\tv\n1\t2");
     assert_eq!(
         content(Markdown, false, page),
-        "# A \\& B\n\nSee [th**is**](https://shop.example/catalogue/d)\n\n```\na\n  b\n```\n\n| k | v |\n| - | - |\n| 1 | 2 |"
+        "# A & B\n\nSee [th**is**](https://shop.example/catalogue/d)\n\n```\na\n  b\n```\n\n| k | v |\n| - | - |\n| 1 | 2 |"
     );
     assert_eq!(content(Markdown, false, "<pre><b>a</b> *<br>b</pre>c"), "```\na *\nb\n```\n\nc");
     let text = Some(Content { format: Text, main: true });
     assert_eq!(run(None, text, "text/plain", b"a  <b>").content.as_deref(), Some("a  <b>"));
     assert_eq!(run(None, text, "image/png", b"x").content, None);
+}
+
+#[test]
+fn markdown_keeps_the_meaning_of_the_markup() {
+    for (page, expected) in [
+        (
+            "<table><tr><th>Colour<td>Red<tr><th>Weight<td>5|6</table>",
+            "|  |  |\n| - | - |\n| Colour | Red |\n| Weight | 5\\|6 |",
+        ),
+        (
+            "<table><caption>C</caption><thead><tr><th rowspan=2>Plan<th colspan=2>Price<tr><th>EU<th>US</thead><tr><td><td><p>1<p>2<td>3</table>",
+            "C\n\n| Plan | Price | Price |\n| - | - | - |\n| Plan | EU | US |\n|  | 1<br>2 | 3 |",
+        ),
+        ("$19<sup>99</sup> <del>25</del> H<sub>2</sub>O", "$19<sup>99</sup> ~~25~~ H<sub>2</sub>O"),
+        ("<h2>Title<a class=headerlink href=#t>¶</a></h2>", "## Title"),
+        (
+            "<div class=highlight-python3><div class=highlight><pre>a = '```'</pre></div></div>",
+            "````python3\na = '```'\n````",
+        ),
+        (
+            "<ol start=3><li><p>a<ul><li>b<li>c</ul><li>d<pre>e\n\nf</pre></ol>",
+            "3. a\n\n   - b\n   - c\n4. d\n\n   ```\n   e\n   \n   f\n   ```",
+        ),
+        ("<blockquote><p>a<br>b<p>c</blockquote>", "> a  \n> b\n>\n> c"),
+        (
+            "<p>1. a_b _c_ *d* [e] &lt;f> &amp;amp;<p># g<p>- h",
+            "1\\. a_b \\_c\\_ \\*d\\* \\[e\\] \\<f> \\&amp;\n\n\\# g\n\n\\- h",
+        ),
+        ("<b> a </b><b>b</b><b>c</b> <b>d.</b>e", "**a** **bc** d.e"),
+        (
+            "<code>a <b>b</b></code><code>c</code> <code><a href=/t>T</a> x</code>",
+            "`a bc` [`T`](https://shop.example/t) `x`",
+        ),
+        (
+            "<a href='/a(1)'><h3>T</h3><img alt=x src=data:, data-src=/i.png></a>",
+            "### [T](https://shop.example/a\\(1\\))\n\n[![x](https://shop.example/i.png)](https://shop.example/a\\(1\\))",
+        ),
+    ] {
+        assert_eq!(content(Markdown, false, page), expected, "{page}");
+    }
+    assert_eq!(content(Text, false, "<table><tr><td><td>b<td><td>d<tr><td>e</table>"), "\tb\t\td\ne");
+}
+
+#[test]
+fn main_content_keeps_every_section_of_a_reference_page() {
+    let prose =
+        "<p>This parameter sets the number of legs that the spider keeps on the surface of the water.";
+    let page = format!(
+        "<div class=navheader><a href=p>Prev</a></div><div class=refentry><div class=synopsis><pre>CREATE SPIDER</pre></div>\
+         <div class=refsect1><h2>Parameters</h2>{}</div><div class=refsect1><h2>Examples</h2>{prose}<pre><span class=comment>-- one</span></pre></div></div>",
+        prose.repeat(40)
+    );
+    let main = content(Text, true, &page);
+    assert!(main.starts_with("CREATE SPIDER") && main.ends_with("-- one"), "{main}");
 }
 
 #[test]

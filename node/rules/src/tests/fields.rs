@@ -121,3 +121,61 @@ fn follows_each_http_link_once() {
     let links: Vec<_> = extraction.follow.iter().map(|link| (link.url.as_str(), link.priority)).collect();
     assert_eq!(links, [("https://shop.example/b/x", Some(8))]);
 }
+
+#[test]
+fn an_elements_text_is_what_a_reader_sees() {
+    let page = "<div><style>a{b:1}</style>1 Main St<br>Town<ul><li>R<b>e</b>d<li>Blue</ul><template>t</template><script>id = 7</script></div>";
+    for (keys, expected) in [
+        ("css: div", "1 Main St Town Red Blue"),
+        ("xpath: //div", "1 Main St Town Red Blue"),
+        ("css: script", "id = 7"),
+        ("css: template", "t"),
+        (r"css: div, regex: 'id = (\d)'", "7"),
+        ("css: div, trim: false", "a{b:1}1 Main StTownRedBluetid = 7"),
+        ("xpath: 'string(//ul)'", "RedBlue"),
+    ] {
+        assert_eq!(field(keys, HTML, page), Ok(json!(expected)), "{keys}");
+    }
+}
+
+#[test]
+fn a_lazy_image_gives_its_real_url() {
+    let page = "<img src=blank.gif data-src=a.png><img src=data:, data-srcset='b.png 2x'><img src=c.png data-original=true>";
+    let urls = ["a", "b", "c"].map(|name| format!("https://shop.example/catalogue/{name}.png"));
+    assert_eq!(field("css: img, type: url, all: true", HTML, page), Ok(json!(urls)));
+}
+
+#[test]
+fn the_selectors_of_scrapy_work() {
+    let page = "<p id=a lang=de-AT>It's <b id=b>(here), too</b><p id=c class=x>Item 12<fieldset id=f disabled><input id=d></fieldset>\
+                <input id=e type=CHECKBOX checked><select id=s><option id=g selected><option id=h></select>";
+    for (keys, expected) in [
+        (r#"css: 'p:contains("It''s (here), too")'"#, "a"),
+        ("css: 'p:not(:contains(here)), b:contains(here)'", "bc"),
+        ("css: ':checked'", "eg"),
+        ("css: ':disabled'", "fd"),
+        ("css: 'input:enabled'", "e"),
+        ("css: ':lang(de)'", "ab"),
+        (r#"css: 'p[class!="x"]'"#, "a"),
+        (r#"css: 'p[class="x!=y:checked"]'"#, ""),
+        (r#"xpath: '//p[re:test(., "^item \d+$", "i")]'"#, "c"),
+    ] {
+        let found = field(&format!("{keys}, attr: id, all: true"), HTML, page).unwrap();
+        let ids: String = found.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        assert_eq!(ids, expected, "{keys}");
+    }
+}
+
+#[test]
+fn new_syntax_and_likely_mistakes_are_noticed() {
+    for (link, warnings, version) in [
+        ("css: 'table.a[id=\"x y\"] > tr a'", 1, 2),
+        ("xpath: '//table[@id]/tr/td'", 1, 2),
+        ("css: 'table > tbody > tr, .table > tr, table > track'", 0, 2),
+        ("css: a, priority: '7'", 0, 3),
+        ("css: 'a:contains(b)'", 0, 3),
+    ] {
+        let rules = RuleSet::parse(&format!("rules: [{{name: r, follow: {{{link}}}}}]")).unwrap();
+        assert_eq!((rules.warnings().len(), rules.cluster_version()), (warnings, version), "{link}");
+    }
+}

@@ -6,7 +6,7 @@ fn field_errors_give_position_cause_and_remedy() {
         ("{css: a, requierd: true}", 19, "did you mean `required`?"),
         ("{css: 'a >'}", 16, "invalid CSS selector"),
         ("{css: 'a[href'}", 16, "unclosed bracket"),
-        ("{css: 'a:contains(b)'}", 16, "use `xpath:`"),
+        ("{css: '//a'}", 16, "use `xpath:`"),
         ("{xpath: '//a['}", 18, "invalid XPath"),
         ("{json: a.b}", 17, "invalid JSONPath"),
         ("{css: a, regex: '('}", 26, "unclosed group"),

@@ -1,7 +1,10 @@
 mod content;
+mod embedded;
 mod fields;
 mod files;
 mod limits;
+mod locales;
+mod metadata;
 mod types;
 
 use dolomedes_document::scan::ContentType;

@@ -105,7 +105,7 @@ impl Evaluator {
                 self.nodes(nodes, focus, 1)?.first().map_or("", |&node| self.tree.text(node)).into(),
             ),
             Expr::Compare(comparison, sides) => Scalar::Boolean(self.compare(*comparison, sides, focus)?),
-            Expr::Call(function, _, arguments) => self.call(*function, arguments, focus)?,
+            Expr::Call(function, _, arguments) => self.call(function, arguments, focus)?,
             Expr::Sxd(program) => self.run_program(program, focus)?,
         };
         self.charge(if let Scalar::String(text) = &value { 1 + text.len() / 8 } else { 1 })?;

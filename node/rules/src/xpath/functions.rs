@@ -8,7 +8,7 @@ use super::expr::{Expr, Type};
 use super::tree::{Node, qualified};
 use super::{Result, is_space};
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) enum Function {
     Last,
     Position,
@@ -22,6 +22,8 @@ pub(super) enum Function {
     Boolean,
     Lang,
     HasClass,
+    /// EXSLT's `re:test()`.
+    Test(regex::Regex),
     /// sxd-xpath rounds tiny negative numbers to -1.
     Round,
     /// The start of a `substring()` without a length, where sxd-xpath mishandles negative infinity.
@@ -60,11 +62,28 @@ pub(super) fn signature(name: &str) -> Option<(RangeInclusive<usize>, Type, Type
     })
 }
 
+/// Compiles `re:test(text, pattern, flags)`.
+pub(super) fn regex_test(mut arguments: Vec<Expr>) -> Result<Expr, String> {
+    let (pattern, flags) = match &arguments[..] {
+        [_, Expr::Literal(pattern)] => (pattern, ""),
+        [_, Expr::Literal(pattern), Expr::Literal(flags)] => (pattern, &**flags),
+        _ => return Err("re:test() takes a string, a pattern in quotes, and optional flags in quotes".into()),
+    };
+    let flags = flags.replace('g', "");
+    let regex = crate::compile::regex(&if flags.is_empty() {
+        pattern.to_string()
+    } else {
+        format!("(?{flags}){pattern}")
+    })?;
+    arguments.truncate(1);
+    Ok(Expr::Call(Function::Test(regex), Type::Boolean, arguments))
+}
+
 impl Evaluator {
     /// The arguments were checked against the signature at compile time.
     pub(super) fn call<'a>(
         self: &'a Rc<Self>,
-        function: Function,
+        function: &Function,
         arguments: &'a [Expr],
         focus: Focus,
     ) -> Result<Scalar<'a>> {
@@ -92,6 +111,11 @@ impl Evaluator {
             Function::Boolean => Scalar::Boolean(self.boolean(&arguments[0], focus)?),
             Function::Lang => Scalar::Boolean(self.lang(&self.string(&arguments[0], focus)?, focus.node)?),
             Function::HasClass => Scalar::Boolean(self.has_class(arguments, focus)?),
+            Function::Test(regex) => {
+                let text = self.string(&arguments[0], focus)?;
+                self.charge(text.len())?;
+                Scalar::Boolean(regex.is_match(&text))
+            }
             Function::Round => Scalar::Number(round(number()?)),
             Function::SubstringStart => Scalar::Number(round(number()?).clamp(1.0, f64::INFINITY)),
         })

@@ -54,8 +54,13 @@ impl Rewriter {
     }
 
     pub(super) fn call(&mut self, name: &str, mut arguments: Vec<Expr>) -> Result<Expr, String> {
+        if name == "re:test" {
+            return super::functions::regex_test(arguments);
+        }
         let (arity, parameter, result, function) = signature(name).ok_or_else(|| {
-            format!("unknown function {name}(); the XPath 1.0 functions and has-class() are available")
+            format!(
+                "unknown function {name}(); the XPath 1.0 functions, has-class() and re:test() are available"
+            )
         })?;
         if !arity.contains(&arguments.len()) {
             let expected = match arity.into_inner() {
@@ -80,7 +85,7 @@ impl Rewriter {
                 let text = (arguments.remove(0), Type::String);
                 let bounds = arguments
                     .into_iter()
-                    .map(|bound| (Expr::Call(round, Type::Number, vec![bound]), Type::Number));
+                    .map(|bound| (Expr::Call(round.clone(), Type::Number, vec![bound]), Type::Number));
                 self.program("substring(", ",", std::iter::once(text).chain(bounds), result)
             }
             (None, _) => self.program(

@@ -3,6 +3,7 @@
 
 mod changes;
 mod health;
+pub mod pdf;
 mod pool;
 
 use std::{path::Path, sync::Arc};
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use dolomedes_document::scan::ContentType;
 use dolomedes_options::document::read_text;
 use dolomedes_rules as rules;
-use dolomedes_rules::{Content, Extraction, FieldError, Page, RuleSet};
+use dolomedes_rules::{Content, ContentFormat, Extraction, FieldError, Metadata, Page, RuleSet};
 use serde::Serialize;
 use tokio::sync::oneshot;
 use url::Url;
@@ -146,6 +147,8 @@ pub struct Output {
     pub digests: Digests,
     /// Whether the extraction ended in an internal error, so that the other fields say nothing about the page.
     pub failed: bool,
+    /// If it was asked for.
+    pub metadata: Option<Metadata>,
     /// Everything but the items.
     pub rest: Extraction,
 }
@@ -156,7 +159,7 @@ pub struct Pending(oneshot::Receiver<Output>);
 impl Pending {
     /// Queues a document on the CPU pool. The caller bounds how many it has pending.
     pub fn start(input: Input, version: Option<Arc<RuleVersion>>, content: Option<Content>) -> Self {
-        Self(pool::submit(move || extract(&input, version.as_deref(), content, None)))
+        Self(pool::submit(move || extract(&input, version.as_deref(), content, false, None)))
     }
 
     /// The same for a page that a crawl may visit again.
@@ -164,9 +167,10 @@ impl Pending {
         input: Input,
         version: Option<Arc<RuleVersion>>,
         content: Option<Content>,
+        metadata: bool,
         with: Comparison,
     ) -> Self {
-        Self(pool::submit(move || extract(&input, version.as_deref(), content, Some(&with))))
+        Self(pool::submit(move || extract(&input, version.as_deref(), content, metadata, Some(&with))))
     }
 
     /// Waits for the result.
@@ -223,9 +227,22 @@ fn extract(
     input: &Input,
     version: Option<&RuleVersion>,
     content: Option<Content>,
+    wants_metadata: bool,
     with: Option<&Comparison>,
 ) -> Output {
-    let mut rest = rules::extract(&input.page(), version.map(|version| &version.rules), content);
+    let (mut rest, mut metadata) = rules::extract_with_metadata(
+        &input.page(),
+        version.map(|version| &version.rules),
+        content,
+        wants_metadata,
+    );
+    let as_text = content.filter(|content| content.format != ContentFormat::Html);
+    if (as_text.is_some() || wants_metadata) && input.page().is_pdf() {
+        let reply = pdf::read(&input.body, as_text);
+        metadata = metadata.map(|_| reply.metadata());
+        rest.content = as_text.and(reply.content);
+        rest.notes.extend(reply.notes);
+    }
     let (mut lines, mut dropped) = (Vec::new(), 0);
     let mut data = Vec::new();
     let mut data_hash = rest.counts.iter().any(|(_, counts)| counts.items + counts.empty > 0).then_some(0);
@@ -276,5 +293,5 @@ fn extract(
         Some(with) => lines.extend(with.gone_lines(&digests, input.url.as_str(), &input.fetched_at, version)),
         None => {}
     }
-    Output { lines: lines.into(), data_hash, digests, failed: false, rest }
+    Output { lines: lines.into(), data_hash, digests, failed: false, metadata, rest }
 }

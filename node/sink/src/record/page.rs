@@ -87,6 +87,9 @@ pub struct OptionalKeys {
     /// In a recrawl: `new`, `changed`, `unchanged` or `gone`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<&'static str>,
+    /// With `--metadata`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<dolomedes_rules::Metadata>,
     /// With `--content`; null if the page has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content: Option<Option<String>>,

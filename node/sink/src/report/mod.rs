@@ -129,6 +129,8 @@ impl Report {
             }
         })?;
 
+        let cut = tally.truncated;
+        warnings.extend((cut > 0).then(|| format!("{cut} bodies are incomplete, so links may be missing; their records have `truncated` and `cap`")));
         let redirects = chains(&tally, &latest, &mut file, limit)?;
         let mut page = |offset| file.at(offset).map(Page::from);
         let slowest =

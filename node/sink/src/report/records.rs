@@ -29,6 +29,7 @@ pub(super) struct Record {
     pub redirect_to: Option<String>,
     pub referrer: Option<String>,
     pub bytes_decoded: u64,
+    pub truncated: bool,
     pub timings: Timings,
     pub links: LinkCounts,
     pub fetched_at: String,

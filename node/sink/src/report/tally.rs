@@ -25,6 +25,7 @@ pub(super) struct Tally {
     pub depths: BTreeMap<u32, u64>,
     pub skips: SkipCounts,
     pub disallowed: u64,
+    pub truncated: u64,
     /// The first and last `fetched_at`.
     pub period: Option<(String, String)>,
     pub broken: Vec<u64>,
@@ -66,6 +67,7 @@ impl Tally {
         let result = record.result();
         *self.results.entry(result).or_default() += 1;
         *self.depths.entry(record.depth.min(MAX_DEPTH)).or_default() += 1;
+        self.truncated += u64::from(record.truncated);
         self.disallowed += u64::from(record.error.as_deref() == Some("robots"));
         if record.error.is_some() && result != "not requested" {
             self.broken.push(offset);

@@ -103,6 +103,7 @@ struct Tables<'a> {
     stream: &'a Stream,
     typed: bool,
     pages: Table,
+    has_metadata: bool,
     /// In order of appearance, so that the older type of a field is seen first.
     items: Vec<Table>,
     /// Indexes into `items` by rule, version and whether the items have a `change`.
@@ -113,11 +114,26 @@ struct Tables<'a> {
 impl<'a> Tables<'a> {
     fn new(stream: &'a Stream, typed: bool) -> Self {
         let pages = table(Schema::pages(), stream, typed);
-        Self { stream, typed, pages, items: Vec::new(), positions: BTreeMap::new(), rejected: Vec::new() }
+        Self {
+            stream,
+            typed,
+            pages,
+            has_metadata: false,
+            items: Vec::new(),
+            positions: BTreeMap::new(),
+            rejected: Vec::new(),
+        }
     }
 
     fn add(&mut self, sequence: i64, record: &Record) -> anyhow::Result<()> {
         if let Some(line) = &record.page {
+            // Quotes within a string are escaped, so this can only be a key.
+            if !self.has_metadata && memchr::memmem::find(line, br#","metadata":{"#).is_some() {
+                let wider = table(Schema::pages_with_metadata(), self.stream, self.typed);
+                let earlier = std::mem::replace(&mut self.pages, wider).sources;
+                earlier.into_iter().try_for_each(|source| self.pages.push(source))?;
+                self.has_metadata = true;
+            }
             let pushed = self.pages.push(Source { key: [self.stream.id, sequence, 0], line: line.clone() });
             self.reject_on_error(line, pushed);
         }

@@ -78,10 +78,11 @@ async fn execute(command: RulesCommand) -> anyhow::Result<Report> {
     match command {
         RulesCommand::Check { file } => {
             let RuleVersion { id, rules, .. } = RuleVersion::load(&file).map_err(Usage)?;
+            rules.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
             let names: Vec<&str> = rules.names().collect();
             Ok((
                 format!("valid: version {id}, rules: {}\n", names.join(", ")),
-                json!({"version": id, "rules": names}),
+                json!({"version": id, "rules": names, "warnings": rules.warnings()}),
             ))
         }
         RulesCommand::Try(args) => trial::run(&args).await,

@@ -65,7 +65,13 @@ pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
     let mut health = Health::default();
     health.set_rules(version.rules.names());
     health.count(&rest.counts);
-    rest.notes.iter().chain(&health.review()).for_each(|warning| eprintln!("warning: {warning}"));
+    version
+        .rules
+        .warnings()
+        .iter()
+        .chain(&rest.notes)
+        .chain(&health.review())
+        .for_each(|warning| eprintln!("warning: {warning}"));
     rest.counts.iter().for_each(|(name, counts)| eprintln!("{}", items::describe(name, counts)));
     let follow: Vec<&str> = rest.follow.iter().map(|link| link.url.as_str()).collect();
     follow.iter().for_each(|url| eprintln!("follow {url}"));

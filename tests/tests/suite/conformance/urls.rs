@@ -90,7 +90,10 @@ fn e04_percent_encoding_has_one_spelling_and_does_not_grow() {
     let site = Site::start();
     let body = "<a href='/%7Euser'>1</a><a href='/~user'>2</a><a href='/x%2fy'>3</a><a href='/x%2Fy'>4</a>\
                 <a href='/a b'>5</a><a href='/a%20b'>6</a><a href='/ü'>7</a><a href='/%c3%bc'>8</a><a href='/%zz'>9</a>";
-    serve(&site, "e04.test", [("/", page("Encodings", body))]);
+    site.host("e04.test", move |request: &Request| match request.path.as_str() {
+        "/robots.txt" => Reply::not_found(),
+        path => Reply::html(page("Encodings", if path == "/" { body } else { "" })),
+    });
     // Each page links to itself as it was asked for, five times over if each hop made it longer.
     site.host("grow.e04.test", |request: &Request| match request.path.as_str() {
         "/robots.txt" => Reply::not_found(),

@@ -66,3 +66,17 @@ fn a_server_may_redirect_a_spelling_to_the_canonical_form_or_disallow_it() {
         "{changes}"
     );
 }
+
+#[test]
+fn a_spelling_that_fails_or_has_expired_does_not_hide_the_page() {
+    let (site, mut job) = job_for("/", |request| match request.path.as_str() {
+        "/" => Reply::page("", ["/p?utm_source=x", "/p", "/s?PHPSESSID=1", "/gone?utm_source=x"]),
+        "/s?PHPSESSID=1" if request.visit > 1 => Reply::redirect(302, "/login"),
+        "/p?utm_source=x" | "/gone?utm_source=x" | "/gone" => Reply::not_found(),
+        _ => leaf(request),
+    });
+    assert_eq!(job.complete(DEADLINE).number("failed"), 1);
+    assert_titles(&job.records(), ["/p", "/s?PHPSESSID=1"]);
+    job.flag("--refresh").complete(DEADLINE);
+    assert_eq!(["/p", "/s", "/login", "/gone"].map(|path| site.log().hits("a.test", path)), [2, 1, 0, 2]);
+}

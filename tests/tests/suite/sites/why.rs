@@ -23,7 +23,8 @@ fn shop(request: &Request) -> Reply {
         "/list" => Reply::page("", ["/item", "/cart"]),
         "/item" => Reply::page("", ["/deep", "/"]),
         "/gone" => Reply::not_found(),
-        "/down" => Reply::status(502),
+        "/down" if request.visit <= 2 => Reply::status(502),
+        "/down" if request.visit == 3 => Reply::status(403),
         _ => leaf(request),
     }
 }
@@ -165,6 +166,12 @@ fn a_job_gives_the_same_answers_and_names_a_node_that_is_down() {
     assert_eq!(skipped(&lab.site, &lab.export("j").1), SKIPPED);
     check_answers(&lab.site, |url| lab.job(&["why", "j", url, "--json"]).expect_code(0).summary());
     lab.job(&["why", "other", &seed]).expect_code(1).says(&["no job `other`"]);
+
+    for status in [403, 200] {
+        lab.cluster.command(&["queue", "redrive", "job/j"]).expect_code(0);
+        lab.job(&["wait", "j"]).expect_code(0);
+        assert_eq!(lab.export("j").0.at(&lab.site.url("a.test", "/down")).status(), Some(status));
+    }
 
     lab.cluster.kill(2);
     eventually("an answer without the node", DEADLINE, || {

@@ -13,10 +13,10 @@ const ROBOTS_REMEDY: &str = "start over with --ignore-robots if the site is your
 
 /// What works on the queue, which decides the remedies.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Runner {
+pub(super) enum Runner<'a> {
     Crawl,
     StoppedCrawl,
-    Job,
+    Job(&'a str),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +58,11 @@ pub struct Answer {
     record: Option<Value>,
 }
 
-pub(super) fn compose(facts: Facts, Evidence { record, skips, gaps }: Evidence, runner: Runner) -> Answer {
+pub(super) fn compose(
+    facts: Facts,
+    Evidence { record, skips, gaps }: Evidence,
+    runner: Runner<'_>,
+) -> Answer {
     let (mut notes, mut referrers) = (Vec::new(), facts.referrers.clone());
     let is_queued = matches!(facts.place, Some(Place::Ready { .. } | Place::Leased | Place::Delayed { .. }));
     let verdict = match (&record, &facts.place, skips.first()) {
@@ -66,6 +70,12 @@ pub(super) fn compose(facts: Facts, Evidence { record, skips, gaps }: Evidence, 
             notes.extend(is_queued.then(|| "it is queued for another visit".to_owned()));
             let remarks = record["notes"].as_array().into_iter().flatten();
             notes.extend(remarks.filter_map(|note| Some(note.as_str()?.to_owned())));
+            notes.extend(record["requested_url"].as_str().map(|url| format!("it was requested as {url}")));
+            notes.extend(
+                record["cap"]
+                    .as_str()
+                    .map(|cap| format!("its body is incomplete ({cap}), so links and text may be missing")),
+            );
             if referrers.is_empty() {
                 referrers.extend(record["referrer"].as_str().map(str::to_owned));
             }
@@ -114,7 +124,7 @@ fn disallowed(facts: &Facts, state: State) -> Verdict {
     Verdict::new(state, "robots", format!("robots.txt disallows it{line}"), ROBOTS_REMEDY)
 }
 
-fn recorded(facts: &Facts, record: &Value, runner: Runner) -> Verdict {
+fn recorded(facts: &Facts, record: &Value, runner: Runner<'_>) -> Verdict {
     let at = record["fetched_at"].as_str().unwrap_or_default();
     let status = record["status"]
         .as_u64()
@@ -140,7 +150,9 @@ fn recorded(facts: &Facts, record: &Value, runner: Runner) -> Verdict {
                 format!("`{error}` at {at}, with {status} in attempt {}", record["attempt"]),
                 runner,
             );
-            let is_final = facts.place == Some(Place::Done);
+            // A release without rounds has forgotten the URL, unless it is a dead letter.
+            let is_final =
+                facts.place.as_ref().map_or(record["outcome"] == "fetched", |place| *place == Place::Done);
             let remedy =
                 "the server's answer is final; correct the link, or refresh the crawl once the page is back";
             if is_final { Verdict { remedy: Some(remedy.into()), ..verdict } } else { verdict }
@@ -148,9 +160,12 @@ fn recorded(facts: &Facts, record: &Value, runner: Runner) -> Verdict {
     }
 }
 
-fn failed(error: &str, explanation: String, runner: Runner) -> Verdict {
-    let retry =
-        if runner == Runner::Job { "run `queue redrive job/NAME`" } else { "resume with --retry-failed" };
+fn failed(error: &str, explanation: String, runner: Runner<'_>) -> Verdict {
+    let retry = if let Runner::Job(name) = runner {
+        format!("run `queue redrive job/{name}`")
+    } else {
+        "resume with --retry-failed".to_owned()
+    };
     Verdict::new(
         State::Failed,
         error,
@@ -159,10 +174,13 @@ fn failed(error: &str, explanation: String, runner: Runner) -> Verdict {
     )
 }
 
-fn queued(facts: &Facts, place: &Place, runner: Runner) -> Verdict {
+fn queued(facts: &Facts, place: &Place, runner: Runner<'_>) -> Verdict {
     let about = |ms: u64| humantime::format_duration(Duration::from_secs(ms.div_ceil(1_000)));
-    let raise =
-        if runner == Runner::Job { "raise it with `job update`" } else { "resume with a higher limit" };
+    let raise = if matches!(runner, Runner::Job(_)) {
+        "raise it with `job update`"
+    } else {
+        "resume with a higher limit"
+    };
     let waits = |reason, explanation: &str, remedy| Verdict::new(State::Queued, reason, explanation, remedy);
     let (hold_ms, delay_ms) = facts.host.as_ref().map_or((0, 0), |host| (host.hold_ms, host.delay_ms));
     let blocked = facts.blocked.as_deref().unwrap_or_default();
@@ -178,7 +196,7 @@ fn queued(facts: &Facts, place: &Place, runner: Runner) -> Verdict {
         (QueueState::BudgetReached, _) => {
             Verdict::new(State::Skipped, "budget", "the crawl has reached --max-pages or --max-bytes", raise)
         }
-        (QueueState::Paused, _) if runner == Runner::Job => {
+        (QueueState::Paused, _) if matches!(runner, Runner::Job(_)) => {
             waits("paused", "the job is paused", "run `job resume`")
         }
         _ if runner == Runner::StoppedCrawl => {
@@ -224,6 +242,10 @@ fn not_linked(facts: &Facts, notes: &mut Vec<String>) -> Verdict {
             "links that scripts add are not seen, nor are images, styles and scripts without --assets"
         }
         .into(),
+    );
+    notes.push(
+        "nor are links past a limit, such as --max-body; `dolomedes report` counts the incomplete pages"
+            .into(),
     );
     let (reason, outlook, remedy) = match facts.out_of_scope {
         Some(scope) => (

@@ -45,8 +45,8 @@ pub fn in_data_dir(data_dir: &Path, out: Option<&Path>, url: &Url) -> anyhow::Re
 }
 
 /// Explains a URL of a cluster job.
-pub fn of_job(facts: Facts, evidence: Evidence) -> Answer {
-    answer::compose(facts, evidence, answer::Runner::Job)
+pub fn of_job(name: &str, facts: Facts, evidence: Evidence) -> Answer {
+    answer::compose(facts, evidence, answer::Runner::Job(name))
 }
 
 /// Looks at the last owner of the lock. Taking the lock to find out could keep a crawl from starting.

@@ -4,6 +4,7 @@
 mod changes;
 mod record;
 mod seed_warnings;
+mod spelling;
 
 use std::{
     sync::{
@@ -23,8 +24,8 @@ use dolomedes_sink::{
 };
 use url::Url;
 
-pub(crate) use self::changes::options_hash;
 use self::record::{Draft, describe};
+pub(crate) use self::{changes::options_hash, spelling::FailedSpellings};
 use super::{
     cause::Cause,
     challenge,
@@ -108,6 +109,7 @@ pub(crate) struct Visitor {
     pub options_hash: u64,
     pub causes: Causes,
     pub sign_ins: SignIns,
+    pub failed_spellings: FailedSpellings,
     pub large_sitemaps: LargeSitemaps,
     /// See [`Cause::attempts`].
     pub nothing_reached: AtomicBool,
@@ -118,10 +120,12 @@ impl Visitor {
     pub(crate) async fn visit(
         &self,
         work: &LeasedTask,
-        revisit: Revisit,
+        mut revisit: Revisit,
         sent: &(dyn Fn() + Send + Sync),
     ) -> Visited {
+        let dropped = self.choose_spelling(work, &mut revisit);
         let mut record = self.blank_record(work, revisit);
+        record.page.notes.extend(dropped);
         if record.tracking.is_last() {
             sent();
             return Visited { host: Some(FetchResult::Abandoned), ..self.retire(work, record) };
@@ -158,6 +162,9 @@ impl Visitor {
                 if max_body.is_none() && self.large_sitemaps.needs_allowance(fingerprint, response) {
                     return Visited { host, feedback, ..Visited::again(0, "large_sitemap".into(), true) };
                 }
+            }
+            if class == ResponseClass::Page && self.retries_canonical(work, &record.tracking, status) {
+                return Visited { host, feedback, ..Visited::again(0, "spelling".into(), true) };
             }
             self.report_seed_failure(work, &exchange);
             let challenge = exchange.as_ref().ok().and_then(|it| challenge::vendor(&it.headers, &it.body));
@@ -310,6 +317,7 @@ impl Visitor {
         (record.tracking.leads_to, record.tracking.has_links, record.skips) = (leads_to, has_links, skips);
         record.tracking.read(&record.page, &response, &mut extracted, has_rules, context);
         record.optional.content = record.optional.content.and(Some(extracted.rest.content));
+        record.optional.metadata = extracted.metadata.or(record.optional.metadata);
         record.items = extracted.lines;
         record.page.notes.extend(extracted.rest.notes);
         for reason in traps {
@@ -320,6 +328,11 @@ impl Visitor {
         }
         for (topic, text) in warnings {
             self.watch.warn(topic, &self.job, self.clock.now_ms(), text);
+        }
+        if has_links && matches!(response.truncated, Some(Cut::WireSize | Cut::DecodedSize)) {
+            let text =
+                format!("{} is larger than --max-body, so its last links are not followed", work.task.url);
+            self.watch.warn("large pages", &self.job, self.clock.now_ms(), text);
         }
         self.report_dead_end(work, &record.page);
         let status = response.status;
@@ -425,9 +438,12 @@ impl Visitor {
             Hop::Skipped(reason) => {
                 record.skips.add(&source, url.as_str(), reason, Some("redirect"));
                 record.page.links.out_of_scope += 1;
-                record.page.notes.push(
-                    "the redirect leaves the crawl's scope; add its target as a seed to crawl it".into(),
-                );
+                record.page.notes.push(match reason {
+                    SkipReason::Scope => {
+                        "the redirect leaves the crawl's scope; add its target as a seed to crawl it".into()
+                    }
+                    _ => format!("the redirect's target is out of scope: {}", reason.cause()),
+                });
                 if self.rules.assets && url.host_str() != work.url.host_str() {
                     let host = url.host_str().unwrap_or_default();
                     let text = format!(

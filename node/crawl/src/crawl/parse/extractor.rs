@@ -35,6 +35,7 @@ enum Origin {
 pub(crate) struct Extractor {
     current: Mutex<Option<Arc<RuleVersion>>>,
     content: Option<Content>,
+    pub metadata: bool,
     /// Whether the text is extracted only to compare it.
     compares_text: bool,
     origin: Origin,
@@ -67,6 +68,7 @@ impl Extractor {
             content: config
                 .content
                 .or(compares_text.then_some(Content { format: ContentFormat::Text, main: false })),
+            metadata: config.metadata,
             compares_text,
             origin,
             catalog: Catalog::new(&place.sinks),
@@ -102,7 +104,7 @@ impl Extractor {
         fetched_at: &str,
         with: Comparison,
     ) -> Output {
-        if version.is_none() && self.content.is_none() {
+        if version.is_none() && self.content.is_none() && !self.metadata {
             return Output::default();
         }
         let input = Input {
@@ -115,8 +117,10 @@ impl Extractor {
         // If no rule applies any more, the last visit's items are gone.
         let version = version.filter(|version| version.rules.applies(&input.page()) || !with.last.is_empty());
         match (version, self.content) {
-            (None, None) => Output::default(),
-            (version, content) => Pending::compare(input, version, content, with).finish().await,
+            (None, None) if !self.metadata => Output::default(),
+            (version, content) => {
+                Pending::compare(input, version, content, self.metadata, with).finish().await
+            }
         }
     }
 
@@ -208,6 +212,9 @@ impl Extractor {
     fn install(&self, version: RuleVersion) -> anyhow::Result<String> {
         self.catalog.record(&version)?;
         let id = version.id.clone();
+        for warning in version.rules.warnings() {
+            self.watch.warn("rules", &self.job, self.clock.now_ms(), format!("in the rules: {warning}"));
+        }
         self.watch.stats.rule_health().set_rules(version.rules.names());
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(version));
         Ok(id)

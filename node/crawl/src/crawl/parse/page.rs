@@ -225,13 +225,12 @@ impl LinkCollector<'_> {
         if uncounted >= MAX_LINKS {
             self.note(|| "the page has too many links; the rest were ignored".into());
         }
-        if self.follow.only {
-            return;
-        }
         let mut taken = HashSet::new();
         for url in urls.filter(|url| taken.insert(self.rules.fingerprint(url.as_str()))) {
             if self.nofollow_page {
                 self.nofollow(url.as_str());
+            } else if self.follow.only {
+                self.withhold(url.as_str(), SkipReason::FollowOnly);
             } else {
                 self.take(url.as_str(), self.source.asset(url.as_str()));
             }

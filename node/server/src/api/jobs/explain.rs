@@ -111,7 +111,7 @@ impl ExplainService {
             }
         }
         Ok(v1::WhyReply {
-            answer: serde_json::to_string(&explain::of_job(facts, evidence)).map_err(internal)?,
+            answer: serde_json::to_string(&explain::of_job(name, facts, evidence)).map_err(internal)?,
         })
     }
 }

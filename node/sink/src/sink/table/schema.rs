@@ -50,6 +50,7 @@ impl Column {
         let kind = match self.kind {
             Number => "number",
             Time => "date",
+            Bool => "boolean",
             _ => "string",
         };
         format!("__{kind}{}", if self.shape == List { "_list" } else { "" })
@@ -83,6 +84,12 @@ const PAGE: &[Group] = &[
     (&["source", "change", "content"], Text, Optional),
 ];
 
+const METADATA: &[Group] = &[
+    (&["metadata.description", "metadata.author"], Text, Optional),
+    (&["metadata.published", "metadata.modified"], Time, Optional),
+    (&["metadata.image", "metadata.language", "metadata.opengraph", "metadata.json_ld"], Text, Optional),
+];
+
 const ITEM: &[Group] = &[
     (&["id", "url", "rule", "rules_version"], Text, Required),
     (&["fetched_at"], Time, Required),
@@ -107,6 +114,11 @@ impl Schema {
         Self::new(None, "", fixed(PAGE, "").collect(), &KEY[..2])
     }
 
+    /// With the columns of `--metadata`, which other crawls do not get.
+    pub(in crate::sink) fn pages_with_metadata() -> Self {
+        Self::new(None, "", fixed(PAGE, "").chain(fixed(METADATA, "")).collect(), &KEY[..2])
+    }
+
     pub(in crate::sink) fn items(rule: &str, version: &str, fields: &[FieldType]) -> Self {
         let mut taken = HashSet::new();
         let fields = fields.iter().map(|field| Column {
@@ -115,6 +127,7 @@ impl Schema {
                 ValueType::Text => Text,
                 ValueType::Number => Number,
                 ValueType::Date => Time,
+                ValueType::Boolean => Bool,
             },
             shape: if field.list { List } else { Optional },
             parent: DATA,

@@ -20,6 +20,7 @@ struct Record<'a> {
     url: Cow<'a, str>,
     job: Option<&'a str>,
     outcome: &'a str,
+    error: Option<&'a str>,
     fetched_at: &'a str,
     /// Set by recrawls, where the record of every round counts.
     change: Option<&'a str>,
@@ -33,13 +34,15 @@ impl Record<'_> {
         xxhash_rust::xxh3::xxh3_128(self.url.as_bytes())
     }
 
+    /// A response with an error, such as a 403, may be one too.
     fn is_dead_letter(&self) -> bool {
         matches!(UrlOutcome::parse(self.outcome), Some(UrlOutcome::Failed | UrlOutcome::Refused))
+            || self.error.is_some()
     }
 
     fn rank(&self, line: u64) -> Rank {
-        // Nothing can follow a final response, whatever the nodes' clocks say.
-        let is_final = UrlOutcome::parse(self.outcome) == Some(UrlOutcome::Fetched);
+        // Nothing can follow a page, whatever the nodes' clocks say.
+        let is_final = UrlOutcome::parse(self.outcome) == Some(UrlOutcome::Fetched) && self.error.is_none();
         let time =
             chrono::DateTime::parse_from_rfc3339(self.fetched_at).map_or(0, |time| time.timestamp_millis());
         (is_final, time, line)

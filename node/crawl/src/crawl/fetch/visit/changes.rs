@@ -143,6 +143,7 @@ pub(crate) fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
     let headers: Vec<_> = network.headers.iter().filter(|(name, _)| !is_credential(name)).collect();
     let options = serde_json::json!([
         content,
+        extract.metadata,
         change_by,
         run.traps,
         run.follow_logout,

@@ -44,6 +44,7 @@ impl Visitor {
         };
         let optional = OptionalKeys {
             content: self.extractor.adds_content().then_some(None),
+            metadata: self.extractor.metadata.then(Default::default),
             ..OptionalKeys::default()
         };
         Draft {

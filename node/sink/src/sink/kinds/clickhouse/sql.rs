@@ -169,7 +169,7 @@ fn is_field_type(declared: &str) -> bool {
     let fits = |kind| {
         [Shape::Optional, Shape::List].into_iter().any(|shape| matching(declared, kind, shape).is_some())
     };
-    [Kind::Text, Kind::Number, Kind::Time].into_iter().any(fits)
+    [Kind::Text, Kind::Number, Kind::Time, Kind::Bool].into_iter().any(fits)
 }
 
 fn identifier(name: &str) -> String {

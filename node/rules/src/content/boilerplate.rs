@@ -1,0 +1,90 @@
+//! Recognises the parts of a page that are not its content, by their tags and by the words in their classes and ids.
+
+use scraper::Node;
+
+use super::tag;
+use crate::html::attribute;
+
+/// What an element's markup says about it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Hint {
+    None,
+    /// Boilerplate, unless it holds the image itself.
+    Caption,
+    /// Boilerplate, unless it holds much of the page's text, as a wrapper with the class `has-sidebar` does.
+    Likely,
+    /// Readers' comments and lists of other pages, which are often longer than the content.
+    Secondary,
+    Certain,
+}
+
+pub(super) fn hint(node: &Node) -> Hint {
+    let value = |name| attribute(node, name).unwrap_or_default();
+    let style = value("style").replace(' ', "").to_ascii_lowercase();
+    let by_markup = match (tag(node), value("role")) {
+        ("html" | "body" | "main" | "pre" | "code", _) => return Hint::None,
+        ("button" | "select" | "textarea" | "label" | "video" | "audio" | "object" | "canvas", _) => {
+            Hint::Certain
+        }
+        ("figcaption", _) => Hint::Caption,
+        (_, "note" | "doc-footnote" | "doc-endnotes") => Hint::None,
+        ("nav" | "aside" | "header" | "footer" | "dialog" | "form" | "noscript", _) => Hint::Likely,
+        (
+            _,
+            "navigation" | "banner" | "contentinfo" | "search" | "complementary" | "dialog" | "alertdialog"
+            | "menu" | "toolbar",
+        ) => Hint::Likely,
+        _ if style.contains("display:none")
+            || style.contains("visibility:hidden")
+            || value("aria-hidden") == "true" =>
+        {
+            Hint::Likely
+        }
+        _ => Hint::None,
+    };
+    // A section's id repeats its heading, and the classes of a post list its categories and tags.
+    let id = Some(value("id")).filter(|_| {
+        matches!(tag(node), "div" | "ul" | "ol" | "p" | "span" | "table")
+            && !value("class").starts_with("sect")
+    });
+    let names = value("class").split_ascii_whitespace().chain(id).chain([value("itemprop")]);
+    let names = names.filter(|name| {
+        !["tag-", "category-", "has-", "with-", "no-"].iter().any(|prefix| name.starts_with(prefix))
+    });
+    names.flat_map(words).map(of_word).fold(by_markup, Hint::max)
+}
+
+/// Splits at punctuation and at the capitals of camel case.
+fn words(name: &str) -> impl Iterator<Item = &str> {
+    name.split(|c: char| !c.is_ascii_alphabetic()).flat_map(|mut rest| {
+        std::iter::from_fn(move || {
+            let capital = rest
+                .as_bytes()
+                .windows(2)
+                .position(|pair| pair[0].is_ascii_lowercase() && pair[1].is_ascii_uppercase());
+            let (word, after) = rest.split_at(capital.map_or(rest.len(), |at| at + 1));
+            rest = after;
+            Some(word).filter(|word| !word.is_empty())
+        })
+    })
+}
+
+fn of_word(word: &str) -> Hint {
+    const SECONDARY: &str = "comment comments commentlist disqus respond related relatedposts recommended recommendations outbrain taboola \
+                             latest recirc popular trending teaser teasers cookie cookies consent gdpr";
+    const LIKELY: &str = "nav navbar navigation navheader navfooter menu submenu breadcrumb breadcrumbs pager pagination sidebar \
+                          sphinxsidebar footer masthead toolbar share shares sharing sharedaddy social newsletter subscribe \
+                          subscription signup promo ad ads adsense advert advertisement advertising sponsor sponsored banner \
+                          popup modal overlay byline author bio meta timestamp date dateline tags tooltip rollover gallery slideshow \
+                          carousel copyright disclaimer skip print rating login cta";
+    static WORDS: std::sync::LazyLock<std::collections::HashMap<&str, Hint>> =
+        std::sync::LazyLock::new(|| {
+            let list =
+                |words: &'static str, hint| words.split_ascii_whitespace().map(move |word| (word, hint));
+            list(SECONDARY, Hint::Secondary)
+                .chain(list(LIKELY, Hint::Likely))
+                .chain(list("caption credit credits", Hint::Caption))
+                .collect()
+        });
+    WORDS.get(&*word.to_ascii_lowercase()).copied().unwrap_or(Hint::None)
+}

@@ -1,0 +1,272 @@
+//! Finds a page's main content: the element with the most running text and the least else, without its [boilerplate].
+
+use std::collections::HashSet;
+
+use ego_tree::NodeId;
+use scraper::{Html, Node};
+
+use super::boilerplate::{self, Hint};
+use super::view::{Ref, View};
+use super::{Gap, tag};
+use crate::html::attribute;
+
+/// Characters outside links from which a block is running text.
+const MIN_PROSE: usize = 50;
+/// With fewer characters of running text, a page is a list or an index, and only its boilerplate is removed.
+const MIN_ARTICLE: usize = 200;
+/// With this many, it is an article however much else the page has.
+const LONG_ARTICLE: usize = 1_000;
+/// Up to this many characters under a linked heading advertise another page.
+const MAX_TEASER: usize = 400;
+
+/// The characters in an element, without white space.
+#[derive(Clone, Copy, Default)]
+struct Text {
+    all: usize,
+    links: usize,
+    prose: usize,
+    /// Those that are not yet in a block, and those of them in links.
+    loose: usize,
+    loose_links: usize,
+}
+
+impl Text {
+    fn add(&mut self, other: Self) {
+        self.all += other.all;
+        self.links += other.links;
+        self.prose += other.prose;
+        self.loose += other.loose;
+        self.loose_links += other.loose_links;
+    }
+
+    fn end_block(&mut self, is_content: bool) {
+        let (loose, links) = (std::mem::take(&mut self.loose), std::mem::take(&mut self.loose_links));
+        if is_content && 2 * links < loose || loose - links >= MIN_PROSE && 3 * links < 2 * loose {
+            self.prose += loose;
+        }
+    }
+
+    /// Running text counts for an element, and other text against it.
+    fn score(self) -> f64 {
+        self.prose as f64 - 0.5 * (self.all - self.prose) as f64
+    }
+}
+
+/// An element that is shown, with its measured descendants.
+struct Element<'a> {
+    node: Ref<'a>,
+    hint: Hint,
+    text: Text,
+    children: Vec<Element<'a>>,
+    has_title: bool,
+    has_image: bool,
+    /// A quoted post, which sites wrap as something `social`.
+    has_quote: bool,
+    /// A heading that links to another page, and whether the element has any such link.
+    has_linked_heading: bool,
+    leads_away: bool,
+}
+
+impl Element<'_> {
+    fn is_only_heading(&self) -> bool {
+        let is_heading = |child: &&Self| matches!(tag(child.node.value()), "h2" | "h3" | "h4" | "h5" | "h6");
+        !self.leads_away
+            && self.children.iter().find(is_heading).is_some_and(|heading| heading.text.all == self.text.all)
+    }
+}
+
+pub(super) fn find(html: &Html) -> View<'_> {
+    let mut view = View::of(html.tree.root());
+    let page = measure(&view, view.root, false, false);
+    let primary = prose_outside_secondary(&page);
+    remove_boilerplate(&page, (primary, page.text.prose), &mut view.removed);
+    if has_titled_article(&page) {
+        remove_other_articles(&page, &mut view.removed);
+    }
+    let page = measure(&view, view.root, false, false);
+    if page.text.all == 0 {
+        return View::of(view.root);
+    }
+    let best = narrow(best(&page));
+    if best.text.prose >= LONG_ARTICLE || best.text.prose >= MIN_ARTICLE && 5 * best.text.all >= page.text.all
+    {
+        view.root = best.node;
+        remove_link_lists(best, &mut view.removed);
+    }
+    // Rows are nothing without their table.
+    while matches!(tag(view.root.value()), "tr" | "tbody")
+        && let Some(parent) = view.root.parent()
+    {
+        view.root = parent;
+    }
+    view
+}
+
+fn measure<'a>(view: &View<'a>, node: Ref<'a>, in_link: bool, in_code: bool) -> Element<'a> {
+    let name = tag(node.value());
+    let href = attribute(node.value(), "href").filter(|_| name == "a");
+    let (in_link, leads_away) = (in_link || href.is_some(), href.is_some_and(|href| !href.contains('#')));
+    // Highlighters have classes such as `comment` and `meta`.
+    let hint = if in_code { Hint::None } else { boilerplate::hint(node.value()) };
+    let in_code = in_code || matches!(name, "pre" | "code");
+    let mut element = Element {
+        node,
+        hint,
+        text: Text::default(),
+        children: Vec::new(),
+        has_title: name == "h1",
+        has_image: name == "img",
+        has_quote: name == "blockquote",
+        has_linked_heading: false,
+        leads_away,
+    };
+    for child in view.children(node) {
+        match child.value() {
+            Node::Text(text) => {
+                // A character of Chinese or Japanese says about as much as three letters.
+                let all = text
+                    .chars()
+                    .filter(|c| !c.is_whitespace())
+                    .map(|c| if c >= '\u{3040}' { 3 } else { 1 })
+                    .sum();
+                let links = if in_link { all } else { 0 };
+                element.text.add(Text { all, links, prose: 0, loose: all, loose_links: links });
+            }
+            Node::Element(_) => {
+                let child = measure(view, child, in_link, in_code);
+                element.text.add(child.text);
+                element.has_title |= child.has_title;
+                element.has_image |= child.has_image;
+                element.has_quote |= child.has_quote;
+                element.has_linked_heading |= child.has_linked_heading;
+                element.leads_away |= child.leads_away;
+                element.children.push(child);
+            }
+            _ => {}
+        }
+    }
+    if Gap::around(name) == Gap::Line || name == "body" {
+        let is_cell_row = name == "tr" && element.children.len() > 1;
+        element.text.end_block(is_cell_row || matches!(name, "pre" | "dt" | "dd"));
+    }
+    let Text { all, links, .. } = element.text;
+    element.has_linked_heading |=
+        matches!(name, "h2" | "h3" | "h4" | "h5" | "h6") && element.leads_away && links == all;
+    if element.has_linked_heading && all < MAX_TEASER && !element.has_title {
+        element.text.prose = 0;
+    }
+    element
+}
+
+fn prose_outside_secondary(element: &Element<'_>) -> usize {
+    let inner =
+        element.children.iter().map(|child| child.text.prose - prose_outside_secondary(child)).sum::<usize>();
+    if element.hint >= Hint::Secondary && !element.has_title {
+        0
+    } else {
+        element.text.prose.saturating_sub(inner)
+    }
+}
+
+/// `primary` and `all` are the page's running text without and with the secondary parts.
+fn remove_boilerplate(element: &Element<'_>, (primary, all): (usize, usize), removed: &mut HashSet<NodeId>) {
+    for child in &element.children {
+        // In a forum, the comments are the content.
+        let holds_content = match child.hint {
+            Hint::None => true,
+            // The header of a section, as opposed to that of the page or article.
+            Hint::Likely if tag(child.node.value()) == "header" && child.is_only_heading() => true,
+            Hint::Caption if child.has_image => true,
+            Hint::Likely
+                if child.has_quote && child.text.all < MAX_TEASER && tag(child.node.value()) != "aside" =>
+            {
+                true
+            }
+            Hint::Caption | Hint::Likely => {
+                2 * prose_outside_secondary(child) > primary
+                    || primary < MIN_ARTICLE && 2 * child.text.prose > all
+            }
+            Hint::Secondary => {
+                child.has_title && 4 * child.text.prose > all
+                    || primary < MIN_ARTICLE && child.text.prose >= MIN_PROSE
+            }
+            Hint::Certain => false,
+        };
+        if holds_content {
+            remove_boilerplate(child, (primary, all), removed);
+        } else {
+            removed.insert(child.node.id());
+        }
+    }
+}
+
+fn has_titled_article(element: &Element<'_>) -> bool {
+    let is_article = tag(element.node.value()) == "article" && element.text.prose >= MIN_ARTICLE;
+    element.has_title && (is_article || element.children.iter().any(has_titled_article))
+}
+
+fn remove_other_articles(element: &Element<'_>, removed: &mut HashSet<NodeId>) {
+    for child in &element.children {
+        match tag(child.node.value()) {
+            "article" => removed.extend((!child.has_title).then(|| child.node.id())),
+            _ => remove_other_articles(child, removed),
+        }
+    }
+}
+
+fn best<'e, 'a>(element: &'e Element<'a>) -> &'e Element<'a> {
+    let containers =
+        element.children.iter().filter(|child| !child.children.is_empty() && tag(child.node.value()) != "p");
+    containers
+        .map(best)
+        .fold(element, |best, other| if other.text.score() >= best.text.score() { other } else { best })
+}
+
+/// Descends while one child has nearly all of the running text, and no sibling continues it.
+fn narrow<'e, 'a>(element: &'e Element<'a>) -> &'e Element<'a> {
+    let Some(largest) = element.children.iter().max_by_key(|child| child.text.prose) else { return element };
+    let kind = |element: &Element<'a>| (tag(element.node.value()), attribute(element.node.value(), "class"));
+    let paragraph = largest
+        .children
+        .iter()
+        .max_by_key(|child| child.text.prose)
+        .map(kind)
+        .filter(|(_, class)| class.is_some());
+    let continues = |other: &Element<'a>| {
+        let is_text = matches!(kind(other).0, "p" | "pre" | "table" | "dl" | "blockquote");
+        other.node.id() != largest.node.id()
+            && other.text.prose > 0
+            && (kind(other) == kind(largest) || Some(kind(other)) == paragraph || is_text)
+    };
+    let is_container = matches!(
+        kind(largest).0,
+        "html" | "body" | "main" | "article" | "section" | "div" | "form" | "td" | "span" | "center" | "font"
+    ) || kind(largest).0.contains('-');
+    if is_container
+        && largest.text.prose as f64 >= 0.75 * element.text.prose as f64
+        && !element.children.iter().any(continues)
+    {
+        narrow(largest)
+    } else {
+        element
+    }
+}
+
+/// Removes the blocks that consist of links, as long as they are a small part of the content.
+fn remove_link_lists(content: &Element<'_>, removed: &mut HashSet<NodeId>) {
+    fn collect<'e, 'a>(element: &'e Element<'a>, found: &mut Vec<&'e Element<'a>>) {
+        for child in &element.children {
+            let (name, Text { all, links, prose, .. }) = (tag(child.node.value()), child.text);
+            if matches!(name, "div" | "section" | "ul" | "p") && prose == 0 && 10 * links > 7 * all {
+                found.push(child);
+            } else if !matches!(name, "pre" | "table" | "dl" | "blockquote" | "li") {
+                collect(child, found);
+            }
+        }
+    }
+    let mut lists = Vec::new();
+    collect(content, &mut lists);
+    if 3 * lists.iter().map(|list| list.text.all).sum::<usize>() < content.text.all {
+        removed.extend(lists.iter().map(|list| list.node.id()));
+    }
+}

@@ -1,0 +1,79 @@
+//! The part of a tree that is rendered.
+
+use std::collections::HashSet;
+
+use ego_tree::iter::Edge;
+use ego_tree::{NodeId, NodeRef};
+use scraper::Node;
+
+use crate::html::attribute;
+
+pub(super) type Ref<'a> = NodeRef<'a, Node>;
+
+/// What is below `root`, without `removed` and the elements that a browser does not show.
+pub(super) struct View<'a> {
+    pub root: Ref<'a>,
+    pub removed: HashSet<NodeId>,
+}
+
+impl<'a> View<'a> {
+    pub(super) fn of(root: Ref<'a>) -> Self {
+        Self { root, removed: HashSet::new() }
+    }
+
+    pub(super) fn shows(&self, node: Ref<'_>) -> bool {
+        node.id() == self.root.id() || !(is_hidden(node) || self.removed.contains(&node.id()))
+    }
+
+    pub(super) fn children(&self, node: Ref<'a>) -> impl Iterator<Item = Ref<'a>> {
+        node.children().filter(|child| self.shows(*child))
+    }
+
+    pub(super) fn traverse(&self, from: Ref<'a>) -> impl Iterator<Item = Edge<'a, Node>> {
+        let mut skipping = None;
+        from.traverse().filter(move |edge| match edge {
+            Edge::Open(node) => {
+                if skipping.is_none() && !self.shows(*node) {
+                    skipping = Some(node.id());
+                }
+                skipping.is_none()
+            }
+            Edge::Close(node) => skipping.take_if(|id| *id == node.id()).is_none() && skipping.is_none(),
+        })
+    }
+}
+
+fn is_hidden(node: Ref<'_>) -> bool {
+    let Some(element) = node.value().as_element() else { return false };
+    match element.name() {
+        "head" | "title" | "script" | "style" | "template" | "svg" | "iframe" | "noembed" | "noframes" => {
+            true
+        }
+        // The source of a formula, which stands next to the formula.
+        "annotation" | "annotation-xml" => true,
+        "a" if is_permalink(node) => true,
+        _ => attribute(node.value(), "hidden").is_some_and(|value| value != "until-found"),
+    }
+}
+
+/// The sign that links to its own heading. Sites show it only under the pointer.
+fn is_permalink(link: Ref<'_>) -> bool {
+    let only_child = |node: &Ref<'_>| node.next_sibling().is_none();
+    let content = std::iter::successors(link.first_child(), Ref::first_child).take(3).take_while(only_child);
+    let sign = content.filter_map(|node| node.value().as_text()).next().map(|text| text.trim());
+    let href = || attribute(link.value(), "href").unwrap_or_default();
+    let is_named = || {
+        attribute(link.value(), "class")
+            .is_some_and(|class| class.contains("link") || class.contains("anchor"))
+    };
+    let in_heading = || {
+        link.ancestors()
+            .take(2)
+            .any(|node| matches!(super::tag(node.value()).as_bytes(), [b'h', b'1'..=b'6']))
+    };
+    match sign {
+        Some("¶" | "🔗") => href().contains('#'),
+        Some("#" | "§") => href().starts_with('#') && (is_named() || in_heading()),
+        _ => false,
+    }
+}

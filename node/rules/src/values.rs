@@ -1,0 +1,111 @@
+//! Reads the value of a selected node, before its conversion.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use regex::Regex;
+use serde_json::Value;
+
+use super::convert::Type;
+use super::document::{Document, Format, Node};
+use super::output::json_size;
+use super::reading::Reading;
+use super::select::{Flow, visit_all};
+use super::{content, html};
+
+/// Steps charged for converting one value.
+const CONVERSION_STEPS: usize = 100;
+
+/// How a field reads its nodes.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'r> {
+    pub regex: Option<&'r Regex>,
+    pub kind: Option<Type>,
+    pub trim: Option<bool>,
+}
+
+impl Reader<'_> {
+    /// Visits the value of a node, or the matches of the regex in it.
+    pub(super) fn read<'a>(
+        self,
+        document: &Document<'a>,
+        node: &Node<'a>,
+        mut visit: impl FnMut(Value) -> Result<Flow, String>,
+    ) -> Result<Flow, String> {
+        let Self { regex, kind, trim } = self;
+        let mut visit = |value: Value| {
+            document.work.spend(CONVERSION_STEPS)?;
+            let is_parsed = matches!(kind, Some(Type::Number | Type::Date | Type::Url | Type::Boolean));
+            if is_parsed && value.as_str().is_some_and(|text| text.trim().is_empty()) {
+                Ok(Flow::Continue)
+            } else {
+                visit(value)
+            }
+        };
+        let element = document.as_html(node).filter(|node| node.value().is_element());
+        let datetime = || node.attribute("datetime").filter(|_| kind == Some(Type::Date));
+        let (text, collapse) = match (node, kind, element) {
+            (Node::Json(value), ..) if regex.is_none() && !value.is_string() => {
+                document.work.spend(json_size(value))?;
+                return visit((*value).clone());
+            }
+            (Node::Computed(value), ..) if regex.is_none() => return visit(value.clone()),
+            (_, Some(Type::Html), _) => (document.markup(node)?, false),
+            (_, Some(kind @ (Type::Text | Type::Markdown)), _) => {
+                (content::of_field(document, node, kind == Type::Markdown)?.into(), false)
+            }
+            (_, Some(Type::Url), _) => match html::reference(|name| node.attribute(name)) {
+                Some(reference) => (reference, false),
+                // The label of a disabled link is not a URL, but the text of RSS's `<link>` is.
+                None if document.format == Format::Html && node.is_element() && regex.is_none() => {
+                    return Ok(Flow::Continue);
+                }
+                None => (document.text(node)?, false),
+            },
+            (_, Some(Type::Boolean), Some(element)) if html::is_checkable(element.value()) => {
+                return visit(node.attribute("checked").is_some().into());
+            }
+            (.., Some(element)) if trim != Some(false) && datetime().is_none() => {
+                let reading = Reading::of(element, &document.work)?;
+                // A regex that finds nothing here may be meant for a nested script.
+                if regex.is_none_or(|regex| regex.is_match(&reading.text)) {
+                    let is_marked = matches!(kind, Some(Type::Number | Type::Date));
+                    let part = |range: Range<usize>| {
+                        if is_marked { reading.marked(range) } else { reading.text[range].to_owned() }
+                    };
+                    return self.each_match(&reading.text, |range| visit(part(range).into()));
+                }
+                (document.text(node)?, true)
+            }
+            (_, Some(Type::Date), _) => (datetime().map_or_else(|| document.text(node), Ok)?, true),
+            _ => (document.text(node)?, node.is_element()),
+        };
+        let text = if trim.unwrap_or(collapse) { Cow::Owned(collapse_whitespace(&text)) } else { text };
+        self.each_match(&text, |range| visit(text[range].into()))
+    }
+
+    fn each_match(
+        self,
+        text: &str,
+        mut visit: impl FnMut(Range<usize>) -> Result<Flow, String>,
+    ) -> Result<Flow, String> {
+        match self.regex {
+            None if self.trim == Some(true) && text.is_empty() => Ok(Flow::Continue),
+            None => visit(0..text.len()),
+            Some(regex) => visit_all(regex.captures_iter(text), |groups| {
+                visit(groups.iter().skip(1).flatten().next().unwrap_or_else(|| groups.get_match()).range())
+            }),
+        }
+    }
+}
+
+pub(super) fn collapse_whitespace(text: &str) -> String {
+    let mut collapsed = String::new();
+    for word in text.split_ascii_whitespace() {
+        if !collapsed.is_empty() {
+            collapsed.push(' ');
+        }
+        collapsed.push_str(word);
+    }
+    collapsed
+}
