@@ -32,7 +32,9 @@ fn read(request: &str) -> anyhow::Result<Reply> {
         let _ = setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) });
     }
     let (sender, parsed) = mpsc::channel();
-    std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || sender.send(parse(&file, request)))?;
+    std::thread::Builder::new()
+        .stack_size(STACK_BYTES)
+        .spawn(move || _ = sender.send(parse(&file, request)))?;
     parsed
         .recv_timeout(TIMEOUT)
         .map_err(|_| anyhow::anyhow!("it took longer than {} s", TIMEOUT.as_secs()))?
