@@ -10,6 +10,7 @@ const MAX_VALUES: usize = 10_000;
 /// The JSON text of each top-level literal, in order, or `None` where one is broken. Empty ones come last.
 pub(super) fn literals(text: &str) -> Vec<Option<String>> {
     let (mut scanner, mut found) = (Scanner::new(text), Vec::new());
+    let mut line_end = 0;
     while found.len() < MAX_VALUES
         && let Some(next) = scanner.peek()
     {
@@ -18,7 +19,16 @@ pub(super) fn literals(text: &str) -> Vec<Option<String>> {
         match next {
             '<' if scanner.eat("<![CDATA[") => {}
             '"' | '\'' | '`' => {
-                let content = scanner.string();
+                // A stray quote, as in a regex or in prose, must not swallow the following lines.
+                if line_end <= scanner.at {
+                    line_end = scanner.rest().find('\n').map_or(text.len(), |at| scanner.at + at);
+                }
+                let mut line = Scanner {
+                    at: scanner.at,
+                    ..Scanner::new(if next == '`' { text } else { &text[..line_end] })
+                };
+                let content = line.string();
+                scanner.at = line.at;
                 if let Some(content) = content.filter(|_| before.trim_end().ends_with("JSON.parse(")) {
                     found.push(Scanner::new(&content).literal());
                 }
@@ -28,8 +38,9 @@ pub(super) fn literals(text: &str) -> Vec<Option<String>> {
                 let value = scanner.literal();
                 // Nothing inside a broken value may pass for a value of its own.
                 if value.is_none() {
-                    scanner.at = start;
+                    let failed_at = std::mem::replace(&mut scanner.at, start);
                     scanner.skip_group();
+                    scanner.at = scanner.at.max(failed_at);
                 }
                 found.push(value);
             }
@@ -97,7 +108,7 @@ impl<'a> Scanner<'a> {
         const LOOKAHEAD: usize = 512;
         let rest = &self.rest()[1..];
         let mut ahead = Self::new(&rest[..rest.floor_char_boundary(LOOKAHEAD)]);
-        ahead.eat("}") || ahead.key().is_some() && ahead.eat(":")
+        ahead.eat("}") || ahead.has_unknown_key() || ahead.key().is_some() && ahead.eat(":")
     }
 
     fn literal(&mut self) -> Option<String> {
@@ -121,10 +132,11 @@ impl<'a> Scanner<'a> {
         self.at = if is_literal { self.at } else { start };
         self.out.truncate(written);
         self.out.push_str("null");
-        while !matches!(self.peek()?, ',' | '}' | ']') {
+        if is_literal {
+            // What follows is an operator, also if it is a slash.
             self.skip_group();
         }
-        Some(())
+        self.skip_expression()
     }
 
     fn bare_value(&mut self, depth: usize) -> Option<()> {
@@ -152,7 +164,8 @@ impl<'a> Scanner<'a> {
         while self.peek()? != close {
             entry(self)?;
             if self.eat(",") {
-                self.out.push(',');
+                // A skipped member has written nothing.
+                self.out.extend((!self.out.ends_with([',', '{'])).then_some(','));
             } else if self.peek()? != close {
                 return None;
             }
@@ -165,7 +178,43 @@ impl<'a> Scanner<'a> {
         Some(())
     }
 
+    /// Whether the next member is a spread, an accessor or has a computed key.
+    fn has_unknown_key(&mut self) -> bool {
+        let start = self.at;
+        let is_accessor = (self.eat("get ") || self.eat("set ") || self.eat("async "))
+            && self.key().is_some()
+            && self.eat("(");
+        self.at = start;
+        let is_computed = self.peek() == Some('[') && {
+            self.skip_group();
+            self.eat(":")
+        };
+        self.at = start;
+        is_accessor || is_computed || self.peek().is_some() && self.rest().starts_with("...")
+    }
+
+    /// Skips to the end of a member or element.
+    fn skip_expression(&mut self) -> Option<()> {
+        // A regex literal may hold any bracket or quote.
+        if self.eat("/") {
+            while !self.word(|c| !matches!(c, '/' | '\\' | '\n')).is_empty() || self.rest().starts_with('\\')
+            {
+                if self.rest().starts_with('\\') {
+                    self.at = self.text.ceil_char_boundary(self.at + 2);
+                }
+            }
+            self.at = self.text.ceil_char_boundary(self.at + 1);
+        }
+        while !matches!(self.peek()?, ',' | '}' | ']') {
+            self.skip_group();
+        }
+        Some(())
+    }
+
     fn member(&mut self, depth: usize) -> Option<()> {
+        if !matches!(self.peek()?, '"' | '\'') && self.has_unknown_key() {
+            return self.skip_expression();
+        }
         let key = self.key()?;
         self.quote(&key);
         self.out.push(':');

@@ -109,13 +109,12 @@ pub(super) fn reference<'a>(attribute: impl Fn(&str) -> Option<Cow<'a, str>>) ->
         Some(Cow::Owned(dolomedes_document::scan::srcset::urls(&attribute(name)?).next()?.to_owned()))
     };
     let lazy = LAZY.into_iter().find_map(|name| attribute(name).filter(is_real));
-    let others = || {
-        ["data-srcset", "data-lazy-srcset", "srcset"]
-            .into_iter()
-            .find_map(|name| from_set(name).filter(is_real))
-    };
-    lazy.or_else(|| attribute("src").filter(|src| !src.is_empty() && !src.starts_with("data:")))
-        .or_else(others)
+    let lazy_set =
+        || ["data-srcset", "data-lazy-srcset"].into_iter().find_map(|name| from_set(name).filter(is_real));
+    let source = || attribute("src").filter(|src| !src.is_empty() && !src.starts_with("data:"));
+    lazy.or_else(lazy_set)
+        .or_else(source)
+        .or_else(|| from_set("srcset").filter(is_real))
         .or_else(|| attribute("src"))
 }
 

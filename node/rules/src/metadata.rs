@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dolomedes_document::scan::char_ref;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -122,7 +123,9 @@ impl Metadata {
 }
 
 fn clean(text: &str) -> Option<String> {
-    Some(collapse_whitespace(&text[..text.floor_char_boundary(MAX_TEXT)])).filter(|text| !text.is_empty())
+    // Templates escape text for HTML even in JSON-LD.
+    let text = char_ref::decode(&text[..text.floor_char_boundary(MAX_TEXT)], char_ref::Context::Attribute);
+    Some(collapse_whitespace(&text)).filter(|text| !text.is_empty())
 }
 
 /// The first value of each name. Microdata counts only in the head, since the body may describe other things.

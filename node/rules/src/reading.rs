@@ -48,6 +48,12 @@ impl Reading {
                     }
                 }
                 (Edge::Open(_), _, "script" | "style" | "template") => skipping = Some(node.id()),
+                // The tooltip of an icon.
+                (Edge::Open(_), _, "title" | "desc")
+                    if node.parent().is_some_and(|parent| tag(parent.value()) == "svg") =>
+                {
+                    skipping = Some(node.id())
+                }
                 (_, Node::Element(_), name) => {
                     (has_space, has_tag) = (has_space || Gap::around(name) != Gap::None, true);
                     if name == "sup" {

@@ -15,6 +15,7 @@ use super::{content, html};
 
 /// Steps charged for converting one value.
 const CONVERSION_STEPS: usize = 100;
+const DATE_STEPS: usize = 1_000;
 
 /// How a field reads its nodes.
 #[derive(Clone, Copy)]
@@ -34,7 +35,7 @@ impl Reader<'_> {
     ) -> Result<Flow, String> {
         let Self { regex, kind, trim } = self;
         let mut visit = |value: Value| {
-            document.work.spend(CONVERSION_STEPS)?;
+            document.work.spend(if kind == Some(Type::Date) { DATE_STEPS } else { CONVERSION_STEPS })?;
             let is_parsed = matches!(kind, Some(Type::Number | Type::Date | Type::Url | Type::Boolean));
             if is_parsed && value.as_str().is_some_and(|text| text.trim().is_empty()) {
                 Ok(Flow::Continue)

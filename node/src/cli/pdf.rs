@@ -1,6 +1,7 @@
 //! The child process that parses one PDF file; see [`dolomedes_sink::items::pdf`].
 
 use std::{
+    collections::HashSet,
     io::{Read as _, Write as _},
     process::ExitCode,
     sync::mpsc,
@@ -52,24 +53,33 @@ fn parse(file: &[u8], Request { markdown, main }: Request) -> anyhow::Result<Rep
         format_urls: markdown,
         include_links: markdown,
         detect_underline: false,
+        include_page_numbers: true,
         remove_page_numbers: main,
         strip_headers_footers: main,
         ..MarkdownOptions::default()
     };
     let found = pdf_inspector::process_pdf_mem_with_options(file, options)?;
-    let (mut content, mut notes) =
-        (found.markdown.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()), Vec::new());
+    let (text, with_text) = without_page_marks(&found.markdown.unwrap_or_default());
+    let (mut content, mut notes) = (Some(text).filter(|text| !text.is_empty()), Vec::new());
+    let (lacking, doubtful): (Vec<u32>, Vec<u32>) = (1..=found.page_count)
+        .filter(|page| !with_text.contains(page) || found.pages_needing_ocr.contains(page))
+        .partition(|page| !with_text.contains(page));
+    for (pages, what) in [
+        (lacking, "are blank, scanned or damaged, so their text is missing"),
+        (doubtful, "may have more text in images"),
+    ] {
+        let shown: Vec<String> = pages.iter().take(PAGES_SHOWN).map(u32::to_string).collect();
+        if content.is_some() && !pages.is_empty() {
+            notes.push(format!(
+                "{} of the PDF's {} pages {what}: {}",
+                pages.len(),
+                found.page_count,
+                shown.join(", ")
+            ));
+        }
+    }
     if content.is_none() {
         notes.push("the PDF has no readable text; it is probably a scan, which needs OCR".to_owned());
-    } else if !found.pages_needing_ocr.is_empty() {
-        let pages: Vec<String> =
-            found.pages_needing_ocr.iter().take(PAGES_SHOWN).map(u32::to_string).collect();
-        let count = found.pages_needing_ocr.len();
-        notes.push(format!(
-            "{count} of the PDF's {} pages may be scans and lack their text, such as {}",
-            found.page_count,
-            pages.join(", ")
-        ));
     } else if found.has_encoding_issues {
         notes.push("some of the PDF's fonts cannot be decoded, so its text may be garbled".to_owned());
     }
@@ -83,6 +93,22 @@ fn parse(file: &[u8], Request { markdown, main }: Request) -> anyhow::Result<Rep
     };
     let dates = [found.creation_date, found.mod_date].map(|date| iso_date(&date?));
     Ok(Reply { content, notes, subject: property(found.subject), author: property(found.author), dates })
+}
+
+/// The text without the lines that mark the start of a page, and the pages that have any.
+fn without_page_marks(marked: &str) -> (String, HashSet<u32>) {
+    let (mut text, mut pages, mut page) = (String::new(), HashSet::new(), 1);
+    for line in marked.lines() {
+        match line.strip_prefix("<!-- Page ").and_then(|rest| rest.strip_suffix(" -->")?.parse().ok()) {
+            Some(number) => page = number,
+            None if line.is_empty() && text.ends_with("\n\n") => {}
+            None => {
+                pages.extend((!line.trim().is_empty()).then_some(page));
+                text.extend([line, "\n"]);
+            }
+        }
+    }
+    (text.trim().to_owned(), pages)
 }
 
 /// Converts `D:20261203143000+01'00'` (ISO 32000, section 7.9.4).

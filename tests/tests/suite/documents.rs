@@ -4,36 +4,37 @@ use dolomedes_tests::site::{Reply, Request, Site};
 
 use crate::mini::{DEADLINE, crawl};
 
-/// A file of one page with this content stream.
-fn pdf(content: &str) -> Vec<u8> {
+/// A file whose first page has this content stream. With `has_second`, an empty page follows.
+fn pdf(content: &str, has_second: bool) -> Vec<u8> {
     let objects = [
         "<</Type/Catalog/Pages 2 0 R>>".to_owned(),
-        "<</Type/Pages/Kids[3 0 R]/Count 1>>".to_owned(),
+        format!("<</Type/Pages/Kids[3 0 R{}>>", if has_second { " 7 0 R]/Count 2" } else { "]/Count 1" }),
         "<</Type/Page/Parent 2 0 R/MediaBox[0 0 612 792]/Contents 4 0 R/Resources<</Font<</F 5 0 R>>>>>>"
             .to_owned(),
         format!("<</Length {}>>\nstream\n{content}\nendstream", content.len()),
         "<</Type/Font/Subtype/Type1/BaseFont/Helvetica/Encoding/WinAnsiEncoding>>".to_owned(),
         "<</Author(Field Station)/CreationDate(D:20261203143000+01'00')>>".to_owned(),
+        "<</Type/Page/Parent 2 0 R/MediaBox[0 0 612 792]>>".to_owned(),
     ];
-    let (mut file, mut table) = ("%PDF-1.4\n".to_owned(), "xref\n0 7\n0000000000 65535 f \n".to_owned());
+    let (mut file, mut table) = ("%PDF-1.4\n".to_owned(), "xref\n0 8\n0000000000 65535 f \n".to_owned());
     for (number, object) in (1..).zip(objects) {
         table += &format!("{:010} 00000 n \n", file.len());
         file += &format!("{number} 0 obj\n{object}\nendobj\n");
     }
-    format!("{file}{table}trailer\n<</Size 7/Root 1 0 R/Info 6 0 R>>\nstartxref\n{}\n%%EOF\n", file.len())
+    format!("{file}{table}trailer\n<</Size 8/Root 1 0 R/Info 6 0 R>>\nstartxref\n{}\n%%EOF\n", file.len())
         .into()
 }
 
 fn library(request: &Request) -> Reply {
-    let text = pdf(
-        "BT /F 24 Tf 72 700 Td (Raft spiders) Tj /F 11 Tf 0 -40 Td (They hunt on the surface of ponds and streams.) Tj ET",
-    );
+    const TEXT: &str = "BT /F 24 Tf 72 700 Td (Raft spiders) Tj /F 11 Tf 0 -40 Td (They hunt on the surface of ponds and streams.) Tj ET";
+    let text = pdf(TEXT, false);
     match request.path.as_str() {
         "/" => Reply::html(
-            "<meta name=author content='=Staff'><a href=text></a><a href=blank></a><a href=cut></a><a href=gone></a>",
+            "<meta name=author content='=Staff'><a href=text></a><a href=blank></a><a href=half></a><a href=cut></a><a href=gone></a>",
         ),
         "/text" => Reply::with("application/octet-stream", text),
-        "/blank" => Reply::with("application/pdf", pdf("0 0 100 100 re f")),
+        "/blank" => Reply::with("application/pdf", pdf("0 0 100 100 re f", false)),
+        "/half" => Reply::with("application/pdf", pdf(TEXT, true)),
         "/cut" => Reply::with("application/pdf", text[..40].to_vec()),
         _ => Reply::not_found(),
     }
@@ -59,7 +60,14 @@ fn a_pdf_gives_its_text_or_a_note() {
                 record(path).0
             );
         }
-        assert_eq!(done.finished.summary()["errors"]["extraction"], 2);
+        assert_eq!(done.finished.summary()["errors"]["extraction"], 3);
+        assert!(
+            record("/half").text("content") == content
+                && record("/half").0["notes"].to_string().contains("missing: 2"),
+            "{:#}",
+            record("/half").0
+        );
+        assert_eq!(record("/text").0["notes"], serde_json::json!([]));
     }
 }
 

@@ -5,6 +5,10 @@ use scraper::Node;
 use super::tag;
 use crate::html::attribute;
 
+/// The classes of an `aside` that belongs to the text.
+const CALLOUTS: [&str; 9] =
+    ["admonition", "callout", "note", "tip", "warning", "caution", "danger", "important", "footnote"];
+
 /// What an element's markup says about it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Hint {
@@ -13,6 +17,8 @@ pub(super) enum Hint {
     Caption,
     /// Boilerplate, unless it holds much of the page's text, as a wrapper with the class `has-sidebar` does.
     Likely,
+    /// A footer, whose legal text may be the longest on a short page.
+    Footer,
     /// Readers' comments and lists of other pages, which are often longer than the content.
     Secondary,
     Certain,
@@ -27,12 +33,16 @@ pub(super) fn hint(node: &Node) -> Hint {
             Hint::Certain
         }
         ("figcaption", _) => Hint::Caption,
+        ("footer", _) | (_, "contentinfo") => Hint::Footer,
+        ("aside", _) if value("class").split([' ', '-', '_']).any(|word| CALLOUTS.contains(&word)) => {
+            Hint::None
+        }
         (_, "note" | "doc-footnote" | "doc-endnotes") => Hint::None,
-        ("nav" | "aside" | "header" | "footer" | "dialog" | "form" | "noscript", _) => Hint::Likely,
+        ("nav" | "aside" | "header" | "dialog" | "form" | "noscript", _) => Hint::Likely,
         (
             _,
-            "navigation" | "banner" | "contentinfo" | "search" | "complementary" | "dialog" | "alertdialog"
-            | "menu" | "toolbar",
+            "navigation" | "banner" | "search" | "complementary" | "dialog" | "alertdialog" | "menu"
+            | "toolbar",
         ) => Hint::Likely,
         _ if style.contains("display:none")
             || style.contains("visibility:hidden")
@@ -73,16 +83,17 @@ fn of_word(word: &str) -> Hint {
     const SECONDARY: &str = "comment comments commentlist disqus respond related relatedposts recommended recommendations outbrain taboola \
                              latest recirc popular trending teaser teasers cookie cookies consent gdpr";
     const LIKELY: &str = "nav navbar navigation navheader navfooter menu submenu breadcrumb breadcrumbs pager pagination sidebar \
-                          sphinxsidebar footer masthead toolbar share shares sharing sharedaddy social newsletter subscribe \
+                          sphinxsidebar masthead toolbar share shares sharing sharedaddy social newsletter subscribe \
                           subscription signup promo ad ads adsense advert advertisement advertising sponsor sponsored banner \
                           popup modal overlay byline author bio meta timestamp date dateline tags tooltip rollover gallery slideshow \
-                          carousel copyright disclaimer skip print rating login cta";
+                          carousel disclaimer skip print rating login cta";
     static WORDS: std::sync::LazyLock<std::collections::HashMap<&str, Hint>> =
         std::sync::LazyLock::new(|| {
             let list =
                 |words: &'static str, hint| words.split_ascii_whitespace().map(move |word| (word, hint));
             list(SECONDARY, Hint::Secondary)
                 .chain(list(LIKELY, Hint::Likely))
+                .chain(list("footer copyright", Hint::Footer))
                 .chain(list("caption credit credits", Hint::Caption))
                 .collect()
         });

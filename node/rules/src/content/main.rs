@@ -88,8 +88,10 @@ pub(super) fn find(html: &Html) -> View<'_> {
         return View::of(view.root);
     }
     let best = narrow(best(&page));
-    if best.text.prose >= LONG_ARTICLE || best.text.prose >= MIN_ARTICLE && 5 * best.text.all >= page.text.all
-    {
+    let is_article = best.text.prose >= LONG_ARTICLE
+        || best.text.prose >= MIN_ARTICLE && 5 * best.text.all >= page.text.all;
+    // Where the replies are the content, so is the short question before them.
+    if is_article && primary >= MIN_ARTICLE {
         view.root = best.node;
         remove_link_lists(best, &mut view.removed);
     }
@@ -185,6 +187,9 @@ fn remove_boilerplate(element: &Element<'_>, (primary, all): (usize, usize), rem
             Hint::Caption | Hint::Likely => {
                 2 * prose_outside_secondary(child) > primary
                     || primary < MIN_ARTICLE && 2 * child.text.prose > all
+            }
+            Hint::Footer => {
+                child.has_title || child.text.prose >= LONG_ARTICLE && 4 * child.text.prose > 3 * all
             }
             Hint::Secondary => {
                 child.has_title && 4 * child.text.prose > all

@@ -40,6 +40,8 @@ pub(super) fn render(document: &Document<'_>, view: &View<'_>) -> String {
 
 /// The absolute URL that an element links to or shows, unless it is code or data.
 pub(super) fn target(node: &Node, document: &Document<'_>) -> Option<Url> {
+    // Each URL repeats the base, and an empty link adds nothing to the bounded output.
+    document.work.spend(document.base().as_str().len()).inspect_err(|limit| document.note(limit)).ok()?;
     let url = document.resolve(&reference(|name| attribute(node, name).map(Into::into))?).ok()?;
     (!matches!(url.scheme(), "data" | "javascript" | "vbscript")).then_some(url)
 }

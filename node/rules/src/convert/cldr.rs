@@ -20,7 +20,7 @@ de\tsuffix\tk=3|mill=6|tsd=3
 ja\tsuffix\t十=1|百=2|千=3|萬=4
 zh\tsuffix\t十=1|百=2|千=3
 ko\tsuffix\t십=1|백=2
-en\tperiod\ta.m=0-12|p.m=12-24|a.m.=0-12|p.m.=12-24
+en\tperiod\ta=0-12|p=12-24|a.m=0-12|p.m=12-24|a.m.=0-12|p.m.=12-24
 zh\tperiod\t早上=0-12|傍晚=12-24";
 
 /// What a key means in one language.

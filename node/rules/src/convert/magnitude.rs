@@ -63,7 +63,11 @@ pub(super) fn exponent(context: Context<'_>) -> Result<u32, &'static str> {
                 .is_some_and(|it| it.len() >= 2 && (it == "kr" || it.len() == 3 && is_currency(it)))
         });
     let has_numeral = rest.starts_with(|c| "〇一二三四五六七八九两半".contains(c));
-    if scales_currency || has_numeral || STEMS.iter().any(|stem| lower.starts_with(stem)) {
+    let is_informal = lower == "grand"
+        || ["т.р", "y medio", "and a half", "et demi", "e meio"]
+            .iter()
+            .any(|it| rest.trim_start().starts_with(it));
+    if scales_currency || has_numeral || is_informal || STEMS.iter().any(|stem| lower.starts_with(stem)) {
         return Err(UNCLEAR);
     }
     Ok(exponent)
@@ -88,13 +92,13 @@ fn has_prefix(Context { before, language, .. }: Context<'_>) -> bool {
 
 /// The magnitude at the start of `text`, and the text after it.
 fn suffix<'a>(text: &'a str, context: Context<'_>) -> Result<Option<(u32, &'a str)>, &'static str> {
-    let trimmed = text.trim_start();
     // As in `5 € million`.
-    let trimmed = trimmed.strip_prefix(['€', '$', '£']).map_or(trimmed, str::trim_start);
+    let after_currency = text.trim_start().strip_prefix(['€', '$', '£']);
+    let trimmed = after_currency.unwrap_or(text).trim_start();
     let ends = trimmed.char_indices().map(|(at, c)| at + c.len_utf8()).take(MAX_CHARS);
     let is_whole = |end: &usize| {
         let (word, rest) = trimmed.split_at(*end);
-        // `m²` and `m/s` are units.
+        // `m²` is a unit.
         word.ends_with(is_unspaced)
             || !word.is_ascii() && rest.starts_with(|c: char| c.is_ascii_uppercase())
             || !rest.starts_with(|c: char| is_letter(c) || c.is_numeric())
@@ -106,11 +110,32 @@ fn suffix<'a>(text: &'a str, context: Context<'_>) -> Result<Option<(u32, &'a st
     };
     let Some((end, entries)) = ends.filter(is_whole).filter_map(lookup).last() else { return Ok(None) };
     let (word, rest) = trimmed.split_at(end);
+    let is_spaced = after_currency.unwrap_or(text).starts_with(' ');
+    let is_letter_only = word.len() == 1;
+    // As in `T-shirt`, `B&B` and `k.k.`.
+    let begins_word =
+        is_letter_only && rest.strip_prefix(['-', '&', '.']).is_some_and(|rest| rest.starts_with(is_letter));
+    // As in `20 € M` and `$5 L`, which are sizes. A lakh is one of rupees.
+    let is_rupees = ["₹", "Rs", "INR"].iter().any(|name| context.before.contains(name));
+    if is_spaced
+        && (begins_word
+            || is_letter_only && after_currency.is_some()
+            || word == "L" && !is_rupees && context.language != "hi")
+    {
+        return Ok(None);
+    }
     let rest = rest.strip_prefix('.').unwrap_or(rest);
     let currency_follows = || rest.split_whitespace().next().is_some_and(is_currency);
     let is_price = context.is_price || currency_follows();
-    Ok(power(word, &entries, text.starts_with(' '), Context { is_price, ..context })?
-        .map(|power| (power, rest)))
+    let is_followed =
+        rest.trim_start().starts_with(|c: char| is_letter(c) || c == '/') && !currency_follows();
+    let is_doubtful = is_spaced && is_followed
+        || word.eq_ignore_ascii_case("l") && !is_rupees
+        || is_spaced && word == "T" && context.is_price;
+    if is_letter_only && is_price && (begins_word || is_doubtful) {
+        return Err(UNCLEAR);
+    }
+    Ok(power(word, &entries, is_spaced, Context { is_price, ..context })?.map(|power| (power, rest)))
 }
 
 /// `None` if the word is a unit or a currency here.
@@ -127,7 +152,8 @@ fn power(
     // An amount in dollars, pounds or rupees with an English word is in English.
     let is_english = language.is_empty() && !english.is_empty() && context.before.contains(['$', '£', '₹']);
     let meaning = cldr::agreed(if is_english { &english } else { entries });
-    if !is_own && !is_price && UNITS.contains(&&*lower) && english.is_empty() {
+    let is_mile = lower == "mil" && matches!(language, "sv" | "nb" | "nn" | "no") && !is_price;
+    if is_mile || !is_own && (!is_price || lower == "min") && UNITS.contains(&&*lower) && english.is_empty() {
         return Ok(None);
     }
     if word.chars().count() > 2 || word.starts_with(is_unspaced) {

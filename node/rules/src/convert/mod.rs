@@ -105,12 +105,12 @@ pub(super) fn date(text: &str) -> Option<String> {
 }
 
 fn boolean(text: &str) -> Result<Value, &'static str> {
-    let lower = text.to_lowercase();
+    let lower = text.trim_end_matches('\u{fe0f}').to_lowercase();
     match lower.trim_start_matches("https://schema.org/").trim_start_matches("http://schema.org/") {
-        "true" | "yes" | "on" | "1" | "ja" | "oui" | "sí" | "sì" | "sim" | "да" | "✓" | "✔" => {
+        "true" | "y" | "✅" | "yes" | "on" | "1" | "ja" | "oui" | "sí" | "sì" | "sim" | "да" | "✓" | "✔" => {
             Ok(true.into())
         }
-        "false" | "no" | "off" | "0" | "nein" | "nee" | "non" | "não" | "нет" | "✗" | "✘" => {
+        "false" | "n" | "❌" | "no" | "off" | "0" | "nein" | "nee" | "non" | "não" | "нет" | "✗" | "✘" => {
             Ok(false.into())
         }
         _ => Err("is neither true nor false; to test for a text or an element, use `xpath: boolean(...)`"),

@@ -10,7 +10,7 @@ use super::cldr::{self, Entry, PERIOD, is_letter, is_unspaced};
 const INVALID: &str = "has an invalid time; set `format`, or select the date with `regex`";
 const RANGE: &str = "contains more than one time; select one with `regex`";
 const UNCLEAR_PERIOD: &str = "has an unclear time of day; set `locale`";
-/// Abbreviations with one common meaning, and their offsets in hours. Others, such as CST and IST, are ignored.
+/// Abbreviations with one common meaning, and their offsets in hours.
 const ZONES: [(&str, i32); 25] = [
     ("z", 0),
     ("utc", 0),
@@ -38,6 +38,9 @@ const ZONES: [(&str, i32); 25] = [
     ("nzst", 12),
     ("nzdt", 13),
 ];
+
+/// These give no offset.
+const AMBIGUOUS_ZONES: [&str; 8] = ["cst", "ist", "bst", "ast", "et", "ct", "mt", "pt"];
 
 /// Each alternative captures the hour, and then the minute, second and fraction if it has them.
 static CLOCK: LazyLock<Option<Regex>> = LazyLock::new(|| {
@@ -146,6 +149,14 @@ impl<'a> Clock<'a> {
     /// The text before and after the time without `period`, if that stands next to it.
     fn without(&self, period: &str) -> Option<(String, String)> {
         let is_whole = |next: Option<char>| period.ends_with(is_unspaced) || !next.is_some_and(is_letter);
+        // `3:30p` has no space.
+        if matches!(period, "a" | "p") {
+            let rest = self
+                .after
+                .strip_prefix(period)
+                .filter(|rest| !rest.starts_with(|c| is_letter(c) || c == '.'))?;
+            return Some((self.before.into(), rest.into()));
+        }
         // Bulgarian puts its word for "hours" in between.
         let after = self.after.trim_start();
         let after = after.strip_prefix("ч.").unwrap_or(after).trim_start();
@@ -178,8 +189,11 @@ impl<'a> Clock<'a> {
                 .numeric_offset(&found)
                 .map(|offset| (Some(offset), &after[found.get_match().end()..]));
         }
-        let name = after.trim_start_matches([' ', '(']).split(|c| !is_letter(c)).next().unwrap_or_default();
+        let named = after.trim_start_matches([' ', '(']);
+        let (name, rest) = named.split_at(named.find(|c| !is_letter(c)).unwrap_or(named.len()));
         let zone = ZONES.iter().find(|(known, _)| *known == name);
+        // The `date` command puts the zone between the time and the year.
+        let after = if zone.is_some() || AMBIGUOUS_ZONES.contains(&name) { rest } else { after };
         Ok((zone.and_then(|(_, hours)| FixedOffset::east_opt(hours * 3_600)), after))
     }
 

@@ -80,13 +80,10 @@ pub(super) fn computed<'a>(node: NodeRef<'a, Node>, name: &str, work: &Budget) -
                 .descendants()
                 .take_while(|_| work.spend(1).is_ok())
                 .filter_map(|node| node.value().as_text());
-            Some(
-                texts
-                    .map(|text| &**text)
-                    .take_while(|text| work.spend(text.len()).is_ok())
-                    .collect::<String>()
-                    .into(),
-            )
+            let source: String =
+                texts.map(|text| &**text).take_while(|text| work.spend(2 * text.len()).is_ok()).collect();
+            // Scrapy searches the source, but people copy the text that they see.
+            Some(format!("{source}\0{}", crate::values::collapse_whitespace(&source)).into())
         }
         " lang" => outwards.find_map(|node| attribute(node.value(), "lang")).map(Cow::Borrowed),
         " disabled" => {

@@ -42,6 +42,10 @@ fn markdown_keeps_the_meaning_of_the_markup() {
             "<ol start=3><li><p>a<ul><li>b<li>c</ul><li>d<pre>e\n\nf</pre></ol>",
             "3. a\n\n   - b\n   - c\n4. d\n\n   ```\n   e\n   \n   f\n   ```",
         ),
+        (
+            "<ol start=9><li>a</ol><ol><li><input type=checkbox checked> b</li><ul><li>c</ul></ol>",
+            "9. a\n\n1) [x] b\n\n   - c",
+        ),
         ("<blockquote><p>a<br>b<p>c</blockquote>", "> a  \n> b\n>\n> c"),
         (
             "<p>1. a_b _c_ *d* [e] &lt;f> &amp;amp;<p># g<p>- h",
@@ -73,6 +77,28 @@ fn main_content_keeps_every_section_of_a_reference_page() {
     );
     let main = content(Text, true, &page);
     assert!(main.starts_with("CREATE SPIDER") && main.ends_with("-- one"), "{main}");
+}
+
+#[test]
+fn main_content_keeps_a_question_a_warning_and_an_index() {
+    let prose =
+        "<p>Raft spiders hunt on the surface of ponds, where they sense ripples with their legs.".repeat(5);
+    for (page, kept) in [
+        (
+            format!(
+                "<h1>Topic</h1><div class=post>Do they swim?</div><div class=comments><div class=comment>{prose}</div></div>"
+            ),
+            "Do they swim?\nRaft",
+        ),
+        (
+            format!("<article>{prose}<aside class='admonition warning'>They bite</aside>{prose}</article>"),
+            "They bite",
+        ),
+        (format!("<ul><li><a href=a>Index</a></ul><div class=footer>{prose}</div>"), "Index"),
+    ] {
+        let main = content(Text, true, &page);
+        assert!(main.contains(kept) && (kept != "Index" || main == kept), "{main}");
+    }
 }
 
 #[test]

@@ -25,11 +25,22 @@ fn javascript_literals_are_read() {
         (r#"s = JSON.parse('{"id":"\\u00e9\x41"}')"#, "$.id", json!("éA")),
         (r#"{"id": "\ud83d\ude00 \ud83d"}"#, "$.id", json!("😀 \u{fffd}")),
         ("Here's the data: {\"id\": 8}", "$.id", json!(8)),
+        ("a = {x: 1}; s.replace(/'/g, 0);\nb = {id: 4}", "$.id", json!(4)),
+        (
+            "s = {...r, get x() { return 1 }, [k]: 1, v: /a,\\/}/g, w: 4 / 2, u: 9, ...z}",
+            "$",
+            json!({"v": null, "w": null, "u": 9}),
+        ),
         ("<![CDATA[ {\"id\": 9} ]]>", "$.id", json!(9)),
     ] {
         assert_eq!(in_script(script, path), Ok(expected), "{script}");
     }
-    for broken in [r#"{"a": {"id": 1}, "b": "#, r#"{"name": "12" pizza", "id": 5}"#, &"[".repeat(100_000)] {
+    for broken in [
+        r#"{"a": {"id": 1}, "b": "#,
+        r#"{"name": "12" pizza", "id": 5}"#,
+        &"[".repeat(100_000),
+        &"[a)".repeat(1_000_000),
+    ] {
         assert!(in_script(broken, "$.id").unwrap_err().contains("broken"), "{broken:.40}");
     }
 }

@@ -140,7 +140,7 @@ fn an_elements_text_is_what_a_reader_sees() {
 
 #[test]
 fn a_lazy_image_gives_its_real_url() {
-    let page = "<img src=blank.gif data-src=a.png><img src=data:, data-srcset='b.png 2x'><img src=c.png data-original=true>";
+    let page = "<img src=blank.gif data-src=a.png><img src=blank.gif data-srcset='b.png 2x'><img src=c.png data-original=true>";
     let urls = ["a", "b", "c"].map(|name| format!("https://shop.example/catalogue/{name}.png"));
     assert_eq!(field("css: img, type: url, all: true", HTML, page), Ok(json!(urls)));
 }
@@ -148,10 +148,11 @@ fn a_lazy_image_gives_its_real_url() {
 #[test]
 fn the_selectors_of_scrapy_work() {
     let page = "<p id=a lang=de-AT>It's <b id=b>(here), too</b><p id=c class=x>Item 12<fieldset id=f disabled><input id=d></fieldset>\
-                <input id=e type=CHECKBOX checked><select id=s><option id=g selected><option id=h></select>";
+                <input id=e type=CHECKBOX checked><select id=s><option id=g selected><option id=h>a\n b</select>";
     for (keys, expected) in [
         (r#"css: 'p:contains("It''s (here), too")'"#, "a"),
         ("css: 'p:not(:contains(here)), b:contains(here)'", "bc"),
+        ("css: 'option:contains(a b)'", "h"),
         ("css: ':checked'", "eg"),
         ("css: ':disabled'", "fd"),
         ("css: 'input:enabled'", "e"),

@@ -12,13 +12,13 @@ fn tags_and_json_ld_are_combined() {
         r##"<html lang=en><meta name=Description content=" A  spider "><meta property=og:image content=b.png>
         <meta property=article:author content=https://social.example/x><meta property=article:modified_time content="May 4, 2026">
         <script type=application/ld+json>{"@graph": [{"@type": "Person", "@id": "#p", "name": "Editor"},
-            {"@type": "NewsArticle", "author": [{"@id": "#p"}, "Staff"], "datePublished": "2026-05-03T10:00:00+0200"}]}</script>
+            {"@type": "NewsArticle", "author": [{"@id": "#p"}, "Staff &amp; Co"], "datePublished": "2026-05-03T10:00:00+0200"}]}</script>
         <p>Die Gerandete Jagdspinne lebt am Ufer von Gewässern und jagt dort Insekten, manchmal aber auch kleine Fische."##,
     );
     let keys = ["description", "author", "published", "modified", "image", "language"];
     let expected = [
         "A spider",
-        "Editor, Staff",
+        "Editor, Staff & Co",
         "2026-05-03T10:00:00+02:00",
         "2026-05-04",
         "https://shop.example/a/b.png",

@@ -2,8 +2,8 @@
 
 use std::{
     io::{Read as _, Write as _},
-    os::unix::process::CommandExt as _,
-    process::{Command, Stdio},
+    os::unix::process::{CommandExt as _, ExitStatusExt as _},
+    process::{Command, ExitStatus, Stdio},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
@@ -14,6 +14,12 @@ use serde::{Deserialize, Serialize};
 pub const COMMAND: &str = "read-pdf";
 /// Bytes of content.
 pub const MAX_CONTENT: usize = 8 << 20;
+
+const SIGTERM: i32 = 15;
+
+#[derive(Debug, thiserror::Error)]
+#[error("its parser ran out of memory or crashed ({0})")]
+struct Ended(ExitStatus);
 
 static IS_AVAILABLE: AtomicBool = AtomicBool::new(false);
 
@@ -73,7 +79,13 @@ pub(super) fn read(file: &[u8], content: Option<Content>) -> Reply {
     }
     let markdown = content.is_some_and(|content| content.format == ContentFormat::Markdown);
     let request = Request { markdown, main: content.is_some_and(|content| content.main) };
-    run(file, request).unwrap_or_else(|error| Reply::failed(format!("cannot read the PDF: {error}")))
+    let stopped = |error: &anyhow::Error| {
+        error.downcast_ref::<Ended>().is_some_and(|Ended(status)| status.signal() == Some(SIGTERM))
+    };
+    // A service manager that stops the crawler signals its children too.
+    let reply =
+        run(file, request).or_else(|error| if stopped(&error) { run(file, request) } else { Err(error) });
+    reply.unwrap_or_else(|error| Reply::failed(format!("cannot read the PDF: {error}")))
 }
 
 fn run(file: &[u8], request: Request) -> anyhow::Result<Reply> {
@@ -93,6 +105,6 @@ fn run(file: &[u8], request: Request) -> anyhow::Result<Reply> {
     let _ = child.stdin.take().map(|mut input| input.write_all(file));
     let _ = child.stdout.take().map(|reply| reply.take(7 * MAX_CONTENT as u64).read_to_end(&mut output));
     let status = child.wait()?;
-    anyhow::ensure!(status.success(), "its parser ran out of memory or crashed ({status})");
+    anyhow::ensure!(status.success(), Ended(status));
     Ok(serde_json::from_slice(&output)?)
 }

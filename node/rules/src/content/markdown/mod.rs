@@ -12,7 +12,7 @@ use super::view::{Ref, View};
 use super::{Gap, markup, tag};
 use crate::budget::MAX_OUTPUT;
 use crate::document::Document;
-use crate::html::attribute;
+use crate::html::{attribute, is_checkable};
 
 /// Places in all tables of a page. Further tables become paragraphs.
 const MAX_SLOTS: usize = 1 << 20;
@@ -25,6 +25,7 @@ pub(super) fn render(document: &Document<'_>, view: &View<'_>) -> String {
         view,
         out: Writer::new(Place::Document),
         in_code: false,
+        numbered_until: None,
         room: MAX_OUTPUT,
         slots: MAX_SLOTS,
         repeatable: MAX_REPEATED,
@@ -38,6 +39,8 @@ struct Converter<'a, 'd> {
     view: &'a View<'a>,
     out: Writer,
     in_code: bool,
+    /// The length of the output after the last list that was numbered with full stops.
+    numbered_until: Option<usize>,
     /// What is left of the limits. The caller truncates an output that is too large.
     room: usize,
     slots: usize,
@@ -60,6 +63,14 @@ impl<'a> Converter<'a, '_> {
         match name {
             "a" => self.link(node),
             "img" => self.image(node),
+            "input"
+                if is_checkable(node.value())
+                    && node.parent().is_some_and(|it| tag(it.value()) == "li")
+                    && is_document =>
+            {
+                self.out.raw(if attribute(node.value(), "checked").is_some() { "[x]" } else { "[ ]" });
+                self.out.separate(Break::Space);
+            }
             "br" => self.out.separate(Break::Line),
             "b" | "strong" if !self.in_code => self.span(node, "**", "**".into()),
             "i" | "em" if !self.in_code => self.span(node, "*", "*".into()),
@@ -170,10 +181,16 @@ impl<'a> Converter<'a, '_> {
         // Only a list that starts at 1 may directly follow the text of an item.
         let is_nested = node.parent().is_some_and(|parent| tag(parent.value()) == "li") && number == 1;
         self.out.open_block(if is_nested { Break::Item } else { Break::Paragraph });
-        let mut after_item = None;
+        // Only another delimiter keeps a numbered list from continuing the one before it.
+        let delimiter = if self.numbered_until == Some(self.out.len()) { ')' } else { '.' };
+        let (mut after_item, mut marker) = (None, String::new());
         for child in view.children(node) {
             if tag(child.value()) != "li" {
+                // Editors put a sublist next to its item instead of into it.
+                let outer =
+                    self.out.indent(&" ".repeat(if child.value().is_element() { marker.len() } else { 0 }));
                 self.node(child);
+                self.out.outdent(outer);
                 continue;
             }
             number = stated(child, "value").unwrap_or(number);
@@ -183,11 +200,13 @@ impl<'a> Converter<'a, '_> {
             } else {
                 self.out.open_block(Break::Item);
             }
-            self.indented(child, &if is_ordered { format!("{number}. ") } else { "- ".to_owned() });
+            marker = if is_ordered { format!("{number}{delimiter} ") } else { "- ".to_owned() };
+            self.indented(child, &marker);
             self.out.separate(Break::Paragraph);
             after_item = Some(self.out.len()).filter(|after| *after > before || after_item == Some(before));
             number += 1;
         }
+        self.numbered_until = (is_ordered && delimiter == '.').then_some(self.out.len());
         self.out.separate(Break::Paragraph);
     }
 
