@@ -25,6 +25,7 @@ struct Text {
     all: usize,
     links: usize,
     prose: usize,
+    code: usize,
     /// Those that are not yet in a block, and those of them in links.
     loose: usize,
     loose_links: usize,
@@ -35,6 +36,7 @@ impl Text {
         self.all += other.all;
         self.links += other.links;
         self.prose += other.prose;
+        self.code += other.code;
         self.loose += other.loose;
         self.loose_links += other.loose_links;
     }
@@ -68,6 +70,10 @@ struct Element<'a> {
 }
 
 impl Element<'_> {
+    fn contains(&self, other: &Self) -> bool {
+        other.node.ancestors().any(|ancestor| ancestor.id() == self.node.id())
+    }
+
     fn is_only_heading(&self) -> bool {
         let is_heading = |child: &&Self| matches!(tag(child.node.value()), "h2" | "h3" | "h4" | "h5" | "h6");
         !self.leads_away
@@ -91,9 +97,23 @@ pub(super) fn find(html: &Html) -> View<'_> {
     let is_article = best.text.prose >= LONG_ARTICLE
         || best.text.prose >= MIN_ARTICLE && 5 * best.text.all >= page.text.all;
     // Where the replies are the content, so is the short question before them.
-    if is_article && primary >= MIN_ARTICLE {
-        view.root = best.node;
-        remove_link_lists(best, &mut view.removed);
+    let is_article = is_article && primary >= MIN_ARTICLE;
+    match landmark(&page).filter(|main| main.has_title) {
+        // A reference page has signatures and lists of members around its longest description.
+        Some(main) if !is_article || main.text.code > best.text.code || !main.contains(best) => {
+            view.root = main.node;
+        }
+        _ if is_article => {
+            view.root = best.node;
+            remove_link_lists(best, &mut view.removed);
+        }
+        _ => {}
+    }
+    // A subsection belongs to its section.
+    while let Some(parent) = view.root.parent()
+        && [view.root, parent].iter().all(|node| tag(node.value()) == "section")
+    {
+        view.root = parent;
     }
     // Rows are nothing without their table.
     while matches!(tag(view.root.value()), "tr" | "tbody")
@@ -132,7 +152,8 @@ fn measure<'a>(view: &View<'a>, node: Ref<'a>, in_link: bool, in_code: bool) -> 
                     .map(|c| if c >= '\u{3040}' { 3 } else { 1 })
                     .sum();
                 let links = if in_link { all } else { 0 };
-                element.text.add(Text { all, links, prose: 0, loose: all, loose_links: links });
+                let code = if in_code { all } else { 0 };
+                element.text.add(Text { all, links, code, prose: 0, loose: all, loose_links: links });
             }
             Node::Element(_) => {
                 let child = measure(view, child, in_link, in_code);
@@ -176,6 +197,7 @@ fn remove_boilerplate(element: &Element<'_>, (primary, all): (usize, usize), rem
         // In a forum, the comments are the content.
         let holds_content = match child.hint {
             Hint::None => true,
+            _ if child.has_title && landmark(child).is_some_and(|main| main.has_title) => true,
             // The header of a section, as opposed to that of the page or article.
             Hint::Likely if tag(child.node.value()) == "header" && child.is_only_heading() => true,
             Hint::Caption if child.has_image => true,
@@ -217,6 +239,15 @@ fn remove_other_articles(element: &Element<'_>, removed: &mut HashSet<NodeId>) {
             _ => remove_other_articles(child, removed),
         }
     }
+}
+
+/// The element that the page itself marks as its main part.
+fn landmark<'e, 'a>(element: &'e Element<'a>) -> Option<&'e Element<'a>> {
+    let node = element.node.value();
+    if tag(node) == "main" || attribute(node, "role") == Some("main") {
+        return Some(element);
+    }
+    element.children.iter().find_map(landmark)
 }
 
 fn best<'e, 'a>(element: &'e Element<'a>) -> &'e Element<'a> {
