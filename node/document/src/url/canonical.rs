@@ -319,7 +319,7 @@ fn is_tracking(name: &[u8]) -> bool {
 /// The `name=value` in a URL's query that is dropped as a session id only because of its value's form. Such a name may also
 /// select content.
 pub fn doubtful_session_id(url: &str) -> Option<&str> {
-    url.split_once('?')?.1.split('&').find(|parameter| {
+    url[memchr::memchr(b'?', url.as_bytes())? + 1..].split('&').find(|parameter| {
         parameter.split_once('=').is_some_and(|(name, value)| {
             is_session(name.as_bytes(), value.as_bytes()) && !is_session(name.as_bytes(), b"")
         })

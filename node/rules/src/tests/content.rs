@@ -131,9 +131,13 @@ fn awkward_markup_keeps_its_text_and_stays_small() {
 
 #[test]
 fn main_content_of_a_reference_page_is_whole() {
-    let prose = "<p>Raft spiders hunt on the surface of ponds, where they sense ripples with their legs.".repeat(9);
+    let prose =
+        "<p>Raft spiders hunt on the surface of ponds, where they sense ripples with their legs.".repeat(9);
     for (page, kept) in [
-        (format!("<main><h1>Pond</h1><span><code>fn hunt()</code></span><div>{prose}</div></main>"), "fn hunt()"),
+        (
+            format!("<main><h1>Pond</h1><span><code>fn hunt()</code></span><div>{prose}</div></main>"),
+            "fn hunt()",
+        ),
         (format!("<section><h1>Pond</h1><ul><li>Fens</ul><section>{prose}</section></section>"), "Fens"),
         (format!("<div role=main><h1>Pond</h1><a href=a>Fens</a></div><div>Menu{prose}</div>"), "Fens"),
         ("<nav>Menu</nav><div class=nav-wrap><main><h1>Pond</h1></main></div>".to_owned(), "Pond"),

@@ -1,8 +1,10 @@
 //! Recognises the pages that bot protection serves in place of a site's content. A pure core.
 
+use std::sync::LazyLock;
+
 use dolomedes_document::scan::{ContentType, DocumentKind};
 use http::HeaderMap;
-use memchr::{memmem, memrchr2};
+use memchr::{memmem::Finder, memrchr2};
 
 /// Vendor, header and value.
 const HEADERS: [(&str, &str, &str); 4] = [
@@ -19,6 +21,7 @@ const TAGS: [(&str, &str, &str); 4] = [
     ("Imperva", "iframe", "/_Incapsula_Resource?"),
     ("Amazon", "form", "/errors/validateCaptcha"),
 ];
+static FINDERS: LazyLock<[Finder<'static>; 4]> = LazyLock::new(|| TAGS.map(|(.., text)| Finder::new(text)));
 /// Larger bodies are content.
 const MAX_BODY: usize = 32 << 10;
 
@@ -31,13 +34,14 @@ pub fn vendor(headers: &HeaderMap, body: &[u8]) -> Option<&'static str> {
     if body.len() > MAX_BODY {
         return None;
     }
-    let (vendor, ..) = TAGS.into_iter().find(|(_, element, text)| is_in_tag(body, element, text))?;
+    let mut tags = TAGS.into_iter().zip(&*FINDERS);
+    let ((vendor, ..), _) = tags.find(|((_, element, _), text)| is_in_tag(body, element, text))?;
     matches!(DocumentKind::of(ContentType::of(headers).as_ref(), body), DocumentKind::Html).then_some(vendor)
 }
 
 /// Whether the first occurrence of `text` is inside a start tag of `element`.
-fn is_in_tag(body: &[u8], element: &str, text: &str) -> bool {
-    let Some(at) = memmem::find(body, text.as_bytes()) else { return false };
+fn is_in_tag(body: &[u8], element: &str, text: &Finder<'_>) -> bool {
+    let Some(at) = text.find(body) else { return false };
     let tag = memrchr2(b'<', b'>', &body[..at]).and_then(|start| body[start..at].strip_prefix(b"<"));
     let name = tag.and_then(|tag| tag.split(u8::is_ascii_whitespace).next());
     name.is_some_and(|name| name.eq_ignore_ascii_case(element.as_bytes()))
