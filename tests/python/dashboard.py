@@ -1,7 +1,7 @@
 """Drives the dashboard of a secure three-node cluster in headless Chromium.
 
 Usage: dashboard.py URL TITLE, with READ_TOKEN and WRITE_TOKEN in the environment. The job `shop` is crawling pages
-titled TITLE and has one dead letter. The caller kills nodes when this script prints a request for it.
+titled TITLE and has dead letters. The caller kills nodes when this script prints a request for it.
 With DOLOMEDES_SCREENSHOTS set to a directory, a screenshot of each state is saved there.
 """
 
@@ -55,7 +55,7 @@ class Browser(webdriver.Chrome):
         try:
             WebDriverWait(self, TIMEOUT_SECONDS, 0.1).until(lambda _: condition())
         except TimeoutException:
-            sys.exit(f"timed out waiting for {what}; the page shows:\n{self.text('body')}")
+            sys.exit(f"the page shows:\n{self.text('body')}\ntimed out waiting for {what}")
 
     def expect(self, selector: str, text: str) -> None:
         self.wait(f"{text!r} in {selector}", lambda: text in self.text(selector))
@@ -120,7 +120,7 @@ def steer_through_failover(browser: Browser, title: str) -> None:
     before = pages()
     browser.wait("more pages", lambda: pages() > before)
     browser.click("[data-action=redrive]")
-    browser.expect(".toast", "1 URL queued again")
+    browser.expect(".toast", "URLs queued again")
     browser.expect(card("Dead letters"), "No URL has failed")
     browser.expect(card("Recent pages"), title)
     browser.review("failover")
