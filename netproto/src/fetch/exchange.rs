@@ -19,7 +19,7 @@ use super::tls::TlsInfo;
 /// An HTTP request.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// GET or HEAD; requests have no bodies here.
+    /// The method. A body is passed to [`Fetcher::send`](super::Fetcher::send).
     pub method: Method,
     /// The URL. Its fragment, user name and password are not sent.
     pub url: Url,
@@ -47,6 +47,20 @@ impl Request {
             limits: Limits::default(),
             keep_wire: false,
         }
+    }
+}
+
+/// A request with its final headers and its body.
+pub(super) struct Outgoing {
+    pub(super) request: Request,
+    pub(super) body: Bytes,
+}
+
+impl std::ops::Deref for Outgoing {
+    type Target = Request;
+
+    fn deref(&self) -> &Request {
+        &self.request
     }
 }
 

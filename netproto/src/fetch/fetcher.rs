@@ -16,7 +16,7 @@ use url::{Host, Url};
 use super::body::{BodyReceiver, Cut, Limits};
 use super::config::{ConfigError, Deadlines, FetcherConfig, TransportOptions};
 use super::dns::SystemResolver;
-use super::exchange::{self, Fetched, Head, Request};
+use super::exchange::{self, Fetched, Head, Outgoing, Request};
 use super::failure::{FailureKind, FetchFailure, PROXY_AUTH_REQUIRED};
 use super::guard::AddressGuard;
 use super::http3::{Http3, Route};
@@ -127,7 +127,20 @@ impl Fetcher {
     /// As [`Fetcher::fetch`]. `sent` is not called if no connection was made.
     pub async fn fetch_notifying(
         &self,
+        request: Request,
+        sent: &(dyn Fn() + Send + Sync),
+    ) -> Result<Fetched, FetchFailure> {
+        self.send(request, Bytes::new(), sent).await
+    }
+
+    /// As [`Fetcher::fetch_notifying`], with a request body. The same two cases repeat a request of any method.
+    ///
+    /// # Errors
+    /// As [`Fetcher::fetch`].
+    pub async fn send(
+        &self,
         mut request: Request,
+        body: Bytes,
         sent: &(dyn Fn() + Send + Sync),
     ) -> Result<Fetched, FetchFailure> {
         exchange::strip_userinfo(&mut request.url);
@@ -137,6 +150,10 @@ impl Fetcher {
         // Replay tools for archives cannot decode zstd.
         let codings = if request.keep_wire { "gzip, deflate, br" } else { "gzip, deflate, br, zstd" };
         request.headers.entry(header::ACCEPT_ENCODING).or_insert(HeaderValue::from_static(codings));
+        if !body.is_empty() || !request.method.is_safe() {
+            request.headers.insert(header::CONTENT_LENGTH, body.len().into());
+        }
+        let request = Outgoing { request, body };
 
         let mut downloads = 0;
         loop {
@@ -170,12 +187,13 @@ impl Fetcher {
         if let Some(agent) = self.shared.headers.get(header::USER_AGENT) {
             request.headers.insert(header::USER_AGENT, agent.clone());
         }
+        let mut request = Outgoing { request, body: Bytes::new() };
         for _ in 0..=MAX_ISSUER_REDIRECTS {
-            exchange::strip_userinfo(&mut request.url);
+            exchange::strip_userinfo(&mut request.request.url);
             let fetched =
                 self.exchange(&request, &|| {}, &mut None).await.map_err(|failure| failure.message)?;
             match redirect::location(&request.url, fetched.status, &fetched.headers) {
-                Ok(Some(target)) => request.url = target,
+                Ok(Some(target)) => request.request.url = target,
                 _ if fetched.status == StatusCode::OK => return Ok(fetched.body),
                 _ => return Err(format!("status {} ({})", fetched.status, exchange::shown(&request.url))),
             }
@@ -186,7 +204,7 @@ impl Fetcher {
     /// Sends `request` as it is. If TLS fails for lack of an intermediate certificate, sets `missing_issuer` to its URL.
     async fn exchange(
         &self,
-        request: &Request,
+        request: &Outgoing,
         sent: &(dyn Fn() + Send + Sync),
         missing_issuer: &mut Option<Url>,
     ) -> Result<Fetched, FetchFailure> {
@@ -220,7 +238,7 @@ impl Fetcher {
         &self,
         http3: &Arc<Http3>,
         route: Route,
-        request: &Request,
+        request: &Outgoing,
         sent: &(dyn Fn() + Send + Sync),
         spent: &mut Duration,
         missing_issuer: &mut Option<Url>,
@@ -241,12 +259,12 @@ impl Fetcher {
 
     async fn over_tcp(
         &self,
-        request: &Request,
+        request: &Outgoing,
         sent: &(dyn Fn() + Send + Sync),
         spent: Duration,
         missing_issuer: &mut Option<Url>,
     ) -> Result<Fetched, FetchFailure> {
-        let Request { ref url, deadlines, .. } = *request;
+        let Request { ref url, deadlines, .. } = **request;
         let Shared { ref transport, ref names, via_proxy, .. } = *self.shared;
         let connect_bound = self.shared.connect_bound.saturating_add(spent);
         let mut connection = transport
@@ -304,12 +322,12 @@ impl Fetcher {
     /// Reads the body under its caps and deadlines, which are the same for all transports.
     async fn receive(
         &self,
-        request: &Request,
+        request: &Outgoing,
         head: Head,
         body: impl Chunks,
         sleep: Pin<&mut Sleep>,
     ) -> Result<Fetched, FetchFailure> {
-        let Request { ref url, deadlines, limits, keep_wire, .. } = *request;
+        let Request { ref url, deadlines, limits, keep_wire, .. } = **request;
         let Head { parts, length, remote_addr, tls, mut timings, started } = head;
         let request_head = keep_wire.then(|| exchange::request_head(&request.method, url, &request.headers));
         let response_head = keep_wire.then(|| exchange::response_head(&parts));

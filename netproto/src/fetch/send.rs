@@ -9,7 +9,7 @@ use reqwest::{Client, Response};
 use tokio::time::{Instant, Sleep};
 
 use super::deadline::{earliest, within};
-use super::exchange::Request;
+use super::exchange::{Outgoing, Request};
 use super::failure::{FailureKind, PROXY_AUTH_REQUIRED, classify};
 use super::names::Names;
 use super::phase::{Phase, Progress};
@@ -19,7 +19,7 @@ type Head = Result<Response, (FailureKind, String)>;
 
 /// A request with its final headers, and the connection that carries it.
 pub(super) struct Sending<'a> {
-    pub(super) request: &'a Request,
+    pub(super) request: &'a Outgoing,
     pub(super) client: &'a Client,
     pub(super) names: &'a Names,
     pub(super) via_proxy: bool,
@@ -60,10 +60,10 @@ impl Sending<'_> {
     }
 
     async fn attempt(&self, progress: &Arc<Progress>, connect: Duration, sleep: Pin<&mut Sleep>) -> Head {
-        let Request { method, url, headers, deadlines, .. } = self.request;
+        let Request { method, url, headers, deadlines, .. } = &**self.request;
         let mut request = reqwest::Request::new(method.clone(), url.clone());
         *request.headers_mut() = headers.clone();
-        let (body, mut written) = written::body();
+        let (body, mut written) = written::body(self.request.body.clone());
         *request.body_mut() = Some(body);
         let mut sending = std::pin::pin!(self.client.execute(request));
         let due = |now: Instant| {

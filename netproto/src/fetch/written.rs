@@ -2,7 +2,7 @@
 //! which can be much later if the CPU is busy or an HTTP/2 server is at its stream limit.
 //!
 //! The library drops an empty request body exactly when it writes the head (HTTP/1.1) or queues its frame
-//! (HTTP/2), so that drop is the signal.
+//! (HTTP/2), and any other body when it has taken its bytes. That drop is the signal.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -13,26 +13,30 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
 
-/// An empty body whose drop notifies [`Written`].
-struct Empty(#[expect(dead_code, reason = "to be dropped")] oneshot::Sender<Infallible>);
+/// A body whose drop notifies [`Written`].
+struct Signalling {
+    bytes: Bytes,
+    _held: oneshot::Sender<Infallible>,
+}
 
-impl Body for Empty {
+impl Body for Signalling {
     type Data = Bytes;
     type Error = Infallible;
 
     fn poll_frame(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Poll::Ready(None)
+        let bytes = std::mem::take(&mut self.bytes);
+        Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(bytes))))
     }
 
     fn is_end_stream(&self) -> bool {
-        true
+        self.bytes.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(0)
+        SizeHint::with_exact(self.bytes.len() as u64)
     }
 }
 
@@ -52,8 +56,8 @@ impl Written {
     }
 }
 
-/// Creates an empty request body and its [`Written`] handle.
-pub(super) fn body() -> (reqwest::Body, Written) {
-    let (held, end) = oneshot::channel();
-    (reqwest::Body::wrap(Empty(held)), Written(Some(end)))
+/// Creates a request body and its [`Written`] handle.
+pub(super) fn body(bytes: Bytes) -> (reqwest::Body, Written) {
+    let (_held, end) = oneshot::channel();
+    (reqwest::Body::wrap(Signalling { bytes, _held }), Written(Some(end)))
 }

@@ -24,11 +24,20 @@ pub fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, Strin
     match (option.as_str(), value.as_str()) {
         ("http", Some(value @ ("3" | "tcp"))) => Some((2, format!("http {value}"))),
         ("rules-text", Some(text)) if RuleSet::parse(text).is_ok_and(|rules| rules.cluster_version() > 2) => {
-            Some((3, "rules with selectors or types of this release".to_owned()))
+            Some((3, "rules with keys, selectors or types of this release".to_owned()))
+        }
+        ("middleware", _) if value.as_array().is_some_and(|steps| steps.iter().any(has_login)) => {
+            Some((3, "middleware with a login".to_owned()))
         }
         ("every", Some(_)) => Some((3, "every with a range".to_owned())),
         _ => Some((of(&option)?, option)),
     }
+}
+
+/// A step is a map, or the YAML text of one.
+fn has_login(step: &serde_json::Value) -> bool {
+    let parsed = step.as_str().and_then(|text| serde_saphyr::from_str::<serde_json::Value>(text).ok());
+    parsed.as_ref().unwrap_or(step).get("login").is_some()
 }
 
 #[cfg(test)]

@@ -6,59 +6,178 @@ use std::rc::Rc;
 
 use regex::Regex;
 
+use super::RuleError;
 use super::convert::{Conversion, Locale, Type, date_format};
 use super::document::Format;
 use super::json::Projection;
-use super::rule::{Field, Filter, Link, Rule, RuleSet, Source};
+use super::rule::{Field, Filter, Link, Rule, RuleSet, Source, Target};
 use super::select::{Attribute, Css, EmbeddedJson, JsonLd, JsonPath, Selector, skips_tbody};
+use super::template::Template;
 use super::xpath::XPath;
-use super::yaml::{Result, Yaml};
+use super::yaml::{Result, Yaml, unknown};
 
-const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "json-ld", "attr", "regex"];
-const FIELD_KEYS: &[&str] = &["type", "all", "required", "default", "trim", "locale", "format", "fields"];
-const MAX_PRIORITY: u8 = 9;
+pub(super) const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "json-ld", "attr", "regex"];
+const FIELD_KEYS: &[&str] = &[
+    "type", "all", "required", "default", "trim", "locale", "format", "fields", "template", "then",
+    "download",
+];
+const RULE_KEYS: &[&str] = &["name", "match", "each", "fields", "follow", "namespaces", "locale"];
+/// The keys of a rule that need cluster version 3.
+const NEWER_RULE_KEYS: &[&str] = &["within", "when", "emit", "key", "paginate"];
+/// What every template of a rule sees.
+const PAGE_NAMES: [&str; 3] = ["url", "page_url", "carried"];
 
 pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     let file = Yaml::parse(text)?;
-    file.check_keys(&["rules", "follow-only", "namespaces", "locale"])?;
+    file.check_keys(&["rules", "follow-only", "namespaces", "locale", "start", "sitemaps"])?;
     let scope = Scope::default().nested(&file)?;
+    scope.extended_if(file.get("start").or(file.get("sitemaps")).is_some());
+    let mut start = scope.starts(file.list_at("start")?)?;
     let mut rules: Vec<Rule> = Vec::new();
     let mut projection = Projection::default();
+    let in_rules = scope.with_names(&PAGE_NAMES.map(str::to_owned));
     for yaml in file.get("rules").ok_or_else(|| file.error("no rules; add a `rules:` list"))?.list()? {
-        let rule = scope.nested(yaml)?.rule(yaml)?;
+        let rule = in_rules.nested(yaml)?.rule(yaml)?;
         if rules.iter().any(|other| other.name == rule.name) {
             return Err(yaml.error(format!("two rules are named `{}`; rename one", rule.name)));
         }
         rule.project(&mut projection);
         rules.push(rule);
     }
-    let Findings { warnings, is_extended } = scope.findings.take();
+    let Findings { mut warnings, is_extended, rule_uses, carried, carried_uses, uses_all_carried } =
+        scope.findings.take();
+    let names: Vec<&str> = rules.iter().map(|rule| rule.name.as_str()).collect();
+    check_uses(&rule_uses, &names, |name| unknown("rule", name, &names))?;
+    let carried: Vec<&str> = carried.iter().map(String::as_str).collect();
+    check_uses(&carried_uses, &carried, |name| {
+        format!("`{name}` is neither a field here nor carried by any request; check it and the `carry` lists")
+    })?;
+    for rule in &mut rules {
+        rule.is_named = rule_uses.iter().any(|(name, _)| *name == rule.name);
+    }
+    // A request that carries nothing is the same as a link to its URL.
+    for start in &mut start {
+        start.plan.carry.retain(|name| uses_all_carried || carried_uses.iter().any(|(used, _)| used == name));
+    }
+    let follow_only = file.flag_at("follow-only")?.unwrap_or(false);
+    let runs_twice = |link: &Link| !follow_only && !link.plan.carry.is_empty() && link.plan.rules.is_empty();
+    warnings.extend(rules.iter().filter(|rule| rule.follow.iter().any(runs_twice)).map(|rule| {
+        format!(
+            "the pages that `{}` follows are also read without the carried values; add `rule:`",
+            rule.name
+        )
+    }));
+    if rules.iter().all(|rule| rule.is_named) {
+        let is_lost = |link: &Link| link.plan.rules.is_empty() && !matches!(link.target, Target::Cursor(..));
+        let lost = rules.iter().filter(|rule| rule.follow.iter().any(is_lost));
+        warnings.extend(
+            lost.map(|it| format!("no rule runs on the pages that `{}` follows; add `rule:`", it.name)),
+        );
+        if start.is_empty() {
+            warnings.push(
+                "every rule is named by a request, so none runs on a seed; add `start:` with `rule:`".into(),
+            );
+        }
+    }
     Ok(RuleSet {
         rules,
+        start,
         warnings,
         is_extended,
-        follow_only: file.flag_at("follow-only")?.unwrap_or(false),
+        follow_only,
+        sitemaps: file.flag_at("sitemaps")?,
         projection,
     })
 }
 
+fn check_uses(uses: &[(String, RuleError)], known: &[&str], message: impl Fn(&str) -> String) -> Result<()> {
+    let unknown = uses.iter().find(|(name, _)| !known.contains(&name.as_str()));
+    unknown.map_or(Ok(()), |(name, position)| Err(position.with_message(message(name))))
+}
+
 /// Settings that rules and fields inherit.
 #[derive(Clone, Default)]
-struct Scope {
+pub(super) struct Scope {
     namespaces: BTreeMap<String, String>,
     locale: Option<Locale>,
-    findings: Rc<RefCell<Findings>>,
+    /// The variables of templates, and the fields of `parent`.
+    names: Vec<String>,
+    parent_names: Vec<String>,
+    pub findings: Rc<RefCell<Findings>>,
 }
 
 /// See the fields of [`RuleSet`].
 #[derive(Default)]
-struct Findings {
+pub(super) struct Findings {
     warnings: Vec<String>,
     is_extended: bool,
+    /// Names that are checked once the whole file is read, each with its position.
+    rule_uses: Vec<(String, RuleError)>,
+    carried_uses: Vec<(String, RuleError)>,
+    pub carried: Vec<String>,
+    /// Whether a template reads `carried` other than by a name.
+    uses_all_carried: bool,
+}
+
+/// The names that a file uses.
+impl Scope {
+    pub(super) fn with_names(&self, names: &[String]) -> Self {
+        let mut scope = self.clone();
+        scope.names.extend_from_slice(names);
+        scope
+    }
+
+    /// Checks the names in a template that was compiled from `yaml`.
+    pub(super) fn template(
+        &self,
+        yaml: &Yaml,
+        compiled: std::result::Result<Template, String>,
+    ) -> Result<Template> {
+        let template =
+            compiled.and_then(|it| it.check_names(&self.names).map(|()| it)).map_err(|it| yaml.error(it))?;
+        for path in &template.paths {
+            match path.split('.').collect::<Vec<_>>()[..] {
+                ["carried", name, ..] => {
+                    self.findings.borrow_mut().carried_uses.push((name.into(), yaml.error("")))
+                }
+                ["carried"] => self.findings.borrow_mut().uses_all_carried = true,
+                ["parent", name, ..]
+                    if !self.parent_names.is_empty() && !self.parent_names.iter().any(|it| it == name) =>
+                {
+                    let known: Vec<&str> = self.parent_names.iter().map(String::as_str).collect();
+                    return Err(yaml.error(unknown("field of `within`", name, &known)));
+                }
+                _ => {}
+            }
+        }
+        Ok(template)
+    }
+
+    pub(super) fn expression_at(&self, owner: &Yaml, key: &str) -> Result<Option<Template>> {
+        let compile = |yaml: &Yaml| self.template(yaml, Ok(yaml.compile(Template::expression)?));
+        owner.get(key).map(compile).transpose()
+    }
+
+    pub(super) fn rule_name(&self, yaml: &Yaml) -> Result<String> {
+        let name = yaml.compile(|name| Ok(name.to_owned()))?;
+        self.findings.borrow_mut().rule_uses.push((name.clone(), yaml.error("")));
+        Ok(name)
+    }
+
+    /// An entry of `carry`: a variable, or a value that is passed on.
+    pub(super) fn carried_name(&self, yaml: &Yaml) -> Result<String> {
+        let (name, mut findings) = (yaml.compile(|name| Ok(name.to_owned()))?, self.findings.borrow_mut());
+        if self.names.contains(&name) {
+            findings.carried.push(name.clone());
+        } else {
+            findings.carried_uses.push((name.clone(), yaml.error("")));
+        }
+        Ok(name)
+    }
 }
 
 impl Scope {
-    fn extended_if(&self, condition: bool) {
+    pub(super) fn extended_if(&self, condition: bool) {
         self.findings.borrow_mut().is_extended |= condition;
     }
 
@@ -88,22 +207,65 @@ impl Scope {
     }
 
     fn rule(&self, yaml: &Yaml) -> Result<Rule> {
-        yaml.check_keys(&["name", "match", "each", "fields", "follow", "namespaces", "locale"])?;
+        yaml.check_keys(&[RULE_KEYS, NEWER_RULE_KEYS].concat())?;
+        self.extended_if(yaml.entries().any(|(key, _)| NEWER_RULE_KEYS.contains(&key)));
         let name = yaml.string_at("name")?.ok_or_else(|| yaml.error("the rule has no name; add `name:`"))?;
         let filter = yaml.get("match").map(filter).transpose()?.unwrap_or_default();
+        let (mut in_item, mut within, mut parent_fields) = (self.clone(), Vec::new(), Vec::new());
+        if let Some(enclosing) = yaml.get("within") {
+            within = self.sources(enclosing, &["fields"])?;
+            parent_fields = self.fields(enclosing, "parent.", &within)?;
+            in_item.parent_names = parent_fields.iter().map(|field| field.name.to_string()).collect();
+            in_item.names.push("parent".into());
+            if yaml.get("each").is_none() {
+                return Err(enclosing.error("`within` says where `each` selects; add `each:`"));
+            }
+        }
         let each = yaml
             .get("each")
             .map(|each| non_empty(self.sources(each, &[])?, each))
             .transpose()?
             .unwrap_or_default();
-        let fields = self.fields(yaml, "", &each)?;
+        let fields = in_item.fields(yaml, "", &each)?;
+        let names: Vec<String> = fields.iter().map(|field| field.name.to_string()).collect();
+        let of_item = [&names, &in_item.names[self.names.len()..]].concat();
+        let in_link = Self { names: self.names.clone(), ..in_item.clone() };
         let follow: Vec<_> =
-            yaml.list_at("follow")?.iter().map(|link| self.link(link)).collect::<Result<_>>()?;
-        let selects = fields.iter().any(|field| field.reads(Format::Html) || field.reads(Format::Json));
-        if !selects && (follow.is_empty() || !each.is_empty()) {
+            yaml.list_at("follow")?.iter().map(|link| in_link.link(link, &of_item)).collect::<Result<_>>()?;
+        let selects = |field: &Field| {
+            field.reads(Format::Html) || field.reads(Format::Json) || field.template.is_some()
+        };
+        if !fields.iter().any(selects) && (follow.is_empty() || !each.is_empty()) {
             return Err(yaml.error(format!("rule `{name}` extracts nothing; add `fields:` with a selector")));
         }
-        Ok(Rule { name, filter, each, fields, follow })
+        if fields.is_empty() {
+            forbid(yaml, &["when", "key"], "applies to items; add `fields:`")?;
+        }
+        let emits = yaml.flag_at("emit")?.unwrap_or(true);
+        if !emits {
+            forbid(yaml, &["key"], "has no effect with `emit: false`; remove one")?;
+            if fields.iter().any(|field| field.download) {
+                return Err(yaml.error("`download` has no effect with `emit: false`; remove one"));
+            }
+        }
+        let known: Vec<&str> = names.iter().map(String::as_str).collect();
+        let field = |name: &str| {
+            known.contains(&name).then(|| name.to_owned()).ok_or_else(|| unknown("field", name, &known))
+        };
+        Ok(Rule {
+            name,
+            filter,
+            is_named: false,
+            within,
+            parent_fields,
+            each,
+            when: in_item.with_names(&names).expression_at(yaml, "when")?,
+            emits,
+            key: yaml.list_at("key")?.iter().map(|name| name.compile(field)).collect::<Result<_>>()?,
+            fields,
+            follow,
+            paginate: yaml.get("paginate").map(|paginate| self.paginate(paginate)).transpose()?,
+        })
     }
 
     /// The `fields` of a rule or field, which are evaluated on the matches of `context`.
@@ -115,8 +277,10 @@ impl Scope {
         if context.iter().any(|source| source.regex.is_some()) {
             return Err(yaml.error("fields cannot select from the result of a `regex`; move it into a field"));
         }
-        let compile = |(name, yaml)| {
-            let field = self.nested(yaml)?.field(name, yaml, prefix)?;
+        let mut scope = self.clone();
+        let compile = |(name, yaml): (&str, &Yaml)| {
+            let field = scope.nested(yaml)?.field(name, yaml, prefix)?;
+            scope.names.push(name.to_owned());
             if context.is_empty()
                 || field.sources.is_empty()
                 || context.iter().any(|source| field.reads(source.selector.yields()))
@@ -137,13 +301,33 @@ impl Scope {
         let fields = self.fields(yaml, &format!("{path}."), &sources)?;
         let default = yaml.get("default").map(Yaml::json);
         let all = yaml.flag_at("all")?.unwrap_or(false);
-        if all || (fields.is_empty() && default.is_none()) {
+        self.extended_if(["template", "then", "download"].iter().any(|key| yaml.get(key).is_some()));
+        let template =
+            yaml.get("template").map(|it| self.template(it, Ok(it.compile(Template::value)?))).transpose()?;
+        if template.is_some() {
+            let keys = [SOURCE_KEYS, &["first-of", "fields", "all", "trim", "then"]].concat();
+            forbid(yaml, &keys, "cannot be next to `template`; to change a selected value, use `then`")?;
+        }
+        let then = self.with_names(&["value".to_owned()]).expression_at(yaml, "then")?;
+        let is_page_url = |path: &String| {
+            path == "page_url" || path == "url" && !self.names[PAGE_NAMES.len()..].contains(path)
+        };
+        let reads_page_url = template.iter().chain(&then).flat_map(|it| &it.paths).any(is_page_url);
+        let download = yaml.flag_at("download")?.unwrap_or(false);
+        if all || (fields.is_empty() && default.is_none() && template.is_none()) {
             sources = non_empty(sources, yaml)?;
         }
         if !fields.is_empty() {
             forbid(yaml, &["type", "trim"], "has no effect next to `fields`; move it into a nested field")?;
         }
         let kind = yaml.compile_at("type", Type::parse)?;
+        if download
+            && (kind.is_some_and(|kind| kind != Type::Url) || !prefix.is_empty() || !fields.is_empty())
+        {
+            return Err(yaml
+                .error("`download` applies only to a rule's own fields of `type: url`; move or change it"));
+        }
+        let kind = kind.or(download.then_some(Type::Url));
         self.extended_if(matches!(kind, Some(Type::Boolean | Type::Text | Type::Markdown)));
         if kind != Some(Type::Date) {
             forbid(yaml, &["format"], "applies only to dates; add `type: date`")?;
@@ -153,6 +337,10 @@ impl Scope {
             path,
             sources,
             fields,
+            template,
+            then,
+            reads_page_url,
+            download,
             conversion: Conversion {
                 kind,
                 locale: self.locale,
@@ -165,29 +353,8 @@ impl Scope {
         })
     }
 
-    fn link(&self, yaml: &Yaml) -> Result<Link> {
-        let priority = yaml.get("priority").map(|value| {
-            let priority = value.json();
-            self.extended_if(priority.is_string());
-            let priority = priority
-                .as_str()
-                .map_or_else(|| priority.to_string(), str::to_owned)
-                .trim()
-                .parse::<u8>()
-                .ok();
-            priority
-                .filter(|priority| *priority <= MAX_PRIORITY)
-                .ok_or_else(|| value.error("`priority` must be an integer from 0 to 9"))
-        });
-        Ok(Link {
-            sources: non_empty(self.sources(yaml, &["priority", "param"])?, yaml)?,
-            priority: priority.transpose()?,
-            param: yaml.string_at("param")?,
-        })
-    }
-
     /// The fallbacks of a list, or of a mapping that may also have the keys in `options`.
-    fn sources(&self, yaml: &Yaml, options: &[&str]) -> Result<Vec<Source>> {
+    pub(super) fn sources(&self, yaml: &Yaml, options: &[&str]) -> Result<Vec<Source>> {
         let list = if yaml.is_list() {
             yaml
         } else {
@@ -257,7 +424,7 @@ impl Scope {
     }
 }
 
-fn non_empty(sources: Vec<Source>, yaml: &Yaml) -> Result<Vec<Source>> {
+pub(super) fn non_empty(sources: Vec<Source>, yaml: &Yaml) -> Result<Vec<Source>> {
     if sources.is_empty() {
         Err(yaml.error("no selector; add `css:`, `xpath:` or `json:`"))
     } else {
@@ -265,7 +432,7 @@ fn non_empty(sources: Vec<Source>, yaml: &Yaml) -> Result<Vec<Source>> {
     }
 }
 
-fn forbid(yaml: &Yaml, keys: &[&str], reason: &str) -> Result<()> {
+pub(super) fn forbid(yaml: &Yaml, keys: &[&str], reason: &str) -> Result<()> {
     match yaml.entries().find(|(key, _)| keys.contains(key)) {
         Some((key, value)) => Err(value.error(format!("`{key}` {reason}"))),
         None => Ok(()),

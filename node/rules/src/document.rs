@@ -51,6 +51,12 @@ impl Page<'_> {
             || self.essence() == "application/pdf" && self.format() == Format::Binary
     }
 
+    /// Its body, decoded.
+    #[doc(hidden)]
+    pub fn text(&self) -> String {
+        Document::new(*self, &Storage::default()).decoded().text.to_string()
+    }
+
     pub(super) fn format(&self) -> Format {
         let essence = self.essence();
         // Many APIs leave their server's default content type in place.

@@ -6,6 +6,21 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 use url::Url;
 
+use super::{Metadata, Planned};
+
+/// An [`Extraction`] with what that released type cannot hold.
+#[derive(Debug, Default)]
+pub struct Results {
+    /// Its `follow` has the plain links.
+    pub extraction: Extraction,
+    /// The requests that are more than a plain link.
+    pub requests: Vec<Planned>,
+    /// The rule whose results were dropped, because the page only repeats earlier pages of its listing.
+    pub repeats: Option<String>,
+    /// If it was asked for.
+    pub metadata: Option<Metadata>,
+}
+
 /// Everything extracted from one page.
 #[derive(Clone, Debug, Default)]
 pub struct Extraction {
@@ -43,6 +58,19 @@ pub enum Data {
     List(Vec<Data>),
     /// Named fields.
     Object(Vec<(Arc<str>, Data)>),
+}
+
+impl Data {
+    /// The text of a field in an item's key, unless it is missing. `7` and `"7"` are the same.
+    pub(super) fn key_part(&self, name: &str) -> Option<String> {
+        let Self::Object(fields) = self else { return None };
+        match &fields.iter().find(|(own, _)| **own == *name)?.1 {
+            Self::Value(Value::Null) => None,
+            Self::Value(Value::String(text)) => Some(text.clone()).filter(|text| !text.trim().is_empty()),
+            Self::List(values) if values.is_empty() => None,
+            other => serde_json::to_string(other).ok(),
+        }
+    }
 }
 
 impl Serialize for Data {

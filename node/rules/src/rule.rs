@@ -4,18 +4,25 @@ use std::sync::Arc;
 
 use regex::Regex;
 use serde_json::Value;
+use url::Url;
 
 use super::convert::Conversion;
 use super::document::{Format, Page};
 use super::json::Projection;
+use super::request::paginate::Paginate;
+use super::request::plan::{Parameter, Plan, UrlTemplate};
+use super::request::start::Start;
 use super::select::Selector;
-use super::{RuleError, compile};
+use super::template::Template;
+use super::{Item, Planned, Request, RuleError, compile};
 
 /// A validated rule file.
 #[derive(Debug)]
 pub struct RuleSet {
     pub(super) rules: Vec<Rule>,
+    pub(super) start: Vec<Start>,
     pub(super) follow_only: bool,
+    pub(super) sitemaps: Option<bool>,
     /// Likely mistakes, each with its position.
     pub(super) warnings: Vec<String>,
     /// Whether it uses syntax that only cluster version 3 knows.
@@ -54,8 +61,62 @@ impl RuleSet {
 
     /// Whether any rule matches the page. Does not parse the body.
     pub fn applies(&self, page: &Page<'_>) -> bool {
+        self.applies_to(page, &Request::default())
+    }
+
+    /// The same for the response to a request.
+    #[doc(hidden)]
+    pub fn applies_to(&self, page: &Page<'_>, request: &Request) -> bool {
         let format = page.format();
-        self.rules.iter().any(|rule| rule.applies(page, format))
+        self.rules.iter().any(|rule| rule.applies(page, format, request))
+    }
+
+    /// Whether a request names this rule, so that it runs only on such pages.
+    #[doc(hidden)]
+    pub fn is_named(&self, name: &str) -> bool {
+        self.rules.iter().any(|rule| rule.is_named && rule.name == name)
+    }
+
+    /// Whether a rule could run on the page that a plain link to `url` leads to.
+    #[doc(hidden)]
+    pub fn wants(&self, url: &Url) -> bool {
+        self.rules.iter().any(|rule| !rule.is_named && rule.filter.accepts_url(url))
+    }
+
+    /// Whether the sitemaps in robots.txt are read. Under `follow-only`, rules with links of their own must ask for them.
+    #[doc(hidden)]
+    pub fn reads_sitemaps(&self, seed_is_front_page: bool) -> bool {
+        let has_links = self.rules.iter().any(|rule| !rule.follow.is_empty() || rule.paginate.is_some());
+        self.sitemaps.unwrap_or(!self.follow_only || seed_is_front_page && !has_links)
+    }
+
+    /// Whether `follow-only` may leave out those sitemaps although the file does not say so.
+    #[doc(hidden)]
+    pub fn omits_sitemaps(&self) -> bool {
+        self.follow_only && self.sitemaps.is_none()
+    }
+
+    /// The requests of `start`.
+    #[doc(hidden)]
+    pub fn start(&self) -> impl Iterator<Item = Planned> {
+        // Each was built once when the file was compiled.
+        self.start.iter().flat_map(Start::requests).flatten()
+    }
+
+    /// The values of the item's key, if its rule has one and none is missing.
+    #[doc(hidden)]
+    pub fn key_of(&self, item: &Item) -> Option<Vec<String>> {
+        let key = &self.rules.iter().find(|rule| rule.name == item.rule && !rule.key.is_empty())?.key;
+        key.iter().map(|name| item.data.key_part(name)).collect()
+    }
+
+    /// The rule and the position of each field with `download`.
+    #[doc(hidden)]
+    pub fn downloads(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.rules.iter().flat_map(|rule| {
+            let fields = rule.fields.iter().enumerate().filter(|(_, field)| field.download);
+            fields.map(|(position, _)| (rule.name.as_str(), position))
+        })
     }
 }
 
@@ -63,10 +124,19 @@ impl RuleSet {
 pub(super) struct Rule {
     pub name: String,
     pub filter: Filter,
+    /// Whether a request names it. It then runs only on the responses to such requests.
+    pub is_named: bool,
+    /// What `each` selects from; empty for the page.
+    pub within: Vec<Source>,
+    pub parent_fields: Vec<Field>,
     /// Empty for one item per page.
     pub each: Vec<Source>,
     pub fields: Vec<Field>,
+    pub when: Option<Template>,
+    pub emits: bool,
+    pub key: Vec<String>,
     pub follow: Vec<Link>,
+    pub paginate: Option<Paginate>,
 }
 
 /// A rule's `match`. An empty list accepts every page.
@@ -85,7 +155,12 @@ pub(super) struct Field {
     /// Fallbacks in order. Empty for a field that only groups others or has a constant default.
     pub sources: Vec<Source>,
     pub fields: Vec<Field>,
+    pub template: Option<Template>,
     pub conversion: Conversion,
+    pub then: Option<Template>,
+    /// Whether its value may be computed from the page's URL.
+    pub reads_page_url: bool,
+    pub download: bool,
     pub all: bool,
     pub required: bool,
     pub trim: Option<bool>,
@@ -102,28 +177,65 @@ pub(super) struct Source {
 /// An entry of `follow`.
 #[derive(Debug)]
 pub(super) struct Link {
-    pub sources: Vec<Source>,
-    pub priority: Option<u8>,
-    /// The query parameter of the page's URL that receives the value, for cursors.
-    pub param: Option<String>,
+    pub target: Target,
+    pub plan: Plan,
+    pub when: Option<Template>,
+    /// Whether it runs for each item instead of once for the page.
+    pub per_item: bool,
+}
+
+#[derive(Debug)]
+pub(super) enum Target {
+    Links(Vec<Source>),
+    /// The page's own request, with the selected value in a parameter.
+    Cursor(Vec<Source>, Parameter),
+    Url(UrlTemplate),
+    Submit(Vec<Source>),
+}
+
+impl Link {
+    pub(super) fn sources(&self) -> &[Source] {
+        match &self.target {
+            Target::Links(sources) | Target::Cursor(sources, _) | Target::Submit(sources) => sources,
+            Target::Url(_) => &[],
+        }
+    }
 }
 
 impl Rule {
-    pub(super) fn applies(&self, page: &Page<'_>, format: Format) -> bool {
-        let has_items = if self.each.is_empty() {
-            self.fields.iter().any(|field| field.reads(format))
-        } else {
-            reads(&self.each, format)
+    pub(super) fn applies(&self, page: &Page<'_>, format: Format, request: &Request) -> bool {
+        let is_meant =
+            if request.rules.is_empty() { !self.is_named } else { request.rules.contains(&self.name) };
+        is_meant && (self.reads(format) || self.reads_nothing()) && self.filter.accepts(page)
+    }
+
+    fn reads(&self, format: Format) -> bool {
+        let has_items = match [&self.within, &self.each].into_iter().find(|sources| !sources.is_empty()) {
+            Some(sources) => reads(sources, format),
+            None => self.fields.iter().chain(&self.parent_fields).any(|field| field.reads(format)),
         };
-        (has_items || self.follow.iter().any(|link| reads(&link.sources, format)))
-            && self.filter.accepts(page)
+        let runs_alone = |link: &&Link| !link.per_item || self.each.is_empty();
+        has_items || self.follow.iter().filter(runs_alone).any(|link| reads(link.sources(), format))
+    }
+
+    /// Whether it has only templates, which work on any page.
+    pub(super) fn reads_nothing(&self) -> bool {
+        !self.reads(Format::Html) && !self.reads(Format::Json)
     }
 
     /// Adds the parts of a JSON page that this rule reads.
     pub(super) fn project(&self, root: &mut Projection) {
-        project(&self.each, &self.fields, root);
+        let selects_in_item = self.follow.iter().any(|link| link.per_item && !link.sources().is_empty());
+        // Without fields, all of each match is kept.
+        let fields: &[Field] = if selects_in_item && !self.each.is_empty() { &[] } else { &self.fields };
+        if self.within.is_empty() {
+            project(&self.each, fields, root);
+            project(&[], &self.parent_fields, root);
+        } else {
+            project(&self.within, &[], root);
+        }
         for link in &self.follow {
-            project(&link.sources, &[], root);
+            project(link.sources(), &[], root);
         }
     }
 }
@@ -132,6 +244,11 @@ impl Field {
     pub(super) fn reads(&self, format: Format) -> bool {
         reads(&self.sources, format)
             || (self.sources.is_empty() && self.fields.iter().any(|field| field.reads(format)))
+    }
+
+    /// `then` may turn a list into anything.
+    pub(super) fn is_list(&self) -> bool {
+        self.all && self.then.is_none()
     }
 }
 
@@ -153,15 +270,20 @@ fn project(sources: &[Source], fields: &[Field], context: &mut Projection) {
     }
 }
 
+fn allows<T>(list: &[T], test: impl Fn(&T) -> bool) -> bool {
+    list.is_empty() || list.iter().any(test)
+}
+
 impl Filter {
     fn accepts(&self, page: &Page<'_>) -> bool {
-        fn allows<T>(list: &[T], test: impl Fn(&T) -> bool) -> bool {
-            list.is_empty() || list.iter().any(test)
-        }
-        let host = page.url.host_str().unwrap_or_default();
+        allows(&self.content_types, |wanted| page.essence().contains(wanted.as_str()))
+            && self.accepts_url(page.url)
+    }
+
+    fn accepts_url(&self, url: &Url) -> bool {
+        let host = url.host_str().unwrap_or_default();
         allows(&self.hosts, |wanted| {
             host.strip_suffix(wanted.as_str()).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-        }) && allows(&self.content_types, |wanted| page.essence().contains(wanted.as_str()))
-            && allows(&self.urls, |pattern| pattern.is_match(page.url.as_str()))
+        }) && allows(&self.urls, |pattern| pattern.is_match(url.as_str()))
     }
 }

@@ -39,7 +39,7 @@ impl RuleSet {
     pub fn item_types(&self) -> ItemTypes {
         let describe = |field: &Field| FieldType {
             name: field.name.to_string(),
-            value: match field.conversion.kind {
+            value: match field.conversion.kind.filter(|_| field.all == field.is_list()) {
                 Some(Type::Number) => ValueType::Number,
                 Some(Type::Date) => ValueType::Date,
                 Some(Type::Boolean) => ValueType::Boolean,
@@ -47,9 +47,9 @@ impl RuleSet {
                     ValueType::Text
                 }
             },
-            list: field.all,
+            list: field.is_list(),
         };
-        let with_fields = self.rules.iter().filter(|rule| !rule.fields.is_empty());
+        let with_fields = self.rules.iter().filter(|rule| rule.emits && !rule.fields.is_empty());
         with_fields.map(|rule| (rule.name.clone(), rule.fields.iter().map(describe).collect())).collect()
     }
 }

@@ -1,6 +1,7 @@
 //! YAML values that know their position, so that every error in a rule file has a line and a column.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
@@ -20,6 +21,11 @@ pub struct RuleError {
 }
 
 impl RuleError {
+    /// Another error at the same position.
+    pub(super) fn with_message(&self, message: String) -> Self {
+        Self { message, ..*self }
+    }
+
     fn new(location: Option<Location>, message: impl Into<String>) -> Self {
         let (line, column) = location.map_or((1, 1), |at| (at.line().max(1), at.column().max(1)));
         Self { line, column, message: message.into() }
@@ -132,6 +138,18 @@ impl Yaml {
                 value.json().as_bool().ok_or_else(|| value.error(format!("`{key}` must be true or false")))
             })
             .transpose()
+    }
+
+    /// Also takes the digits in a string.
+    pub(super) fn integer_at(&self, key: &str, range: RangeInclusive<i64>) -> Result<Option<i64>> {
+        let integer = |yaml: &Yaml| {
+            let value = yaml.json();
+            let number = value.as_str().map_or(value.as_i64(), |text| text.trim().parse().ok());
+            number.filter(|number| range.contains(number)).ok_or_else(|| {
+                yaml.error(format!("`{key}` must be an integer from {} to {}", range.start(), range.end()))
+            })
+        };
+        self.get(key).map(integer).transpose()
     }
 
     pub(super) fn json(&self) -> Value {

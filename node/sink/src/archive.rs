@@ -20,11 +20,15 @@ pub const MAX_BODY: u64 = 64 << 20;
 
 /// Our extension field for the canonical form of a URL that was requested in another.
 pub(crate) const CANONICAL_URI: &str = "Dolomedes-Canonical-URI";
+/// Our extension field for the `request` of a page's record.
+pub(crate) const REQUEST: &str = "Dolomedes-Request";
 
 /// A `response` or `revisit` record.
 pub struct Capture {
     /// The requested URL, in canonical form if the record has that.
     pub url: Url,
+    /// What a rule has added to the request.
+    pub request: Option<dolomedes_rules::RequestRecord>,
     /// When it was fetched, as the archive states it.
     pub date: String,
     /// `WARC-Payload-Digest`, by which a revisit names its original.
@@ -68,6 +72,7 @@ impl Reader {
                     let is_304 = field("warc-profile").ends_with("/server-not-modified");
                     Some(Capture {
                         url,
+                        request: serde_json::from_str(&field(REQUEST)).ok(),
                         truncated: fields.contains_key("warc-truncated"),
                         date: field("warc-date").into_owned(),
                         digest: field("warc-payload-digest").into_owned(),

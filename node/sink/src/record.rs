@@ -2,6 +2,7 @@
 //! the [`Exchange`] for a WARC file and the data for crash recovery. This module only encodes; [`crate::sink`] writes.
 
 mod envelope;
+mod file;
 mod outcome;
 mod page;
 mod skip;
@@ -9,6 +10,7 @@ mod skip;
 pub use self::page::OptionalKeys;
 pub use self::{
     envelope::{Capture, Envelope, Exchange, Extras, Truncated},
+    file::{FILES_DIR, StoredFile},
     outcome::UrlOutcome,
     page::{LinkCounts, PageRecord, RobotsFlags, Timings, Word, blake3_digest, millis},
     skip::{SKIPPED_FILE, SkipCounts, SkipReason, SkippedLink},

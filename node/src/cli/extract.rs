@@ -1,7 +1,7 @@
 //! `dolomedes extract`: applies rules to WARC files without fetching.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{HashMap, HashSet, VecDeque},
     io::{self, BufWriter, StdoutLock, Write as _},
     path::PathBuf,
     sync::Arc,
@@ -16,7 +16,7 @@ use dolomedes_document::scan::ContentType;
 use dolomedes_netproto::fetch::{Limits, decode_body};
 use dolomedes_sink::{
     archive::{Capture, MAX_BODY, Reader},
-    items::{self, Health, Input, Pending, RuleVersion},
+    items::{self, Comparison, Health, Input, Pending, RuleVersion},
 };
 use url::Url;
 
@@ -27,6 +27,8 @@ const MAX_PENDING: usize = 256;
 const MAX_PENDING_BYTES: usize = 32 << 20;
 /// Revisit records that wait for one further pass over the files.
 const MAX_REVISITS: usize = 50_000;
+/// Keys of items that are remembered, in about 500 MiB.
+const MAX_KEYS: usize = 20_000_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
@@ -46,10 +48,21 @@ pub(super) struct ExtractArgs {
 pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Exit> {
     let version = Arc::new(RuleVersion::load(&args.rules).map_err(Usage)?);
     version.rules.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
+    if version.rules.downloads().next().is_some() {
+        eprintln!("warning: nothing is fetched, so fields with `download` keep their URLs");
+    }
     let mut health = Health::default();
     health.set_rules(version.rules.names());
     let out = BufWriter::new(io::stdout().lock());
-    let mut run = Run { version, health, out, pending: VecDeque::new(), pages: 0, reported: Instant::now() };
+    let mut run = Run {
+        version,
+        health,
+        out,
+        pending: VecDeque::new(),
+        keys: HashSet::new(),
+        pages: 0,
+        reported: Instant::now(),
+    };
     let complete = match run.all(&args.files) {
         // The reader closed the pipe, as with `| head`.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Exit::Done),
@@ -73,6 +86,7 @@ struct Run {
     out: BufWriter<StdoutLock<'static>>,
     /// With the URL and size of each page.
     pending: VecDeque<(Url, usize, Pending)>,
+    keys: HashSet<u128>,
     pages: u64,
     reported: Instant,
 }
@@ -91,6 +105,7 @@ impl Run {
                     eprintln!("warning: {url}: the record has no HTTP response")
                 }
                 Ok(capture) if !(200..300).contains(&capture.status) || capture.status == 206 => {}
+                Ok(Capture { request: Some(request), .. }) if request.download => {}
                 Ok(mut capture) => match capture.body.take() {
                     Some(body) => self.extract(capture, body)?,
                     None => revisits.push(capture),
@@ -131,7 +146,7 @@ impl Run {
     }
 
     fn extract(&mut self, capture: Capture, body: Bytes) -> io::Result<()> {
-        let Capture { url, headers, date, truncated, .. } = capture;
+        let Capture { url, request, headers, date, truncated, .. } = capture;
         let (body, cut) = decode_body(
             &headers,
             body,
@@ -141,8 +156,11 @@ impl Run {
             eprintln!("warning: {url}: skipped, because it is a bot challenge of {vendor}");
             return Ok(());
         }
+        let id_url = request.as_ref().and_then(|request| items::id_url(url.as_str(), request));
+        let with = Comparison { id_url, ..Comparison::default() };
         let input = Input {
             url: url.clone(),
+            request: request.map(|request| request.to_request()).unwrap_or_default().into(),
             content_type: ContentType::of(&headers),
             body,
             truncated: truncated || cut.is_some(),
@@ -151,7 +169,7 @@ impl Run {
         self.pending.push_back((
             url,
             input.body.len(),
-            Pending::start(input, Some(self.version.clone()), None),
+            Pending::start(input, Some(self.version.clone()), None, false, with),
         ));
         self.drain(MAX_PENDING)
     }
@@ -162,7 +180,14 @@ impl Run {
             || self.pending.iter().map(|(_, bytes, _)| bytes).sum::<usize>() > MAX_PENDING_BYTES
         {
             let Some((url, _, pending)) = self.pending.pop_front() else { break };
-            let output = pending.wait();
+            let mut output = pending.wait();
+            if self.keys.len() >= MAX_KEYS {
+                eprintln!(
+                    "warning: over {MAX_KEYS} keys; further items may repeat earlier ones, with the same id"
+                );
+                self.keys.clear();
+            }
+            output.settle_offline(&mut self.keys);
             self.out.write_all(&output.lines)?;
             output.rest.notes.iter().for_each(|note| eprintln!("warning: {url}: {note}"));
             self.health.count(&output.rest.counts).iter().for_each(|warning| eprintln!("warning: {warning}"));

@@ -47,19 +47,6 @@ pub(super) fn run(args: FetchArgs) -> anyhow::Result<Exit> {
     Ok(if good { Exit::Done } else { Exit::Failed })
 }
 
-/// The successful response at the end of a URL's redirects, with its own URL.
-pub(super) async fn document(url: Url, network: &NetworkConfig) -> anyhow::Result<(Url, Fetched)> {
-    let Hop { url, exchange, note, .. } =
-        Box::pin(fetch(url, network, false)).await?.pop().context("no request was made")?;
-    let response = exchange.with_context(|| format!("cannot fetch {url}"))?;
-    anyhow::ensure!(
-        response.status.is_success(),
-        "cannot fetch {url}: {}",
-        note.unwrap_or_else(|| response.status.to_string())
-    );
-    Ok((url, response))
-}
-
 struct Hop {
     url: Url,
     robots: Option<Value>,

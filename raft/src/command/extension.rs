@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::{Command, Refusal, rounds};
+use super::{Command, Refusal, item_keys, rounds};
 
 /// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
 /// [`Reply`](super::Reply).
@@ -23,6 +23,8 @@ pub enum Extension {
     CompleteVisits(rounds::CompleteVisits),
     #[doc(hidden)]
     Adopt(rounds::Adopt),
+    #[doc(hidden)]
+    ClaimKeys(item_keys::ClaimKeys),
     /// Writes the checkpoint with this name.
     #[cfg(test)]
     Example(String),
@@ -50,7 +52,9 @@ impl Extension {
     pub fn since(&self) -> u32 {
         match *self {
             Self::SetAuthority(_) => 3,
-            Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) => rounds::SINCE,
+            Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) | Self::ClaimKeys(_) => {
+                rounds::SINCE
+            }
             #[cfg(test)]
             Self::Example(_) => 3,
         }
@@ -87,6 +91,7 @@ impl Extension {
             Self::SetRounds(set) => (2, set.encode_to_vec()),
             Self::CompleteVisits(complete) => (3, complete.encode_to_vec()),
             Self::Adopt(adopt) => (4, adopt.encode_to_vec()),
+            Self::ClaimKeys(claim) => (5, claim.encode_to_vec()),
         };
         EncodedExtension { number, body: body.into() }
     }
@@ -139,6 +144,7 @@ impl EncodedExtension {
             2 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetRounds),
             3 => prost::Message::decode(self.body.clone()).ok().map(Extension::CompleteVisits),
             4 => prost::Message::decode(self.body.clone()).ok().map(Extension::Adopt),
+            5 => prost::Message::decode(self.body.clone()).ok().map(Extension::ClaimKeys),
             _ => None,
         };
         // prost skips unknown fields, which would let replicas of different releases apply different commands.

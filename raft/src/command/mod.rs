@@ -6,6 +6,8 @@
 mod cluster;
 mod coordination;
 mod extension;
+#[doc(hidden)]
+pub mod item_keys;
 mod queue;
 #[doc(hidden)]
 pub mod rounds;

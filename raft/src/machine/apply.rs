@@ -117,6 +117,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Extension::SetAuthority(ref set) => self.set_authority(set),
             Extension::SetRounds(ref set) => self.set_rounds(set),
             Extension::Adopt(ref adopt) => self.adopt(adopt),
+            Extension::ClaimKeys(ref claim) => self.claim_keys(claim),
             Extension::CompleteVisits(ref with) => match with.complete() {
                 Some(Command::Complete { queue, consumer, completions, released_upto }) => {
                     self.complete(queue, consumer, &completions, released_upto, &with.visits)

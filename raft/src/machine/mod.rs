@@ -12,6 +12,7 @@ mod complete;
 mod feed;
 mod forget;
 mod idempotent;
+mod item_keys;
 mod key_context;
 mod lease;
 pub mod limits;

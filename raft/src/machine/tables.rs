@@ -95,12 +95,14 @@ pub(super) enum Table {
     Tracked = 37,
     /// queue, due, fingerprint: ended messages by the time of their next visit.
     Due = 38,
+    /// queue, hash of an item's key → the message that has claimed it.
+    ItemKey = 39,
 }
 
 impl Table {
     /// The tables whose rows belong to one queue, all that [`Command::DropQueue`](crate::command::Command::DropQueue)
     /// removes.
-    pub(super) const OF_QUEUE: [Table; 15] = [
+    pub(super) const OF_QUEUE: [Table; 16] = [
         Table::Queue,
         Table::Spec,
         Table::Key,
@@ -116,6 +118,7 @@ impl Table {
         Table::Held,
         Table::Tracked,
         Table::Due,
+        Table::ItemKey,
     ];
 }
 
@@ -228,6 +231,10 @@ impl Tables {
 
     pub(super) fn tracked(&self, queue: QueueId, fingerprint: u128) -> Vec<u8> {
         self.start(Table::Tracked).u64(queue).u128(fingerprint).build()
+    }
+
+    pub(super) fn item_key(&self, queue: QueueId, key: u128) -> Vec<u8> {
+        self.start(Table::ItemKey).u64(queue).u128(key).build()
     }
 
     pub(super) fn due(&self, queue: QueueId, at: LogTime, fingerprint: u128) -> Vec<u8> {

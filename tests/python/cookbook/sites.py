@@ -43,7 +43,9 @@ def serialize(response: Response, with_body: bool = True) -> bytes:
     return "\r\n".join([*lines, "", ""]).encode() + (response.body if with_body else b"")
 
 
-async def converse(sites: dict[str, Handler], reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def converse(
+    sites: dict[str, Handler], log: bool, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
     try:
         while True:
             try:
@@ -51,6 +53,8 @@ async def converse(sites: dict[str, Handler], reader: asyncio.StreamReader, writ
             except (ValueError, asyncio.LimitOverrunError) as error:
                 writer.write(serialize(Response(400, str(error).encode(), headers={"Connection": "close"})))
                 return
+            if log:
+                print(request.method, request.path, flush=True)
             handler = sites.get(request.path[1:].partition("/")[0])
             writer.write(serialize(handler(request) if handler else NOT_FOUND, request.method != "HEAD"))
             await writer.drain()
@@ -62,8 +66,8 @@ async def converse(sites: dict[str, Handler], reader: asyncio.StreamReader, writ
         writer.close()
 
 
-async def serve(scale: int) -> None:
-    server = await asyncio.start_server(partial(converse, routes(scale)), "127.0.0.1", 0, backlog=1024)
+async def serve(scale: int, log: bool) -> None:
+    server = await asyncio.start_server(partial(converse, routes(scale), log), "127.0.0.1", 0, backlog=1024)
     print("listening", server.sockets[0].getsockname()[1], flush=True)
     await asyncio.to_thread(sys.stdin.buffer.read)
     server.close()
@@ -72,4 +76,5 @@ async def serve(scale: int) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--scale", type=int, default=1, help="multiplies the size of the catalog")
-    asyncio.run(serve(parser.parse_args().scale))
+    parser.add_argument("--log", action="store_true", help="prints a line for each request")
+    asyncio.run(serve(**vars(parser.parse_args())))

@@ -12,7 +12,7 @@ use super::fault::{Cause, Fault};
 use super::message::Message;
 use super::session::Session;
 use crate::fetch::deadline::within;
-use crate::fetch::exchange::{Head, Request};
+use crate::fetch::exchange::{Head, Outgoing};
 use crate::fetch::failure::FailureKind;
 use crate::fetch::phase::Phase;
 use crate::fetch::timings::Timings;
@@ -21,7 +21,7 @@ use crate::fetch::timings::Timings;
 const RECHECK: Duration = Duration::from_millis(100);
 
 pub(super) struct Attempt<'a> {
-    pub(super) request: &'a Request,
+    pub(super) request: &'a Outgoing,
     pub(super) sent: &'a (dyn Fn() + Send + Sync),
     pub(super) link: &'a Link,
     /// The connection was dialled for this request.

@@ -12,7 +12,7 @@ use super::bounded::Stream;
 use super::fault::Fault;
 use super::session::Session;
 use crate::fetch::body::Cut;
-use crate::fetch::exchange::Request;
+use crate::fetch::exchange::{Outgoing, Request};
 use crate::fetch::failure::FailureKind;
 use crate::fetch::read::Chunks;
 
@@ -35,7 +35,7 @@ pub(in crate::fetch) struct Message {
 }
 
 impl Message {
-    pub(super) async fn send(session: Arc<Session>, request: &Request) -> Result<Self, Fault> {
+    pub(super) async fn send(session: Arc<Session>, request: &Outgoing) -> Result<Self, Fault> {
         let _in_flight = session.begin_request();
         let head = request_head(request).map_err(|error| Fault::new(FailureKind::InvalidUrl, error))?;
         let mut stream = session.sender.clone().send_request(head).await.map_err(|error| match error {
@@ -46,6 +46,9 @@ impl Message {
             _ => session.fault(&error),
         })?;
         // A server may stop reading and still respond. Any other error recurs when the response is read.
+        if !request.body.is_empty() {
+            let _ = stream.send_data(request.body.clone()).await;
+        }
         let _ = stream.finish().await;
         let bodiless = request.method == Method::HEAD;
         Ok(Self { stream, session, remaining: None, bodiless, overlong: false, _in_flight })

@@ -34,7 +34,7 @@ use self::fault::{Cause, Fault};
 use self::message::Message;
 pub(super) use self::origins::Route;
 use super::config::{ConfigError, FetcherConfig, Http3Mode, HttpVersions, TransportOptions};
-use super::exchange::{Head, Request, origin, shown};
+use super::exchange::{Head, Outgoing, Request, origin, shown};
 use super::failure::{FailureKind, FetchFailure};
 use super::guard::AddressGuard;
 use super::names::Names;
@@ -128,7 +128,7 @@ impl Http3 {
     /// Sends the request and waits for the response head. `None` if TCP is to carry the request instead.
     pub(super) async fn send(
         self: &Arc<Self>,
-        request: &Request,
+        request: &Outgoing,
         sent: &(dyn Fn() + Send + Sync),
         route: Route,
         slot: &mut QuicSlot,

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use dolomedes_options::{
     ChangeBy, CrawlOptions, JobOptions, document::Validator, file, options::MergeDefaults as _, redact,
 };
-use dolomedes_rules::{Content, ContentFormat};
+use dolomedes_rules::{Content, ContentFormat, RuleSet};
 use dolomedes_sink::{items::RuleVersion, sink::SinkConfig};
 use url::Url;
 
@@ -33,8 +33,7 @@ pub fn resolve(flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
 }
 
 fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
-    let only_file = options.urls.is_empty() && options.seeds.is_some();
-    let seeds = if only_file { Vec::new() } else { seeds(&options.urls)? };
+    let seeds = if options.urls.is_empty() { Vec::new() } else { seeds(&options.urls)? };
     let out = absolute(options.out.as_deref().unwrap_or(Path::new("dolomedes-out")))?;
     let data_dir = absolute(options.data_dir.as_deref().unwrap_or(Path::new("dolomedes-data")))?;
     ensure!(
@@ -42,13 +41,17 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
         "--out and --data-dir must be different directories; both are `{}`",
         out.display()
     );
+    let config = job(seeds, &options.job, data_dir, out)?;
+    if options.seeds.is_none() {
+        require_start(&config)?;
+    }
     Ok(CrawlConfig {
         fresh: options.fresh,
         retry_failed: options.retry_failed,
         refresh: options.refresh,
         seed_file: options.seeds,
         output: OutputConfig { json: options.json, quiet: options.quiet, hosts: options.hosts },
-        ..job(seeds, &options.job, data_dir, out)?
+        ..config
     })
 }
 
@@ -96,6 +99,15 @@ fn extraction(options: &JobOptions) -> anyhow::Result<ExtractConfig> {
         metadata: options.metadata,
         content: format.map(|format| Content { format, main: options.main_content }),
     })
+}
+
+/// Refuses a job that has neither seeds nor rules with `start`.
+pub fn require_start(config: &CrawlConfig) -> anyhow::Result<()> {
+    let has_start = |text: &String| RuleSet::parse(text).is_ok_and(|rules| rules.start().next().is_some());
+    if !config.job.seeds.is_empty() || config.extract.rules.as_ref().is_some_and(has_start) {
+        return Ok(());
+    }
+    seeds(&[]).map(drop)
 }
 
 /// Parses the start URLs of a crawl.

@@ -68,7 +68,13 @@ impl RunConfig {
             options.retry_status.iter().all(|status| (400..600).contains(status)),
             "--retry-status must be 400 to 599"
         );
-        anyhow::ensure!(options.assets || options.assets_host.is_empty(), "--assets-host needs --assets");
+        anyhow::ensure!(
+            options.assets
+                || options.rules.is_some()
+                || options.rules_text.is_some()
+                || options.assets_host.is_empty(),
+            "--assets-host needs --assets, or rules with downloads"
+        );
         let assets_hosts = options
             .assets_host
             .iter()

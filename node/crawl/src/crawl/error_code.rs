@@ -15,6 +15,8 @@ pub enum ErrorCode {
     Body(Cut),
     /// The response is a bot challenge or a CAPTCHA.
     Challenge,
+    /// The login failed, or did not give access to the page.
+    Login,
     /// A redirect names no target.
     RedirectWithoutLocation,
     /// A redirect's target is not a URL.
@@ -44,6 +46,7 @@ impl ErrorCode {
             Self::Status(status) => return format!("status_{status}").into(),
             Self::Body(cut) => cut.as_str(),
             Self::Challenge => "challenge",
+            Self::Login => "login_failed",
             Self::RedirectWithoutLocation => "redirect_without_location",
             Self::RedirectInvalid => "redirect_invalid",
             Self::RedirectScheme => "redirect_scheme",

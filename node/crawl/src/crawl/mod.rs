@@ -13,6 +13,7 @@ mod parse;
 mod recrawl;
 mod schedule;
 mod seeding;
+mod start;
 pub mod status;
 pub(crate) mod task;
 
@@ -29,6 +30,7 @@ use dolomedes_raft::{embedded::Embedded, group::Group};
 use dolomedes_sink::{sink::WarcOptions, totals::Totals};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::fetch::request::JOB as SITE_COOKIES;
 use self::{commit::finisher::Finisher, driver::Driver, fetch::visit::Visitor};
 pub use self::{
     error_code::{ErrorCode, NotRequested},
@@ -234,20 +236,25 @@ async fn work_on(
     stop: CancellationToken,
 ) -> anyhow::Result<RunResult> {
     let queue = attached.queue;
-    let mut requester = requester.with_seeds(&config.job.seeds, &attached.spec.seeds).for_job(&dirs.job);
     // A run that only delivers may be beside one that crawls, whose gauges it would overwrite.
     let _metrics = (!stop.is_cancelled()).then(|| crate::observe::observe_job(&dirs.job, watch.clone()));
-    let (listener, job) = (watch.clone(), dirs.job.clone());
-    requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
     let embedded = matches!(frontier, Frontier::Embedded(_));
     let exclusions = (!embedded && !config.job.exclude.is_empty())
         .then(|| Scope::new(ScopeKind::Any, &[], &[], &config.job.exclude))
         .transpose()?;
     let extractor =
         Arc::new(parse::extractor::Extractor::open(config, frontier, dirs, watch.clone(), clock).await?);
+    let version = extractor.current();
+    let roots = version.iter().flat_map(|version| start::roots(&version.rules)).collect::<Vec<_>>();
+    let seeds = [&config.job.seeds[..], &roots].concat();
+    let mut requester = requester.with_seeds(&seeds, &attached.spec.seeds).for_job(&dirs.job);
+    let (listener, job) = (watch.clone(), dirs.job.clone());
+    requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
+    let mut attached = attached;
+    attached.spec.seeds.extend(roots);
     let options_hash = fetch::visit::options_hash(config, &attached.spec.seeds);
     let open::Job { consumer, spool, mut supervisor, rules, already_finished } =
-        open::open(frontier, dirs, attached, config, &watch, clock).await?;
+        open::open(frontier, dirs, attached, config, version.as_deref(), &watch, clock).await?;
     let delivery = supervisor.outputs.clone();
     let end = if already_finished {
         Ok(End::Finished)
@@ -255,6 +262,9 @@ async fn work_on(
         let (identity, has_rounds) = (requester.identity, rules.has_rounds);
         let visitor = Visitor {
             requester,
+            frontier: frontier.clone(),
+            queue,
+            stored_files: fetch::visit::StoredFiles::default(),
             extractor: extractor.clone(),
             rules: rules.clone(),
             watch: watch.clone(),

@@ -13,8 +13,10 @@ use dolomedes_raft::{
     machine::read::State,
 };
 use dolomedes_sink::{
+    items::RuleVersion,
     sink::{
-        CommittedOffsets, JsonLines, Lines, LinesFile, Origin, Outputs, Sink, SkipLog, Warc, WarcOptions,
+        CommittedOffsets, Downloads, JsonLines, Lines, LinesFile, Origin, Outputs, Sink, SkipLog, Warc,
+        WarcOptions,
     },
     totals::Class,
 };
@@ -121,6 +123,7 @@ pub(super) async fn open(
     dirs: &JobDirs,
     job: AttachedJob,
     config: &CrawlConfig,
+    version: Option<&RuleVersion>,
     watch: &Arc<Watch>,
     clock: Clock,
 ) -> anyhow::Result<Job> {
@@ -133,7 +136,8 @@ pub(super) async fn open(
     let offsets = CommittedOffsets::open(&dirs.sinks)?;
     let records = JsonLines::open(&config.job.out, &offsets)?;
     let skip_log = SkipLog::open(&offsets, records.delivered_upto())?;
-    let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(skip_log), Box::new(records)];
+    let downloads = Downloads::new(&config.job.out, records.delivered_upto());
+    let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(skip_log), Box::new(downloads), Box::new(records)];
     if config.run.skipped {
         sinks.push(Box::new(Lines::open(LinesFile::Skipped, &config.job.out, &offsets)?));
     }
@@ -175,7 +179,9 @@ pub(super) async fn open(
     }
     let consumer = attach(frontier, dirs, spool.last_seq(), &outputs).await?;
     let mut replica = None;
-    if in_cluster && config.sinks.covers(config.extract.rules.is_some(), config.job.warc) {
+    let keeps_files =
+        version.is_some_and(|it| it.rules.downloads().next().is_some()) && !config.sinks.covers_files();
+    if in_cluster && !keeps_files && config.sinks.covers(config.extract.rules.is_some(), config.job.warc) {
         replica = Some(Replica::start(frontier, consumer, outputs.progress.remote_offset()).await?);
     }
     let supervisor = Supervisor {
@@ -194,6 +200,9 @@ pub(super) async fn open(
         seeds.push(rules.seed(seed).map_err(|error| dolomedes_options::Usage(error.into()))?);
     }
     enqueue(frontier, queue, seeds, |known| rules.known.insert(known)).await?;
+    if let Some(version) = version {
+        super::start::add(frontier, queue, &rules, &version.rules).await?;
+    }
 
     let info = frontier.info(queue).await?;
     watch.set_counters(info.counters);

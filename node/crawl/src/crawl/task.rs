@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use dolomedes_raft::command::rounds::Recurring;
+use dolomedes_rules::Request;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
+use prost::Message as _;
 use url::{Position, Url};
 
 use super::recrawl::legacy::LegacyRevisit;
@@ -45,6 +47,26 @@ pub struct Task {
     pub referrer: Option<String>,
 }
 
+/// What a payload has beside its [`Task`]. Only cluster version 3 can read it.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Details {
+    /// See [`spelling`].
+    #[prost(string, optional, tag = "1")]
+    pub spelling: Option<String>,
+    /// Never a plain one.
+    #[prost(message, optional, tag = "2")]
+    pub request: Option<Request>,
+}
+
+impl Details {
+    pub(crate) fn new(spelling: Option<&str>, request: &Request) -> Self {
+        Self {
+            spelling: spelling.map(str::to_owned),
+            request: (!request.is_plain()).then(|| request.clone()),
+        }
+    }
+}
+
 impl Task {
     /// A page `depth` links away from a seed.
     pub fn page(url: String, depth: u32) -> Self {
@@ -81,11 +103,10 @@ impl Task {
 
     /// The message payload.
     pub fn encode(&self) -> Vec<u8> {
-        self.encode_spelled(None)
+        self.encode_with(&Details::default())
     }
 
-    /// The payload with a [`spelling`]. Only cluster version 3 can read one.
-    pub(crate) fn encode_spelled(&self, spelling: Option<&str>) -> Vec<u8> {
+    pub(crate) fn encode_with(&self, details: &Details) -> Vec<u8> {
         let mut out = Encoder::versioned(1);
         out.str(&self.url).uint(u64::from(self.depth));
         match self.kind {
@@ -98,19 +119,18 @@ impl Task {
         out.option(self.referrer.as_deref(), |out, referrer| {
             out.str(referrer);
         });
-        if let Some(spelling) = spelling {
-            out.str(spelling);
+        if *details != Details::default() {
+            out.bytes(&details.encode_to_vec());
         }
         out.finish()
     }
 
     /// Reads a message payload.
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
-        Ok(Self::decode_spelled(payload)?.0)
+        Ok(Self::decode_with_details(payload)?.0)
     }
 
-    /// Also returns the [`spelling`].
-    pub(crate) fn decode_spelled(payload: &[u8]) -> Result<(Self, Option<String>), DecodeError> {
+    pub(crate) fn decode_with_details(payload: &[u8]) -> Result<(Self, Details), DecodeError> {
         let granted =
             Recurring::is_one(payload).then(|| Recurring::of(&Bytes::copy_from_slice(payload))).flatten();
         let payload = granted.as_ref().map_or(payload, |granted| &granted.payload);
@@ -128,11 +148,15 @@ impl Task {
         };
         let mut via = input.list(Decoder::u128)?;
         // A URL that has come due starts a chain of its own.
-        via.retain(|_| !granted.as_ref().is_some_and(|granted| granted.scheduled));
+        let is_due = granted.as_ref().is_some_and(|granted| granted.scheduled);
+        via.retain(|_| !is_due);
         let referrer = input.option(|input| Ok(input.str()?.to_owned()))?;
-        let spelling = (input.remaining() > 0).then(|| input.str().map(str::to_owned)).transpose()?;
+        let details = if input.remaining() > 0 { input.bytes()? } else { &[] };
+        let mut details = Details::decode(details).map_err(|_| input.error("unreadable request"))?;
+        // The pages before it were those of an earlier round.
+        details.request.iter_mut().filter(|_| is_due).for_each(|request| request.paging = None);
         input.finish()?;
-        Ok((Self { url, depth, kind, via, referrer }, spelling))
+        Ok((Self { url, depth, kind, via, referrer }, details))
     }
 }
 
@@ -163,8 +187,8 @@ mod tests {
             let kind = nesting.map_or(TaskKind::Page, |nesting| TaskKind::Sitemap { nesting });
             let task = Task { url, depth, kind, via, referrer };
             prop_assert_eq!(Task::decode(&task.encode()).unwrap(), task.clone());
-            let spelled = Task::decode_spelled(&task.encode_spelled(Some("/%7e")));
-            prop_assert_eq!(spelled.unwrap(), (task, Some("/%7e".into())));
+            let details = Details::new(Some("/%7e"), &Request { body: Some("a=b".into()), ..Request::default() });
+            prop_assert_eq!(Task::decode_with_details(&task.encode_with(&details)).unwrap(), (task, details));
         }
 
         #[test]

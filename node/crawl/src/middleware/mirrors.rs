@@ -151,6 +151,7 @@ async fn from_mirror<'a>(base: &Url, call: &Call<'a>, next: Next<'a>) -> Reply {
 
 impl Middleware for Mirrors {
     fn handle<'a>(&'a self, call: Call<'a>, next: Next<'a>) -> BoxFuture<'a, Reply> {
-        Box::pin(self.fetch(call, next))
+        // A POST may hold a password, and may be sent only once.
+        if call.request.method.is_safe() { Box::pin(self.fetch(call, next)) } else { next.run(call) }
     }
 }

@@ -24,6 +24,7 @@
 mod cookie_file;
 mod delay;
 mod headers;
+mod login;
 mod mirrors;
 mod proxies;
 pub mod spec;
@@ -32,9 +33,10 @@ mod tests;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use dolomedes_netproto::fetch::{FailureKind, FetchFailure, Fetched, Request, Timings};
-use dolomedes_options::host_pattern;
+use dolomedes_netproto::fetch::{FailureKind, FetchFailure, Fetched, Request, Timings, cookies::CookieJar};
+use dolomedes_options::{host_pattern, redact};
 pub use futures_util::future::BoxFuture;
+use http::{HeaderName, HeaderValue};
 use url::Url;
 
 /// One step of the chain.
@@ -49,6 +51,8 @@ pub trait Middleware: Send + Sync + 'static {
 pub struct Call<'a> {
     /// What to send. Mark secret header values as sensitive, which keeps them from archives and mirrors.
     pub request: Request,
+    /// The request's body, such as that of a POST.
+    pub body: bytes::Bytes,
     /// The page that linked to it.
     pub referrer: Option<&'a str>,
     /// Whether it fetches robots.txt.
@@ -59,6 +63,8 @@ pub struct Call<'a> {
     pub(crate) cookies: Vec<u8>,
     /// A mirror has a jar of its own, because cookies do not tell ports or a domain's hosts apart.
     pub(crate) is_mirrored: bool,
+    /// The host's politeness delay, for a step that sends several requests to it.
+    pub(crate) pause: Duration,
 }
 
 impl Call<'_> {
@@ -66,12 +72,30 @@ impl Call<'_> {
     pub fn new(request: Request) -> Self {
         Self {
             request,
+            body: bytes::Bytes::new(),
+            pause: Duration::ZERO,
             referrer: None,
             is_robots: false,
             proxy: None,
             cookies: Vec::new(),
             is_mirrored: false,
         }
+    }
+
+    /// Adds the method, headers and body that a rule has built.
+    pub(crate) fn built(mut self, built: &dolomedes_rules::Request) -> Self {
+        self.request.method = built.method.as_deref().and_then(|it| it.parse().ok()).unwrap_or_default();
+        self.body = built.body.clone().unwrap_or_default().into();
+        let own = built.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        for (name, value) in built.content_type().map(|it| ("content-type", it)).into_iter().chain(own) {
+            if let (Ok(name), Ok(mut value)) =
+                (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes()))
+            {
+                value.set_sensitive(redact::is_credential(name.as_str()));
+                self.request.headers.insert(name, value);
+            }
+        }
+        self
     }
 }
 
@@ -85,12 +109,20 @@ pub struct Reply {
     /// Added to the politeness delay before the host's next request.
     pub extra_delay: Duration,
     pub(crate) cookies_changed: bool,
+    /// The failure is that of a login, which another attempt would only repeat.
+    pub(crate) login_failed: bool,
 }
 
 impl Reply {
     /// A reply from the requested URL.
     pub fn new(result: Result<Fetched, FetchFailure>) -> Self {
-        Self { result, source: None, extra_delay: Duration::ZERO, cookies_changed: false }
+        Self {
+            result,
+            source: None,
+            extra_delay: Duration::ZERO,
+            cookies_changed: false,
+            login_failed: false,
+        }
     }
 
     /// A failure without a request. The kind decides whether the URL is retried.
@@ -110,6 +142,9 @@ impl Reply {
 pub(crate) trait Transport: Sync {
     fn send<'a>(&'a self, call: Call<'a>) -> BoxFuture<'a, Reply>;
     fn announce(&self, text: String);
+    fn cookies(&self) -> Option<&CookieJar> {
+        None
+    }
 }
 
 /// The rest of the chain.

@@ -17,6 +17,7 @@ use super::{
     cookie_file::CookieFile,
     delay::ExtraDelay,
     headers::{RefererPolicy, SetHeaders, UserAgents},
+    login::{self, Login},
     mirrors::Mirrors,
     proxies::ProxyPool,
 };
@@ -29,7 +30,7 @@ const MAX_COOKIE_FILE: u64 = 512 << 10;
 const MAX_DURATION_MS: u64 = 86_400_000;
 
 /// The keys of a step, each with the keys that tune it.
-const KEYS: [(&str, &[&str]); 12] = [
+const KEYS: [(&str, &[&str]); 13] = [
     ("hosts", &[]),
     ("headers", &[]),
     ("basic-auth", &[]),
@@ -38,6 +39,7 @@ const KEYS: [(&str, &[&str]); 12] = [
     ("referer", &[]),
     ("cookies-file", &[]),
     ("cookies-text", &[]),
+    ("login", &[]),
     ("random-delay", &[]),
     ("adaptive-delay", &["adaptive-delay-max"]),
     ("proxies", &["proxy-failures", "proxy-cooldown"]),
@@ -58,7 +60,7 @@ pub(crate) fn build(steps: &[Value]) -> anyhow::Result<Chain> {
     Ok(chain)
 }
 
-/// Replaces `cookies-file` by the file's text, for a job that other machines run.
+/// Replaces `cookies-file` by the file's text, and the source of a password by the password, for a job that other machines run.
 pub fn inline_files(steps: &mut [Value]) -> anyhow::Result<()> {
     for value in steps {
         // An invalid step is reported by `build`.
@@ -67,6 +69,11 @@ pub fn inline_files(steps: &mut [Value]) -> anyhow::Result<()> {
             step.0.remove("cookies-file");
             step.0.insert("cookies-text".into(), text.into());
         }
+        step.0
+            .get_mut("login")
+            .map(login::inline_password)
+            .transpose()
+            .context("in the middleware's `login`")?;
         *value = step.0.into();
     }
     Ok(())
@@ -77,6 +84,13 @@ pub fn refuse_files(steps: &[Value]) -> anyhow::Result<()> {
     ensure!(
         !steps.iter().flat_map(Step::parse).any(|step| step.0.contains_key("cookies-file")),
         "cookies-file names a file of the submitting machine; pass its text as `cookies-text`"
+    );
+    ensure!(
+        !steps
+            .iter()
+            .flat_map(Step::parse)
+            .any(|step| step.0.get("login").is_some_and(login::names_local_password)),
+        "password-env and password-file refer to the submitting machine; pass the password as `password`"
     );
     Ok(())
 }
@@ -102,6 +116,12 @@ pub fn redact(step: &mut Value) {
                 let secret = headers.iter_mut().filter(|(name, _)| redact::is_credential(name));
                 secret.for_each(|(_, value)| *value = redact::MASK.into());
             }
+            ("login", Value::Object(login)) => {
+                login.get_mut("password").into_iter().for_each(|password| *password = redact::MASK.into());
+                let fields = login.get_mut("fields").and_then(Value::as_object_mut).into_iter().flatten();
+                fields.for_each(|(_, value)| *value = redact::MASK.into());
+            }
+            ("login", value) => *value = redact::MASK.into(),
             ("proxies", value) => {
                 *value = items(value).iter().filter_map(Value::as_str).map(redact::url).collect()
             }
@@ -217,6 +237,12 @@ impl Step {
         let inline = self.text("cookies-text")?.map(|text| (text, SystemTime::UNIX_EPOCH));
         if let Some((text, written)) = self.cookie_file()?.or(inline) {
             chain.push_for(&hosts, CookieFile::parse(&text, written).context("in the cookies file")?);
+        }
+        if let Some(settings) = self.0.get("login") {
+            ensure!(!hosts.is_empty(), "the login would be tried on every site; name its sites with `hosts`");
+            let settings = login::Settings::parse(settings).context("in `login`")?;
+            chain.has_credentials = true;
+            chain.push_for(&hosts, Login::new(settings, hosts.clone()));
         }
         if self.0.contains_key("random-delay") {
             chain.push_for(&hosts, ExtraDelay::Random { max: self.duration("random-delay", 0)? });

@@ -109,11 +109,12 @@ impl Requests {
         self.job = Some(super::job_label(job));
     }
 
-    /// [`Fetcher::fetch_notifying`], observed.
+    /// [`Fetcher::send`], observed.
     pub(crate) async fn fetch(
         &self,
         fetcher: &Fetcher,
         mut request: Request,
+        body: Bytes,
         sent: &(dyn Fn() + Send + Sync),
     ) -> Result<Fetched, FetchFailure> {
         let mut span =
@@ -138,7 +139,7 @@ impl Requests {
             status: "cancelled".into(),
             protocol: "none",
         };
-        let exchange = fetcher.fetch_notifying(request, sent).await;
+        let exchange = fetcher.send(request, body, sent).await;
         match &exchange {
             Ok(response) => {
                 measurement.status = response.status.as_str().to_owned().into();

@@ -38,11 +38,12 @@ pub fn spelled_message(
 ) -> Result<NewMessage, CanonicalError> {
     let url = canonicalize(written.clone(), rules)?;
     let task = Task::page(url.as_str().to_owned(), 0);
+    let spelling = task::spelling(&written, &url).filter(|_| as_written);
     Ok(NewMessage {
         key: host_key(&url).into_owned().into(),
         priority: task.priority(),
         delay_ms: 0,
         fingerprint: Some(fingerprint(url.as_str(), hash_seed)),
-        payload: task.encode_spelled(task::spelling(&written, &url).filter(|_| as_written)).into(),
+        payload: task.encode_with(&task::Details::new(spelling, &Default::default())).into(),
     })
 }

@@ -1,4 +1,5 @@
 mod content;
+mod draft;
 mod embedded;
 mod fields;
 mod files;

@@ -21,7 +21,11 @@ pub(super) async fn stream(dirs: Vec<PathBuf>) -> Result<Chunks, Status> {
         .await
         .map_err(|error| Status::internal(error.to_string()))?
         .map_err(|error| Status::internal(format!("{error:#}")))?;
-    let files: Vec<Deliverable> = files.into_iter().flatten().collect();
+    let mut files: Vec<Deliverable> = files.into_iter().flatten().collect();
+    let mut downloads = std::collections::HashSet::new();
+    files.retain(|it| {
+        !it.name.starts_with(dolomedes_sink::record::FILES_DIR) || downloads.insert(it.name.clone())
+    });
     let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
     // The task ends after the last file, or when the client disconnects.
     tokio::task::spawn_blocking(move || {

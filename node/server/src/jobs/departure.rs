@@ -59,6 +59,10 @@ impl Jobs {
             config.sinks.covers(config.extract.rules.is_some(), config.job.warc),
             "it holds records of job {name} that go to no remote sink"
         );
+        ensure!(
+            config.sinks.covers_files() || !config.job.out.join(dolomedes_sink::record::FILES_DIR).exists(),
+            "it holds downloads of job {name} that go to no remote sink"
+        );
         if let Some(reason) = undelivered {
             bail!("job {name} is not fully delivered: {reason}");
         }

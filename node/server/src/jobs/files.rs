@@ -8,7 +8,10 @@ use std::{
 
 use anyhow::Context as _;
 use dolomedes_netproto::wire::v1;
-use dolomedes_sink::sink::{CommittedOffsets, finished_files};
+use dolomedes_sink::{
+    record::FILES_DIR,
+    sink::{CommittedOffsets, files_below, finished_files},
+};
 
 /// Bytes of a file in one chunk.
 const CHUNK: usize = 256 << 10;
@@ -60,6 +63,14 @@ pub(crate) fn deliverables(dir: &Path) -> anyhow::Result<Vec<Deliverable>> {
     }
     for (name, bytes) in finished_files(&sinks, &out)? {
         found.push(Deliverable { path: out.join(&name), name, bytes });
+    }
+    for path in files_below(&out.join(FILES_DIR))? {
+        let bytes = path.metadata().with_context(|| format!("cannot read `{}`", path.display()))?.len();
+        found.push(Deliverable {
+            name: path.strip_prefix(&out)?.to_string_lossy().into_owned(),
+            path,
+            bytes,
+        });
     }
     found.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(found)

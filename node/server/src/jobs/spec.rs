@@ -54,8 +54,9 @@ impl Spec {
             options.network.client_cert.is_none() && options.network.client_key.is_none(),
             "client-cert and client-key name files on the submitting machine; pass their text as `client-pem`"
         );
-        let seeds = resolve::seeds(seeds)?;
+        let seeds = if seeds.is_empty() { Vec::new() } else { resolve::seeds(seeds)? };
         let config = resolve::job(seeds.clone(), &options, "/".into(), "/".into())?;
+        resolve::require_start(&config)?;
         ensure!(
             !config.sinks.uses_stdout(),
             "--sink - works only with `crawl`; use another sink, or `job export`"

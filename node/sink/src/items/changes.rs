@@ -1,4 +1,5 @@
-//! Compares a page's items with those of its last visit. An item is identified by its rule and position, as in its `id`. A core.
+//! Compares a page's items with those of its last visit. An item is identified by its rule and position, as in its `id`. Of
+//! items with a key, only the keys are kept here; see [`super::Held::compare`]. A core.
 
 use dolomedes_rules::{Data, Item};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -11,6 +12,22 @@ const MAX_HASHES: usize = 5_000;
 pub struct Digests {
     #[prost(message, repeated, tag = "1")]
     rules: Vec<RuleDigests>,
+    #[prost(message, repeated, tag = "2")]
+    keyed: Vec<RuleKeys>,
+    /// The hash of all items with a key, in any order.
+    #[prost(fixed64, tag = "3")]
+    keyed_hash: u64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct RuleKeys {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    version: String,
+    /// 16 bytes for each key.
+    #[prost(bytes = "vec", tag = "3")]
+    keys: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -115,7 +132,36 @@ impl Digests {
         let mut room = MAX_HASHES;
         let rules =
             items.chunk_by(|a, b| a.rule == b.rule).map(|items| RuleDigests::of(items, version, &mut room));
-        Self { rules: rules.collect() }
+        Self { rules: rules.collect(), ..Self::default() }
+    }
+
+    pub(super) fn add_keyed(&mut self, item: &Item, version: &str, key: u128) {
+        self.keyed_hash = self.keyed_hash.wrapping_add(hash(&item.data));
+        self.add_key(&item.rule, version, key);
+    }
+
+    fn add_key(&mut self, rule: &str, version: &str, key: u128) {
+        match self.keyed.iter_mut().find(|it| it.name == rule) {
+            Some(known) => known.keys.extend(key.to_be_bytes()),
+            None => self.keyed.push(RuleKeys {
+                name: rule.into(),
+                version: version.into(),
+                keys: key.to_be_bytes().into(),
+            }),
+        }
+    }
+
+    fn keys(&self) -> impl Iterator<Item = (&str, &str, u128)> {
+        self.keyed.iter().flat_map(|rule| {
+            let keys = rule.keys.as_chunks().0.iter();
+            keys.map(|key| (rule.name.as_str(), rule.version.as_str(), u128::from_be_bytes(*key)))
+        })
+    }
+
+    /// The rule, rules version and key of each item that `now` lacks.
+    pub(super) fn gone_keys(&self, now: &Self) -> Vec<(&str, &str, u128)> {
+        let present: std::collections::HashSet<u128> = now.keys().map(|(.., key)| key).collect();
+        self.keys().filter(|(.., key)| !present.contains(key)).collect()
     }
 
     fn rule(&self, name: &str) -> Option<&RuleDigests> {
@@ -123,19 +169,21 @@ impl Digests {
     }
 
     pub(super) fn rule_names(&self) -> impl Iterator<Item = &str> {
-        self.rules.iter().map(|rule| rule.name.as_str())
+        self.rules.iter().map(|rule| rule.name.as_str()).chain(self.keyed.iter().map(|it| it.name.as_str()))
     }
 
     /// Whether the page had no items.
     pub fn is_empty(&self) -> bool {
-        self.rules.is_empty()
+        self.rules.is_empty() && self.keyed.is_empty()
     }
 
     /// Whether both stand for the same items.
     pub fn same_items(&self, other: &Self) -> bool {
         let is_same =
             |rule: &RuleDigests| rule.all != 0 && other.rule(&rule.name).is_some_and(|it| it.all == rule.all);
-        self.rules.len() == other.rules.len() && self.rules.iter().all(is_same)
+        self.keyed_hash == other.keyed_hash
+            && self.rules.len() == other.rules.len()
+            && self.rules.iter().all(is_same)
     }
 
     /// The change of each of `items`, whose digests are `now`.
@@ -164,6 +212,7 @@ impl Digests {
 
     /// Adds the positions of `last` after a visit that may have missed items. Their rule's items then all count as changed.
     pub(super) fn keep_missing(&mut self, last: &Self) {
+        last.gone_keys(self).into_iter().for_each(|(rule, version, key)| self.add_key(rule, version, key));
         for old in &last.rules {
             let new = self.rules.iter_mut().find(|rule| rule.name == old.name);
             match new {

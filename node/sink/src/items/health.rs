@@ -30,6 +30,7 @@ struct Rule {
     /// The highest number of successes in a sample since the last warning.
     best: u32,
     has_unchanged_items: bool,
+    duplicates: u64,
 }
 
 impl Health {
@@ -55,6 +56,21 @@ impl Health {
             }
         }
         warnings
+    }
+
+    /// Counts items that were dropped for their key, by the names of their rules.
+    pub fn count_duplicates(&mut self, rules: &[String]) {
+        for name in rules {
+            self.rules.get_mut(name).into_iter().for_each(|rule| rule.duplicates += 1);
+        }
+    }
+
+    /// A line for each rule that has dropped any.
+    pub fn duplicates(&self) -> impl Iterator<Item = String> {
+        let rules = self.rules.iter().filter(|(_, rule)| rule.duplicates > 0);
+        rules.map(|(name, rule)| {
+            format!("rule {name}: {} items were dropped as duplicates by `key`", rule.duplicates)
+        })
     }
 
     /// Notes that a page still has these items, although it was not downloaded.

@@ -3,17 +3,20 @@
 
 mod changes;
 mod health;
+mod held;
 pub mod pdf;
 mod pool;
 
-use std::{path::Path, sync::Arc};
+use std::{collections::HashSet, path::Path, sync::Arc};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use dolomedes_document::scan::ContentType;
 use dolomedes_options::document::read_text;
 use dolomedes_rules as rules;
-use dolomedes_rules::{Content, ContentFormat, Extraction, FieldError, Metadata, Page, RuleSet};
+use dolomedes_rules::{
+    Content, ContentFormat, Extraction, FieldError, Item, Metadata, Page, Planned, Request, RuleSet,
+};
 use serde::Serialize;
 use tokio::sync::oneshot;
 use url::Url;
@@ -21,7 +24,8 @@ use url::Url;
 use self::changes::Change;
 pub use self::changes::Digests;
 pub use self::health::{Health, describe};
-pub use self::pool::EXTRACTION_THREAD;
+pub use self::held::Held;
+pub use self::pool::{EXTRACTION_THREAD, submit as on_pool};
 
 /// The name of the output file.
 pub const FILE: &str = "items.jsonl";
@@ -73,9 +77,12 @@ pub fn checkpoint_name(job: &str) -> String {
 }
 
 /// A fetched document.
+#[derive(Clone)]
 pub struct Input {
     /// Where it was fetched from.
     pub url: Url,
+    /// What a rule has added to the request.
+    pub request: Arc<Request>,
     /// Its declared media type.
     pub content_type: Option<ContentType>,
     /// Its body, decompressed.
@@ -102,7 +109,7 @@ pub struct Comparison {
     pub marks: bool,
     /// Whether unchanged items are left out, and gone ones added.
     pub only_changes: bool,
-    /// The URL in the items' ids, if it is not the requested one, which may hold a session id.
+    /// The URL in the items' ids, if it is not the requested one, which may hold a session id or stand for several requests.
     pub id_url: Option<String>,
 }
 
@@ -117,13 +124,11 @@ impl Comparison {
     ) -> Vec<u8> {
         let mut lines = Vec::new();
         for (rule, old_version, position) in self.last.gone(now).filter(|_| self.only_changes) {
-            // Table sinks look up the columns by version, and this node may never have had the old one.
-            let current = version.filter(|version| version.rules.names().any(|name| name == rule));
             let line = Line {
                 id: &item_id(self.id_url.as_deref().unwrap_or(url), position, rule),
                 url,
                 rule,
-                rules_version: current.map_or(old_version, |version| &version.id),
+                rules_version: known_version(rule, old_version, version),
                 fetched_at,
                 data: &serde_json::Map::new(),
                 errors: &[],
@@ -134,6 +139,32 @@ impl Comparison {
         }
         lines
     }
+
+    /// The items with a key that `now` lacks. Whether one is gone from the crawl depends on the other pages.
+    pub fn gone_keys(
+        &self,
+        now: &Digests,
+        url: &str,
+        fetched_at: &str,
+        version: Option<&RuleVersion>,
+    ) -> Vec<Held> {
+        let gone = |(rule, old_version, key): (&str, &str, u128)| {
+            let mut held = Held::default();
+            (held.key, held.id, held.rule) = (Some(key), format!("{key:032x}"), rule.to_owned());
+            (held.url, held.fetched_at) = (url.to_owned(), fetched_at.to_owned());
+            held.rules_version = known_version(rule, old_version, version).to_owned();
+            held.change = Some("gone".into());
+            held
+        };
+        self.last.gone_keys(now).into_iter().map(gone).collect()
+    }
+}
+
+/// Table sinks look up the columns by version, and this node may never have had the old one.
+fn known_version<'a>(rule: &str, old: &'a str, current: Option<&'a RuleVersion>) -> &'a str {
+    current
+        .filter(|version| version.rules.names().any(|name| name == rule))
+        .map_or(old, |version| &version.id)
 }
 
 /// What was extracted from a document.
@@ -141,9 +172,17 @@ impl Comparison {
 pub struct Output {
     /// The items, as JSON lines.
     pub lines: Bytes,
+    /// The items that have a key or files, which are not in `lines`. Each key occurs once.
+    pub held: Vec<Held>,
+    /// The rule of each item that was dropped because an earlier one has its key.
+    pub duplicates: Vec<String>,
+    /// The requests that are more than a plain link.
+    pub requests: Vec<Planned>,
+    /// See [`rules::Results::repeats`].
+    pub repeats: Option<String>,
     /// Hash of the items' fields, if a rule with fields matched. It shows the trap detector what is new.
     pub data_hash: Option<u64>,
-    /// With a [`Comparison`], what to compare the next visit with.
+    /// What to compare the next visit with.
     pub digests: Digests,
     /// Whether the extraction ended in an internal error, so that the other fields say nothing about the page.
     pub failed: bool,
@@ -153,24 +192,43 @@ pub struct Output {
     pub rest: Extraction,
 }
 
+impl Output {
+    /// Appends the held items to `lines` without fetching files, except those whose key is in `seen`.
+    pub fn settle_offline(&mut self, seen: &mut HashSet<u128>) {
+        let mut lines = Vec::from(std::mem::take(&mut self.lines));
+        for held in std::mem::take(&mut self.held) {
+            if held.key.is_none_or(|key| seen.insert(key)) {
+                held.append_to(&mut lines);
+            } else {
+                self.duplicates.push(held.rule);
+            }
+        }
+        self.lines = lines.into();
+        self.discount_duplicates();
+    }
+
+    /// Takes `duplicates` out of the counts of their rules.
+    pub fn discount_duplicates(&mut self) {
+        for (name, counts) in &mut self.rest.counts {
+            let dropped = self.duplicates.iter().filter(|rule| *rule == name).count();
+            counts.items = counts.items.saturating_sub(dropped as u64);
+        }
+    }
+}
+
 /// An extraction that is queued or running. Dropping it cancels a queued one.
 pub struct Pending(oneshot::Receiver<Output>);
 
 impl Pending {
     /// Queues a document on the CPU pool. The caller bounds how many it has pending.
-    pub fn start(input: Input, version: Option<Arc<RuleVersion>>, content: Option<Content>) -> Self {
-        Self(pool::submit(move || extract(&input, version.as_deref(), content, false, None)))
-    }
-
-    /// The same for a page that a crawl may visit again.
-    pub fn compare(
+    pub fn start(
         input: Input,
         version: Option<Arc<RuleVersion>>,
         content: Option<Content>,
         metadata: bool,
         with: Comparison,
     ) -> Self {
-        Self(pool::submit(move || extract(&input, version.as_deref(), content, metadata, Some(&with))))
+        Self(pool::submit(move || extract(&input, version.as_deref(), content, metadata, &with)))
     }
 
     /// Waits for the result.
@@ -219,8 +277,18 @@ impl<D: Serialize> Line<'_, D> {
     }
 }
 
+/// See [`Comparison::id_url`]. `None` if that is `url`.
+pub fn id_url(url: &str, request: &rules::RequestRecord) -> Option<String> {
+    (!request.id.is_empty()).then(|| format!("{url} {}", request.id))
+}
+
 fn item_id(url: &str, position: u32, rule: &str) -> String {
     blake3::hash(format!("{url} {position} {rule}").as_bytes()).to_hex()[..32].to_owned()
+}
+
+fn key_hash(item: &Item, version: Option<&RuleVersion>) -> Option<u128> {
+    let text = serde_json::json!([item.rule, version?.rules.key_of(item)?]).to_string();
+    Some(u128::from_be_bytes(*blake3::hash(text.as_bytes()).as_bytes().first_chunk()?))
 }
 
 fn extract(
@@ -228,10 +296,11 @@ fn extract(
     version: Option<&RuleVersion>,
     content: Option<Content>,
     wants_metadata: bool,
-    with: Option<&Comparison>,
+    with: &Comparison,
 ) -> Output {
-    let (mut rest, mut metadata) = rules::extract_with_metadata(
+    let rules::Results { extraction: mut rest, requests, repeats, mut metadata } = rules::extract_response(
         &input.page(),
+        &input.request,
         version.map(|version| &version.rules),
         content,
         wants_metadata,
@@ -250,10 +319,8 @@ fn extract(
         rest.notes.push(TRUNCATED.to_owned());
     }
     let rules_version = version.map_or("", |version| &version.id);
-    let mut digests = with.map(|_| Digests::of(&rest.items, rules_version)).unwrap_or_default();
-    let marked = with.filter(|with| with.marks).map(|with| with.last.changes(&rest.items, &digests));
-    let id_url = with.and_then(|with| with.id_url.as_deref()).unwrap_or(input.url.as_str());
-    let mut changes = marked.into_iter().flatten();
+    let (mut items, mut keyed, mut keys, mut duplicates) =
+        (Vec::new(), Vec::new(), HashSet::new(), Vec::new());
     for mut item in std::mem::take(&mut rest.items) {
         if input.truncated {
             item.errors.push(FieldError { field: String::new(), message: TRUNCATED.to_owned() });
@@ -262,16 +329,51 @@ fn extract(
         if serde_json::to_writer(&mut data, &item.data).is_ok() {
             data_hash = data_hash.map(|hash| xxhash_rust::xxh3::xxh3_64_with_seed(&data, hash));
         }
+        match key_hash(&item, version) {
+            None => items.push(item),
+            Some(key) if keys.insert(key) => keyed.push((key, item)),
+            Some(_) => duplicates.push(item.rule),
+        }
+    }
+    let mut digests = Digests::of(&items, rules_version);
+    let marked = with.marks.then(|| with.last.changes(&items, &digests));
+    let id_url = with.id_url.as_deref().unwrap_or(input.url.as_str());
+    let downloads: Vec<_> = version.into_iter().flat_map(|version| version.rules.downloads()).collect();
+    let hold = |item: Item, id: String| {
+        let rule = item.rule.clone();
+        let mut held =
+            Held::of(item, downloads.iter().filter(|(own, _)| *own == rule).map(|(_, field)| *field));
+        (held.id, held.url) = (id, input.url.to_string());
+        (held.rules_version, held.fetched_at) = (rules_version.to_owned(), input.fetched_at.clone());
+        held
+    };
+    let mut held = Vec::new();
+    for (key, item) in keyed {
+        digests.add_keyed(&item, rules_version, key);
+        let mut item = hold(item, format!("{key:032x}"));
+        item.key = Some(key);
+        held.push(item);
+    }
+    let mut changes = marked.into_iter().flatten();
+    for item in items {
         let change = changes.next();
         let (change, changed_fields) = match &change {
-            Some(Change::Unchanged) if with.is_some_and(|with| with.only_changes) => continue,
+            Some(Change::Unchanged) if with.only_changes => continue,
             Some(Change::Unchanged) => (Some("unchanged"), None),
             Some(Change::Changed(fields)) => (Some("changed"), fields.as_deref()),
             Some(Change::New) => (Some("new"), None),
             None => (None, None),
         };
+        let id = item_id(id_url, item.index, &item.rule);
+        if downloads.iter().any(|(rule, _)| *rule == item.rule) {
+            let mut item = hold(item, id);
+            (item.change, item.changed_fields) =
+                (change.map(str::to_owned), changed_fields.map(<[_]>::to_vec));
+            held.push(item);
+            continue;
+        }
         let line = Line {
-            id: &item_id(id_url, item.index, &item.rule),
+            id: &id,
             url: input.url.as_str(),
             rule: &item.rule,
             rules_version,
@@ -287,11 +389,23 @@ fn extract(
         rest.notes
             .push(format!("{dropped} items exceed the output limit of one page; narrow the `each` selector"));
     }
-    match with {
+    if rest.notes.is_empty() {
+        lines.extend(with.gone_lines(&digests, input.url.as_str(), &input.fetched_at, version));
+        held.extend(with.gone_keys(&digests, input.url.as_str(), &input.fetched_at, version));
+    } else {
         // A note means that items may be missing although the page has them.
-        Some(with) if !rest.notes.is_empty() => digests.keep_missing(&with.last),
-        Some(with) => lines.extend(with.gone_lines(&digests, input.url.as_str(), &input.fetched_at, version)),
-        None => {}
+        digests.keep_missing(&with.last);
     }
-    Output { lines: lines.into(), data_hash, digests, failed: false, metadata, rest }
+    Output {
+        lines: lines.into(),
+        held,
+        duplicates,
+        requests,
+        repeats,
+        data_hash,
+        digests,
+        failed: false,
+        metadata,
+        rest,
+    }
 }

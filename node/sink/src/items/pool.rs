@@ -34,7 +34,7 @@ static POOL: LazyLock<mpsc::Sender<Task>> = LazyLock::new(|| {
 });
 
 /// Queues `work`. The receiver fails if the work did not complete.
-pub(super) fn submit<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
+pub fn submit<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
     let (result, receiver) = oneshot::channel();
     let _ = POOL.send(Box::new(move || {
         if !result.is_closed() {

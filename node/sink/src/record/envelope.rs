@@ -10,6 +10,7 @@ use dolomedes_raft::command::{
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 use prost::Message as _;
 
+use super::StoredFile;
 use crate::totals::Class;
 
 /// A spool record: the output for the sinks, and the data to resubmit its completion after a crash.
@@ -50,7 +51,7 @@ pub struct Exchange {
     pub remote_ip: Option<IpAddr>,
     /// Protocols of the exchange, as named by the WARC-Protocol proposal: `h2`, `http/1.1`, `tls/1.3`.
     pub protocols: Vec<String>,
-    /// Request line and headers, made by [`crate::sink::request_head`].
+    /// Request line and headers, made by [`crate::sink::request_head`], and then the body if there is one.
     pub request_head: Bytes,
     /// Status line and headers, made by [`crate::sink::response_head`].
     pub response_head: Bytes,
@@ -94,7 +95,7 @@ impl Truncated {
 const FORMAT: u8 = 1;
 /// The format of records with items: this byte, then [`Extended`].
 const ITEMS_FORMAT: u8 = 2;
-/// The same with a visit, a capture or skipped links.
+/// The same with a visit, a capture, skipped links or a file.
 const VISIT_FORMAT: u8 = 3;
 
 #[derive(prost::Message)]
@@ -110,6 +111,8 @@ struct Extended {
     capture: Option<Capture>,
     #[prost(bytes = "bytes", tag = "5")]
     skipped: Bytes,
+    #[prost(message, optional, tag = "6")]
+    file: Option<StoredFile>,
 }
 
 /// What a spool record holds besides its [`Envelope`], so that all of it is committed together.
@@ -123,6 +126,8 @@ pub struct Extras {
     pub capture: Option<Capture>,
     /// Lines of skipped.jsonl.
     pub skipped: Bytes,
+    /// A download.
+    pub file: Option<StoredFile>,
 }
 
 /// Identifies a response in the WARC files.
@@ -190,13 +195,13 @@ impl Envelope {
 
     /// The bytes of a spool record with extras, in the oldest format that can hold them.
     #[doc(hidden)]
-    pub fn encode_with(&self, Extras { items, visit, capture, skipped }: Extras) -> Vec<u8> {
-        let format = match (&visit, &capture, skipped.is_empty()) {
+    pub fn encode_with(&self, Extras { items, visit, capture, skipped, file }: Extras) -> Vec<u8> {
+        let format = match (&visit, &capture, skipped.is_empty() && file.is_none()) {
             (None, None, true) if items.is_empty() => return self.encode(),
             (None, None, true) => ITEMS_FORMAT,
             _ => VISIT_FORMAT,
         };
-        let record = Extended { envelope: self.encode().into(), items, visit, capture, skipped };
+        let record = Extended { envelope: self.encode().into(), items, visit, capture, skipped, file };
         let mut bytes = Vec::with_capacity(1 + record.encoded_len());
         bytes.push(format);
         record.encode_raw(&mut bytes);
@@ -210,10 +215,10 @@ impl Envelope {
         const PLACE: &str = "a spool record";
         match bytes.first() {
             Some(&(ITEMS_FORMAT | VISIT_FORMAT)) => {
-                let Extended { envelope, items, visit, capture, skipped } =
+                let Extended { envelope, items, visit, capture, skipped, file } =
                     Extended::decode(bytes.slice(1..))
                         .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
-                Ok((Self::decode_current(&envelope)?, Extras { items, visit, capture, skipped }))
+                Ok((Self::decode_current(&envelope)?, Extras { items, visit, capture, skipped, file }))
             }
             Some(&found) if found > VISIT_FORMAT => Err(Error::UnknownFormat {
                 place: PLACE.into(),

@@ -81,6 +81,15 @@ pub struct OptionalKeys {
     /// The URL as it was requested, if that differs from its canonical form.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requested_url: Option<String>,
+    /// What a rule has added to the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<dolomedes_rules::RequestRecord>,
+    /// Where a downloaded file is stored, below OUT.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// Items that were dropped because another has their key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub duplicate_items: Option<usize>,
     /// The page's links that were not followed.
     #[serde(skip_serializing_if = "super::SkipCounts::is_empty")]
     pub skips: super::SkipCounts,

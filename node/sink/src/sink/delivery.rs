@@ -174,6 +174,7 @@ impl Delivery {
                     let (record, extras) = Envelope::decode_with_extras(&entry.body)?;
                     for sink in &mut self.sinks {
                         if entry.seq > sink.delivered_upto() {
+                            extras.file.iter().try_for_each(|file| sink.write_file(file))?;
                             self.unsynced_bytes +=
                                 sink.write_captured(entry.seq, &record, extras.capture.as_ref())?
                                     + sink.write_items(&extras.items)?

@@ -16,6 +16,7 @@ mod columns;
 mod committed;
 mod delivery;
 mod destination;
+mod downloads;
 mod head;
 mod jsonl;
 mod kinds;
@@ -43,6 +44,7 @@ pub use check::{check_crawl, check_job};
 pub use columns::ColumnTypes;
 pub use committed::CommittedOffsets;
 pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
+pub use downloads::Downloads;
 pub use head::{request_head, response_head};
 pub use jsonl::JsonLines;
 pub use lines::{Lines, LinesFile};
@@ -58,7 +60,7 @@ pub use spec::{SinkConfig, SinkSettings};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
 use crate::{
-    record::{Capture, Envelope},
+    record::{Capture, Envelope, StoredFile},
     totals::Totals,
 };
 
@@ -91,6 +93,12 @@ pub trait Sink: Send {
     #[doc(hidden)]
     fn write_skipped(&mut self, _lines: &[u8]) -> Result<u64> {
         Ok(0)
+    }
+
+    /// Stores the download of the record just written, durably.
+    #[doc(hidden)]
+    fn write_file(&mut self, _file: &StoredFile) -> Result<()> {
+        Ok(())
     }
 
     /// Makes everything written durable, then commits the offset `upto`.

@@ -88,6 +88,12 @@ impl SinkConfig {
             && (!items || any(|spec| spec.items))
             && (!warc || any(|spec| spec.target.input().warc))
     }
+
+    /// Whether a remote sink stores downloads.
+    #[doc(hidden)]
+    pub fn covers_files(&self) -> bool {
+        self.specs.iter().any(|spec| spec.is_remote() && spec.items && spec.target.input().records)
+    }
 }
 
 /// A query may hold a misplaced password, and a password may hold a `?`.

@@ -246,7 +246,7 @@ async fn receive(
         Ok(stream) => stream,
         Err(error) => return Ok(Err(error.to_string())),
     };
-    let mut last = String::new();
+    let (mut last, mut is_copy) = (String::new(), false);
     loop {
         let v1::ExportChunk { file, data } = match stream.message().await {
             Ok(Some(chunk)) => chunk,
@@ -254,9 +254,16 @@ async fn receive(
             Err(status) => return Ok(Err(status.message().to_owned())),
         };
         if file != last {
-            files.begin(&file)?;
+            // A download is named after its content.
+            is_copy = Path::new(&file).starts_with(dolomedes_sink::record::FILES_DIR)
+                && files.lengths.contains_key(&file);
+            if !is_copy {
+                files.begin(&file)?;
+            }
             last = file;
         }
-        files.append(&last, &data)?;
+        if !is_copy {
+            files.append(&last, &data)?;
+        }
     }
 }

@@ -1,16 +1,23 @@
-//! `dolomedes rules …`: check and try a rule file, and manage the rules of a job.
+//! `dolomedes rules …`: draft, check, try and test a rule file, and manage the rules of a job.
 
+mod cases;
+mod pages;
 mod published;
 mod trial;
 
-use std::{io::Write as _, path::PathBuf};
+use std::{io::Write as _, path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use dolomedes_sink::items::RuleVersion;
+use dolomedes_crawl::config::resolve;
+use dolomedes_options::NetworkOptions;
+use dolomedes_sink::items::{RuleVersion, on_pool};
 use serde_json::{Value, json};
 
-use self::published::{History, JobArgs};
+use self::{
+    pages::Pages,
+    published::{History, JobArgs},
+};
 use super::{Exit, Usage};
 
 #[derive(Args)]
@@ -24,6 +31,8 @@ pub(super) struct RulesArgs {
 
 #[derive(Subcommand)]
 enum RulesCommand {
+    /// Print a draft of a rule file for one URL or local file
+    Init(Box<InitArgs>),
     /// Validate a rule file and print its version
     Check {
         /// Rule file
@@ -31,6 +40,10 @@ enum RulesCommand {
     },
     /// Apply a rule file to one URL or local file and print the items as JSON lines
     Try(Box<trial::TryArgs>),
+    /// Check a rule file against saved pages and their expected results; exits with 1 if any differs
+    Test(cases::TestArgs),
+    /// Print the JSON Schema of rule files, for editors
+    Schema,
     /// Replace the rules of a job on all nodes
     Publish {
         #[command(flatten)]
@@ -62,20 +75,52 @@ enum RulesCommand {
     },
 }
 
+#[derive(Args)]
+struct InitArgs {
+    /// An http or https URL, or a local HTML or JSON file
+    #[arg(value_name = "URL|FILE")]
+    document: String,
+    #[command(flatten)]
+    network: NetworkOptions,
+}
+
 /// Runs the command.
 pub(super) fn run(args: RulesArgs) -> anyhow::Result<Exit> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (text, value) = runtime.block_on(execute(args.command))?;
+    let mut exit = Exit::Done;
+    let (text, value) = runtime.block_on(execute(args.command, &mut exit))?;
     let output = if args.json { format!("{value}\n") } else { text };
     std::io::stdout().write_all(output.as_bytes()).context("cannot write to standard output")?;
-    Ok(Exit::Done)
+    Ok(exit)
 }
 
 /// A command's result, as text and as JSON.
 type Report = (String, Value);
 
-async fn execute(command: RulesCommand) -> anyhow::Result<Report> {
+async fn init(args: &InitArgs) -> anyhow::Result<Report> {
+    let network = resolve::network(&args.network).map_err(Usage)?;
+    let seeds: Vec<String> = Pages::url_of(&args.document)?.into_iter().map(String::from).collect();
+    let input = Pages::new(&network, &seeds, Duration::from_secs(1))?
+        .open(&args.document, Default::default())
+        .await?;
+    let draft = on_pool(move || dolomedes_rules::draft(&input.page())).await;
+    let text = draft
+        .context("the draft failed with an internal error; please report this page")?
+        .map_err(anyhow::Error::msg)?;
+    Ok((text.clone(), json!({"rules": text})))
+}
+
+async fn execute(command: RulesCommand, exit: &mut Exit) -> anyhow::Result<Report> {
     match command {
+        RulesCommand::Init(args) => init(&args).await,
+        RulesCommand::Schema => {
+            Ok((dolomedes_rules::SCHEMA.to_owned(), serde_json::from_str(dolomedes_rules::SCHEMA)?))
+        }
+        RulesCommand::Test(args) => {
+            let (report, passed) = cases::test(&args).await?;
+            *exit = if passed { Exit::Done } else { Exit::Failed };
+            Ok(report)
+        }
         RulesCommand::Check { file } => {
             let RuleVersion { id, rules, .. } = RuleVersion::load(&file).map_err(Usage)?;
             rules.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));

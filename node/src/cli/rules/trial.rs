@@ -1,97 +1,211 @@
-//! `dolomedes rules try`: one rule file on one document.
+//! `dolomedes rules try`: one rule file on one document, and on the pages that it leads to.
 
 use std::{
-    io::Read as _,
-    path::{Path, PathBuf},
+    collections::{HashSet, VecDeque},
+    path::PathBuf,
     sync::Arc,
+    time::Duration,
 };
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow};
 use clap::Args;
 use dolomedes_crawl::config::resolve;
-use dolomedes_document::scan::ContentType;
-use dolomedes_options::{
-    NetworkOptions,
-    clock::{Clock, rfc3339_ms},
-    redact,
-};
-use dolomedes_sink::items::{self, Health, Input, Output, Pending, RuleVersion};
-use serde_json::{Value, json};
+use dolomedes_options::{NetworkOptions, units};
+use dolomedes_rules::{Planned, Request};
+use dolomedes_sink::items::{self, Comparison, Health, Input, Output, Pending, RuleVersion};
+use serde_json::{Map, Value, json};
 use url::Url;
 
-use super::Report;
-use crate::cli::{Usage, fetch};
+use super::{Report, cases, pages::Pages};
+use crate::cli::Usage;
 
 #[derive(Args)]
 pub(super) struct TryArgs {
     /// Rule file
     rules: PathBuf,
-    /// An http or https URL, or a local HTML, XML or JSON file
+    /// An http or https URL, or a local HTML, XML or JSON file [default: the first request in `start`]
     #[arg(value_name = "URL|FILE")]
-    document: String,
+    document: Option<String>,
     /// Treat the document as coming from this URL, for `match` and relative links
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", requires = "document")]
     url: Option<Url>,
+    /// Treat the document as requested for this rule
+    #[arg(long, value_name = "NAME", requires = "document")]
+    rule: Vec<String>,
+    /// The values that were carried to the document, as a JSON object
+    #[arg(long, value_name = "JSON", requires = "document")]
+    carried: Option<String>,
+    /// Also fetch up to this many of the requests that the rules make on the same host, and show their results
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=1_000))]
+    follow: u16,
+    /// Time between those requests
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = units::millis)]
+    delay: u64,
+    /// Save each page with its results in this directory, as a case for `rules test`
+    #[arg(long, value_name = "DIR")]
+    save: Option<PathBuf>,
     #[command(flatten)]
     network: NetworkOptions,
+}
+
+/// Applies the rules as a crawl would, but fetches no files and knows only the keys in `seen`.
+pub(super) async fn apply(input: Input, version: &Arc<RuleVersion>, seen: &mut HashSet<u128>) -> Output {
+    let id_url = items::id_url(input.url.as_str(), &input.request.record());
+    let with = Comparison { id_url, ..Comparison::default() };
+    let mut output = Pending::start(input, Some(version.clone()), None, false, with).finish().await;
+    output.settle_offline(seen);
+    output
+}
+
+/// Plain links too.
+pub(super) fn requests(output: &Output) -> Vec<Planned> {
+    let plain = output.rest.follow.iter();
+    let plain =
+        plain.map(|it| Planned { url: it.url.clone(), priority: it.priority, request: Request::default() });
+    output.requests.iter().cloned().chain(plain).collect()
+}
+
+pub(super) fn request_json(Planned { url, request, .. }: &Planned) -> Value {
+    let mut shown: Map<_, _> = [("url".to_owned(), url.as_str().into())].into_iter().collect();
+    if let Value::Object(record) = json!(request.record()) {
+        shown.extend(record.into_iter().filter(|(key, _)| key != "id"));
+    }
+    shown.into()
+}
+
+fn request_text(Planned { url, request, .. }: &Planned) -> String {
+    let parts = [
+        request.method.clone(),
+        Some(url.to_string()),
+        request.body.clone(),
+        (!request.rules.is_empty()).then(|| format!("for rule {}", request.rules.join(", "))),
+        (!request.carried.is_empty()).then(|| format!("with {}", request.carried)),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+/// What the pages so far have given.
+#[derive(Default)]
+struct Trial {
+    health: Health,
+    keys: HashSet<u128>,
+    text: String,
+    notes: Vec<String>,
+    requests: Vec<Planned>,
+    known: HashSet<(Url, String)>,
+    /// By rule, so that a few pages show every rule.
+    waiting: VecDeque<(String, VecDeque<Planned>)>,
+}
+
+impl Trial {
+    fn note(&mut self, note: String) {
+        eprintln!("warning: {note}");
+        self.notes.push(note);
+    }
+
+    async fn read(&mut self, input: Input, version: &Arc<RuleVersion>, args: &TryArgs) -> anyhow::Result<()> {
+        if let Some(dir) = &args.save {
+            eprintln!("saved {}", cases::save(dir, input.clone(), version).await?.display());
+        }
+        let host = input.url.host_str().map(|host| host.trim_start_matches("www.").to_owned());
+        self.known.insert((input.url.clone(), input.request.identity()));
+        let output = apply(input, version, &mut self.keys).await;
+        self.health.count(&output.rest.counts);
+        self.health.count_duplicates(&output.duplicates);
+        self.text += std::str::from_utf8(&output.lines)?;
+        output.rest.notes.iter().for_each(|note| self.note(note.clone()));
+        output.rest.counts.iter().for_each(|(name, counts)| eprintln!("{}", items::describe(name, counts)));
+        output
+            .repeats
+            .iter()
+            .for_each(|name| eprintln!("rule {name}: the page repeats earlier ones, so the listing ends"));
+        for planned in requests(&output) {
+            if !self.known.insert((planned.url.clone(), planned.request.identity())) && args.follow > 0 {
+                continue;
+            }
+            eprintln!("follow {}", request_text(&planned));
+            self.requests.push(planned.clone());
+            if planned.url.host_str().map(|it| it.trim_start_matches("www.")) == host.as_deref() {
+                let rules = planned.request.rules.join(" ");
+                match self.waiting.iter_mut().find(|(known, _)| *known == rules) {
+                    Some((_, queue)) => queue.push_back(planned),
+                    None => self.waiting.push_back((rules, [planned].into())),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn next(&mut self) -> Option<Planned> {
+        self.waiting.retain(|(_, queue)| !queue.is_empty());
+        let next = self.waiting.front_mut()?.1.pop_front();
+        self.waiting.rotate_left(1);
+        next
+    }
+}
+
+fn first_request(args: &TryArgs, version: &RuleVersion) -> anyhow::Result<Request> {
+    if let Some(name) = args.rule.iter().find(|name| version.rules.names().all(|known| known != *name)) {
+        anyhow::bail!("--rule: the file has no rule `{name}`");
+    }
+    let carried = args.carried.as_deref().map(serde_json::from_str::<Map<String, Value>>).transpose();
+    let carried = carried.context(r#"--carried must be a JSON object, such as '{"name": "Lamp"}'"#)?;
+    let carried = carried.map(|values| Value::Object(values).to_string()).unwrap_or_default();
+    Ok(Request { rules: args.rule.clone(), carried, ..Request::default() })
 }
 
 pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
     let version = Arc::new(RuleVersion::load(&args.rules).map_err(Usage)?);
     let network = resolve::network(&args.network).map_err(Usage)?;
-    let fetched_at = rfc3339_ms(Clock::start().now_ms());
-    let mut input = if args.document.contains("://") {
-        let (url, response) =
-            fetch::document(resolve::seed(&args.document).map_err(Usage)?, &network).await?;
-        Input {
-            url,
-            content_type: ContentType::of(&response.headers),
-            truncated: response.truncated.is_some(),
-            body: response.body,
-            fetched_at,
+    let start = version.rules.start().next();
+    let url = match &args.document {
+        Some(document) => Pages::url_of(document)?.or(args.url.clone()),
+        None => start.as_ref().map(|start| start.url.clone()),
+    };
+    let seeds: Vec<String> = url.into_iter().map(String::from).collect();
+    let mut pages = Pages::new(&network, &seeds, Duration::from_millis(args.delay))?;
+    let mut input = match (&args.document, start) {
+        (Some(document), _) => pages.open(document, first_request(args, &version).map_err(Usage)?).await?,
+        (None, Some(start)) => {
+            eprintln!("fetch {}", request_text(&start));
+            pages.fetch(start.url, start.request).await?
         }
-    } else {
-        let shown = redact::excerpt(&args.document);
-        read(Path::new(&args.document), network.max_body, fetched_at)
-            .with_context(|| format!("cannot read the file `{shown}` (a URL needs http:// or https://)"))
-            .map_err(Usage)?
+        (None, None) => return Err(Usage(anyhow!("the rules have no `start`; give a URL or a file")).into()),
     };
     input.url = args.url.clone().unwrap_or(input.url);
-    if input.url.scheme() == "file" && !version.rules.applies(&input.page()) {
-        eprintln!("warning: no rule matches {}; pass the page's address with --url", input.url);
+    if input.url.scheme() == "file" && !version.rules.applies_to(&input.page(), &input.request) {
+        eprintln!(
+            "warning: no rule matches {}; pass the page's address with --url, or its --rule",
+            input.url
+        );
     }
-    let Output { lines, rest, .. } = Pending::start(input, Some(version.clone()), None).finish().await;
-
-    let mut health = Health::default();
-    health.set_rules(version.rules.names());
-    health.count(&rest.counts);
-    version
-        .rules
-        .warnings()
-        .iter()
-        .chain(&rest.notes)
-        .chain(&health.review())
-        .for_each(|warning| eprintln!("warning: {warning}"));
-    rest.counts.iter().for_each(|(name, counts)| eprintln!("{}", items::describe(name, counts)));
-    let follow: Vec<&str> = rest.follow.iter().map(|link| link.url.as_str()).collect();
-    follow.iter().for_each(|url| eprintln!("follow {url}"));
-
-    let text = String::from_utf8(lines.into())?;
+    version.rules.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
+    if version.rules.downloads().next().is_some() {
+        eprintln!("warning: only a crawl fetches files, so fields with `download` keep their URLs here");
+    }
+    let mut trial = Trial::default();
+    // A rule that a request names gets its turn only on a further page.
+    let waits = |name: &str| version.rules.is_named(name) && !input.request.rules.iter().any(|it| it == name);
+    trial.health.set_rules(version.rules.names().filter(|name| args.follow > 0 || !waits(name)));
+    trial.read(input, &version, args).await?;
+    for _ in 0..args.follow {
+        let Some(next) = trial.next() else { break };
+        eprintln!("fetch {}", request_text(&next));
+        let fetched = async {
+            pages.wait_for(&next.url).await?;
+            pages.fetch(next.url, next.request).await
+        };
+        match fetched.await {
+            Ok(input) => trial.read(input, &version, args).await?,
+            Err(error) => trial.note(format!("{error:#}")),
+        }
+    }
+    let Trial { health, text, notes, requests, .. } = trial;
+    health.duplicates().for_each(|line| eprintln!("{line}"));
+    health.review().iter().for_each(|warning| eprintln!("warning: {warning}"));
     let items = text.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
-    Ok((text, json!({"items": items, "follow": follow, "rules": health.counts(), "notes": rest.notes})))
-}
-
-fn read(path: &Path, max_body: u64, fetched_at: String) -> anyhow::Result<Input> {
-    let mut body = Vec::new();
-    std::fs::File::open(path)?.take(max_body.saturating_add(1)).read_to_end(&mut body)?;
-    ensure!(body.len() as u64 <= max_body, "it is larger than {max_body} bytes; raise --max-body");
-    let content_type = match path.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
-        Some("html" | "htm") => ContentType::parse("text/html"),
-        Some("json") => ContentType::parse("application/json"),
-        Some("xml" | "rss" | "atom") => ContentType::parse("application/xml"),
-        _ => None,
-    };
-    let url = Url::from_file_path(std::path::absolute(path)?)
-        .map_err(|()| anyhow!("its path cannot be converted to a file URL"))?;
-    Ok(Input { url, content_type, body: body.into(), truncated: false, fetched_at })
+    let follow: Vec<&str> = requests.iter().map(|planned| planned.url.as_str()).collect();
+    let requests: Vec<Value> = requests.iter().map(request_json).collect();
+    let value = json!({"items": items, "follow": follow, "requests": requests, "rules": health.counts(), "notes": notes});
+    Ok((text, value))
 }

@@ -29,14 +29,14 @@ pub(super) use self::{
 };
 
 /// The first version of every kind of record, and for most the only one.
-const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = 1;
 
 /// Adds the purge count to queues, the lease's last use to keys, and the worker to completed and dead messages.
-const VERSION_2: u8 = 2;
+pub(super) const VERSION_2: u8 = 2;
 
 /// Adds the result's sequence number to completed and dead messages, only after `Command::Delivered`. Adds rounds to queues
 /// and keys, only after `Extension::SetRounds`.
-const VERSION_3: u8 = 3;
+pub(super) const VERSION_3: u8 = 3;
 
 /// A value that is stored as a row.
 pub(super) trait Record: Sized {
@@ -55,7 +55,7 @@ pub(super) trait Record: Sized {
 }
 
 /// Starts reading a record of the kind `what`.
-fn open<'a>(what: &'static str, bytes: &'a [u8]) -> Result<Decoder<'a>> {
+pub(super) fn open<'a>(what: &'static str, bytes: &'a [u8]) -> Result<Decoder<'a>> {
     let mut from = Decoder::new(what, bytes);
     match from.u8()? {
         VERSION => Ok(from),
@@ -64,12 +64,12 @@ fn open<'a>(what: &'static str, bytes: &'a [u8]) -> Result<Decoder<'a>> {
 }
 
 /// Starts reading a record of the kind `what`, which has two versions.
-fn open_either<'a>(what: &'static str, bytes: &'a [u8]) -> Result<(u8, Decoder<'a>)> {
+pub(super) fn open_either<'a>(what: &'static str, bytes: &'a [u8]) -> Result<(u8, Decoder<'a>)> {
     open_upto(VERSION_2, what, bytes)
 }
 
 /// Starts reading a record of the kind `what`, in any version up to `newest`.
-fn open_upto<'a>(newest: u8, what: &'static str, bytes: &'a [u8]) -> Result<(u8, Decoder<'a>)> {
+pub(super) fn open_upto<'a>(newest: u8, what: &'static str, bytes: &'a [u8]) -> Result<(u8, Decoder<'a>)> {
     let mut from = Decoder::new(what, bytes);
     match from.u8()? {
         version if (VERSION..=newest).contains(&version) => Ok((version, from)),
@@ -538,7 +538,10 @@ fn extended(old: u8, new: u8, number: Option<u64>) -> Encoder {
 }
 
 /// Reads the version and the sequence number of a message that ended.
-fn open_settled<'a>(what: &'static str, bytes: &'a [u8]) -> Result<(u8, Option<u64>, Decoder<'a>)> {
+pub(super) fn open_settled<'a>(
+    what: &'static str,
+    bytes: &'a [u8],
+) -> Result<(u8, Option<u64>, Decoder<'a>)> {
     let (version, mut from) = open_upto(VERSION_3, what, bytes)?;
     Ok((version, (version == VERSION_3).then(|| from.uint()).transpose()?, from))
 }

@@ -115,7 +115,9 @@ impl Finished {
             record.line.len() + record.items.len() + body
         });
         let memory = self.extras.as_ref().and_then(|extras| extras.visit.as_ref()?.memory.as_ref());
-        let skipped = self.extras.as_ref().map_or(0, |extras| extras.skipped.len());
+        let skipped = self.extras.as_ref().map_or(0, |extras| {
+            extras.skipped.len() + extras.file.as_ref().map_or(0, |file| file.bytes.len())
+        });
         record
             + skipped
             + memory.map_or(0, Bytes::len)

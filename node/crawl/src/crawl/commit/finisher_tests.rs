@@ -50,7 +50,7 @@ async fn a_refused_completion_ends_the_wait_for_a_full_spool() {
     let (job, _) = open::take_job(&node.group(), &config, &Default::default()).await.unwrap();
     let queue = job.queue;
     let open::Job { consumer, spool, supervisor, rules, .. } =
-        open::open(&frontier, &dirs, job, &config, &Arc::default(), clock).await.unwrap();
+        open::open(&frontier, &dirs, job, &config, None, &Arc::default(), clock).await.unwrap();
     // A newer incarnation fences this one out.
     frontier.submit(Command::Attach { node: open::WORKER }).await.unwrap();
 

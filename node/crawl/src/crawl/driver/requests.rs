@@ -64,7 +64,7 @@ impl Run {
                 // The scheduler gives no other reasons. The fallback leaves the URL to `--retry-failed`.
                 let reason = NotRequested::parse(reason).unwrap_or(NotRequested::HostUnreachable);
                 tokio::spawn(async move {
-                    let visited = visitor.settle_unvisited(work, revisit, reason);
+                    let visited = visitor.settle_unvisited(work, revisit, reason).await;
                     let _ = events
                         .send(Event::Visited { host, lease, work: left, visited: Box::new(visited) })
                         .await;

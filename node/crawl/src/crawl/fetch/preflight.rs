@@ -119,8 +119,21 @@ impl Visitor {
                 self.causes.put(host, cause);
             }
         }
-        let next =
-            next.filter(|_| !self.extractor.current().is_some_and(|version| version.rules.follow_only()));
+        let version = self.extractor.current();
+        let reads = |work: &LeasedTask| {
+            version.as_ref().is_none_or(|it| it.rules.reads_sitemaps(self.rules.starts_at_front_page(work)))
+        };
+        let next = next.filter(reads);
+        if next.is_none()
+            && version.is_some_and(|it| it.rules.omits_sitemaps())
+            && self.rules.sitemaps
+            && !sitemaps.is_empty()
+        {
+            let text = format!(
+                "the sitemaps in the robots.txt of {host} are not read under `follow-only`; set `sitemaps` in the rules"
+            );
+            self.watch.warn("sitemaps", &self.job, self.clock.now_ms(), text);
+        }
         let messages =
             next.map(|work| Source::new(&self.rules, &work, self.clock.now_ms()).robots_sitemaps(sitemaps));
         (fetched, messages.unwrap_or_default())

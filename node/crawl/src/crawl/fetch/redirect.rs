@@ -6,7 +6,7 @@ use dolomedes_sink::record::SkipReason;
 use url::Url;
 
 use crate::crawl::{
-    parse::link_rules::{Source, skip_reason},
+    parse::link_rules::{MAX_PAYLOAD_BYTES, Source, skip_reason},
     task::{MAX_HOPS, RESPELLED, Task, TaskKind},
 };
 
@@ -24,26 +24,39 @@ pub(crate) enum Hop {
     TooMany,
 }
 
-/// Decides on a redirect from `source` to `target`, and returns the URL of the next hop. `has_cookies`: cookies may make
+/// Decides on a redirect with `status` from `source` to `target`, and returns the URL of the next hop. `has_cookies`: cookies may make
 /// a URL that the chain has already requested respond differently.
 pub(crate) fn next_hop(
     source: &Source<'_>,
     target: Url,
+    status: u16,
     has_cookies: bool,
 ) -> Result<(Url, Hop), CanonicalError> {
     let (rules, from) = (source.rules, source.task);
     let mut literal = rules.hsts.upgrade(target, source.now_ms);
     let canonical = canonicalize(literal.clone(), &rules.canonical)?;
+    // An upgrade to https keeps the headers.
+    let is_same_host = canonical.origin() == source.url.origin()
+        || canonical.scheme() == "https"
+            && canonical.port().is_none()
+            && canonical.host() == source.url.host();
+    let request = source.request.redirected(status, is_same_host);
+    let identify = |url: &Url| rules.identity(url.as_str(), &request);
     let wanted = from.kind != TaskKind::Page
+        || request.download.is_some()
+            && matches!(source.scope(&canonical), Verdict::Out(OutReason::Prefix | OutReason::NotIncluded))
         || source.scope(&canonical).is_in()
         || rules.is_on_assets_host(&canonical)
         || (from.is_seed() || promises_return(source, &canonical)) && same_site(source.url, &canonical);
 
     let mut via = from.via.clone();
-    via.push(rules.fingerprint(&from.url) ^ if source.requested == source.url { 0 } else { RESPELLED });
+    via.push(
+        rules.identity(&from.url, source.request)
+            ^ if source.requested == source.url { 0 } else { RESPELLED },
+    );
     let count = |entry: u128| via.iter().filter(|hop| **hop == entry).count();
-    let visits = |url: &Url| count(rules.fingerprint(url.as_str()));
-    let identity = rules.fingerprint(canonical.as_str());
+    let visits = |url: &Url| count(identify(url));
+    let identity = identify(&canonical);
     let was_respelled = count(identity ^ RESPELLED) > 0;
     literal.set_fragment(None);
     // Neither can fail on an http URL.
@@ -58,7 +71,9 @@ pub(crate) fn next_hop(
     let key_of_repeat = || rules.fingerprint(&format!("{url} {via:x?}"));
 
     let key = match visits(&url) {
-        _ if url == *source.requested => return Ok((url, Hop::ToItself)),
+        _ if url == *source.requested && request.method == source.request.method => {
+            return Ok((url, Hop::ToItself));
+        }
         0 if !wanted && subject.is_none() => {
             let reason = match source.scope(&url) {
                 Verdict::Out(reason) => skip_reason(reason),
@@ -69,7 +84,7 @@ pub(crate) fn next_hop(
         0 if rules.skips_logout && super::login::is_logout(&url) => {
             return Ok((url, Hop::Skipped(SkipReason::Logout)));
         }
-        0 if has_own_key => rules.fingerprint(url.as_str()),
+        0 if has_own_key => identify(&url),
         0 => key_of_repeat(),
         1..MAX_VISITS if has_cookies => key_of_repeat(),
         _ => return Ok((url, Hop::Loop)),
@@ -78,8 +93,15 @@ pub(crate) fn next_hop(
         return Ok((url, Hop::TooMany));
     }
     let task = Task { url: url.to_string(), via, ..from.clone() };
-    let hop = Hop::Follow(source.dependent(source.message(&url, written.as_ref(), &task, key), subject));
-    Ok((url, hop))
+    let mut message = source.message_with(&url, written.as_ref(), &task, &request, key);
+    if message.payload.len() > MAX_PAYLOAD_BYTES {
+        return Ok((url, Hop::Skipped(SkipReason::TooLong)));
+    }
+    // An item waits for its file, and a session for the request that shows the result of its POST.
+    if request.download.is_some() || !request.after.is_empty() {
+        message.priority = TOP_PRIORITY;
+    }
+    Ok((url, Hop::Follow(source.dependent(message, subject))))
 }
 
 /// The hop to what may be a cookie gate that many pages share. It runs first and cannot return to each of them, so the

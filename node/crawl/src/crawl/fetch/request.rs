@@ -41,7 +41,7 @@ pub struct Requester {
     pub(crate) telemetry: Requests,
     chain: Chain,
     /// Receives the events that middleware reports.
-    pub(crate) announce: Box<dyn Fn(String) + Send + Sync>,
+    pub announce: Box<dyn Fn(String) + Send + Sync>,
     deadlines: Deadlines,
     limits: Limits,
     keep_wire: bool,
@@ -192,6 +192,16 @@ impl Requester {
     ) -> (Result<Fetched, FetchFailure>, bool) {
         let reply = self.send(self.call(url, None), sent).await;
         (reply.result, reply.cookies_changed)
+    }
+
+    /// One exchange for a request that a rule has built. A login waits for `pause` between its requests.
+    pub async fn fetch(
+        &self,
+        url: &Url,
+        built: &dolomedes_rules::Request,
+        pause: Duration,
+    ) -> Result<Fetched, FetchFailure> {
+        self.send(Call { pause, ..self.call(url, None).built(built) }, &|| {}).await.result
     }
 
     /// The call for a page. `max_body` replaces `--max-body`.

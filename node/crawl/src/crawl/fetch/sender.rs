@@ -3,7 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 
 use dolomedes_netproto::fetch::{
-    ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions, cookies::MAX_PER_SITE,
+    ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions,
+    cookies::{CookieJar, MAX_PER_SITE},
 };
 use http::header;
 use lru::LruCache;
@@ -82,7 +83,7 @@ impl Transport for Sender<'_> {
                 Ok(fetcher) => fetcher,
                 Err(error) => return Reply::unsent(FailureKind::InvalidRequest, error.to_string()),
             };
-            let result = self.requester.telemetry.fetch(&fetcher, request, self.sent).await;
+            let result = self.requester.telemetry.fetch(&fetcher, request, call.body, self.sent).await;
             let cookies_changed =
                 result.as_ref().is_ok_and(|response| cookies.store(jar, &url, &response.headers));
             if let Some(site) = cookies.take_first_eviction() {
@@ -93,6 +94,10 @@ impl Transport for Sender<'_> {
             }
             Reply { cookies_changed, ..Reply::new(result) }
         })
+    }
+
+    fn cookies(&self) -> Option<&CookieJar> {
+        Some(&self.requester.cookies)
     }
 
     fn announce(&self, text: String) {

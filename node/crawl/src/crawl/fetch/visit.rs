@@ -2,6 +2,8 @@
 //! [`super::classify`] and [`crate::crawl::parse::page`].
 
 mod changes;
+mod downloads;
+mod keys;
 mod record;
 mod seed_warnings;
 mod spelling;
@@ -17,7 +19,7 @@ use std::{
 use dolomedes_document::scan::{ContentType, DocumentKind};
 use dolomedes_netproto::fetch::{Cut, FailureKind, FetchFailure, Fetched};
 use dolomedes_options::clock::Clock;
-use dolomedes_raft::command::{NewMessage, Outcome};
+use dolomedes_raft::command::{NewMessage, Outcome, QueueId};
 use dolomedes_sink::{
     items::Output,
     record::{Extras, PageRecord, SkipReason, UrlOutcome},
@@ -25,7 +27,7 @@ use dolomedes_sink::{
 use url::Url;
 
 use self::record::{Draft, describe};
-pub(crate) use self::{changes::options_hash, spelling::FailedSpellings};
+pub(crate) use self::{changes::options_hash, downloads::StoredFiles, spelling::FailedSpellings};
 use super::{
     cause::Cause,
     challenge,
@@ -39,7 +41,7 @@ use super::{
 use crate::{
     config::RunConfig,
     crawl::{
-        ErrorCode, NotRequested,
+        ErrorCode, Frontier, NotRequested,
         commit::finisher::Recorded,
         parse::{
             extractor::Extractor,
@@ -73,6 +75,8 @@ pub(crate) struct Visited {
     /// The result for the host throttle, or `None` if no request was made.
     pub host: Option<FetchResult>,
     pub feedback: Option<Feedback>,
+    /// The keys to release, because the URL no longer has a page.
+    pub gone: Option<Box<keys::Release>>,
 }
 
 impl Visited {
@@ -90,6 +94,7 @@ impl Visited {
             extras: None,
             host: None,
             feedback: None,
+            gone: None,
         }
     }
 }
@@ -97,6 +102,9 @@ impl Visited {
 /// State shared by all visits.
 pub(crate) struct Visitor {
     pub requester: Requester,
+    pub frontier: Frontier,
+    pub queue: QueueId,
+    pub stored_files: StoredFiles,
     pub extractor: Arc<Extractor>,
     pub rules: Arc<LinkRules>,
     pub watch: Arc<Watch>,
@@ -128,22 +136,33 @@ impl Visitor {
         record.page.notes.extend(dropped);
         if record.tracking.is_last() {
             sent();
-            return Visited { host: Some(FetchResult::Abandoned), ..self.retire(work, record) };
+            return Visited {
+                host: Some(FetchResult::Abandoned),
+                ..self.release(self.retire(work, record)).await
+            };
         }
-        let fingerprint = self.rules.fingerprint(&work.task.url);
+        let fingerprint = record.tracking.identity;
         let (max_body, _permit) = self.large_sitemaps.allowance(fingerprint, work.task.kind).await.unzip();
         let attempt = observe::attempt(&self.job, fingerprint, work);
         let requested = record.tracking.written().unwrap_or(&work.url).clone();
         record.optional.requested_url = record.tracking.written().map(Url::to_string);
         let visit = async {
-            let mut call =
-                Call { referrer: work.task.referrer_url(), ..self.requester.call(&requested, max_body) };
+            let mut call = Call {
+                referrer: work.task.referrer_url(),
+                pause: record.tracking.pause(),
+                ..self.requester.call(&requested, max_body).built(record.tracking.request())
+            };
             call.request.conditional =
                 record.tracking.ask(self.context(work, self.extractor.current().as_deref()));
             let reply = self.requester.send(call, sent).await;
             let feedback = Some(self.requester.feedback(&work.url, &reply));
-            let Reply { result: exchange, source, cookies_changed, .. } = reply;
+            let Reply { result: exchange, source, cookies_changed, login_failed, .. } = reply;
             record.optional.source = source.map(String::from);
+            if login_failed {
+                self.watch.stats.error(&ErrorCode::Login.text());
+                let failed = self.fail(work, record, exchange, UrlOutcome::Failed, ErrorCode::Login);
+                return Visited { host: Some(FetchResult::Abandoned), feedback, ..failed };
+            }
             let host = Some(classify::host_result(&exchange, SystemTime::now()));
             let status = exchange.as_ref().map_or(0, |response| response.status.as_u16());
             let class = match classify::classify(&requested, &exchange) {
@@ -197,13 +216,13 @@ impl Visitor {
                 // Refused locally, or failed permanently.
                 ResponseClass::Failed(code) => self.fail(work, record, exchange, UrlOutcome::Refused, code),
             };
-            Visited { host, feedback, ..visited }
+            Visited { host, feedback, ..self.release(visited).await }
         };
         attempt.scope(visit).await
     }
 
     /// Completes a URL without a request, because of robots.txt or the state of its host.
-    pub(crate) fn settle_unvisited(
+    pub(crate) async fn settle_unvisited(
         &self,
         work: LeasedTask,
         revisit: Revisit,
@@ -211,7 +230,7 @@ impl Visitor {
     ) -> Visited {
         let mut record = self.blank_record(&work, revisit);
         if record.tracking.is_last() {
-            return self.retire(&work, record);
+            return self.release(self.retire(&work, record)).await;
         }
         let code = ErrorCode::NotRequested(reason);
         if reason == NotRequested::Robots {
@@ -269,10 +288,13 @@ impl Visitor {
             }
         };
         let version = self.extractor.current();
-        let follow_only = version.as_ref().is_some_and(|version| version.rules.follow_only());
+        let request = record.tracking.request().clone();
         let written = record.tracking.written().cloned();
-        let source = Source::new(&self.rules, work, self.clock.now_ms())
-            .visited(record.tracking.round(), written.as_ref());
+        let source = Source::new(&self.rules, work, self.clock.now_ms()).visited(
+            record.tracking.round(),
+            written.as_ref(),
+            &request,
+        );
         let context = self.context(work, version.as_deref());
         // A URL is fetched once, so a page or feed that was announced as a sitemap gets its rules now.
         let has_content = || {
@@ -282,21 +304,42 @@ impl Visitor {
         };
         let mut extracted = Output::default();
         let extracts = response.status.is_success()
+            && request.download.is_none()
             && self.requester.is_success(response.status)
             && (work.task.kind == TaskKind::Page || has_content());
         let has_rules = extracts && version.is_some();
         if extracts {
             let with = self.comparison(work, &record.tracking);
-            extracted =
-                self.extractor.extract(version, &work.url, &response, &record.page.fetched_at, with).await;
+            extracted = self
+                .extractor
+                .extract(
+                    version.clone(),
+                    (&work.url, request.clone()),
+                    &response,
+                    &record.page.fetched_at,
+                    with,
+                )
+                .await;
         }
+        let keyed = extracted.held.iter().filter(|item| item.key.is_some()).count();
+        record.tracking.makes_requests = extracted.requests.iter().any(|it| it.request.depends_on_page());
+        // A key may move to another page, and a listing's end depends on the pages before it.
+        record.tracking.reads_again = keyed > 1 || extracted.repeats.is_some();
+        record.optional.request.iter_mut().for_each(|shown| shown.repeats = extracted.repeats.take());
+        let mut waiting = Vec::new();
         if !record.tracking.is_links_only() {
+            let Some(granted) = self.claim(work, &record.tracking, &mut extracted).await else {
+                return Visited::given_back();
+            };
+            waiting = granted;
+            record.optional.duplicate_items = Some(extracted.duplicates.len()).filter(|count| *count > 0);
             self.extractor.count(&extracted);
         }
         let unchanged = record.tracking.has_processed(&response, context);
         let follow = RuleResults {
             links: &extracted.rest.follow,
-            only: follow_only,
+            requests: &extracted.requests,
+            only: version.as_ref().map(|version| &version.rules).filter(|rules| rules.follow_only()),
             data_hash: extracted.data_hash,
             unchanged,
             links_only: record.tracking.is_links_only(),
@@ -320,6 +363,7 @@ impl Visitor {
         record.optional.metadata = extracted.metadata.or(record.optional.metadata);
         record.items = extracted.lines;
         record.page.notes.extend(extracted.rest.notes);
+        let files = self.request_files(&source, waiting, &mut record);
         for reason in traps {
             if self.watch.stats.skip(&reason.pattern) {
                 let text = format!("{reason}; skipping its links (--traps off follows them)");
@@ -348,7 +392,7 @@ impl Visitor {
         let error = error.or(response.truncated.filter(undecodable).map(ErrorCode::Body));
         let outcome = if is_page { UrlOutcome::Fetched } else { UrlOutcome::Sitemap };
         let mut visited = self.complete(work, record, Ok(response), outcome, error);
-        visited.outlinks.splice(..0, outlinks);
+        visited.outlinks.splice(..0, outlinks.into_iter().chain(files));
         visited
     }
 
@@ -361,10 +405,14 @@ impl Visitor {
         cookies_changed: bool,
     ) -> Visited {
         let has_cookies = cookies_changed || self.requester.has_cookies(&target);
-        let written = record.tracking.written().cloned();
-        let source = Source::new(&self.rules, work, self.clock.now_ms())
-            .visited(record.tracking.round(), written.as_ref());
-        let (url, hop) = match redirect::next_hop(&source, target, has_cookies) {
+        let (written, request) = (record.tracking.written().cloned(), record.tracking.request().clone());
+        let source = Source::new(&self.rules, work, self.clock.now_ms()).visited(
+            record.tracking.round(),
+            written.as_ref(),
+            &request,
+        );
+        let status = record.page.status.unwrap_or_default();
+        let (url, hop) = match redirect::next_hop(&source, target, status, has_cookies) {
             Ok(next) => next,
             Err(error) => {
                 record.page.notes.push(error.to_string());
@@ -389,6 +437,7 @@ impl Visitor {
         let first_hop = work.failures == 0 && work.task.via.is_empty() && !work.task.is_seed();
         let may_be_gate = cookies_changed
             && temporary
+            && request.method.is_none()
             && first_hop
             && url.query().is_none()
             && url.origin() == work.url.origin();
@@ -476,7 +525,7 @@ impl Visitor {
             return self.fail(work, record, exchange, UrlOutcome::Failed, code);
         }
         Stats::add(&self.watch.stats.retries, 1);
-        let salt = self.rules.fingerprint(&work.task.url) as u64;
+        let salt = record.tracking.identity as u64;
         let after_ms = classify::retry_delay_ms(self.run.retry_delay_ms, work.failures, salt);
         Visited::again(after_ms, code.text().into(), false)
     }

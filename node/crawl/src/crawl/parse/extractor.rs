@@ -10,7 +10,7 @@ use std::{
 use dolomedes_document::scan::ContentType;
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::{ChangeBy, clock::Clock};
-use dolomedes_rules::{Content, ContentFormat};
+use dolomedes_rules::{Content, ContentFormat, Request};
 use dolomedes_sink::{
     items::{self, Comparison, Input, Output, Pending, RuleVersion},
     sink::{Catalog, ColumnTypes},
@@ -99,7 +99,7 @@ impl Extractor {
     pub(crate) async fn extract(
         &self,
         version: Option<Arc<RuleVersion>>,
-        url: &Url,
+        (url, request): (&Url, Arc<Request>),
         response: &Fetched,
         fetched_at: &str,
         with: Comparison,
@@ -109,25 +109,31 @@ impl Extractor {
         }
         let input = Input {
             url: url.clone(),
+            request,
             content_type: ContentType::of(&response.headers),
             body: response.body.clone(),
             truncated: response.truncated.is_some(),
             fetched_at: fetched_at.to_owned(),
         };
         // If no rule applies any more, the last visit's items are gone.
-        let version = version.filter(|version| version.rules.applies(&input.page()) || !with.last.is_empty());
+        let must_run = !with.last.is_empty() || !input.request.rules.is_empty();
+        let version = version.filter(|it| must_run || it.rules.applies_to(&input.page(), &input.request));
         match (version, self.content) {
             (None, None) if !self.metadata => Output::default(),
-            (version, content) => {
-                Pending::compare(input, version, content, self.metadata, with).finish().await
-            }
+            (version, content) => Pending::start(input, version, content, self.metadata, with).finish().await,
         }
     }
 
     /// Counts an output that is going to be recorded.
     pub(crate) fn count(&self, output: &Output) {
-        if !output.rest.notes.is_empty() {
+        if let Some(note) = output.rest.notes.first() {
             self.watch.stats.error("extraction");
+            if note.starts_with("rule `") || note.contains(" for rule `") {
+                self.watch.warn("rules", &self.job, self.clock.now_ms(), note.clone());
+            }
+        }
+        if !output.duplicates.is_empty() {
+            self.watch.stats.rule_health().count_duplicates(&output.duplicates);
         }
         if !output.rest.counts.is_empty() {
             let warnings = self.watch.stats.rule_health().count(&output.rest.counts);
@@ -144,6 +150,7 @@ impl Extractor {
             .counts()
             .iter()
             .for_each(|(name, counts)| self.watch.say(&self.job, now, items::describe(name, counts)));
+        health.duplicates().for_each(|text| self.watch.announce(&self.job, now, text));
         health.review().into_iter().for_each(|text| self.watch.warn("rules", &self.job, now, text));
     }
 
@@ -198,7 +205,18 @@ impl Extractor {
         let (Some(old), Some(read)) = (self.current(), read.transpose()) else { return };
         let installed = match read.map_err(anyhow::Error::msg).and_then(RuleVersion::parse) {
             Ok(new) if new.id == old.id => return,
-            parsed => parsed.and_then(|new| self.install(new)),
+            parsed => parsed.and_then(|new| {
+                if let Origin::Published(Frontier::Cluster(shared)) = &self.origin {
+                    let is_known = new.rules.cluster_version() <= shared.node.cluster_version().max(2);
+                    anyhow::ensure!(is_known, "they need a newer release on every node");
+                }
+                if !new.rules.start().eq(old.rules.start()) {
+                    let text =
+                        "a changed `start` takes effect when the crawl or node starts again".to_owned();
+                    self.watch.warn("rules", &self.job, self.clock.now_ms(), text);
+                }
+                self.install(new)
+            }),
         };
         let message = match installed {
             Ok(id) => format!("rules reloaded: version {id}"),

@@ -11,7 +11,11 @@ use dolomedes_document::{
     },
 };
 use dolomedes_options::{host_pattern, redact};
-use dolomedes_raft::command::{NewMessage, rounds::Recurring};
+use dolomedes_raft::{
+    command::{NewMessage, rounds::Recurring},
+    machine::limits::{PAYLOAD_BYTES, TOP_PRIORITY},
+};
+use dolomedes_rules::{Planned, Request};
 use dolomedes_sink::record::SkipReason;
 use url::Url;
 
@@ -21,7 +25,7 @@ use crate::{
         commit::known::{self, KnownCache},
         fetch::{hsts::Hsts, login},
         schedule::scheduler::LeasedTask,
-        task::{self, Task, TaskKind},
+        task::{self, Details, Task, TaskKind},
     },
 };
 
@@ -31,6 +35,10 @@ const KNOWN_BYTES: usize = 32 << 20;
 const FOREIGN_BYTES: usize = 1 << 20;
 /// Size in bytes of the cache of skipped links that were logged.
 const LOGGED_BYTES: usize = 8 << 20;
+/// Leaves room for what the frontier adds.
+pub(crate) const MAX_PAYLOAD_BYTES: usize = PAYLOAD_BYTES - (1 << 10);
+
+static PLAIN: std::sync::LazyLock<Request> = std::sync::LazyLock::new(Request::default);
 
 /// A job's compiled link rules and their caches.
 #[derive(Debug)]
@@ -40,6 +48,8 @@ pub(crate) struct LinkRules {
     /// The crawl's scope.
     scope: Scope,
     scope_kind: ScopeKind,
+    /// The host keys of the seeds that are front pages.
+    front_pages: std::collections::HashSet<String>,
     /// `None` with `--traps off`.
     pub traps: Option<Detector>,
     /// Hosts that require https.
@@ -131,6 +141,10 @@ impl LinkRules {
             scope: scope_of(job, &canonical)?,
             canonical,
             scope_kind: job.scope,
+            front_pages: (job.seeds.iter().flat_map(|seed| Url::parse(seed)).filter(is_front_page))
+                .flat_map(|seed| [www_twin(&seed), Some(seed)])
+                .filter_map(|seed| Some(host_key(&seed?).into_owned()))
+                .collect(),
             hsts: Hsts::default(),
             traps: config.run.traps.then(|| Detector::new(TrapRules::new(year))),
             max_depth: job.max_depth,
@@ -155,6 +169,29 @@ impl LinkRules {
     /// Identity of a canonical URL in this job.
     pub(crate) fn fingerprint(&self, canonical: &str) -> u128 {
         fingerprint(canonical, self.hash_seed)
+    }
+
+    /// Identity of a request for a canonical URL. No URL contains a space.
+    pub(crate) fn identity(&self, canonical: &str, request: &Request) -> u128 {
+        match request.identity() {
+            own if own.is_empty() => self.fingerprint(canonical),
+            own => self.fingerprint(&format!("{canonical} {own}")),
+        }
+    }
+
+    /// Whether the crawl of the host of `work` starts at its front page.
+    pub(crate) fn starts_at_front_page(&self, work: &LeasedTask) -> bool {
+        work.task.is_seed() && is_front_page(&work.url)
+            || self.front_pages.contains(host_key(&work.url).as_ref())
+    }
+
+    /// The message of an entry of the rules' `start`, which is a seed.
+    pub(crate) fn start(&self, planned: &Planned) -> Result<NewMessage, CanonicalError> {
+        let url = canonical::canonicalize(planned.url.clone(), &self.canonical)?;
+        let details = Details::new(task::spelling(&planned.url, &url), &planned.request);
+        let task = Task::page(url.to_string(), 0);
+        let message = detailed_message(&url, &details, &task, self.identity(url.as_str(), &planned.request));
+        Ok(NewMessage { priority: planned.priority.unwrap_or(message.priority), ..message })
     }
 
     /// The [`Recurring::rank`] of a URL at `depth`. Only a depth limit makes it matter which link is the shortest path.
@@ -209,6 +246,8 @@ pub(crate) struct Source<'a> {
     /// `url` as it was requested, which is the base of its links.
     pub requested: &'a Url,
     pub task: &'a Task,
+    /// What a rule has added to the request.
+    pub request: &'a Request,
     pub now_ms: u64,
     /// The round of the visit.
     pub round: u64,
@@ -229,12 +268,12 @@ impl<'a> Source<'a> {
             let seeds: Vec<Url> = www_twin(root).into_iter().chain([root.clone()]).collect();
             SeedIndex::new(rules.scope_kind, &seeds)
         });
-        Self { rules, url, requested: url, task, now_ms, round: 0, root, root_scope }
+        Self { rules, url, requested: url, task, request: &PLAIN, now_ms, round: 0, root, root_scope }
     }
 
-    /// Sets the round of the visit, and the URL's other spelling if that was requested.
-    pub(crate) fn visited(self, round: u64, written: Option<&'a Url>) -> Self {
-        Self { round, requested: written.unwrap_or(self.url), ..self }
+    /// Sets the round of the visit, the URL's other spelling if that was requested, and the request.
+    pub(crate) fn visited(self, round: u64, written: Option<&'a Url>, request: &'a Request) -> Self {
+        Self { round, request, requested: written.unwrap_or(self.url), ..self }
     }
 
     /// The frontier message of a task for `url`, deduplicated by `fingerprint` and requested as `written`.
@@ -245,9 +284,21 @@ impl<'a> Source<'a> {
         task: &Task,
         fingerprint: u128,
     ) -> NewMessage {
+        self.message_with(url, written, task, &PLAIN, fingerprint)
+    }
+
+    /// The same for any request.
+    pub(crate) fn message_with(
+        &self,
+        url: &Url,
+        written: Option<&Url>,
+        task: &Task,
+        request: &Request,
+        fingerprint: u128,
+    ) -> NewMessage {
         let spelling =
             written.filter(|_| self.rules.has_rounds).and_then(|written| task::spelling(written, url));
-        spelled_message(url, spelling, task, fingerprint)
+        detailed_message(url, &Details::new(spelling, request), task, fingerprint)
     }
 
     /// Marks the message of a redirect's target, which is revisited only when a redirect leads there again. `subject`: the URL
@@ -282,6 +333,35 @@ impl<'a> Source<'a> {
     /// The same for a resource of this page, to which the prefix and `--include` do not apply.
     pub(crate) fn asset(&self, link: &str) -> LinkVerdict {
         self.classify(link, self.task.depth.saturating_add(1), TaskKind::Page, None, true)
+    }
+
+    /// Classifies a request that a rule has built. A download is in scope where an asset would be.
+    pub(crate) fn built(&self, Planned { url: written, priority, request }: &Planned) -> LinkVerdict {
+        let (rules, is_file) = (self.rules, request.download.is_some());
+        let url = match self.admit(written.as_str(), rules.fingerprint(written.as_str()), true, is_file) {
+            Ok(url) => url,
+            Err(reason) => return reason.map_or(LinkVerdict::Unusable, LinkVerdict::Skipped),
+        };
+        let depth = self.task.depth.saturating_add(u32::from(!is_file));
+        let (identity, rank) = (rules.identity(url.as_str(), request), rules.rank(depth));
+        let dependent = request.depends_on_page();
+        if !dependent && rules.known.contains(known::entry(identity, rank)) {
+            return LinkVerdict::Known;
+        }
+        // The files of one item follow each other, and all belong to its page.
+        let page = self.task.referrer.clone().filter(|_| self.request.download.is_some());
+        let referrer = page.or_else(|| Some(Task::referrer_of(&self.task.url, self.root.as_ref())));
+        let task = Task { referrer, ..Task::page(url.to_string(), depth) };
+        let mut message = self.message_with(&url, Some(written), &task, request, identity);
+        if message.payload.len() > MAX_PAYLOAD_BYTES {
+            return LinkVerdict::Skipped(SkipReason::TooLong);
+        }
+        message.priority = priority.unwrap_or(if is_file { TOP_PRIORITY } else { message.priority });
+        if rules.has_rounds && (dependent || rank > 0) {
+            let hints = Recurring { dependent, round: self.round, rank, ..Recurring::wrap(&message.payload) };
+            message.payload = hints.to_payload();
+        }
+        LinkVerdict::New(message)
     }
 
     /// Why a link is skipped that the page may not follow because of `reason`. `None` if that costs nothing, as far as this node
@@ -436,16 +516,20 @@ pub(crate) fn www_twin(seed: &Url) -> Option<Url> {
 
 /// The frontier message of a task, deduplicated by `fingerprint`.
 pub(crate) fn message(url: &Url, task: &Task, fingerprint: u128) -> NewMessage {
-    spelled_message(url, None, task, fingerprint)
+    detailed_message(url, &Details::default(), task, fingerprint)
 }
 
-fn spelled_message(url: &Url, spelling: Option<&str>, task: &Task, fingerprint: u128) -> NewMessage {
+fn is_front_page(url: &Url) -> bool {
+    url.path() == "/" && url.query().is_none()
+}
+
+fn detailed_message(url: &Url, details: &Details, task: &Task, fingerprint: u128) -> NewMessage {
     NewMessage {
         key: bytes::Bytes::from(host_key(url).into_owned()),
         priority: task.priority(),
         delay_ms: 0,
         fingerprint: Some(fingerprint),
-        payload: task.encode_spelled(spelling).into(),
+        payload: task.encode_with(details).into(),
     }
 }
 

@@ -16,7 +16,7 @@ use dolomedes_document::{
 };
 use dolomedes_netproto::fetch::{Fetched, link_header};
 use dolomedes_raft::command::NewMessage;
-use dolomedes_rules::Follow;
+use dolomedes_rules::{Follow, Planned, RuleSet};
 use dolomedes_sink::record::{PageRecord, RobotsFlags, SkipReason, blake3_digest};
 use http::{HeaderMap, header};
 use url::Url;
@@ -69,8 +69,9 @@ pub(crate) struct Parsed {
 #[derive(Clone, Copy)]
 pub(crate) struct RuleResults<'a> {
     pub links: &'a [Follow],
-    /// Other links are not followed.
-    pub only: bool,
+    pub requests: &'a [Planned],
+    /// The rules, if other links are not followed.
+    pub only: Option<&'a RuleSet>,
     pub data_hash: Option<u64>,
     /// The last visit processed the same body under the same options, which does not indicate a trap.
     pub unchanged: bool,
@@ -92,8 +93,9 @@ pub(crate) fn parse_response(
         followed_by_rules: follow
             .links
             .iter()
-            .filter(|_| follow.only)
             .map(|link| link.url.as_str())
+            .chain(follow.requests.iter().map(|planned| planned.url.as_str()))
+            .filter(|_| follow.only.is_some())
             .collect(),
         source,
         rules,
@@ -134,6 +136,7 @@ pub(crate) fn parse_response(
         basket.note(|| "it was announced as a sitemap, but is an HTML page; its links were read".into());
     }
     match task.kind {
+        _ if source.request.download.is_some() => {}
         TaskKind::Sitemap { .. } if !readable => {}
         TaskKind::Sitemap { nesting } if !is_page => basket.sitemap(url, body, nesting),
         _ if is_html => basket.page(url, body, content_type.as_ref(), kind, headers, robots),
@@ -156,6 +159,7 @@ pub(crate) fn parse_response(
             }
         }
     }
+    basket.built_requests();
     Parsed {
         outlinks: basket.outlinks,
         traps: basket.traps,
@@ -229,7 +233,7 @@ impl LinkCollector<'_> {
         for url in urls.filter(|url| taken.insert(self.rules.fingerprint(url.as_str()))) {
             if self.nofollow_page {
                 self.nofollow(url.as_str());
-            } else if self.follow.only {
+            } else if self.follow.only.is_some() {
                 self.withhold(url.as_str(), SkipReason::FollowOnly);
             } else {
                 self.take(url.as_str(), self.source.asset(url.as_str()));
@@ -338,6 +342,27 @@ impl LinkCollector<'_> {
         }
     }
 
+    /// Takes the requests that rules built. They are no trap, and go first, so that a listing's state wins over a plain link.
+    fn built_requests(&mut self) {
+        if self.follow.requests.is_empty() {
+            return;
+        }
+        let links = std::mem::take(&mut self.outlinks);
+        for planned in self.follow.requests {
+            let link = planned.url.as_str();
+            self.record.links.found = self.record.links.found.saturating_add(1);
+            self.has_links |= !self.nofollow_page;
+            if self.nofollow_page {
+                self.nofollow(link);
+            } else if self.at_last_depth() {
+                self.skips.add(self.source, link, SkipReason::Depth, None);
+            } else {
+                self.take(link, self.source.built(planned));
+            }
+        }
+        self.outlinks.extend(links);
+    }
+
     /// Passes the page to the trap detector and removes the links that only lead further into a trap.
     fn skip_traps(&mut self, content: &str, is_html: bool) {
         if self.follow.unchanged {
@@ -387,9 +412,7 @@ impl LinkCollector<'_> {
 
     /// Why the page may not follow its ordinary links.
     fn withheld(&self) -> Option<SkipReason> {
-        self.at_last_depth()
-            .then_some(SkipReason::Depth)
-            .or(self.follow.only.then_some(SkipReason::FollowOnly))
+        self.at_last_depth().then_some(SkipReason::Depth).or(self.follow.only.map(|_| SkipReason::FollowOnly))
     }
 
     fn withhold(&mut self, link: &str, reason: SkipReason) {
@@ -435,7 +458,9 @@ impl LinkCollector<'_> {
                 return self.note(|| "the page's links exceed 8 MiB; the rest were ignored".into());
             }
             SkipReason::TooLong => {
-                return self.note(|| "link skipped: it is over the limit of 4096 bytes".into());
+                return self.note(|| {
+                    "link skipped: it is over the limit of 4096 bytes, or its request over 63 KiB".into()
+                });
             }
             SkipReason::AssetsHost => {
                 let url = Url::parse(link).ok();
@@ -471,7 +496,7 @@ impl LinkCollector<'_> {
             return;
         }
         let (url, hop) =
-            match redirect::next_hop(self.source, target, headers.contains_key(header::SET_COOKIE)) {
+            match redirect::next_hop(self.source, target, 303, headers.contains_key(header::SET_COOKIE)) {
                 Ok(next) => next,
                 Err(error) => return self.note(|| error.to_string()),
             };

@@ -26,6 +26,10 @@ pub(crate) struct Revisit {
     pub legacy: Option<LegacyRevisit>,
     /// The URL as it was written, if that is not its canonical form.
     pub written: Option<url::Url>,
+    /// What a rule has added to the request.
+    pub request: Option<std::sync::Arc<dolomedes_rules::Request>>,
+    /// The host's politeness delay, for a visit that takes several requests.
+    pub pause_ms: u64,
 }
 
 impl Revisit {
@@ -37,7 +41,7 @@ impl Revisit {
         (granted.is_some() || legacy.is_some()).then(|| Self {
             granted: granted.unwrap_or_default(),
             legacy,
-            written: None,
+            ..Self::default()
         })
     }
 

@@ -5,10 +5,10 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context as _, anyhow, ensure};
 use async_trait::async_trait;
 use dolomedes_options::JobOptions;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, path::Path};
 
 use super::{Kind, parquet};
-use crate::s3::SOURCES;
 use crate::sink::{
     Catalog,
     batch::{Batch, Rejection, Stream},
@@ -19,7 +19,9 @@ use crate::sink::{
     table::Schema,
     warc,
 };
+use crate::{record::StoredFile, s3::SOURCES};
 
+const PARALLEL_FILES: usize = 8;
 const PROBE: &str = ".dolomedes-check";
 
 pub(super) const KIND: Kind = Kind {
@@ -124,6 +126,10 @@ impl S3 {
         if bytes.is_empty() {
             return Ok(());
         }
+        self.put_all(name, bytes.into()).await
+    }
+
+    async fn put_all(&self, name: &str, bytes: bytes::Bytes) -> anyhow::Result<()> {
         self.store.put(&self.path(name)?, bytes.into()).await.map(drop).map_err(|error| match error {
             Error::NotFound { .. } => anyhow!("the bucket `{}` does not exist; create it", self.bucket.name),
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
@@ -145,6 +151,10 @@ struct Uploads {
 impl Destination for Uploads {
     async fn write(&mut self, batch: &Batch, _: &mut Offset) -> anyhow::Result<Vec<Rejection>> {
         let (s3, name) = (&self.s3, &batch.name);
+        // First, so that no item names a file that is not there.
+        let files = futures_util::stream::iter(batch.records.iter().filter_map(|record| record.file.clone()));
+        let upload = |file: StoredFile| async move { s3.put_all(&file.path, file.bytes).await };
+        files.map(Ok).try_for_each_concurrent(PARALLEL_FILES, upload).await?;
         if s3.bucket.jsonl {
             let (mut pages, mut items) = (Vec::new(), Vec::new());
             for record in &batch.records {

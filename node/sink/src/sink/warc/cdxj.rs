@@ -3,6 +3,7 @@
 //! ids in paths.
 
 use std::{
+    borrow::Cow,
     fs::File,
     io::{self, BufRead, BufReader, BufWriter, Write},
     path::{Path, PathBuf},
@@ -19,6 +20,8 @@ const FAN_IN: usize = 64;
 pub(super) struct Entry<'a> {
     pub(super) url: String,
     pub(super) fetched_at_ms: u64,
+    /// Its head and body.
+    pub(super) request: &'a [u8],
     pub(super) response_head: &'a [u8],
     /// `sha1:` and base 32.
     pub(super) digest: String,
@@ -34,9 +37,39 @@ pub(super) fn line(entry: &Entry<'_>, offset: u64, length: u64, file: &str) -> S
     let [url, status, file] = [entry.url.as_str(), &status(entry.response_head), file].map(quoted);
     let status =
         if entry.response_head.is_empty() { String::new() } else { format!(r#""status": {status}, "#) };
-    let (key, digest) = (surt(&entry.url), &entry.digest);
+    let (key, digest) = (surt(&with_body(&entry.url, entry.request)), &entry.digest);
     let position = format_args!(r#""length": "{length}", "offset": "{offset}", "filename": {file}"#);
     format!(r#"{key} {time} {{"url": {url}, {mime}{status}"digest": "{digest}", {position}}}"#) + "\n"
+}
+
+/// The URL under which replay tools look for a request with a body, so that it does not answer a GET of its URL.
+fn with_body<'a>(url: &'a str, request: &[u8]) -> Cow<'a, str> {
+    let method =
+        request.split(|byte| *byte == b' ').next().filter(|it| matches!(*it, b"POST" | b"PUT" | b"PATCH"));
+    let Some((method, end)) = method.zip(memchr::memmem::find(request, b"\r\n\r\n")) else {
+        return url.into();
+    };
+    let (method, body) = (String::from_utf8_lossy(method), String::from_utf8_lossy(&request[end + 4..]));
+    let fields = match serde_json::from_str::<serde_json::Value>(&body) {
+        Ok(json) => {
+            let mut pairs = url::form_urlencoded::Serializer::new(String::new());
+            flatten("", &json, &mut pairs);
+            pairs.finish().into()
+        }
+        Err(_) => body,
+    };
+    let separators = (if url.contains('?') { '&' } else { '?' }, if fields.is_empty() { "" } else { "&" });
+    format!("{url}{}__wb_method={method}{}{fields}", separators.0, separators.1).into()
+}
+
+/// Each scalar under the name of its nearest member.
+fn flatten(name: &str, value: &serde_json::Value, pairs: &mut url::form_urlencoded::Serializer<'_, String>) {
+    match value {
+        serde_json::Value::Object(members) => members.iter().for_each(|(name, it)| flatten(name, it, pairs)),
+        serde_json::Value::Array(values) => values.iter().for_each(|it| flatten(name, it, pairs)),
+        serde_json::Value::String(text) => _ = pairs.append_pair(name, text),
+        other => _ = pairs.append_pair(name, &other.to_string()),
+    }
 }
 
 pub(super) fn status(head: &[u8]) -> String {

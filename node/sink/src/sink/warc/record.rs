@@ -82,6 +82,7 @@ pub(super) fn fetch<'a>(
         exchange,
         url: escape_url(&exchange.url),
         canonical: canonical_url(&envelope.line, &exchange.url),
+        request: built_request(&envelope.line),
         date: rfc3339_ms(exchange.fetched_at_ms),
         ip: exchange.remote_ip.map(|ip| ip.to_string()),
         info_id,
@@ -112,11 +113,22 @@ fn canonical_url(line: &[u8], requested: &str) -> Option<String> {
     (url != requested).then(|| escape_url(&url))
 }
 
+/// The `request` of a record's line, as one line of JSON.
+fn built_request(line: &[u8]) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct Line {
+        request: Box<serde_json::value::RawValue>,
+    }
+    memchr::memmem::find(line, br#","request":{"#)?;
+    Some(one_line(serde_json::from_slice::<Line>(line).ok()?.request.get()).into_owned())
+}
+
 /// The header values that the records of one fetch share.
 struct CommonHeaders<'a, 'b> {
     exchange: &'a Exchange,
     url: String,
     canonical: Option<String>,
+    request: Option<String>,
     date: String,
     ip: Option<String>,
     info_id: Option<&'b str>,
@@ -129,6 +141,9 @@ impl CommonHeaders<'_, '_> {
         push(&mut header, "WARC-Target-URI", &self.url);
         if let Some(canonical) = &self.canonical {
             push(&mut header, crate::archive::CANONICAL_URI, canonical);
+        }
+        if let Some(request) = self.request.as_ref().filter(|_| matches!(kind, "response" | "revisit")) {
+            push(&mut header, crate::archive::REQUEST, request);
         }
         if let Some(ip) = &self.ip {
             push(&mut header, "WARC-IP-Address", ip);
@@ -159,7 +174,7 @@ fn not_modified<'a>(about: &CommonHeaders<'a, '_>, request_id: &str, original: &
     push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[])));
     end(&mut header, "application/http; msgtype=response", 0);
     let (url, fetched_at_ms) = (about.url.clone(), about.exchange.fetched_at_ms);
-    let entry = Entry { url, fetched_at_ms, response_head: &[], digest, revisit: true };
+    let entry = Entry { url, fetched_at_ms, request: &[], response_head: &[], digest, revisit: true };
     WarcRecord { header, block: Block::Own(Vec::new()), entry: Some(entry) }
 }
 
@@ -205,6 +220,7 @@ fn response<'a>(
     let entry = Entry {
         url: about.url.clone(),
         fetched_at_ms: exchange.fetched_at_ms,
+        request: &exchange.request_head,
         response_head: &exchange.response_head,
         digest,
         revisit: original.is_some(),

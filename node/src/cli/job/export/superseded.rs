@@ -24,6 +24,13 @@ struct Record<'a> {
     fetched_at: &'a str,
     /// Set by recrawls, where the record of every round counts.
     change: Option<&'a str>,
+    #[serde(borrow)]
+    request: Option<Request<'a>>,
+}
+
+#[derive(Deserialize)]
+struct Request<'a> {
+    id: Option<&'a str>,
 }
 
 /// Orders the records of one URL: a final response, then the time, then the line number.
@@ -31,7 +38,8 @@ type Rank = (bool, i64, u64);
 
 impl Record<'_> {
     fn key(&self) -> u128 {
-        xxhash_rust::xxh3::xxh3_128(self.url.as_bytes())
+        let request = self.request.as_ref().and_then(|request| request.id).unwrap_or_default();
+        xxhash_rust::xxh3::xxh3_128([&self.url, request].concat().as_bytes())
     }
 
     /// A response with an error, such as a 403, may be one too.

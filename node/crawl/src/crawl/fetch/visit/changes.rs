@@ -1,5 +1,10 @@
 //! The recrawl's part of a visit: the conditional request, the record's `change`, and what the frontier stores for next time.
 
+use std::{
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
 use dolomedes_document::url::canonicalize;
 use dolomedes_netproto::fetch::{Conditional, Cut, Fetched};
 use dolomedes_options::redact::is_credential;
@@ -7,14 +12,15 @@ use dolomedes_raft::{
     command::{NewMessage, rounds::Visit},
     machine::limits::PAYLOAD_BYTES,
 };
+use dolomedes_rules::Request;
 use dolomedes_sink::{
-    items::{Comparison, Digests, Output, RuleVersion},
+    items::{self, Comparison, Digests, Output, RuleVersion},
     record::{Capture, Exchange, Extras, PageRecord, UrlOutcome, blake3_digest},
 };
 use prost::Message as _;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{Visitor, record::Draft};
+use super::{Visitor, keys::Release, record::Draft};
 use crate::{
     config::CrawlConfig,
     crawl::{
@@ -40,9 +46,35 @@ pub(super) struct Tracking {
     pub leads_to: Option<u128>,
     /// See [`Visit::has_links`].
     pub has_links: bool,
+    /// The fingerprint of the request.
+    pub identity: u128,
+    /// Whether the page makes requests that run only when it is read.
+    pub makes_requests: bool,
+    /// Whether the same body may give other results next time, so that a 304 would not do.
+    pub reads_again: bool,
+    /// The keys of a page that is no longer there.
+    pub gone: Option<Box<Release>>,
 }
 
 impl Tracking {
+    pub(super) fn request(&self) -> &Arc<Request> {
+        static PLAIN: LazyLock<Arc<Request>> = LazyLock::new(Arc::default);
+        self.revisit.request.as_ref().unwrap_or(&PLAIN)
+    }
+
+    pub(super) fn pause(&self) -> Duration {
+        Duration::from_millis(self.revisit.pause_ms)
+    }
+
+    /// Whether the record of an earlier visit was lost.
+    pub(super) fn is_lost(&self) -> bool {
+        self.revisit.granted.lost
+    }
+
+    fn has_data(&self) -> bool {
+        self.revisit.request.as_ref().is_some_and(|request| request.depends_on_page())
+    }
+
     pub(super) fn round(&self) -> u64 {
         self.revisit.granted.round
     }
@@ -74,7 +106,7 @@ impl Tracking {
 
     /// The validators to send.
     pub(super) fn ask(&mut self, context: u64) -> Option<Conditional> {
-        let conditional = self.processed(context)?.conditional();
+        let conditional = self.processed(context).filter(|_| !self.has_data())?.conditional();
         self.asked = conditional.is_some();
         conditional
     }
@@ -110,8 +142,9 @@ impl Tracking {
         let is_complete = !record.truncated && output.rest.notes.is_empty();
         // A 304 would neither repeat a meta refresh nor show that a header's `nofollow` is gone.
         let hides_links = record.robots.nofollow && response.headers.contains_key(ROBOTS_TAG);
+        let is_final = is_complete && !self.makes_requests && !self.reads_again && !self.has_data();
         let validator = |header| {
-            Body::validator(header).filter(|_| is_complete && !hides_links && record.redirect_to.is_none())
+            Body::validator(header).filter(|_| is_final && !hides_links && record.redirect_to.is_none())
         };
         self.body = Some(Body {
             digest,
@@ -158,13 +191,28 @@ pub(crate) fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
 }
 
 impl Visitor {
-    pub(super) fn tracking(&self, revisit: Revisit) -> Tracking {
+    pub(super) fn tracking(&self, work: &LeasedTask, revisit: Revisit) -> Tracking {
         let memory = match &revisit.legacy {
             Some(legacy) if revisit.granted.memory.is_empty() => legacy.last.to_memory(&self.rules),
             // Unreadable memory only makes the page count as new.
             _ => Memory::decode(revisit.granted.memory.clone()).unwrap_or_default(),
         };
-        Tracking { revisit, memory, asked: false, body: None, leads_to: None, has_links: false }
+        let identity = match &revisit.request {
+            Some(request) => self.rules.identity(&work.task.url, request),
+            None => self.rules.fingerprint(&work.task.url),
+        };
+        Tracking {
+            revisit,
+            memory,
+            asked: false,
+            body: None,
+            leads_to: None,
+            has_links: false,
+            identity,
+            makes_requests: false,
+            reads_again: false,
+            gone: None,
+        }
     }
 
     /// The hash of all that decides what the body of `work` yields.
@@ -174,7 +222,7 @@ impl Visitor {
         xxh3_64_with_seed(rules.map_or("", |rules| &rules.id).as_bytes(), seed)
     }
 
-    fn marks_changes(&self, tracking: &Tracking) -> bool {
+    pub(super) fn marks_changes(&self, tracking: &Tracking) -> bool {
         self.recrawls || tracking.round() > 0 || tracking.revisit.legacy.is_some()
     }
 
@@ -182,6 +230,9 @@ impl Visitor {
         let last = tracking.memory.body.as_ref().and_then(|body| body.items.clone()).unwrap_or_default();
         let canonical = || canonicalize(work.url.clone(), &self.rules.canonical).ok().map(String::from);
         let id_url = tracking.returns().then(canonical).flatten();
+        let url = id_url.as_deref().unwrap_or(&work.task.url);
+        let id_url =
+            tracking.revisit.request.as_ref().and_then(|it| items::id_url(url, &it.record())).or(id_url);
         Comparison { last, marks: self.marks_changes(tracking), only_changes: self.run.only_changes, id_url }
     }
 
@@ -227,8 +278,10 @@ impl Visitor {
         if let Some(last) = lost.flatten().and_then(|body| body.items) {
             let (with, rules) =
                 (Comparison { last, ..self.comparison(work, tracking) }, self.extractor.current());
-            *items =
-                with.gone_lines(&Digests::default(), &page.url, &page.fetched_at, rules.as_deref()).into();
+            let none = Digests::default();
+            *items = with.gone_lines(&none, &page.url, &page.fetched_at, rules.as_deref()).into();
+            let keyed = with.gone_keys(&none, &page.url, &page.fetched_at, rules.as_deref());
+            tracking.gone = Release::of(tracking, keyed);
         }
         if self.marks_changes(tracking) {
             let is_unknown = |change: &&str| *change == "new" && tracking.revisit.has_no_history();
@@ -248,12 +301,13 @@ impl Visitor {
             memory.body.iter_mut().for_each(|body| body.items = None);
             page.notes.push("the page has too many items to compare; they count as new at each visit".into());
         }
-        // Other URLs are revisited only as often as the redirect or sitemap that leads to them.
-        let leads_on =
-            tracking.leads_to.is_some() || UrlOutcome::parse(&page.outcome) == Some(UrlOutcome::Sitemap);
+        // Other URLs are revisited only as often as the redirect, sitemap or listing that leads to them.
+        let leads_on = tracking.leads_to.is_some()
+            || tracking.makes_requests
+            || UrlOutcome::parse(&page.outcome) == Some(UrlOutcome::Sitemap);
         let visit = Visit {
             sequence: 0,
-            fingerprint: self.rules.fingerprint(&work.task.url).into(),
+            fingerprint: tracking.identity.into(),
             memory: (change.is_some() || partial.is_some()).then(|| memory.encode_to_vec().into()),
             answered: change.is_some(),
             leads_to: tracking.leads_to.map(Into::into),

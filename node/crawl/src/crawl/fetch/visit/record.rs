@@ -30,7 +30,8 @@ pub(super) struct Draft {
 
 impl Visitor {
     pub(super) fn blank_record(&self, work: &LeasedTask, revisit: Revisit) -> Draft {
-        let task = &work.task;
+        let request = revisit.request.as_ref().map(|request| request.record());
+        let (task, tracking) = (&work.task, self.tracking(work, revisit));
         let page = PageRecord {
             url: task.url.clone(),
             attempt: work.attempt,
@@ -39,21 +40,16 @@ impl Visitor {
             referrer: task.referrer_url().map(str::to_owned),
             fetched_at: rfc3339_ms(self.clock.now_ms()),
             job: self.job.clone(),
-            trace_id: format!("{:032x}", self.rules.fingerprint(&task.url)),
+            trace_id: format!("{:032x}", tracking.identity),
             ..PageRecord::default()
         };
         let optional = OptionalKeys {
             content: self.extractor.adds_content().then_some(None),
             metadata: self.extractor.metadata.then(Default::default),
+            request,
             ..OptionalKeys::default()
         };
-        Draft {
-            page,
-            optional,
-            tracking: self.tracking(revisit),
-            items: Bytes::new(),
-            skips: Skips::default(),
-        }
+        Draft { page, optional, tracking, items: Bytes::new(), skips: Skips::default() }
     }
 
     /// Ends a visit that only read the links of a page again, because a shorter path to it was found. It has a record already.
@@ -69,7 +65,15 @@ impl Visitor {
             self.watch.warn("the depth limit", &self.job, self.clock.now_ms(), text);
         }
         let outcome = Outcome::Done { units: 0, bytes: 0 };
-        Visited { outcome, outlinks: Vec::new(), record: None, extras: None, host: None, feedback: None }
+        Visited {
+            outcome,
+            outlinks: Vec::new(),
+            record: None,
+            extras: None,
+            host: None,
+            feedback: None,
+            gone: None,
+        }
     }
 
     pub(super) fn recorded(
@@ -79,7 +83,7 @@ impl Visitor {
         response: Option<Fetched>,
         outcome: UrlOutcome,
         error: Option<ErrorCode>,
-        result: Outcome,
+        mut result: Outcome,
     ) -> Visited {
         // The end of a redirect is no failure.
         let class =
@@ -88,11 +92,12 @@ impl Visitor {
         record.page.error = error.map(ErrorCode::text);
         observe::recorded(&record.page);
         let _room = response.as_ref().and_then(|response| response.room.clone());
+        let (file, next_file) = self.settle_download(work, &mut record, response.as_ref(), &mut result);
         let exchange = response.and_then(|response| self.exchange(work, &record, response));
         let mut extras = self.track(work, &mut record, exchange.as_ref());
         let Skips { counts, lines, is_cut } = std::mem::take(&mut record.skips);
         if let Some(extras) = &mut extras {
-            extras.skipped = lines.into();
+            (extras.skipped, extras.file) = (lines.into(), file);
         }
         record
             .page
@@ -100,7 +105,7 @@ impl Visitor {
             .extend(is_cut.then(|| "its skipped links exceed 16 MiB; the rest are only counted".into()));
         self.watch.stats.count_skips(&counts);
         record.optional.skips = counts;
-        let outlinks = self.next_legacy_visit(work, &mut record).into_iter().collect();
+        let outlinks = self.next_legacy_visit(work, &mut record).into_iter().chain(next_file).collect();
         self.watch.activity().record(&record.page, &record.items);
         let line = match record.page.to_line_with(&record.optional) {
             Ok(line) => line,
@@ -114,10 +119,18 @@ impl Visitor {
                 reduced.to_line().unwrap_or_default()
             }
         };
-        let trace_id = self.rules.fingerprint(&work.task.url);
+        let (trace_id, gone) = (record.tracking.identity, record.tracking.gone);
         let recorded =
             Recorded { trace_id, class, line: Bytes::from(line), items: record.items, exchange, _room };
-        Visited { outcome: result, outlinks, record: Some(recorded), extras, host: None, feedback: None }
+        Visited {
+            outcome: result,
+            outlinks,
+            record: Some(recorded),
+            extras,
+            host: None,
+            feedback: None,
+            gone,
+        }
     }
 
     /// The raw exchange for the WARC sink, if it was kept.
@@ -138,7 +151,10 @@ impl Visitor {
             took_ms: u64::try_from(response.timings.total.as_millis()).unwrap_or(u64::MAX),
             remote_ip: response.remote_addr.map(|address| address.ip()),
             protocols: std::iter::once(protocol).chain(tls).collect(),
-            request_head: response.request_head?,
+            request_head: match (response.request_head?, &draft.tracking.request().body) {
+                (head, Some(body)) => [&head, body.as_bytes()].concat().into(),
+                (head, None) => head,
+            },
             response_head: response.response_head?,
             body: response.wire?,
             truncated: response.truncated.map(|cut| match cut {

@@ -48,8 +48,10 @@ impl Visitor {
 
     /// Whether to try the canonical form after this status. Another link may have had that form, and counts as a duplicate.
     pub(super) fn retries_canonical(&self, work: &LeasedTask, tracking: &Tracking, status: u16) -> bool {
-        let retries =
-            tracking.written().is_some() && (400..500).contains(&status) && work.attempt < MAX_ATTEMPTS;
+        let retries = tracking.written().is_some()
+            && tracking.request().method.is_none()
+            && (400..500).contains(&status)
+            && work.attempt < MAX_ATTEMPTS;
         if retries {
             self.failed_spellings.0.insert(self.spelling_entry(work, tracking.round()));
         }

@@ -3,6 +3,7 @@
 use std::{borrow::Cow, collections::HashSet};
 
 use dolomedes_document::sitemap::{self, SitemapFormat, SitemapLimits};
+use dolomedes_rules::RuleSet;
 use dolomedes_sink::record::SkipReason;
 use url::Url;
 
@@ -63,7 +64,9 @@ impl LinkCollector<'_> {
                 Ok(absolute) => String::from(absolute).into(),
                 Err(_) => loc.into(),
             };
-            match withheld {
+            let is_unwanted =
+                |rules: &RuleSet| !nested && Url::parse(&link).is_ok_and(|url| !rules.wants(&url));
+            match withheld.or(self.follow.only.is_some_and(is_unwanted).then_some(SkipReason::FollowOnly)) {
                 _ if is_linked && self.nofollow_page => self.nofollow(&link),
                 Some(reason) => self.withhold(&link, reason),
                 None => self.take(&link, self.source.link(&link, depth, kind, lastmod.as_deref())),

@@ -53,13 +53,16 @@ impl HostScheduler {
                 host.on_refresh(revisit.granted.refreshes);
                 host.revisits.insert(message.id, revisit);
             }
-            let task = Task::decode_spelled(&message.payload).ok();
-            let Some((url, (task, spelling))) = task.and_then(|it| Some((Url::parse(&it.0.url).ok()?, it)))
+            let task = Task::decode_with_details(&message.payload).ok();
+            let Some((url, (task, details))) = task.and_then(|it| Some((Url::parse(&it.0.url).ok()?, it)))
             else {
                 unreadable.push(message.id);
                 continue;
             };
-            if let Some(spelling) = spelling {
+            if let Some(request) = details.request {
+                host.revisits.entry(message.id).or_default().request = Some(request.into());
+            }
+            if let Some(spelling) = details.spelling {
                 host.revisits.entry(message.id).or_default().written =
                     crate::crawl::task::respell(&url, &spelling);
             }
@@ -77,6 +80,7 @@ impl HostScheduler {
     pub(crate) fn take_revisit(&mut self, id: HostId, message: MessageId) -> Revisit {
         let Some(host) = self.hosts.get_mut(&id) else { return Revisit::default() };
         let mut revisit = host.revisits.remove(&message).unwrap_or_default();
+        revisit.pause_ms = host.pace.delay_ms();
         // Sites often disallow their own session and tracking parameters, but not the pages.
         revisit.written.take_if(|url| matches!(&host.robots, Robots::Known(verdict) if !verdict.allows(url)));
         revisit

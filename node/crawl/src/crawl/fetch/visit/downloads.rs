@@ -1,0 +1,152 @@
+//! `download: true`. An item travels in the requests for its files, one after the other, and is committed with the record of
+//! the last. So it waits in the frontier, and is written once whatever crashes.
+
+use std::sync::{Mutex, PoisonError};
+
+use dolomedes_netproto::fetch::Fetched;
+use dolomedes_raft::command::{NewMessage, Outcome};
+use dolomedes_rules::{Download, Planned, Request};
+use dolomedes_sink::{
+    items::Held,
+    record::{SkipReason, StoredFile},
+};
+use lru::LruCache;
+use url::Url;
+
+use super::{Visitor, record::Draft};
+use crate::crawl::{
+    LeasedTask,
+    commit::known::entry,
+    parse::link_rules::{LinkVerdict, Source},
+};
+
+const MAX_REMEMBERED: usize = 10_000;
+
+/// The paths of the latest downloads by URL and round, so that a file that many items share is not fetched for each.
+pub(crate) struct StoredFiles(Mutex<LruCache<u128, String>>);
+
+impl Default for StoredFiles {
+    fn default() -> Self {
+        Self(Mutex::new(LruCache::unbounded()))
+    }
+}
+
+impl StoredFiles {
+    fn with<T>(&self, action: impl FnOnce(&mut LruCache<u128, String>) -> T) -> T {
+        let mut paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if paths.len() > MAX_REMEMBERED {
+            paths.pop_lru();
+        }
+        action(&mut paths)
+    }
+}
+
+impl Visitor {
+    fn file_entry(&self, url: &str, round: u64) -> u128 {
+        entry(self.rules.fingerprint(url), round as u32)
+    }
+
+    /// Returns the request for the next file of each item, and adds the items that need none to the record.
+    pub(super) fn request_files(
+        &self,
+        source: &Source<'_>,
+        items: Vec<Held>,
+        record: &mut Draft,
+    ) -> Vec<NewMessage> {
+        if items.is_empty() {
+            return Vec::new();
+        }
+        let (mut lines, mut messages) = (record.items.to_vec(), Vec::new());
+        for mut item in items {
+            match self.next_request(source, &mut item, record) {
+                Some(message) => messages.push(message),
+                None => item.append_to(&mut lines),
+            }
+        }
+        record.items = lines.into();
+        messages
+    }
+
+    fn next_request(&self, source: &Source<'_>, item: &mut Held, record: &mut Draft) -> Option<NewMessage> {
+        loop {
+            let (link, id) = item.next_file()?;
+            let entry = self.file_entry(link, source.round);
+            if let Some(path) = self.stored_files.with(|paths| paths.get(&entry).cloned()) {
+                item.settle_file(Ok(path));
+                continue;
+            }
+            let request =
+                Request { download: Some(Download { id, item: item.encode() }), ..Request::default() };
+            let planned = Url::parse(link).map(|url| Planned { url, priority: None, request });
+            let cause = match planned.as_ref().map(|planned| (source.built(planned), &planned.url)) {
+                Ok((LinkVerdict::New(message), _)) => return Some(message),
+                Ok((LinkVerdict::Skipped(reason), url)) => {
+                    record.skips.add(source, link, reason, None);
+                    match (reason, url.host_str()) {
+                        (SkipReason::TooLong, _) => {
+                            "the URL is too long, or the item too large to wait for it".into()
+                        }
+                        (SkipReason::AssetsHost, Some(host)) => {
+                            format!("pass --assets-host {host} to allow its host")
+                        }
+                        _ => reason.cause().to_owned(),
+                    }
+                }
+                _ => "it is not an http or https URL".to_owned(),
+            };
+            self.fail_file(item, cause);
+        }
+    }
+
+    fn fail_file(&self, item: &mut Held, cause: String) {
+        self.watch.stats.error("download");
+        let text = format!("an item of rule `{}` lacks a file: {cause}; see the items' `errors`", item.rule);
+        self.watch.warn("downloads", &self.job, self.clock.now_ms(), text);
+        item.settle_file(Err(cause));
+    }
+
+    /// If the record ends a download, returns the file to store and the request for the item's next file.
+    pub(super) fn settle_download(
+        &self,
+        work: &LeasedTask,
+        record: &mut Draft,
+        response: Option<&Fetched>,
+        result: &mut Outcome,
+    ) -> (Option<StoredFile>, Vec<NewMessage>) {
+        let is_end = record.tracking.leads_to.is_none() && !record.tracking.is_last();
+        let Some(download) = record.tracking.request().download.as_ref().filter(|_| is_end) else {
+            return (None, Vec::new());
+        };
+        let Some(mut item) = Held::decode(&download.item) else {
+            record.page.notes.push("the item that waited for this file is unreadable".into());
+            return (None, Vec::new());
+        };
+        // A redrive would write the item a second time.
+        if let Outcome::Dead { units, bytes, .. } = *result {
+            *result = Outcome::Done { units, bytes };
+        }
+        let (page, round) = (&record.page, record.tracking.round());
+        let file = match (&page.error, response) {
+            (Some(error), _) => Err(error.to_string()),
+            _ if page.truncated => Err("it is incomplete or larger than --max-body".to_owned()),
+            (None, Some(response)) if response.status.is_success() => {
+                Ok(StoredFile::new(&work.url, page.content_type.as_deref(), response.body.clone()))
+            }
+            _ => Err("it redirects out of scope; allow the target with --assets-host".to_owned()),
+        };
+        match &file {
+            Ok(file) => {
+                let entry = item.next_file().map(|(link, _)| self.file_entry(link, round));
+                entry
+                    .into_iter()
+                    .for_each(|it| _ = self.stored_files.with(|paths| paths.put(it, file.path.clone())));
+                record.optional.file = Some(file.path.clone());
+                item.settle_file(Ok(file.path.clone()));
+            }
+            Err(cause) => self.fail_file(&mut item, cause.clone()),
+        }
+        let request = record.tracking.request().clone();
+        let source = Source::new(&self.rules, work, self.clock.now_ms()).visited(round, None, &request);
+        (file.ok(), self.request_files(&source, vec![item], record))
+    }
+}

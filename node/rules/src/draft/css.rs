@@ -1,0 +1,79 @@
+//! The pieces of selectors that are likely to hold on other pages.
+
+use std::collections::HashMap;
+
+use ego_tree::NodeRef;
+
+use super::outline::{mentions, name};
+use crate::content::tag;
+use crate::document::{Document, Node};
+use crate::html::attribute;
+use crate::select::{Css, Flow, Selector};
+
+pub(super) type Element<'a> = NodeRef<'a, scraper::Node>;
+/// How many elements have each class.
+pub(super) type Counts<'a> = HashMap<&'a str, usize>;
+
+/// Classes of an element that are read, and bytes of each.
+const MAX_CLASSES: usize = 16;
+const MAX_CLASS: usize = 48;
+/// The first words of the classes that tell a state, a look or a generated style.
+const UNSTABLE: &str = "active selected current odd even first last is has js hidden visible open disabled featured instock \
+                        outofstock lazy lazyload loaded css sc jsx svelte ng col flex grid clearfix pull float font bg \
+                        border rounded shadow relative absolute block inline justify align d w h m p mx my px py";
+
+/// Whether a class or id names what its element is.
+pub(super) fn is_stable(class: &str) -> bool {
+    let capitals = |part: &str| part.chars().filter(char::is_ascii_uppercase).count();
+    let mut parts = class.split(['-', '_']);
+    class.len() <= MAX_CLASS
+        && class.chars().all(|c| c.is_alphabetic() || c == '-' || c == '_')
+        && !class.contains("--")
+        && !class.starts_with("text-")
+        && parts.clone().all(|part| capitals(part) < 2 || 3 * capitals(part) < part.len())
+        && parts.next().is_some_and(|first| !first.is_empty() && !mentions(&name(first), UNSTABLE))
+}
+
+pub(super) fn classes(element: Element<'_>) -> impl Iterator<Item = &str> {
+    let all = attribute(element.value(), "class").unwrap_or_default().split_ascii_whitespace();
+    all.take(MAX_CLASSES).filter(|class| is_stable(class))
+}
+
+pub(super) fn count_classes<'a>(elements: impl Iterator<Item = Element<'a>>) -> Counts<'a> {
+    let mut counts = Counts::new();
+    elements.flat_map(classes).for_each(|class| *counts.entry(class).or_default() += 1);
+    counts
+}
+
+pub(super) fn children(element: Element<'_>) -> impl Iterator<Item = Element<'_>> {
+    element.children().filter(|child| child.value().is_element())
+}
+
+pub(super) fn identifier(text: &str) -> String {
+    let mut escaped = String::new();
+    _ = cssparser::serialize_identifier(text, &mut escaped);
+    escaped
+}
+
+/// `tag` or `tag.class`.
+pub(super) fn step(element: Element<'_>, class: Option<&str>) -> String {
+    let tag = Some(tag(element.value())).filter(|tag| tag.len() <= MAX_CLASS).map_or("*".into(), identifier);
+    tag + &class.map(|class| format!(".{}", identifier(class))).unwrap_or_default()
+}
+
+/// The element's position among the siblings with its tag, from 1.
+pub(super) fn position(element: Element<'_>) -> usize {
+    1 + element.prev_siblings().filter(|it| tag(it.value()) == tag(element.value())).count()
+}
+
+/// The matches of a selector, or none if it fails.
+pub(super) fn select<'a>(document: &'a Document<'a>, scope: Element<'a>, css: &str) -> Vec<Element<'a>> {
+    let mut found = Vec::new();
+    let result = Css::compile(css).and_then(|css| {
+        css.select(document, &Node::Html(scope), &mut |node| {
+            found.extend(document.as_html(&node));
+            Ok(Flow::Continue)
+        })
+    });
+    result.map(|_| found).unwrap_or_default()
+}

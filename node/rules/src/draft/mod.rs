@@ -1,0 +1,101 @@
+//! Drafts a rule file from one page. The other modules propose rules, and this one keeps what works on the page.
+
+mod blocks;
+mod css;
+mod json;
+mod next;
+mod outline;
+mod parts;
+
+use self::outline::{Field, Rule};
+use crate::document::{Document, Format, Node, Storage};
+use crate::json::Projection;
+use crate::{Data, Item, Page, RuleSet, extract};
+
+/// Blocks or objects from which the fields of a rule are chosen.
+const SAMPLES: usize = 32;
+/// Extractions of the page. A field loses its type after one and is dropped after another.
+const MAX_TRIALS: usize = 5;
+
+/// The text of a rule file that gives items on `page`, or why there is none. Needs the same stack as [`extract`].
+pub fn draft(page: &Page<'_>) -> Result<String, String> {
+    let (mut rules, advice) = propose(page)?;
+    for _ in 0..MAX_TRIALS {
+        rules.retain(|rule| !rule.fields.is_empty() && RuleSet::parse(&outline::write([rule])).is_ok());
+        let Ok(set) = RuleSet::parse(&outline::write(&rules)) else { break };
+        let mut extraction = extract(page, Some(&set), None);
+        // The item that reaches a limit of the page fails through no fault of its fields.
+        extraction.items.pop_if(|item| item.index > 0 && !extraction.notes.is_empty());
+        let mut is_settled = true;
+        for rule in &mut rules {
+            let items: Vec<_> = extraction.items.iter().filter(|item| item.rule == rule.name).collect();
+            rule.fields.retain_mut(|field| {
+                let works = check(field, &items);
+                is_settled &= works;
+                works || field.kind.take().is_some()
+            });
+        }
+        if is_settled {
+            let text = outline::write(&rules);
+            return RuleSet::parse(&text).map(|_| text).map_err(|_| advice.into());
+        }
+    }
+    Err(advice.into())
+}
+
+/// Whether the field has a value in some item and fails in none. Records the value or the failure.
+fn check(field: &mut Field, items: &[&Item]) -> bool {
+    if let Some(error) = items.iter().flat_map(|item| &item.errors).find(|error| error.field == field.name) {
+        field.failure = field.kind.map(|kind| format!("Not a {kind}: {}", error.message));
+        return false;
+    }
+    let sample = items.iter().find_map(|item| {
+        let Data::Object(members) = &item.data else { return None };
+        let (_, value) = members.iter().find(|(name, _)| **name == field.name)?;
+        let is_value =
+            |text: &String| text != "null" && !text.trim_matches(['"', '[', ']']).trim().is_empty();
+        serde_json::to_string(value).ok().filter(is_value)
+    });
+    let Some(sample) = sample else { return false };
+    field.sample = sample;
+    true
+}
+
+/// Untested rules, and the message for the case that none of them works.
+fn propose(page: &Page<'_>) -> Result<(Vec<Rule>, &'static str), String> {
+    if page.body.trim_ascii().is_empty() {
+        return Err("the page is empty; check the URL".into());
+    }
+    let storage = Storage::default();
+    let document = Document::new(*page, &storage);
+    let mut everything = Projection::default();
+    everything.keep_all();
+    let root = matches!(document.format, Format::Html | Format::Json).then(|| document.root(&everything));
+    let (mut rules, advice) = match root.transpose()? {
+        Some(Node::Json(value)) => (
+            vec![json::of_page(value)],
+            "the JSON has no object with values; try a URL that returns some results",
+        ),
+        Some(Node::Html(root)) => {
+            let mut rules = json::of_json_ld(&document);
+            rules.extend(blocks::rule(&document));
+            if let Some(rule) = rules.last_mut() {
+                rule.follow = next::link(&document);
+            }
+            let advice = if blocks::is_shell(root) {
+                "the page has scripts but almost no text, so a browser fills it in; use the URL \
+                 of the JSON that it loads"
+            } else {
+                "the page has no JSON-LD about its subject and no block that repeats three times; try a page with a \
+                 list, or write the fields by hand (see docs/extraction.md)"
+            };
+            (rules, advice)
+        }
+        _ => (
+            Vec::new(),
+            "the page is neither HTML nor JSON; for XML, write `xpath` rules (see docs/extraction.md)",
+        ),
+    };
+    outline::make_names_unique(&mut rules);
+    Ok((rules, advice))
+}

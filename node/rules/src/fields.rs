@@ -1,0 +1,170 @@
+//! Evaluates the fields of an item.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::convert::Type;
+use super::document::Node;
+use super::evaluate::Evaluator;
+use super::output::json_size;
+use super::rule::{Field, Source};
+use super::select::{Flow, Visit, visit_all};
+use super::template::{Template, Variables};
+use super::values::Reader;
+use super::{Data, FieldError};
+
+pub(super) type Members = Vec<(Arc<str>, Data)>;
+
+/// What happened to the fields of one item.
+#[derive(Clone, Default)]
+pub(super) struct Outcome {
+    pub found: bool,
+    pub missing_required: bool,
+    pub errors: Vec<FieldError>,
+}
+
+impl Outcome {
+    /// Records the first error of each field.
+    pub(super) fn fail(&mut self, path: &str, message: String) {
+        if !self.errors.iter().any(|error| error.field == path) {
+            self.errors.push(FieldError { field: path.to_owned(), message });
+        }
+    }
+}
+
+impl<'a> Evaluator<'a> {
+    /// Fails only at the output limit. Other errors go to `outcome`.
+    pub(super) fn object(
+        &self,
+        fields: &[Field],
+        context: &Node<'a>,
+        outer: &Variables<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<Members, String> {
+        let mut members = Vec::with_capacity(fields.len());
+        for field in fields {
+            let variables = outer.with(&members);
+            let mut value = match &field.template {
+                Some(template) => self.computed(field, template, &variables, outcome),
+                None if field.sources.is_empty() && !field.fields.is_empty() => {
+                    Some(Data::Object(self.object(&field.fields, context, &variables, outcome)?))
+                }
+                None => self.field(field, context, &variables, outcome),
+            };
+            if let Some(then) = &field.then {
+                let own = value.map(|value| [("value".into(), value)]);
+                value = own.and_then(|own| self.computed(field, then, &variables.with(&own), outcome));
+            }
+            if value.is_none() && field.required {
+                outcome.missing_required = true;
+                outcome.fail(&field.path, "required field is missing".into());
+            }
+            let value = match (value, &field.default) {
+                (Some(value), _) => value,
+                (None, Some(default)) => self.charge(default.clone())?,
+                (None, None) if field.is_list() => Data::List(Vec::new()),
+                (None, None) => Data::Value(Value::Null),
+            };
+            self.document.output.spend(field.name.len() + 8)?;
+            members.push((field.name.clone(), value));
+        }
+        Ok(members)
+    }
+
+    /// The value of `template` or `then`, as the field's type.
+    fn computed(
+        &self,
+        field: &Field,
+        template: &Template,
+        variables: &Variables<'_>,
+        outcome: &mut Outcome,
+    ) -> Option<Data> {
+        let convert = |value: Value| match field.conversion.kind {
+            _ if field.all => Ok(value),
+            // The date has left its `format` already.
+            Some(Type::Date) if variables.get("value") == Some(&Data::Value(value.clone())) => Ok(value),
+            _ => field.conversion.apply(value, self.document),
+        };
+        let value = template.evaluate(variables, &self.document.work).transpose()?;
+        value
+            .and_then(convert)
+            .and_then(|it| self.charge(it))
+            .map_err(|error| outcome.fail(&field.path, error))
+            .ok()
+    }
+
+    fn charge(&self, value: Value) -> Result<Data, String> {
+        self.document.output.spend(json_size(&value) + 4)?;
+        Ok(Data::Value(value))
+    }
+
+    /// The value from the first source that gives one.
+    fn field(
+        &self,
+        field: &Field,
+        context: &Node<'a>,
+        variables: &Variables<'_>,
+        outcome: &mut Outcome,
+    ) -> Option<Data> {
+        let mut first_failure = None;
+        for source in &field.sources {
+            let (mut single, mut list, mut failure) = (None, Vec::new(), None);
+            let mut accept = |data| {
+                match data {
+                    Ok(data) if field.all => list.push(data),
+                    Ok(data) => single = Some(data),
+                    Err(error) => _ = failure.get_or_insert(error),
+                }
+                if field.all { Flow::Continue } else { Flow::Stop }
+            };
+            let result = self.matches(source, context, field.all, &mut |node| {
+                if !field.fields.is_empty() {
+                    return Ok(accept(Ok(Data::Object(self.object(
+                        &field.fields,
+                        &node,
+                        variables,
+                        outcome,
+                    )?))));
+                }
+                let reader =
+                    Reader { regex: source.regex.as_ref(), kind: field.conversion.kind, trim: field.trim };
+                reader.read(self.document, &node, |value| {
+                    outcome.found |= !node.is_empty();
+                    match field.conversion.apply(value, self.document) {
+                        Ok(value) => Ok(accept(Ok(self.charge(value)?))),
+                        Err(error) => Ok(accept(Err(error))),
+                    }
+                })
+            });
+            let failure = result.err().or(failure);
+            if single.is_some() || !list.is_empty() {
+                if let Some(failure) = failure {
+                    outcome.fail(&field.path, failure);
+                }
+                return single.or(Some(Data::List(list)));
+            }
+            first_failure = first_failure.or(failure);
+        }
+        outcome.fail(&field.path, first_failure?);
+        None
+    }
+
+    /// Visits the matches that are not null. With `flatten`, a JSON array stands for its elements.
+    pub(super) fn matches(
+        &self,
+        source: &Source,
+        context: &Node<'a>,
+        flatten: bool,
+        visit: Visit<'_, 'a>,
+    ) -> Result<Flow, String> {
+        source.selector.select(self.document, context, &mut |node| match node {
+            Node::Json(Value::Null) => Ok(Flow::Continue),
+            Node::Json(Value::Array(values)) if flatten => {
+                self.document.work.spend(values.len())?;
+                visit_all(values.iter().filter(|value| !value.is_null()).map(Node::Json), &mut *visit)
+            }
+            node => visit(node),
+        })
+    }
+}

@@ -1,0 +1,214 @@
+//! Validates `follow`, `paginate` and `start`.
+
+use super::paginate::{Counter, Paginate};
+use super::plan::{Parameter, Plan, Tree, UrlTemplate};
+use super::start::{MAX_REQUESTS, Start, Values};
+use crate::compile::{SOURCE_KEYS, Scope, forbid, non_empty};
+use crate::rule::{Link, Target};
+use crate::template::{Template, leading_expression};
+use crate::yaml::{Result, Yaml, unknown};
+
+const PLAN_KEYS: &[&str] = &["method", "headers", "form", "json", "rule", "carry", "priority"];
+const METHODS: &[&str] = &["GET", "POST", "PUT", "PATCH"];
+const MAX_PRIORITY: i64 = 9;
+
+impl Scope {
+    /// `fields` are the names that only an item has.
+    pub(crate) fn link(&self, yaml: &Yaml, fields: &[String]) -> Result<Link> {
+        let is_built = yaml.get("url").or(yaml.get("submit")).is_some();
+        let carry = yaml.list_at("carry")?.iter().map(|name| name.compile(|name| Ok(name.to_owned())));
+        let carries_field = carry.collect::<Result<Vec<_>>>()?.iter().any(|name| fields.contains(name));
+        let per_item = is_built || carries_field || yaml.get("when").is_some();
+        let scope = self.with_names(if per_item { fields } else { &[] });
+        let target = if is_built {
+            yaml.check_keys(&[&["url", "submit", "when"], PLAN_KEYS, SOURCE_KEYS].concat())?;
+            let reason = "cannot be next to `url` or `submit`; make it a field, and use that in the URL";
+            forbid(yaml, &["css", "xpath", "json-ld", "attr", "regex"], reason)?;
+            self.extended_if(true);
+            match (yaml.get("url"), yaml.get("submit")) {
+                (Some(url), None) => Target::Url(scope.url(url)?),
+                (_, form) => {
+                    forbid(yaml, &["url", "json"], "cannot be next to `submit`; remove one")?;
+                    let form = form.unwrap_or(yaml);
+                    Target::Submit(non_empty(self.sources(form, &[])?, form)?)
+                }
+            }
+        } else {
+            const OPTIONS: &[&str] =
+                &["priority", "param", "in", "when", "method", "headers", "form", "rule", "carry"];
+            let sources = non_empty(self.sources(yaml, OPTIONS)?, yaml)?;
+            self.extended_if(yaml.entries().any(|(key, _)| OPTIONS[2..].contains(&key)));
+            match parameter(yaml)? {
+                Some(parameter) => {
+                    forbid(
+                        yaml,
+                        &OPTIONS[4..],
+                        "cannot be next to `param`, which repeats the page's request",
+                    )?;
+                    Target::Cursor(sources, parameter)
+                }
+                None => Target::Links(sources),
+            }
+        };
+        let (plan, when) = (scope.plan(yaml, is_built)?, scope.expression_at(yaml, "when")?);
+        Ok(Link { target, plan, when, per_item })
+    }
+
+    fn url(&self, yaml: &Yaml) -> Result<UrlTemplate> {
+        let text = yaml.compile(|text| Ok(text.trim().to_owned()))?;
+        let (head, rest) =
+            leading_expression(&text).map_or((None, &*text), |(head, rest)| (Some(head), rest));
+        let rest = Some(rest).filter(|rest| !rest.is_empty());
+        Ok(UrlTemplate {
+            head: head.map(|head| self.template(yaml, Template::expression(head))).transpose()?,
+            rest: rest.map(|rest| self.template(yaml, Template::url(rest))).transpose()?,
+        })
+    }
+
+    /// Without `json_is_body`, that key is a selector.
+    fn plan(&self, yaml: &Yaml, json_is_body: bool) -> Result<Plan> {
+        let method = yaml.compile_at("method", |text| {
+            let method = text.to_ascii_uppercase();
+            METHODS.contains(&&*method).then_some(method).ok_or_else(|| unknown("method", text, METHODS))
+        })?;
+        let json = yaml.get("json").filter(|_| json_is_body);
+        if let Some(json) = json {
+            forbid(yaml, &["form"], "cannot be next to `json`; remove one")?;
+            if method.as_deref() == Some("GET") || !(json.is_list() || json.json().is_object()) {
+                return Err(
+                    json.error("`json` is the body of a POST; write a mapping such as `{query: ...}`")
+                );
+            }
+        }
+        let mut headers = self.members(yaml, "headers")?.unwrap_or_default();
+        for (name, _) in &mut headers {
+            name.make_ascii_lowercase();
+            let is_token = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it));
+            if name.is_empty()
+                || !is_token
+                || ["content-length", "transfer-encoding", "connection", "host"].contains(&&**name)
+            {
+                return Err(yaml.error(format!("the header `{name}` cannot be set; remove it")));
+            }
+        }
+        self.extended_if(yaml.get("priority").is_some_and(|priority| priority.json().is_string()));
+        let priority = yaml.integer_at("priority", 0..=MAX_PRIORITY)?;
+        Ok(Plan {
+            method,
+            headers,
+            form: self.members(yaml, "form")?,
+            json: json.map(|json| self.tree(json)).transpose()?,
+            rules: yaml.list_at("rule")?.iter().map(|name| self.rule_name(name)).collect::<Result<_>>()?,
+            carry: yaml
+                .list_at("carry")?
+                .iter()
+                .map(|name| self.carried_name(name))
+                .collect::<Result<_>>()?,
+            priority: priority.and_then(|priority| u8::try_from(priority).ok()),
+        })
+    }
+
+    fn members(&self, owner: &Yaml, key: &str) -> Result<Option<Vec<(String, Tree)>>> {
+        let Some(yaml) = owner.get(key) else { return Ok(None) };
+        match self.tree(yaml)? {
+            Tree::Object(members) => Ok(Some(members)),
+            _ => Err(yaml.error(format!("`{key}` must be a mapping such as `{{name: value}}`"))),
+        }
+    }
+
+    fn tree(&self, yaml: &Yaml) -> Result<Tree> {
+        Ok(match yaml.json() {
+            serde_json::Value::String(text) => Tree::Template(self.template(yaml, Template::value(&text))?),
+            serde_json::Value::Array(values) if !values.is_empty() => {
+                Tree::List(yaml.list()?.iter().map(|it| self.tree(it)).collect::<Result<_>>()?)
+            }
+            serde_json::Value::Object(_) => {
+                let member = |(name, value): (&str, _)| Ok((name.to_owned(), self.tree(value)?));
+                Tree::Object(yaml.entries().map(member).collect::<Result<_>>()?)
+            }
+            constant => Tree::Constant(constant),
+        })
+    }
+
+    pub(crate) fn paginate(&self, yaml: &Yaml) -> Result<Paginate> {
+        yaml.check_keys(&["param", "url", "in", "start", "step", "max"])?;
+        let counter = match (parameter(yaml)?, yaml.get("url")) {
+            (Some(parameter), None) => Counter::Parameter(parameter),
+            (None, Some(url)) => Counter::Url(self.with_names(&["page".to_owned()]).url(url)?),
+            _ => return Err(yaml.error("give either `param`, or `url` with `{{ page }}` in it")),
+        };
+        const MAX: i64 = u32::MAX as i64;
+        Ok(Paginate {
+            counter,
+            start: yaml.integer_at("start", 0..=MAX)?.unwrap_or(1),
+            step: yaml.integer_at("step", 1..=MAX)?.unwrap_or(1),
+            max: yaml.integer_at("max", 1..=MAX)?.and_then(|max| max.try_into().ok()),
+        })
+    }
+
+    pub(crate) fn starts(&self, list: &[Yaml]) -> Result<Vec<Start>> {
+        let mut total = 0_usize;
+        let start = |yaml: &Yaml| {
+            let start = self.start(yaml)?;
+            total = total.saturating_add(start.len());
+            if total > MAX_REQUESTS {
+                return Err(yaml.error("`start` has over 100,000 requests; split the crawl, or use --seeds"));
+            }
+            let failure = start.requests().find_map(std::result::Result::err);
+            failure.map_or(Ok(start), |cause| Err(yaml.error(cause)))
+        };
+        list.iter().map(start).collect()
+    }
+
+    fn start(&self, yaml: &Yaml) -> Result<Start> {
+        if yaml.json().is_string() {
+            return Ok(Start { url: self.url(yaml)?, plan: Plan::default(), variables: Vec::new() });
+        }
+        yaml.check_keys(&[&["url", "for"], PLAN_KEYS].concat())?;
+        forbid(yaml, &["carry"], "is not needed here; the values of `for` are carried")?;
+        let ranges = yaml.get("for");
+        if let Some(ranges) = ranges.filter(|ranges| ranges.entries().next().is_none()) {
+            return Err(
+                ranges.error("expected a mapping such as `{n: {from: 1, to: 9}, city: [Bern, Basel]}`")
+            );
+        }
+        let variable = |(name, yaml): (&str, _)| Ok((name.into(), values(yaml)?));
+        let variables = ranges
+            .into_iter()
+            .flat_map(Yaml::entries)
+            .map(variable)
+            .collect::<Result<Vec<(std::sync::Arc<str>, _)>>>()?;
+        let names: Vec<String> = variables.iter().map(|(name, _)| name.to_string()).collect();
+        let scope = self.with_names(&names);
+        let url =
+            scope.url(yaml.get("url").ok_or_else(|| yaml.error("the request has no `url`; add one"))?)?;
+        let plan = Plan { carry: names.clone(), ..scope.plan(yaml, true)? };
+        self.findings.borrow_mut().carried.extend(names);
+        Ok(Start { url, plan, variables })
+    }
+}
+
+fn parameter(yaml: &Yaml) -> Result<Option<Parameter>> {
+    let in_body = yaml.compile_at("in", |text| match text {
+        "query" | "body" => Ok(text == "body"),
+        _ => Err(unknown("place", text, &["query", "body"])),
+    })?;
+    let name = yaml.string_at("param")?;
+    if name.is_none() {
+        forbid(yaml, &["in"], "says where `param` is; add that")?;
+    }
+    Ok(name.map(|name| Parameter { name, in_body }))
+}
+
+fn values(yaml: &Yaml) -> Result<Values> {
+    if yaml.entries().next().is_none() {
+        return Ok(Values::List(yaml.list()?.iter().map(Yaml::json).collect()));
+    }
+    yaml.check_keys(&["from", "to", "step"])?;
+    const MAX: i64 = 1 << 60;
+    let from = yaml.integer_at("from", -MAX..=MAX)?.unwrap_or(1);
+    let to =
+        yaml.integer_at("to", from..=MAX)?.ok_or_else(|| yaml.error("the range has no end; add `to`"))?;
+    let step = yaml.integer_at("step", 1..=MAX)?.unwrap_or(1);
+    Ok(Values::Range { from, step, count: usize::try_from((to - from) / step + 1).unwrap_or(usize::MAX) })
+}

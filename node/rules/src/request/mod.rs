@@ -1,0 +1,190 @@
+//! Requests that rules build: what distinguishes one from a plain link, and how `follow`, `paginate` and `start` make them.
+
+pub(super) mod compile;
+pub(super) mod form;
+pub(super) mod paginate;
+mod parameter;
+pub(super) mod plan;
+pub(super) mod start;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use url::{Url, form_urlencoded};
+
+use self::paginate::Paging;
+
+/// The limits keep a request within a frontier message.
+pub(super) const MAX_BODY: usize = 32 << 10;
+pub(super) const MAX_CARRIED: usize = 16 << 10;
+pub(super) const MAX_HEADERS: usize = 4 << 10;
+
+/// What a request has beyond its URL. It is stored in the frontier.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Request {
+    /// `None` for GET.
+    #[prost(string, optional, tag = "1")]
+    pub method: Option<String>,
+    /// Valid names in lower case, with valid values.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub headers: std::collections::BTreeMap<String, String>,
+    /// JSON, or an encoded form.
+    #[prost(string, optional, tag = "3")]
+    pub body: Option<String>,
+    /// If there are any, only these rules run on the response.
+    #[prost(string, repeated, tag = "4")]
+    pub rules: Vec<String>,
+    /// A JSON object, or empty.
+    #[prost(string, tag = "5")]
+    pub carried: String,
+    /// What the earlier pages of a listing had.
+    #[prost(message, optional, tag = "6")]
+    pub paging: Option<Paging>,
+    /// Set if the response is a file for an item.
+    #[prost(message, optional, tag = "7")]
+    pub download: Option<Download>,
+    /// The identity of the POST that redirected here. Sites keep its result in the session, under one URL for all.
+    #[prost(string, tag = "8")]
+    pub after: String,
+}
+
+/// An item that waits for a file.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Download {
+    /// Identifies the item and which of its files this is.
+    #[prost(string, tag = "1")]
+    pub id: String,
+    /// Opaque to this crate.
+    #[prost(bytes = "vec", tag = "2")]
+    pub item: Vec<u8>,
+}
+
+/// A request to queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Planned {
+    /// Absolute, HTTP or HTTPS, and without a fragment.
+    pub url: Url,
+    /// From 0 to 9, if the rule states one.
+    pub priority: Option<u8>,
+    /// The default for a plain link.
+    pub request: Request,
+}
+
+/// The `request` of a page's record.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RequestRecord {
+    method: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    body: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rule: Vec<String>,
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    carried: Map<String, Value>,
+    /// Tells apart the requests for one URL; see [`Request::identity`].
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    /// Whether it fetched a file for an item.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub download: bool,
+    /// The rule whose listing ended here, because the page only repeated earlier ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<String>,
+}
+
+impl RequestRecord {
+    /// As much of the request as extraction needs.
+    pub fn to_request(&self) -> Request {
+        Request {
+            method: Some(self.method.clone()).filter(|method| method != "GET"),
+            body: self.body.clone(),
+            rules: self.rule.clone(),
+            carried: Value::Object(self.carried.clone()).to_string(),
+            paging: self.repeats.clone().map(Paging::ended),
+            ..Request::default()
+        }
+    }
+}
+
+impl Request {
+    /// Whether it is just a GET of its URL.
+    pub fn is_plain(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether it holds data from the page that made it, so that a recrawl must make it again instead of repeating it.
+    pub fn depends_on_page(&self) -> bool {
+        !Self { rules: Vec::new(), ..self.clone() }.is_plain()
+    }
+
+    /// The method's name.
+    pub fn method_name(&self) -> &str {
+        self.method.as_deref().unwrap_or("GET")
+    }
+
+    /// The media type of the body, unless the headers have another.
+    pub fn content_type(&self) -> Option<&'static str> {
+        let form = "application/x-www-form-urlencoded";
+        self.body.as_deref().map(|body| if is_json(body) { "application/json" } else { form })
+    }
+
+    /// What makes it a different request for the same URL; empty if nothing does. The carried values do not, and neither do
+    /// values that change with each visit of the page that made it.
+    pub fn identity(&self) -> String {
+        let stable = |pair: &&str| !form_urlencoded::parse(pair.as_bytes()).any(|(name, _)| is_csrf(&name));
+        let body = self.body.as_deref().map(|body| match is_json(body) {
+            true => body.to_owned(),
+            false => body.split('&').filter(stable).collect::<Vec<_>>().join("&"),
+        });
+        let headers: Vec<_> =
+            self.headers.iter().filter(|(it, _)| *it != "referer" && !is_csrf(it)).collect();
+        let download = self.download.as_ref().map(|download| &download.id);
+        let is_get = self.method.is_none() && self.after.is_empty() && headers.is_empty();
+        if is_get && self.rules.is_empty() && self.carried.is_empty() && download.is_none() {
+            return String::new();
+        }
+        let parts = serde_json::json!([self.method, headers, body, self.rules, download, self.after]);
+        format!("{:032x}", xxhash_rust::xxh3::xxh3_128(parts.to_string().as_bytes()))
+    }
+
+    /// The request for the target of a redirect, as in the Fetch Standard. Another origin gets none of the headers.
+    pub fn redirected(&self, status: u16, same_origin: bool) -> Self {
+        let mut next = self.clone();
+        let keeps_method =
+            matches!(status, 307 | 308) || matches!(status, 301 | 302) && self.method_name() != "POST";
+        if !keeps_method && self.method.is_some() {
+            (next.method, next.body, next.after) = (None, None, self.identity());
+            next.headers.remove("content-type");
+        }
+        next.headers.retain(|name, _| same_origin || name == "content-type");
+        next
+    }
+
+    /// For the page's record.
+    pub fn record(&self) -> RequestRecord {
+        RequestRecord {
+            method: self.method_name().to_owned(),
+            body: self.body.clone(),
+            rule: self.rules.clone(),
+            carried: self.carried(),
+            id: self.identity(),
+            download: self.download.is_some(),
+            repeats: None,
+        }
+    }
+
+    pub(super) fn carried(&self) -> Map<String, Value> {
+        serde_json::from_str(&self.carried).unwrap_or_default()
+    }
+}
+
+/// An encoded form has no brackets.
+fn is_json(body: &str) -> bool {
+    body.starts_with(['{', '['])
+}
+
+/// Whether a form field or header has a name that frameworks give to their CSRF token.
+fn is_csrf(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    ["csrf", "xsrf", "nonce", "requestverificationtoken"].iter().any(|part| name.contains(part))
+        || matches!(&*name, "_token" | "authenticity_token" | "form_key")
+}

@@ -1,0 +1,289 @@
+//! Jinja templates and expressions. They have no loader, so no access to files, and their fuel counts towards the page's work.
+
+use std::sync::{Arc, LazyLock};
+
+use minijinja::machinery::{Instruction, get_compiled_template};
+use minijinja::value::ValueKind;
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use super::Data;
+use super::budget::Budget;
+use super::convert::json_number;
+use super::yaml::unknown;
+
+/// For one evaluation: about as many instructions, or 64 times as many bytes.
+const FUEL: u64 = 200_000;
+const STEPS_PER_FUEL: usize = 32;
+const MAX_DEPTH: usize = 64;
+const NAME: &str = "template";
+/// The variable that receives an expression's value.
+const RESULT: &str = "__result";
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+static TEXT: LazyLock<Environment<'static>> = LazyLock::new(|| environment(false));
+static URL: LazyLock<Environment<'static>> = LazyLock::new(|| environment(true));
+
+fn environment(for_url: bool) -> Environment<'static> {
+    let mut environment = Environment::new();
+    environment.set_fuel(Some(FUEL));
+    environment.set_recursion_limit(100);
+    environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
+    environment.set_auto_escape_callback(|_| AutoEscape::None);
+    environment.remove_global("debug");
+    // Null is passed in as undefined, so that it is never printed as a word.
+    environment.add_test("none", |value: &minijinja::Value| value.is_none() || value.is_undefined());
+    environment.set_formatter(move |out, _, value| {
+        let text = match value.kind() {
+            // An inline `if` without `else`. Any other undefined value has failed before.
+            ValueKind::Undefined => return Ok(()),
+            ValueKind::None => return Err(ErrorKind::UndefinedError.into()),
+            ValueKind::Bool => value.is_true().to_string(),
+            ValueKind::Seq | ValueKind::Map | ValueKind::Iterable => {
+                let remedy = "a list or object is not text; add `| join(', ')` or `| tojson`";
+                return Err(Error::new(ErrorKind::InvalidOperation, remedy));
+            }
+            _ => value.to_string(),
+        };
+        let text = if for_url && !value.is_safe() { encode(&text).map_err(invalid)? } else { text };
+        Ok(out.write_str(&text)?)
+    });
+    environment
+}
+
+fn invalid(cause: String) -> Error {
+    Error::new(ErrorKind::InvalidOperation, cause)
+}
+
+/// Percent-encodes a value for any part of a URL.
+pub(super) fn encode(text: &str) -> Result<String, String> {
+    if matches!(text, "." | "..") {
+        return Err(format!("the value `{text}` would change the URL's path"));
+    }
+    Ok(utf8_percent_encode(text, RESERVED).to_string())
+}
+
+/// The values that a template sees. Inner ones hide outer ones.
+#[derive(Clone, Copy)]
+pub(super) struct Variables<'v> {
+    pub own: &'v [(Arc<str>, Data)],
+    pub outer: Option<&'v Variables<'v>>,
+}
+
+impl<'v> Variables<'v> {
+    pub(super) fn with(&'v self, own: &'v [(Arc<str>, Data)]) -> Self {
+        Self { own, outer: Some(self) }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&'v Data> {
+        let own = self.own.iter().find(|(own, _)| **own == *name);
+        own.map(|(_, value)| value).or_else(|| self.outer?.get(name))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Template {
+    program: Program,
+    /// The variables that it reads, each with the attributes after it: `carried.name`.
+    pub paths: Vec<String>,
+}
+
+#[derive(Debug)]
+enum Program {
+    Constant(String),
+    Expression(Box<Environment<'static>>),
+    Text(Box<Environment<'static>>),
+}
+
+impl Template {
+    pub(super) fn expression(text: &str) -> Result<Self, String> {
+        if text.trim_start().starts_with("{{") {
+            return Err("this is an expression already; remove the `{{ }}`".into());
+        }
+        TEXT.compile_expression_owned(text.to_owned()).map_err(|error| describe(&error))?;
+        Self::compile(&TEXT, format!("{{% set {RESULT} = ({text}) %}}"), Program::Expression)
+    }
+
+    /// A text that is just one `{{ expression }}` keeps the type of its value.
+    pub(super) fn value(text: &str) -> Result<Self, String> {
+        match leading_expression(text) {
+            Some((expression, "")) => Self::expression(expression),
+            _ => Self::text(&TEXT, text),
+        }
+    }
+
+    /// Text in which values are percent-encoded.
+    pub(super) fn url(text: &str) -> Result<Self, String> {
+        Self::text(&URL, text)
+    }
+
+    fn text(base: &Environment<'static>, text: &str) -> Result<Self, String> {
+        if !text.contains("{{") && !text.contains("{%") {
+            return Ok(Self { program: Program::Constant(text.to_owned()), paths: Vec::new() });
+        }
+        Self::compile(base, text.to_owned(), Program::Text)
+    }
+
+    fn compile(
+        base: &Environment<'static>,
+        source: String,
+        program: fn(Box<Environment<'static>>) -> Program,
+    ) -> Result<Self, String> {
+        let mut environment = Box::new(base.clone());
+        environment.add_template_owned(NAME, source).map_err(|error| describe(&error))?;
+        let template = environment.get_template(NAME).map_err(|error| describe(&error))?;
+        let instructions = &get_compiled_template(&template).instructions;
+        (0..).map_while(|at| instructions.get(at)).try_for_each(check)?;
+        let is_global = |path: &String| base.globals().any(|(name, _)| name == root(path));
+        let mut paths: Vec<String> = template.undeclared_variables(true).into_iter().collect();
+        paths.sort_unstable();
+        let (globals, paths): (Vec<_>, Vec<_>) = paths.into_iter().partition(is_global);
+        // A field may be named like a function, so these are looked up too.
+        let paths = paths.into_iter().chain(globals.into_iter().map(|name| format!(".{name}"))).collect();
+        Ok(Self { program: program(environment), paths })
+    }
+
+    /// Refuses a variable that is not among `names`.
+    pub(super) fn check_names(&self, names: &[String]) -> Result<(), String> {
+        let is_unknown = |name: &&str| !name.is_empty() && !names.iter().any(|known| known == name);
+        let Some(name) = self.paths.iter().map(|path| root(path)).find(is_unknown) else { return Ok(()) };
+        let known: Vec<&str> = names.iter().map(String::as_str).collect();
+        Err(format!("{} (a template sees only the fields above it)", unknown("name", name, &known)))
+    }
+
+    /// `None` if a value that it needs is missing.
+    pub(super) fn evaluate(&self, variables: &Variables<'_>, work: &Budget) -> Result<Option<Value>, String> {
+        let environment = match &self.program {
+            Program::Constant(text) => return Ok(Some(text.as_str().into())),
+            Program::Expression(environment) | Program::Text(environment) => environment,
+        };
+        work.check()?;
+        let names = self.paths.iter().map(|path| root(path.trim_start_matches('.')));
+        let context = names.filter_map(|name| Some((name, from_data(variables.get(name)?, work))));
+        let context = minijinja::Value::from_pairs(context);
+        let rendered = match environment.get_template(NAME).and_then(|it| it.render_captured(context)) {
+            Ok(rendered) => rendered,
+            Err(error) if error.kind() == ErrorKind::OutOfFuel => {
+                work.spend(FUEL as usize * STEPS_PER_FUEL)?;
+                return Err("the template exceeded its limit of work and memory; simplify it".into());
+            }
+            Err(error) if is_missing(&error) => return Ok(None),
+            Err(error) => return Err(describe(&error)),
+        };
+        let used = rendered.state().fuel_levels().map_or(0, |(used, _)| used);
+        work.spend((used as usize + 1) * STEPS_PER_FUEL)?;
+        if matches!(self.program, Program::Text(_)) {
+            return Ok(Some(rendered.into_output().into()));
+        }
+        let result = rendered.state().lookup(RESULT).unwrap_or_default();
+        let size = Budget::new(FUEL as usize, "the expression's value is too large");
+        let value = to_json(&result, MAX_DEPTH, &size);
+        work.spend(FUEL as usize - size.left())?;
+        Ok(Some(value?).filter(|value| !value.is_null()))
+    }
+
+    /// Whether the value is present and true in Jinja's sense.
+    pub(super) fn holds(&self, variables: &Variables<'_>, work: &Budget) -> Result<bool, String> {
+        Ok(self.evaluate(variables, work)?.is_some_and(|value| from_json(&value, work).is_true()))
+    }
+}
+
+/// Splits `{{ expression }}rest`.
+pub(super) fn leading_expression(text: &str) -> Option<(&str, &str)> {
+    let inner = text.strip_prefix("{{")?;
+    let ends = inner.match_indices('}').filter(|(at, _)| inner[*at..].starts_with("}}")).take(16);
+    let mut splits = ends.map(|(at, _)| (&inner[..at], &inner[at + 2..]));
+    splits.find(|(expression, _)| {
+        !expression.starts_with(['-', '+']) && TEXT.compile_expression_owned((*expression).to_owned()).is_ok()
+    })
+}
+
+fn root(path: &str) -> &str {
+    path.split('.').next().unwrap_or(path)
+}
+
+/// The engine would look up filters, tests and methods only when a page needs them.
+fn check(instruction: &Instruction<'_>) -> Result<(), String> {
+    let mut state = TEXT.empty_state();
+    let (what, name, error) = match instruction {
+        Instruction::ApplyFilter(name, ..) => ("filter", name, state.apply_filter(name, &[]).err()),
+        Instruction::PerformTest(name, ..) => ("test", name, state.perform_test(name, &[]).err()),
+        Instruction::CallMethod(name, _) if !matches!(*name, "cycle" | "changed") => {
+            return Err(format!("values have no method `{name}`; use a filter, as in `value | trim`"));
+        }
+        _ => return Ok(()),
+    };
+    match error.map(|error| error.kind()) {
+        Some(ErrorKind::UnknownFilter | ErrorKind::UnknownTest) => {
+            Err(format!("unknown {what} `{name}`; docs/spiders.md lists the known ones"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Arithmetic on an undefined value has no error kind of its own.
+fn is_missing(error: &Error) -> bool {
+    error.kind() == ErrorKind::UndefinedError
+        || error.detail().is_some_and(|it| it.contains("unsupported types") && it.contains("undefined"))
+}
+
+fn describe(error: &Error) -> String {
+    let detail: String = error.detail().unwrap_or_default().chars().take(200).collect();
+    format!("in the template: {}{}{detail}", error.kind(), if detail.is_empty() { "" } else { ": " })
+}
+
+fn from_data(data: &Data, work: &Budget) -> minijinja::Value {
+    match data {
+        Data::Value(value) => from_json(value, work),
+        Data::List(values) => values.iter().map(|value| from_data(value, work)).collect::<Vec<_>>().into(),
+        Data::Object(fields) => {
+            minijinja::Value::from_pairs(fields.iter().map(|(name, value)| (&**name, from_data(value, work))))
+        }
+    }
+}
+
+fn from_json(value: &Value, work: &Budget) -> minijinja::Value {
+    // An exhausted budget fails the evaluation afterwards.
+    let _ = work.spend(STEPS_PER_FUEL + value.as_str().map_or(0, str::len));
+    match value {
+        Value::Null => minijinja::Value::UNDEFINED,
+        Value::Bool(flag) => (*flag).into(),
+        Value::Number(number) => (number.as_i64().map(Into::into))
+            .or_else(|| number.as_u64().map(Into::into))
+            .or_else(|| number.as_f64().map(Into::into))
+            .unwrap_or_default(),
+        Value::String(text) => text.as_str().into(),
+        Value::Array(values) => values.iter().map(|value| from_json(value, work)).collect::<Vec<_>>().into(),
+        Value::Object(members) => minijinja::Value::from_pairs(
+            members.iter().map(|(name, it)| (name.as_str(), from_json(it, work))),
+        ),
+    }
+}
+
+/// A sequence may be lazy and share its parts, so its fuel says nothing about its size.
+fn to_json(value: &minijinja::Value, depth: usize, size: &Budget) -> Result<Value, String> {
+    size.spend(1 + value.as_str().map_or(0, |text| text.len() / 64))?;
+    let depth = depth.checked_sub(1).ok_or("the expression's value is nested too deeply")?;
+    let elements = || value.try_iter().map_err(|error| describe(&error));
+    Ok(match value.kind() {
+        ValueKind::Undefined | ValueKind::None => Value::Null,
+        ValueKind::Bool => value.is_true().into(),
+        ValueKind::String => value.as_str().unwrap_or_default().into(),
+        ValueKind::Number if value.is_integer() => (value.as_i64().map(Value::from))
+            .or_else(|| u64::try_from(value.clone()).ok().map(Value::from))
+            .ok_or("the expression's number is too large")?,
+        ValueKind::Number => (f64::try_from(value.clone()).ok().and_then(json_number))
+            .ok_or("the expression's number is not finite")?,
+        ValueKind::Seq | ValueKind::Iterable => {
+            elements()?.map(|it| to_json(&it, depth, size)).collect::<Result<_, _>>()?
+        }
+        ValueKind::Map => {
+            let member = |key: minijinja::Value| {
+                Ok((key.to_string(), to_json(&value.get_item(&key).unwrap_or_default(), depth, size)?))
+            };
+            Value::Object(elements()?.map(member).collect::<Result<_, String>>()?)
+        }
+        _ => return Err("the expression's value is not JSON".into()),
+    })
+}

@@ -1,0 +1,172 @@
+use dolomedes_document::scan::ContentType;
+use serde_json::{Value, json};
+
+use super::{HTML, JSON, run};
+use crate::{Extraction, Page, draft};
+
+fn drafted(content_type: &str, body: &str) -> Result<String, String> {
+    let url = "https://shop.example/catalogue/".parse().unwrap();
+    let content_type = ContentType::parse(content_type);
+    let page = Page { url: &url, content_type: content_type.as_ref(), body: body.as_bytes() };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(8 << 20);
+        thread.spawn_scoped(scope, || draft(&page)).unwrap().join().unwrap()
+    })
+}
+
+/// Drafts rules for a page and applies them to it.
+fn extracted(content_type: &str, body: &str) -> (String, Extraction) {
+    let rules = drafted(content_type, body).unwrap_or_else(|error| panic!("{body:.500}: {error}"));
+    let extraction = run(Some(&rules), None, content_type, body.as_bytes());
+    (rules, extraction)
+}
+
+/// Each case is a page, its number of items, and the first item under the name of its rule.
+fn check(content_type: &str, cases: &[(String, usize, Value)]) {
+    for (body, count, first) in cases {
+        let (rules, Extraction { items, .. }) = extracted(content_type, body);
+        assert_eq!((items.len(), &json!({&items[0].rule: items[0].data})), (*count, first), "{rules}");
+        assert!(items.iter().all(|item| item.errors.is_empty()), "{rules}");
+        assert!(!rules.contains(|c: char| c.is_control() && c != '\n'), "{rules:?}");
+        assert_eq!(drafted(content_type, body), Ok(rules));
+    }
+}
+
+/// Copies of a template, with `@` replaced by 1, 2 and so on.
+fn repeat(count: usize, template: &str) -> String {
+    (1..=count).map(|number| template.replace('@', &number.to_string())).collect()
+}
+
+fn json_ld(value: Value) -> String {
+    format!("<script type='application/ld+json'>{value}</script>")
+}
+
+#[test]
+fn json_ld_gives_a_rule_for_the_subject() {
+    let product = json!({"@type": "Product", "name": "Desk", "sku": "007", "image": ["/a.png"],
+        "offers": [{"@type": "Offer", "price": "1.299", "priceValidUntil": "2025-03-01"}]});
+    let graph = json!({"@graph": [
+        {"@type": "WebSite", "name": "Shop"}, {"@type": "BreadcrumbList", "name": "Path"},
+        {"@type": "Store", "@id": "#us", "name": "We"},
+        {"@type": ["NewsArticle", "Article"], "headline": "Sale", "author": {"name": "Ann"}, "publisher": {"@id": "#us"}}]});
+    let events = json!([{"@type": "Event", "name": "A"}, {"@type": "Event", "name": "B"}]);
+    let list = json!({"@type": "ItemList", "itemListElement": [{"position": 1}, {"position": 2}]});
+    let profile = json!({"@type": "ProfilePage", "mainEntity": {"@type": "Person", "name": "Ann"}});
+    check(
+        HTML,
+        &[
+            (
+                json_ld(product),
+                1,
+                json!({"product": {"name": "Desk", "sku": "007", "image": ["https://shop.example/a.png"],
+            "offers_price": 1.299, "offers_price_valid_until": "2025-03-01"}}),
+            ),
+            (json_ld(graph), 1, json!({"news_article": {"headline": "Sale", "author_name": "Ann"}})),
+            (json_ld(events), 2, json!({"event": {"name": "A"}})),
+            (json_ld(list), 2, json!({"item_list": {"position": 1}})),
+            (json_ld(profile), 1, json!({"person": {"name": "Ann"}})),
+        ],
+    );
+}
+
+#[test]
+fn the_largest_block_gives_items() {
+    let links = repeat(30, "<li><a href='/c/@'>A category with the number @</a>");
+    let card = "<article class='css-1x@ active product'><a href='/p/@'><img src='/@.png'></a>\
+                <h3><a href='/p/@' title='Oak desk @'>Oak…</a></h3><p class='product__price'>$@.50</p>\
+                <time datetime='2025-03-0@'>Day @</time><p class='stock'>In stock</p><i class='tag'>a@</i><i class='tag'>b</i></article>";
+    let product = json!({"product": {"link": "https://shop.example/p/1", "image": "https://shop.example/1.png",
+        "title": "Oak desk 1", "price": 1.5, "date": "2025-03-01", "tag": ["a1", "b"]}});
+    let table = |rows| {
+        format!("<table><tr><th>Team name<th>Wins<th>Zip{}</table>", repeat(rows, "<tr><td>T@<td>@<td>1000@"))
+    };
+    let priced = |price: &str| {
+        format!("<div class='hit'><b itemprop='name'>N{price}</b><i class='cost'>{price}</i></div>")
+    };
+    check(
+        HTML,
+        &[
+            (
+                format!("<nav><ul>{links}</ul></nav>{}<ul class='site-footer'>{links}</ul>", repeat(4, card)),
+                4,
+                product.clone(),
+            ),
+            (repeat(3, &format!("<div class='row'>{}</div>", repeat(3, card))), 9, product),
+            (table(3) + &table(5), 5, json!({"row": {"team_name": "T1", "wins": 1, "zip": "10001"}})),
+            (["$1", "$2", "$3 to $4"].map(priced).concat(), 3, json!({"hit": {"name": "N$1", "cost": "$1"}})),
+            (
+                repeat(3, "<a class='hit' href='/@'>Page @</a>"),
+                3,
+                json!({"hit": {"title": "Page 1", "link": "https://shop.example/1"}}),
+            ),
+            (
+                repeat(
+                    3,
+                    "<o:p class=\"a'b}\"><x:y>'@\u{85}x: #\u{1b}</x:y><b class='null'>n@</b><b class='größe'>g@</b></o:p>",
+                ),
+                3,
+                json!({"item": {"text": "'1\u{85}x: #\u{1b}", "null": "n1", "größe": "g1"}}),
+            ),
+        ],
+    );
+}
+
+#[test]
+fn json_gives_its_largest_array() {
+    let hits = json!({"facets": [{"k": 1}, {"k": 2}], "data": [{"hits": [
+        {"id": "1", "price": "2.50", "user": {"url": "/u"}, "tags": ["a"]}, {"id": "2", "extra": true}]}]});
+    let odd = json!({"a'b\"]\\\n": [{"x: #\u{2028}y": "1\n2", "": 2, "true": 3, "7": 4, "True": 5}]});
+    check(
+        JSON,
+        &[
+            (
+                hits.to_string(),
+                2,
+                json!({"hits": {"id": "1", "price": 2.5, "tags": ["a"], "extra": null, "user_url": "https://shop.example/u"}}),
+            ),
+            (odd.to_string(), 1, json!({"a_b": {"x_y": "1\n2", "text": 2, "true": 5, "7": 4, "true_2": 3}})),
+            (r#"[{"a": 1}, null, {"a": 2}]"#.into(), 2, json!({"item": {"a": 1}})),
+            (r#"{"name": "Desk"}"#.into(), 1, json!({"item": {"name": "Desk"}})),
+        ],
+    );
+}
+
+#[test]
+fn the_next_page_is_followed() {
+    let list = repeat(3, "<div class='hit'><a href='/@'>Page @</a></div>");
+    for (content_type, body, is_followed) in [
+        (HTML, format!("<link rel='next' href='/more'>{list}"), true),
+        (HTML, format!("{list}<li class='next'><a href='/more'>→</a>"), true),
+        (HTML, format!("{list}<a href='/desk'>Next desk</a><a href='/more'> <b>Next</b> »</a>"), true),
+        (HTML, format!("{list}<a class='next' href='#'>Next</a>"), false),
+        (JSON, r#"{"links": {"next": "/more"}, "data": [{"a": 1}]}"#.into(), true),
+    ] {
+        let (rules, extraction) = extracted(content_type, &body);
+        let links: Vec<_> = extraction.follow.iter().map(|link| link.url.path()).collect();
+        assert_eq!(links, Vec::from_iter(is_followed.then_some("/more")), "{rules}");
+    }
+}
+
+#[test]
+fn a_page_without_records_says_why() {
+    for (content_type, body, cause) in [
+        (HTML, " ".into(), "is empty"),
+        (HTML, "<div id='app'></div><script src='app.js'></script>".into(), "a browser fills it in"),
+        (HTML, repeat(9, "<p>Paragraph @ has <b>bold @</b> words.</p>"), "no block"),
+        (HTML, format!("<nav>{}</nav>", repeat(9, "<li><a href='/@'>Page @</a>")), "no block"),
+        (HTML, format!("<select>{}</select>", repeat(9, "<option value='@'>Size @")), "no block"),
+        (HTML, "<div>".repeat(2_000), "no block"),
+        (JSON, "[1, 2]".into(), "no object"),
+        (JSON, "{".into(), "cannot parse"),
+        ("text/xml", "<a/>".into(), "neither HTML nor JSON"),
+    ] {
+        let result = drafted(content_type, &body);
+        assert!(result.as_ref().is_err_and(|message| message.contains(cause)), "{body}: {result:?}");
+    }
+}
+
+#[test]
+fn many_siblings_give_a_draft() {
+    let (_, extraction) = extracted(HTML, &repeat(10_000, "<li><a href='/@'>Page @</a>"));
+    assert_eq!(extraction.items.len(), 10_000);
+}

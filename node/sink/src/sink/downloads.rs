@@ -1,0 +1,46 @@
+//! OUT/files: downloads. A file's name says what is in it, so writing one again does no harm, and there is no committed offset.
+
+use std::path::{Path, PathBuf};
+
+use super::{Result, Sink, output::publish};
+use crate::record::{Envelope, StoredFile};
+
+const NAME: &str = "downloads";
+
+/// The sink of those files. It must precede [`super::JsonLines`], whose offset it relies on.
+#[derive(Debug)]
+pub struct Downloads {
+    out: PathBuf,
+    delivered: u64,
+}
+
+impl Downloads {
+    /// For the records after `delivered`.
+    pub fn new(out: &Path, delivered: u64) -> Self {
+        Self { out: out.to_owned(), delivered }
+    }
+}
+
+impl Sink for Downloads {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn delivered_upto(&self) -> u64 {
+        self.delivered
+    }
+
+    fn write(&mut self, _: u64, _: &Envelope) -> Result<u64> {
+        Ok(0)
+    }
+
+    fn write_file(&mut self, file: &StoredFile) -> Result<()> {
+        let exists = self.out.join(&file.path).metadata().is_ok_and(|it| it.len() == file.bytes.len() as u64);
+        if exists { Ok(()) } else { publish(&self.out, &file.path, NAME, &file.bytes) }
+    }
+
+    fn sync(&mut self, upto: u64) -> Result<()> {
+        self.delivered = self.delivered.max(upto);
+        Ok(())
+    }
+}

@@ -1,0 +1,133 @@
+//! The pages that `rules try` and `rules init` read: local files, and URLs fetched as a crawl would.
+
+use std::{collections::HashMap, io::Read as _, path::Path, time::Duration};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use dolomedes_crawl::{
+    config::{NetworkConfig, resolve},
+    crawl::{Hsts, MAX_HOPS, Requester, ResponseClass, classify},
+    robots::RobotsVerdict,
+};
+use dolomedes_document::{scan::ContentType, url::host_key};
+use dolomedes_options::{
+    clock::{Clock, rfc3339_ms},
+    redact,
+};
+use dolomedes_rules::Request;
+use dolomedes_sink::items::Input;
+use url::Url;
+
+use crate::cli::Usage;
+
+pub(super) struct Pages {
+    requester: Requester,
+    max_body: u64,
+    delay: Duration,
+    clock: Clock,
+    hsts: Hsts,
+    robots: HashMap<String, RobotsVerdict>,
+}
+
+impl Pages {
+    /// Credentials go to the hosts of `seeds`.
+    pub(super) fn new(network: &NetworkConfig, seeds: &[String], delay: Duration) -> anyhow::Result<Self> {
+        let clock = Clock::start();
+        let mut requester = Requester::new(network, false, 2_000, clock)?.with_seeds(seeds, &[]);
+        requester.announce = Box::new(|text| eprintln!("{text}"));
+        Ok(Self {
+            requester,
+            max_body: network.max_body,
+            delay,
+            clock,
+            hsts: Hsts::default(),
+            robots: HashMap::new(),
+        })
+    }
+
+    /// The URL that a command's argument names, unless it is a file.
+    pub(super) fn url_of(document: &str) -> anyhow::Result<Option<Url>> {
+        Ok(document.contains("://").then(|| resolve::seed(document)).transpose().map_err(Usage)?)
+    }
+
+    /// The page that a command's argument names.
+    pub(super) async fn open(&self, document: &str, request: Request) -> anyhow::Result<Input> {
+        if let Some(url) = Self::url_of(document)? {
+            return self.fetch(url, request).await;
+        }
+        let shown = redact::excerpt(document);
+        let input = read(Path::new(document), self.max_body)
+            .with_context(|| format!("cannot read the file `{shown}` (a URL needs http:// or https://)"))
+            .map_err(Usage)?;
+        Ok(Input { request: request.into(), fetched_at: rfc3339_ms(self.clock.now_ms()), ..input })
+    }
+
+    /// Waits for the host's turn, and fails if its robots.txt disallows the URL.
+    pub(super) async fn wait_for(&mut self, url: &Url) -> anyhow::Result<()> {
+        let host = host_key(url).into_owned();
+        if !self.robots.contains_key(&host) {
+            tokio::time::sleep(self.delay).await;
+            let fetched = self.requester.robots(&host, None, self.delay, &|| {}).await;
+            self.robots.insert(host.clone(), fetched.verdict);
+        }
+        let verdict = self.robots.get(&host).filter(|verdict| verdict.allows(url));
+        let verdict = verdict.with_context(|| format!("robots.txt disallows {url}, or cannot be read"))?;
+        let asked = verdict.crawl_delay().unwrap_or_default().min(Duration::from_secs(60));
+        tokio::time::sleep(self.delay.max(asked)).await;
+        Ok(())
+    }
+
+    /// The successful response at the end of a request's redirects.
+    pub(super) async fn fetch(&self, mut url: Url, mut request: Request) -> anyhow::Result<Input> {
+        for _ in 0..=MAX_HOPS {
+            // The requester has the login, and it must not be printed. Neither call can fail on an http URL.
+            let _ = (url.set_username(""), url.set_password(None));
+            let exchange = Box::pin(self.requester.fetch(&url, &request, self.delay)).await;
+            let class = classify(&url, &exchange);
+            let response = exchange.with_context(|| format!("cannot fetch {url}"))?;
+            self.hsts.learn(&url, &response.headers, self.clock.now_ms());
+            match class {
+                ResponseClass::Redirect(target) => {
+                    let target = self.hsts.upgrade(target, self.clock.now_ms());
+                    request = request.redirected(response.status.as_u16(), target.origin() == url.origin());
+                    url = target;
+                }
+                ResponseClass::BrokenRedirect(code) => bail!("cannot fetch {url}: {}", code.text()),
+                _ if !response.status.is_success() => bail!("cannot fetch {url}: {}", response.status),
+                _ => {
+                    return Ok(Input {
+                        url,
+                        request: request.into(),
+                        content_type: ContentType::of(&response.headers),
+                        truncated: response.truncated.is_some(),
+                        body: response.body,
+                        fetched_at: rfc3339_ms(self.clock.now_ms()),
+                    });
+                }
+            }
+        }
+        bail!("cannot fetch {url}: over {MAX_HOPS} redirects")
+    }
+}
+
+/// A saved page, whose type follows from its extension.
+pub(super) fn read(path: &Path, max_body: u64) -> anyhow::Result<Input> {
+    let mut body = Vec::new();
+    std::fs::File::open(path)?.take(max_body.saturating_add(1)).read_to_end(&mut body)?;
+    ensure!(body.len() as u64 <= max_body, "it is larger than {max_body} bytes; raise --max-body");
+    let content_type = match path.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
+        Some("html" | "htm") => ContentType::parse("text/html"),
+        Some("json") => ContentType::parse("application/json"),
+        Some("xml" | "rss" | "atom") => ContentType::parse("application/xml"),
+        _ => None,
+    };
+    let url = Url::from_file_path(std::path::absolute(path)?)
+        .map_err(|()| anyhow!("its path cannot be converted to a file URL"))?;
+    Ok(Input {
+        url,
+        request: Default::default(),
+        content_type,
+        body: body.into(),
+        truncated: false,
+        fetched_at: String::new(),
+    })
+}

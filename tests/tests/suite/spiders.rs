@@ -1,0 +1,1 @@
+//! Built requests, keys, downloads and logins together with other features.
