@@ -59,7 +59,7 @@ UNUSUAL = {
     "lists of fallbacks": rule("within: [{css: div}], each: [{css: p}], follow: [[{css: a}], {submit: [{css: form}]}]"),
     "quoted integers": rule("paginate: {param: p, start: '0', step: ' +2 ', max: '3'}, follow: {css: a, priority: '7'}"),
     "method in lower case": start("method: Patch, json: [1]"),
-    "values of any type": start("for: {a: x, b: null, c: {}, d: [{e: 1}], f: {from: '-2', to: -1}}, form: {a: null}"),
+    "values of any type": start("for: {a: x, b: null, c: {}, d: [{e: 1}], f: {from: '-2', to: -2}}, form: {a: null}"),
     "constant": field("{default: null}"),
     "object without a selector": field("{fields: {v: {css: p}}}"),
     "words that are booleans in YAML 1.1": field("{css: p, attr: on, locale: no}"),
