@@ -16,7 +16,7 @@ use super::template::Template;
 use super::xpath::XPath;
 use super::yaml::{Result, Yaml, unknown};
 
-pub(super) const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "json-ld", "attr", "regex"];
+const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "json-ld", "attr", "regex"];
 const FIELD_KEYS: &[&str] = &[
     "type", "all", "required", "default", "trim", "locale", "format", "fields", "template", "then",
     "download",
@@ -135,8 +135,8 @@ impl Scope {
     ) -> Result<Template> {
         let template =
             compiled.and_then(|it| it.check_names(&self.names).map(|()| it)).map_err(|it| yaml.error(it))?;
-        for path in &template.paths {
-            match path.split('.').collect::<Vec<_>>()[..] {
+        for path in &template.usage.paths {
+            match path.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                 ["carried", name, ..] => {
                     self.findings.borrow_mut().carried_uses.push((name.into(), yaml.error("")))
                 }
@@ -312,7 +312,8 @@ impl Scope {
         let is_page_url = |path: &String| {
             path == "page_url" || path == "url" && !self.names[PAGE_NAMES.len()..].contains(path)
         };
-        let reads_page_url = template.iter().chain(&then).flat_map(|it| &it.paths).any(is_page_url);
+        let reads_page_url =
+            template.iter().chain(&then).flat_map(|it| &it.usage.paths).flatten().any(is_page_url);
         let download = yaml.flag_at("download")?.unwrap_or(false);
         if all || (fields.is_empty() && default.is_none() && template.is_none()) {
             sources = non_empty(sources, yaml)?;

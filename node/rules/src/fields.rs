@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::convert::Type;
+use super::convert::Conversion;
 use super::document::Node;
 use super::evaluate::Evaluator;
 use super::output::json_size;
@@ -82,8 +82,10 @@ impl<'a> Evaluator<'a> {
     ) -> Option<Data> {
         let convert = |value: Value| match field.conversion.kind {
             _ if field.all => Ok(value),
-            // The date has left its `format` already.
-            Some(Type::Date) if variables.get("value") == Some(&Data::Value(value.clone())) => Ok(value),
+            // `then` gets a date that has left its `format` already.
+            kind if field.then.is_some() => {
+                Conversion { kind, locale: field.conversion.locale, format: None }.apply(value, self.document)
+            }
             _ => field.conversion.apply(value, self.document),
         };
         let value = template.evaluate(variables, &self.document.work).transpose()?;

@@ -17,8 +17,8 @@ pub struct ClaimKeys {
     #[prost(uint64, tag = "1")]
     pub queue: u64,
     /// The fingerprint of the message that is being processed.
-    #[prost(message, required, tag = "2")]
-    pub owner: Fingerprint,
+    #[prost(message, optional, tag = "2")]
+    pub owner: Option<Fingerprint>,
     /// The round of its visit.
     #[prost(uint64, tag = "3")]
     pub round: u64,

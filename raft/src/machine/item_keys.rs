@@ -62,7 +62,7 @@ impl ApplyContext<'_, '_> {
         for claim in claims {
             let key = self.tables.item_key(queue, claim.key.into());
             let last = self.store.rows.get(Family::State, &key)?.map(read).transpose()?;
-            let next = decide(last.as_ref(), owner, round, claim.digest.clone());
+            let next = decide(last.as_ref(), owner.unwrap_or_default(), round, claim.digest.clone());
             if let Some(next) = next.as_ref().filter(|next| Some(*next) != last.as_ref()) {
                 self.store.rows.put(Family::State, key, [vec![VERSION], next.encode_to_vec()].concat());
             }

@@ -11,6 +11,7 @@ use dolomedes_raft::command::{
     Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, Extension, LeaseRef,
     LeaseRefill, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId,
     QueueState, Reply, RequeueFrom, SetAuthority,
+    item_keys::{ClaimKeys, KeyClaim},
     rounds::{Adopt, Adopted, CompleteVisits, Recurring, Schedule, SetRounds, Visit},
 };
 
@@ -335,6 +336,18 @@ impl Scenario {
                 };
                 let messages = words.rest().into_iter().map(message).map(adopted).collect();
                 Extension::Adopt(Adopt { queue, messages, last }).to_command(3).unwrap()
+            }
+            "keys" => {
+                let (queue, owner) = (self.queue(words.next()), u128::from(words.number::<u64>()));
+                let (round, claim) = (words.number(), |text: &str| {
+                    let (key, digest) =
+                        text.split_once(':').map_or((text, None), |(key, it)| (key, Some(owned(it))));
+                    KeyClaim { key: u128::from(number::<u64>(key)).into(), digest }
+                });
+                let claims = words.rest().into_iter().map(claim).collect();
+                Extension::ClaimKeys(ClaimKeys { queue, owner: Some(owner.into()), round, claims })
+                    .to_command(3)
+                    .unwrap()
             }
             "tick" => Command::Tick,
             "replay" => Command::Replay {

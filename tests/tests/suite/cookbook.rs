@@ -174,6 +174,64 @@ fn recipe(name: &str) {
     assert!(name == "gallery" || sites.count("") - before > requests * 9 / 10);
 }
 
+#[test]
+fn a_refused_login_is_tried_once_and_can_be_retried_needs_python() {
+    let sites = Sites::start();
+    let mut job = sites.job("members");
+    job.seed(format!("{}/members/?page=2", sites.origin)).through(["env", "SHOP_PASSWORD=wrong battery"]);
+    let refused = job.run(DEADLINE).says(&["cannot log in", "--retry-failed"]);
+    assert_eq!((sites.count("POST"), &refused.summary()["errors"]["login_failed"]), (1, &json!(2)));
+    assert_no_password(job.dir(), &refused.stderr);
+
+    // Each session lasts for 40 pages, whichever run has started it.
+    job.through(["env", &format!("SHOP_PASSWORD={PASSWORD}")]).flag("--retry-failed").set("--per-host", "4");
+    job.set("--max-pages", "20").run(DEADLINE);
+    job.unset("--max-pages").complete(DEADLINE);
+    assert_eq!((written(&job.out()).len(), sites.count("POST")), (100, 4));
+}
+
+#[test]
+fn rules_are_tried_over_several_pages_saved_and_tested_needs_python() {
+    let sites = Sites::start();
+    let (rules, cases) = (sites.rules("catalog"), sites.dir.path().join("cases").display().to_string());
+    let network = ["--allow-net", "127.0.0.0/8"];
+    let args = ["rules", "try", &rules, "--follow", "3", "--delay", "0", "--save", &cases];
+    let tried = process::run(args.into_iter().chain(network)).expect_code(0);
+    let items =
+        lines(&tried.says(&["/catalog/product/AB%2F1 for rule product with", "search?page=2"]).stdout);
+    assert!(items.len() == 2 && items.iter().all(|item| item["data"]["name"].is_string()), "{items:?}");
+
+    let test = |more: &[&str]| process::run([&["rules", "test", &rules, &cases], more].concat());
+    assert!(test(&[]).expect_code(0).stdout.ends_with("4 passed, 0 failed\n"));
+    std::fs::write(&rules, sites.block("catalog").unwrap().replace(".availability", ".gone")).unwrap();
+    let failed = test(&[]).expect_code(1).stdout;
+    assert!(
+        failed.contains(r#""availability": null"#) && failed.ends_with("2 passed, 2 failed\n"),
+        "{failed}"
+    );
+    test(&["--update"]).expect_code(0);
+    assert_eq!(lines(&test(&["--json"]).expect_code(0).stdout)[0]["passed"], 4);
+
+    let url = format!("{}/catalog/api/search", sites.origin);
+    std::fs::write(
+        &rules,
+        process::run(["rules", "init", &url].into_iter().chain(network)).expect_code(0).stdout,
+    )
+    .unwrap();
+    let drafted = process::run(["rules", "try", &rules, &url].into_iter().chain(network)).expect_code(0);
+    assert!(lines(&drafted.stdout)[10]["data"]["name"].is_string());
+}
+
+#[test]
+fn the_schema_accepts_what_the_product_does_needs_python() {
+    let docs = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+    let schema = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&schema, process::run(["rules", "schema"]).expect_code(0).stdout).unwrap();
+    let mut check = Command::new(python_with("jsonschema"));
+    check.arg(format!("{SCRIPTS}/../rules_schema.py")).arg(process::binary()).arg(schema.path()).arg(docs);
+    Process::start(check).wait(DEADLINE).expect_code(0);
+}
+
 macro_rules! recipes {
     ($($test:ident: $name:literal,)*) => {
         $(#[test]

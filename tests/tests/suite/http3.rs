@@ -15,6 +15,7 @@ use crate::jobs::Lab;
 use crate::mini::DEADLINE;
 
 const PAGES: usize = 60;
+const ECHO: &str = r#"respond /echo "[\"{method}\", \"{header.Content-Length}\", {http.request.body}]""#;
 
 /// A site of [`PAGES`] files, with certificates for its server and for a client.
 struct Files(tempfile::TempDir);
@@ -49,8 +50,9 @@ impl Files {
         // Caddy cannot choose one port for TCP and UDP. On this process's own address, a free port stays free.
         let ip = Ipv4Addr::from(0x7f80_0000 | std::process::id());
         let address = TcpListener::bind((ip, 0)).unwrap().local_addr().unwrap();
-        let site =
-            format!("bind {ip}\ntls cert.pem key.pem {{\n{tls}\n}}\nroot * www\nencode gzip\nfile_server");
+        let site = format!(
+            "bind {ip}\ntls cert.pem key.pem {{\n{tls}\n}}\nroot * www\nencode gzip\nfile_server\n{ECHO}"
+        );
         // Over HTTP/3, Caddy 2.6 loses the server name, so its strict check would answer clients with certificates 421.
         let global = "admin off\nauto_https off\nservers {\nstrict_sni_host insecure_off\n}";
         let config = format!("{{\n{global}\n}}\nhttps://a.test:{} {{\n{site}\n}}\n", address.port());
@@ -163,6 +165,24 @@ fn caddy_and_aioquic_give_the_digests_of_tcp_needs_servers_needs_python() {
 }
 
 /// Runs itself again in a network namespace of its own.
+#[test]
+fn a_request_body_arrives_over_every_protocol_needs_servers() {
+    let files = Files::new();
+    let (caddy, text) = (files.caddy(""), "ä".repeat(15_000));
+    let url = caddy.url.replace("front.html", "echo");
+    let rules = format!(
+        "start: {{url: '{url}', json: [{text}]}}\nrules: [{{name: r, fields: {{echo: {{json: $}}}}}}]"
+    );
+    for (http, protocol) in [("--http=1", "HTTP/1.1"), ("--http=2", "HTTP/2"), ("--http=3", "HTTP/3")] {
+        let mut job = caddy.job(&[http, "--max-depth=0", "--warc"]);
+        assert_eq!(crawl(job.set("--rules-text", &rules)).at(&url).text("protocol"), protocol);
+        let item: serde_json::Value =
+            serde_json::from_slice(&fs::read(job.out().join("items.jsonl")).unwrap()).unwrap();
+        assert_eq!(item["data"]["echo"], serde_json::json!(["POST", "30004", [text]]), "{protocol}");
+        assert!(warc_text(&job.out()).contains(&format!("\r\n\r\n[\"{text}\"]")));
+    }
+}
+
 #[test]
 fn a_crawl_moves_to_http3_and_loses_no_page_when_udp_is_dropped_needs_servers_needs_root() {
     const ISOLATED: &str = "DOLOMEDES_TEST_ISOLATED";

@@ -3,12 +3,12 @@
 use super::paginate::{Counter, Paginate};
 use super::plan::{Parameter, Plan, Tree, UrlTemplate};
 use super::start::{MAX_REQUESTS, Start, Values};
-use crate::compile::{SOURCE_KEYS, Scope, forbid, non_empty};
+use crate::compile::{Scope, forbid, non_empty};
 use crate::rule::{Link, Target};
 use crate::template::{Template, leading_expression};
 use crate::yaml::{Result, Yaml, unknown};
 
-const PLAN_KEYS: &[&str] = &["method", "headers", "form", "json", "rule", "carry", "priority"];
+const PLAN_KEYS: &[&str] = &["method", "headers", "form", "json", "rule", "priority"];
 const METHODS: &[&str] = &["GET", "POST", "PUT", "PATCH"];
 const MAX_PRIORITY: i64 = 9;
 
@@ -21,9 +21,9 @@ impl Scope {
         let per_item = is_built || carries_field || yaml.get("when").is_some();
         let scope = self.with_names(if per_item { fields } else { &[] });
         let target = if is_built {
-            yaml.check_keys(&[&["url", "submit", "when"], PLAN_KEYS, SOURCE_KEYS].concat())?;
             let reason = "cannot be next to `url` or `submit`; make it a field, and use that in the URL";
             forbid(yaml, &["css", "xpath", "json-ld", "attr", "regex"], reason)?;
+            yaml.check_keys(&[&["url", "submit", "when", "carry"], PLAN_KEYS].concat())?;
             self.extended_if(true);
             match (yaml.get("url"), yaml.get("submit")) {
                 (Some(url), None) => Target::Url(scope.url(url)?),
@@ -164,8 +164,8 @@ impl Scope {
         if yaml.json().is_string() {
             return Ok(Start { url: self.url(yaml)?, plan: Plan::default(), variables: Vec::new() });
         }
-        yaml.check_keys(&[&["url", "for"], PLAN_KEYS].concat())?;
         forbid(yaml, &["carry"], "is not needed here; the values of `for` are carried")?;
+        yaml.check_keys(&[&["url", "for"], PLAN_KEYS].concat())?;
         let ranges = yaml.get("for");
         if let Some(ranges) = ranges.filter(|ranges| ranges.entries().next().is_none()) {
             return Err(
@@ -179,6 +179,16 @@ impl Scope {
             .map(variable)
             .collect::<Result<Vec<(std::sync::Arc<str>, _)>>>()?;
         let names: Vec<String> = variables.iter().map(|(name, _)| name.to_string()).collect();
+        let uses = yaml.entries().filter(|(key, _)| *key != "for").map(|(_, it)| it.json().to_string());
+        let uses: String = uses.filter(|text| text.contains('{')).collect();
+        // Its requests would all be the same. A single value is only there to be carried.
+        if let Some((name, _)) =
+            variables.iter().find(|(name, values)| values.len() > 1 && !uses.contains(&**name))
+        {
+            return Err(
+                yaml.error(format!("`{name}` is not used in the request; add `{{{{ {name} }}}}` to it"))
+            );
+        }
         let scope = self.with_names(&names);
         let url =
             scope.url(yaml.get("url").ok_or_else(|| yaml.error("the request has no `url`; add one"))?)?;

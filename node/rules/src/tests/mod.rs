@@ -6,6 +6,8 @@ mod files;
 mod limits;
 mod locales;
 mod metadata;
+mod requests;
+mod templates;
 mod types;
 
 use dolomedes_document::scan::ContentType;

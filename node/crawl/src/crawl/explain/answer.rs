@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Evidence, Facts};
+use crate::crawl::ErrorCode;
 
 const ROBOTS_REMEDY: &str = "start over with --ignore-robots if the site is yours";
 
@@ -71,6 +72,10 @@ pub(super) fn compose(
             let remarks = record["notes"].as_array().into_iter().flatten();
             notes.extend(remarks.filter_map(|note| Some(note.as_str()?.to_owned())));
             notes.extend(record["requested_url"].as_str().map(|url| format!("it was requested as {url}")));
+            let method = record["request"]["method"].as_str();
+            notes.extend(
+                method.map(|it| format!("a rule made this {it} request; of several, this is the latest")),
+            );
             notes.extend(
                 record["cap"]
                     .as_str()
@@ -151,8 +156,13 @@ fn recorded(facts: &Facts, record: &Value, runner: Runner<'_>) -> Verdict {
                 runner,
             );
             // A release without rounds has forgotten the URL, unless it is a dead letter.
-            let is_final =
-                facts.place.as_ref().map_or(record["outcome"] == "fetched", |place| *place == Place::Done);
+            let status = record["status"].as_u64().and_then(|status| status.try_into().ok());
+            let is_dead_request =
+                record["request"].is_object() && status.is_none_or(|it| ErrorCode::Status(it).may_pass());
+            let is_final = facts
+                .place
+                .as_ref()
+                .map_or(record["outcome"] == "fetched" && !is_dead_request, |place| *place == Place::Done);
             let remedy =
                 "the server's answer is final; correct the link, or refresh the crawl once the page is back";
             if is_final { Verdict { remedy: Some(remedy.into()), ..verdict } } else { verdict }

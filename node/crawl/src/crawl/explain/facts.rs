@@ -66,6 +66,8 @@ impl Facts {
 
         let (lookup, key) = (Lookup { state, queue, hash_seed: spec.hash_seed }, host_key(&url));
         let (is_known, found) = (lookup.is_known(&url)?, lookup.find(&url)?);
+        // A request that a rule has built has another fingerprint than its URL.
+        let found = if is_known { found } else { lookup.queued(&url)? };
         let referrers = found.as_ref().map(|(_, payload)| lookup.referrers(&url, payload)).transpose()?;
         let mut similar = Vec::new();
         for other in similar_to(&url) {
@@ -82,7 +84,7 @@ impl Facts {
         };
         Ok(Self {
             asked,
-            is_known,
+            is_known: is_known || found.is_some(),
             place: found.map(|(place, _)| place),
             referrers: referrers.unwrap_or_default(),
             job_state: state.queue(queue)?.context("the job no longer exists")?.state,
@@ -110,6 +112,10 @@ impl Lookup<'_> {
         if ended.is_some() || !self.is_known(url)? {
             return Ok(ended);
         }
+        self.queued(url)
+    }
+
+    fn queued(&self, url: &Url) -> anyhow::Result<Option<(Place, Bytes)>> {
         let matches = |payload: &Bytes| Task::decode(payload).is_ok_and(|task| task.url == url.as_str());
         Ok(self.state.find_queued(self.queue, host_key(url).as_bytes(), matches)?)
     }

@@ -123,8 +123,10 @@ impl Visitor {
         let reads = |work: &LeasedTask| {
             version.as_ref().is_none_or(|it| it.rules.reads_sitemaps(self.rules.starts_at_front_page(work)))
         };
+        let is_seeded = next.as_ref().is_some_and(|work| sitemaps.contains(&work.url));
         let next = next.filter(reads);
         if next.is_none()
+            && !is_seeded
             && version.is_some_and(|it| it.rules.omits_sitemaps())
             && self.rules.sitemaps
             && !sitemaps.is_empty()

@@ -141,6 +141,10 @@ impl Visitor {
                 ..self.release(self.retire(work, record)).await
             };
         }
+        if let Some(file) = self.known_file(work, &record).filter(|_| !record.tracking.is_links_only()) {
+            sent();
+            return Visited { host: Some(FetchResult::Abandoned), ..self.reuse_file(work, record, file) };
+        }
         let fingerprint = record.tracking.identity;
         let (max_body, _permit) = self.large_sitemaps.allowance(fingerprint, work.task.kind).await.unzip();
         let attempt = observe::attempt(&self.job, fingerprint, work);

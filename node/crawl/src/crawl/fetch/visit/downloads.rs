@@ -8,22 +8,24 @@ use dolomedes_raft::command::{NewMessage, Outcome};
 use dolomedes_rules::{Download, Planned, Request};
 use dolomedes_sink::{
     items::Held,
-    record::{SkipReason, StoredFile},
+    record::{SkipReason, StoredFile, UrlOutcome},
 };
 use lru::LruCache;
 use url::Url;
 
-use super::{Visitor, record::Draft};
+use super::{Visited, Visitor, record::Draft};
 use crate::crawl::{
-    LeasedTask,
+    LeasedTask, Stats,
     commit::known::entry,
     parse::link_rules::{LinkVerdict, Source},
 };
 
-const MAX_REMEMBERED: usize = 10_000;
+const MAX_REMEMBERED: usize = 256;
+const MAX_REMEMBERED_BYTES: usize = 128 << 10;
 
-/// The paths of the latest downloads by URL and round, so that a file that many items share is not fetched for each.
-pub(crate) struct StoredFiles(Mutex<LruCache<u128, String>>);
+/// The latest small downloads by URL and round, so that a file that many items share is not fetched for each. It only saves
+/// the HTTP request: the messages of an item must be the same at every attempt, or a crash could make two chains of them.
+pub(crate) struct StoredFiles(Mutex<LruCache<u128, StoredFile>>);
 
 impl Default for StoredFiles {
     fn default() -> Self {
@@ -32,18 +34,40 @@ impl Default for StoredFiles {
 }
 
 impl StoredFiles {
-    fn with<T>(&self, action: impl FnOnce(&mut LruCache<u128, String>) -> T) -> T {
-        let mut paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if paths.len() > MAX_REMEMBERED {
-            paths.pop_lru();
+    fn get(&self, entry: u128) -> Option<StoredFile> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&entry).cloned()
+    }
+
+    fn put(&self, entry: u128, file: &StoredFile) {
+        let mut files = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if file.bytes.len() <= MAX_REMEMBERED_BYTES {
+            // A body may share a larger buffer.
+            files.put(entry, StoredFile { path: file.path.clone(), bytes: file.bytes.to_vec().into() });
         }
-        action(&mut paths)
+        if files.len() > MAX_REMEMBERED {
+            files.pop_lru();
+        }
     }
 }
 
 impl Visitor {
-    fn file_entry(&self, url: &str, round: u64) -> u128 {
-        entry(self.rules.fingerprint(url), round as u32)
+    fn file_entry(&self, work: &LeasedTask, record: &Draft) -> u128 {
+        entry(self.rules.fingerprint(&work.task.url), record.tracking.round() as u32)
+    }
+
+    /// The file of a download, if this node has just fetched its URL for another item.
+    pub(super) fn known_file(&self, work: &LeasedTask, record: &Draft) -> Option<StoredFile> {
+        record.tracking.request().download.as_ref()?;
+        self.stored_files.get(self.file_entry(work, record))
+    }
+
+    /// Completes a download without a request.
+    pub(super) fn reuse_file(&self, work: &LeasedTask, mut record: Draft, file: StoredFile) -> Visited {
+        record.page.notes.push("not requested, because the file was just fetched for another item".into());
+        record.file = Some(file);
+        Stats::add(&self.watch.stats.pages, 1);
+        Stats::add(&self.watch.stats.ok, 1);
+        self.recorded(work, record, None, UrlOutcome::Fetched, None, Outcome::Done { units: 1, bytes: 0 })
     }
 
     /// Returns the request for the next file of each item, and adds the items that need none to the record.
@@ -70,11 +94,6 @@ impl Visitor {
     fn next_request(&self, source: &Source<'_>, item: &mut Held, record: &mut Draft) -> Option<NewMessage> {
         loop {
             let (link, id) = item.next_file()?;
-            let entry = self.file_entry(link, source.round);
-            if let Some(path) = self.stored_files.with(|paths| paths.get(&entry).cloned()) {
-                item.settle_file(Ok(path));
-                continue;
-            }
             let request =
                 Request { download: Some(Download { id, item: item.encode() }), ..Request::default() };
             let planned = Url::parse(link).map(|url| Planned { url, priority: None, request });
@@ -125,8 +144,9 @@ impl Visitor {
         if let Outcome::Dead { units, bytes, .. } = *result {
             *result = Outcome::Done { units, bytes };
         }
+        let known = record.file.take();
         let (page, round) = (&record.page, record.tracking.round());
-        let file = match (&page.error, response) {
+        let fetched = || match (&page.error, response) {
             (Some(error), _) => Err(error.to_string()),
             _ if page.truncated => Err("it is incomplete or larger than --max-body".to_owned()),
             (None, Some(response)) if response.status.is_success() => {
@@ -134,12 +154,10 @@ impl Visitor {
             }
             _ => Err("it redirects out of scope; allow the target with --assets-host".to_owned()),
         };
+        let file = known.map_or_else(fetched, Ok);
         match &file {
             Ok(file) => {
-                let entry = item.next_file().map(|(link, _)| self.file_entry(link, round));
-                entry
-                    .into_iter()
-                    .for_each(|it| _ = self.stored_files.with(|paths| paths.put(it, file.path.clone())));
+                self.stored_files.put(self.file_entry(work, record), file);
                 record.optional.file = Some(file.path.clone());
                 item.settle_file(Ok(file.path.clone()));
             }

@@ -32,7 +32,8 @@ impl Visitor {
         };
         let (claims, mut verdicts): (Vec<_>, _) = (items.iter().filter_map(claim).collect(), Vec::new());
         for claims in claims.chunks(MAX_CLAIMS) {
-            let claim = ClaimKeys { queue: self.queue, owner: owner.into(), round, claims: claims.to_vec() };
+            let claim =
+                ClaimKeys { queue: self.queue, owner: Some(owner.into()), round, claims: claims.to_vec() };
             let reply =
                 self.frontier.submit(Extension::ClaimKeys(claim).to_command(SINCE).ok()?).await.ok()?;
             verdicts.extend(KeyVerdicts::of(&reply).filter(|it| it.verdicts.len() == claims.len())?.verdicts);

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_raft::command::Outcome;
-use dolomedes_sink::record::{Exchange, OptionalKeys, PageRecord, Timings, Truncated, UrlOutcome, millis};
+use dolomedes_sink::record::{
+    Exchange, OptionalKeys, PageRecord, StoredFile, Timings, Truncated, UrlOutcome, millis,
+};
 use dolomedes_sink::totals::Class;
 use http::Version;
 
@@ -26,6 +28,8 @@ pub(super) struct Draft {
     pub tracking: Tracking,
     pub items: Bytes,
     pub skips: Skips,
+    /// A download that needed no request.
+    pub file: Option<StoredFile>,
 }
 
 impl Visitor {
@@ -49,7 +53,7 @@ impl Visitor {
             request,
             ..OptionalKeys::default()
         };
-        Draft { page, optional, tracking, items: Bytes::new(), skips: Skips::default() }
+        Draft { page, optional, tracking, items: Bytes::new(), skips: Skips::default(), file: None }
     }
 
     /// Ends a visit that only read the links of a page again, because a shorter path to it was found. It has a record already.

@@ -1,13 +1,16 @@
 //! Jinja templates and expressions. They have no loader, so no access to files, and their fuel counts towards the page's work.
 
+pub(super) mod usage;
+
 use std::sync::{Arc, LazyLock};
 
-use minijinja::machinery::{Instruction, get_compiled_template};
+use minijinja::machinery::get_compiled_template;
 use minijinja::value::ValueKind;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
+use self::usage::{Path, Usage};
 use super::Data;
 use super::budget::Budget;
 use super::convert::json_number;
@@ -85,8 +88,7 @@ impl<'v> Variables<'v> {
 #[derive(Debug)]
 pub(super) struct Template {
     program: Program,
-    /// The variables that it reads, each with the attributes after it: `carried.name`.
-    pub paths: Vec<String>,
+    pub usage: Usage,
 }
 
 #[derive(Debug)]
@@ -120,7 +122,7 @@ impl Template {
 
     fn text(base: &Environment<'static>, text: &str) -> Result<Self, String> {
         if !text.contains("{{") && !text.contains("{%") {
-            return Ok(Self { program: Program::Constant(text.to_owned()), paths: Vec::new() });
+            return Ok(Self { program: Program::Constant(text.to_owned()), usage: Usage::default() });
         }
         Self::compile(base, text.to_owned(), Program::Text)
     }
@@ -133,21 +135,16 @@ impl Template {
         let mut environment = Box::new(base.clone());
         environment.add_template_owned(NAME, source).map_err(|error| describe(&error))?;
         let template = environment.get_template(NAME).map_err(|error| describe(&error))?;
-        let instructions = &get_compiled_template(&template).instructions;
-        (0..).map_while(|at| instructions.get(at)).try_for_each(check)?;
-        let is_global = |path: &String| base.globals().any(|(name, _)| name == root(path));
-        let mut paths: Vec<String> = template.undeclared_variables(true).into_iter().collect();
-        paths.sort_unstable();
-        let (globals, paths): (Vec<_>, Vec<_>) = paths.into_iter().partition(is_global);
-        // A field may be named like a function, so these are looked up too.
-        let paths = paths.into_iter().chain(globals.into_iter().map(|name| format!(".{name}"))).collect();
-        Ok(Self { program: program(environment), paths })
+        let usage = Usage::of(&get_compiled_template(&template).instructions, base)?;
+        Ok(Self { program: program(environment), usage })
     }
 
     /// Refuses a variable that is not among `names`.
     pub(super) fn check_names(&self, names: &[String]) -> Result<(), String> {
-        let is_unknown = |name: &&str| !name.is_empty() && !names.iter().any(|known| known == name);
-        let Some(name) = self.paths.iter().map(|path| root(path)).find(is_unknown) else { return Ok(()) };
+        let is_unknown = |name: &&String| !names.contains(name) && !self.usage.locals.contains(name);
+        let Some(name) = self.usage.paths.iter().filter_map(|path| path.first()).find(is_unknown) else {
+            return Ok(());
+        };
         let known: Vec<&str> = names.iter().map(String::as_str).collect();
         Err(format!("{} (a template sees only the fields above it)", unknown("name", name, &known)))
     }
@@ -159,9 +156,21 @@ impl Template {
             Program::Expression(environment) | Program::Text(environment) => environment,
         };
         work.check()?;
-        let names = self.paths.iter().map(|path| root(path.trim_start_matches('.')));
-        let context = names.filter_map(|name| Some((name, from_data(variables.get(name)?, work))));
+        let names = self.usage.paths.iter().filter_map(|path| path.first());
+        let context = names.filter_map(|name| Some((name.as_str(), from_data(variables.get(name)?, work))));
         let context = minijinja::Value::from_pairs(context);
+        let at = |path: &Path| {
+            path.iter().fold(context.clone(), |outer, name| outer.get_attr(name).unwrap_or_default())
+        };
+        if let Some(path) = self.usage.numbers.iter().find(|path| at(path).kind() == ValueKind::String) {
+            return Err(format!(
+                "`{}` is a text, but is used as a number; give its field `type: number`",
+                path.join(".")
+            ));
+        }
+        // The engine makes an empty list of a slice of nothing.
+        let slices_nothing =
+            self.usage.has_slice && self.usage.paths.iter().any(|path| at(path).is_undefined());
         let rendered = match environment.get_template(NAME).and_then(|it| it.render_captured(context)) {
             Ok(rendered) => rendered,
             Err(error) if error.kind() == ErrorKind::OutOfFuel => {
@@ -180,7 +189,8 @@ impl Template {
         let size = Budget::new(FUEL as usize, "the expression's value is too large");
         let value = to_json(&result, MAX_DEPTH, &size);
         work.spend(FUEL as usize - size.left())?;
-        Ok(Some(value?).filter(|value| !value.is_null()))
+        Ok(Some(value?)
+            .filter(|it| !(it.is_null() || slices_nothing && it.as_array().is_some_and(Vec::is_empty))))
     }
 
     /// Whether the value is present and true in Jinja's sense.
@@ -197,29 +207,6 @@ pub(super) fn leading_expression(text: &str) -> Option<(&str, &str)> {
     splits.find(|(expression, _)| {
         !expression.starts_with(['-', '+']) && TEXT.compile_expression_owned((*expression).to_owned()).is_ok()
     })
-}
-
-fn root(path: &str) -> &str {
-    path.split('.').next().unwrap_or(path)
-}
-
-/// The engine would look up filters, tests and methods only when a page needs them.
-fn check(instruction: &Instruction<'_>) -> Result<(), String> {
-    let mut state = TEXT.empty_state();
-    let (what, name, error) = match instruction {
-        Instruction::ApplyFilter(name, ..) => ("filter", name, state.apply_filter(name, &[]).err()),
-        Instruction::PerformTest(name, ..) => ("test", name, state.perform_test(name, &[]).err()),
-        Instruction::CallMethod(name, _) if !matches!(*name, "cycle" | "changed") => {
-            return Err(format!("values have no method `{name}`; use a filter, as in `value | trim`"));
-        }
-        _ => return Ok(()),
-    };
-    match error.map(|error| error.kind()) {
-        Some(ErrorKind::UnknownFilter | ErrorKind::UnknownTest) => {
-            Err(format!("unknown {what} `{name}`; docs/spiders.md lists the known ones"))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Arithmetic on an undefined value has no error kind of its own.
