@@ -49,8 +49,6 @@ PLACES = {
     "start": ("startRequest", start("ENTRY")),
     "range": ("range", start("for: {n: {to: 3, ENTRY}}")),
 }
-# `rules check` knows these keys only to explain why they do not belong there.
-REFUSED = {"follow with url": {"css", "xpath", "json-ld", "attr", "regex"}, "start": {"carry"}}
 
 UNUSUAL = {
     "single values for lists": "rules: {name: a, key: t, fields: {t: {first-of: {css: p}}}, follow: {css: a, rule: a}}",
@@ -138,15 +136,14 @@ class Checker:
             yield f"{name}: `rules check` does not find the mistake in {text!r}: {error or 'it is accepted'}"
 
     def keys(self, place: str, definition: str | None, template: str) -> Iterator[str]:
-        definitions, refused = self.schema["definitions"], REFUSED.get(place, set())
+        definitions = self.schema["definitions"]
         properties = (definitions[definition] if definition else self.schema)["properties"]
-        for key in ["zzzz", *sorted(refused)]:
-            yield from self.rejected(f"{place}, `{key}`", template.replace("ENTRY", f"{key}: a"))
+        yield from self.rejected(f"{place}, an unknown key", template.replace("ENTRY", "zzzz: a"))
         error = self._product_error(template.replace("ENTRY", "zzzz: a"))
         if not (listed := re.search(r"unknown key `zzzz`; use one of: ([\w, -]+)", error or "")):
             yield f"{place}: `rules check` does not list the keys: {error}"
             return
-        known = set(listed[1].split(", ")) - refused
+        known = set(listed[1].split(", "))
         for key in sorted(known ^ properties.keys()):
             yield f"{place}: only {'`rules check`' if key in known else 'the schema'} has the key `{key}`"
         for key, value in properties.items():

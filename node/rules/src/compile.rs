@@ -30,7 +30,8 @@ const PAGE_NAMES: [&str; 3] = ["url", "page_url", "carried"];
 pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     let file = Yaml::parse(text)?;
     file.check_keys(&["rules", "follow-only", "namespaces", "locale", "start", "sitemaps"])?;
-    let scope = Scope::default().nested(&file)?;
+    let lines = text.trim_start_matches('\u{feff}').lines().map(|line| line.chars().collect()).collect();
+    let scope = Scope { lines, ..Scope::default() }.nested(&file)?;
     scope.extended_if(file.get("start").or(file.get("sitemaps")).is_some());
     let mut start = scope.starts(file.list_at("start")?)?;
     let mut rules: Vec<Rule> = Vec::new();
@@ -52,14 +53,23 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     check_uses(&carried_uses, &carried, |name| {
         format!("`{name}` is neither a field here nor carried by any request; check it and the `carry` lists")
     })?;
+    let follow_only = file.flag_at("follow-only")?.unwrap_or(false);
     for rule in &mut rules {
-        rule.is_named = rule_uses.iter().any(|(name, _)| *name == rule.name);
+        let own =
+            rule.follow.iter().flat_map(|link| &link.plan.rules).filter(|name| **name == rule.name).count();
+        // A rule that only names itself has to start somewhere.
+        rule.is_named = rule_uses.iter().filter(|(name, _)| *name == rule.name).count() > own;
+        let is_plain =
+            |link: &&mut Link| link.plan.rules == [rule.name.clone()] && link.plan.carry.is_empty();
+        rule.follow
+            .iter_mut()
+            .filter(|link| !rule.is_named && is_plain(link))
+            .for_each(|link| link.plan.rules.clear());
     }
     // A request that carries nothing is the same as a link to its URL.
     for start in &mut start {
         start.plan.carry.retain(|name| uses_all_carried || carried_uses.iter().any(|(used, _)| used == name));
     }
-    let follow_only = file.flag_at("follow-only")?.unwrap_or(false);
     let runs_twice = |link: &Link| !follow_only && !link.plan.carry.is_empty() && link.plan.rules.is_empty();
     warnings.extend(rules.iter().filter(|rule| rule.follow.iter().any(runs_twice)).map(|rule| {
         format!(
@@ -73,9 +83,9 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
         warnings.extend(
             lost.map(|it| format!("no rule runs on the pages that `{}` follows; add `rule:`", it.name)),
         );
-        if start.is_empty() {
+        if start.is_empty() || start.iter().any(|start| start.plan.rules.is_empty()) {
             warnings.push(
-                "every rule is named by a request, so none runs on a seed; add `start:` with `rule:`".into(),
+                "every rule is named by a request, so none runs on a seed; give each entry of `start` a `rule`".into(),
             );
         }
     }
@@ -103,6 +113,8 @@ pub(super) struct Scope {
     /// The variables of templates, and the fields of `parent`.
     names: Vec<String>,
     parent_names: Vec<String>,
+    /// Those of the file.
+    pub lines: Rc<[Vec<char>]>,
     pub findings: Rc<RefCell<Findings>>,
 }
 
@@ -153,7 +165,11 @@ impl Scope {
         Ok(template)
     }
 
-    pub(super) fn expression_at(&self, owner: &Yaml, key: &str) -> Result<Option<Template>> {
+    pub(super) fn condition(&self, owner: &Yaml) -> Result<Option<Template>> {
+        Ok(self.expression_at(owner, "when")?.map(Template::into_condition))
+    }
+
+    fn expression_at(&self, owner: &Yaml, key: &str) -> Result<Option<Template>> {
         let compile = |yaml: &Yaml| self.template(yaml, Ok(yaml.compile(Template::expression)?));
         owner.get(key).map(compile).transpose()
     }
@@ -259,7 +275,7 @@ impl Scope {
             within,
             parent_fields,
             each,
-            when: in_item.with_names(&names).expression_at(yaml, "when")?,
+            when: in_item.with_names(&names).condition(yaml)?,
             emits,
             key: yaml.list_at("key")?.iter().map(|name| name.compile(field)).collect::<Result<_>>()?,
             fields,

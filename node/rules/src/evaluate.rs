@@ -62,7 +62,10 @@ impl<'a> Evaluator<'a> {
         let document = self.document;
         let applies = |rule: &&Rule| rule.applies(&document.page, document.format, self.request);
         let rules: Vec<_> = set.rules.iter().filter(applies).collect();
-        for name in self.request.rules.iter().filter(|name| !rules.iter().any(|rule| rule.name == **name)) {
+        // An empty page ends a listing, but an error page in another format must not do so in silence.
+        let listing = self.request.paging.as_ref().filter(|_| !document.page.body.trim_ascii().is_empty());
+        let meant = self.request.rules.iter().map(String::as_str).chain(listing.map(|paging| paging.rule()));
+        for name in meant.filter(|name| !rules.iter().any(|rule| rule.name == *name)) {
             document.note(&format!(
                 "the page was requested for rule `{name}`, which {}",
                 if set.names().any(|known| known == name) {
@@ -101,7 +104,10 @@ impl<'a> Evaluator<'a> {
         for (rule, mut found) in rules.into_iter().zip(found) {
             let hashes = std::mem::take(&mut found.hashes);
             match rule.paginate.as_ref().map(|it| it.next(&rule.name, hashes, &self.context(variables))) {
-                Some(Ok(Next::Page(next))) => _ = found.requests.add(*next),
+                Some(Ok(Next::Page(next))) => {
+                    found.requests.next_page = Some((*next).clone());
+                    found.requests.add(*next);
+                }
                 Some(Ok(Next::Repeats)) => {
                     (found, results.repeats) = (Found::default(), Some(rule.name.clone()))
                 }
@@ -114,6 +120,7 @@ impl<'a> Evaluator<'a> {
                 .counts
                 .push((rule.name.clone(), RuleCounts { pages: 1, empty, ..found.counts }));
             results.extraction.items.append(&mut found.items);
+            results.next_page = results.next_page.or(found.requests.next_page);
             found.requests.list.into_iter().for_each(|planned| _ = requests.add(planned));
         }
         let (plain, built): (Vec<_>, _) = requests.list.into_iter().partition(|it| it.request.is_plain());

@@ -22,6 +22,8 @@ use super::values::Reader;
 #[derive(Default)]
 pub(super) struct Requests {
     pub list: Vec<Planned>,
+    /// The first of them that continues a listing.
+    pub next_page: Option<Planned>,
     positions: HashMap<(Url, String), usize>,
 }
 
@@ -61,7 +63,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Selectors start at `node`, except that of a form, which starts at `root`.
+    /// `node` is the item's match, or `root` again.
     pub(super) fn follow(
         &self,
         link: &Link,
@@ -81,27 +83,83 @@ impl<'a> Evaluator<'a> {
                 None => Ok(()),
             },
             Target::Submit(sources) => {
-                let mut form = None;
-                for source in sources {
+                let Some(form) = self.form(sources, root, node)? else { return Ok(()) };
+                let planned = link.plan.build(form.action.clone(), Some(form), &context)?;
+                let (url, own) = (&planned.url, self.request);
+                if url == context.url
+                    && planned.request.identity() == own.identity()
+                    && planned.request.body != own.body
+                {
+                    return Err("the form is not submitted, because only its CSRF token differs from this page's request".into());
+                }
+                add(planned)
+            }
+            Target::Links(sources) => self.selected(
+                sources,
+                if link.starts_at_item { node } else { root },
+                Some(Type::Url),
+                |_, text| {
+                    let Some(url) = document.resolve(text).ok().and_then(crawlable) else { return Ok(false) };
+                    add(link.plan.build(url, None, &context)?).map(|()| true)
+                },
+            ),
+            Target::Cursor(sources, parameter) => {
+                let (url, request) = self.request.original(context.url);
+                let mut cursors = Vec::new();
+                // In JSON, a cursor may be a list, such as Elasticsearch's `search_after`.
+                for source in sources.iter().filter(|_| parameter.is_in_json(&url, &request)) {
                     self.matches(source, root, false, &mut |node| {
-                        form.get_or_insert(Form::at(document, &node)?);
+                        if let Node::Json(value @ (Value::Array(_) | Value::Object(_))) = node
+                            && !node.is_empty()
+                        {
+                            cursors.push(value.clone());
+                        }
                         Ok(Flow::Stop)
                     })?;
                 }
-                form.map_or(Ok(()), |form| add(link.plan.build(form.action.clone(), Some(form), &context)?))
-            }
-            Target::Links(sources) => self.selected(sources, node, Some(Type::Url), |_, text| {
-                let Some(url) = document.resolve(text).ok().and_then(crawlable) else { return Ok(false) };
-                add(link.plan.build(url, None, &context)?).map(|()| true)
-            }),
-            Target::Cursor(sources, parameter) => {
-                self.selected(sources, if link.per_item { node } else { root }, None, |value, _| {
-                    let next = parameter.set(context.url, self.request, value.clone())?;
+                cursors.truncate(1);
+                let mut take = |value: &Value, _: &str| {
+                    let next = parameter.set(&url, &request, value.clone())?;
                     let Some(url) = crawlable(next.url.clone()) else { return Ok(false) };
-                    add(Planned { url, ..next }).map(|()| true)
-                })
+                    let next = Planned { url, priority: link.plan.priority, ..next };
+                    requests.next_page.get_or_insert_with(|| next.clone());
+                    requests.charge(next, document).map(|()| true)
+                };
+                match cursors.first() {
+                    Some(cursor) => take(cursor, "").map(drop),
+                    None => self.selected(sources, root, None, take),
+                }
             }
         }
+    }
+
+    /// The first selected form in the item, or else on the page outside the item's siblings.
+    fn form(&self, sources: &[Source], root: &Node<'a>, item: &Node<'a>) -> Result<Option<Form>, String> {
+        let document = self.document;
+        let own = document.as_html(item);
+        let tag = |node: ego_tree::NodeRef<'a, scraper::Node>| {
+            node.value().as_element().map(|it| (it.name(), it.attr("class")))
+        };
+        let is_sibling = |other| {
+            own.is_some_and(|own| own != other && own.parent() == other.parent() && tag(own) == tag(other))
+        };
+        for (start, source) in
+            [item, root].into_iter().flat_map(|start| sources.iter().map(move |it| (start, it)))
+        {
+            let mut form = None;
+            self.matches(source, start, false, &mut |node| {
+                if document.as_html(&node).is_some_and(|it| is_sibling(it) || it.ancestors().any(is_sibling))
+                {
+                    return Ok(Flow::Continue);
+                }
+                form = Some(Form::at(document, &node)?);
+                Ok(Flow::Stop)
+            })?;
+            if form.is_some() {
+                return Ok(form);
+            }
+        }
+        Ok(None)
     }
 
     /// Visits the texts and numbers of the first source that has one which `take` accepts.

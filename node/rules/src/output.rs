@@ -15,6 +15,8 @@ pub struct Results {
     pub extraction: Extraction,
     /// The requests that are more than a plain link.
     pub requests: Vec<Planned>,
+    /// The one among those and the plain links that continues a listing.
+    pub next_page: Option<Planned>,
     /// The rule whose results were dropped, because the page only repeats earlier pages of its listing.
     pub repeats: Option<String>,
     /// If it was asked for.

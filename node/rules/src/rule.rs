@@ -182,6 +182,8 @@ pub(super) struct Link {
     pub when: Option<Template>,
     /// Whether it runs for each item instead of once for the page.
     pub per_item: bool,
+    /// Whether it uses a field of the item, so that the item holds its link too.
+    pub starts_at_item: bool,
 }
 
 #[derive(Debug)]
@@ -225,7 +227,8 @@ impl Rule {
 
     /// Adds the parts of a JSON page that this rule reads.
     pub(super) fn project(&self, root: &mut Projection) {
-        let selects_in_item = self.follow.iter().any(|link| link.per_item && !link.sources().is_empty());
+        let selects_in_item =
+            self.follow.iter().any(|link| link.starts_at_item && !link.sources().is_empty());
         // Without fields, all of each match is kept.
         let fields: &[Field] = if selects_in_item && !self.each.is_empty() { &[] } else { &self.fields };
         if self.within.is_empty() {

@@ -140,6 +140,16 @@ impl Yaml {
             .transpose()
     }
 
+    /// The text of an unquoted scalar in the `lines` of its file.
+    pub(super) fn word_in(&self, lines: &[Vec<char>]) -> Option<String> {
+        let [line, column] = [self.0.defined.line(), self.0.defined.column()]
+            .map(|it| usize::try_from(it).ok()?.checked_sub(1));
+        let rest = lines.get(line?)?.get(column?..)?;
+        let word: String =
+            rest.iter().take_while(|it| !it.is_whitespace() && !",]}".contains(**it)).collect();
+        Some(word).filter(|word| word.starts_with(|it: char| it.is_ascii_digit() || "+-.".contains(it)))
+    }
+
     /// Also takes the digits in a string.
     pub(super) fn integer_at(&self, key: &str, range: RangeInclusive<i64>) -> Result<Option<i64>> {
         let integer = |yaml: &Yaml| {

@@ -15,7 +15,7 @@ use crate::jobs::Lab;
 use crate::mini::DEADLINE;
 
 const PAGES: usize = 60;
-const ECHO: &str = r#"respond /echo "[\"{method}\", \"{header.Content-Length}\", {http.request.body}]""#;
+const ECHO: &str = r#"respond /echo "[\"{method}\", \"{header.Content-Type}\", {http.request.body}]""#;
 
 /// A site of [`PAGES`] files, with certificates for its server and for a client.
 struct Files(tempfile::TempDir);
@@ -178,7 +178,11 @@ fn a_request_body_arrives_over_every_protocol_needs_servers() {
         assert_eq!(crawl(job.set("--rules-text", &rules)).at(&url).text("protocol"), protocol);
         let item: serde_json::Value =
             serde_json::from_slice(&fs::read(job.out().join("items.jsonl")).unwrap()).unwrap();
-        assert_eq!(item["data"]["echo"], serde_json::json!(["POST", "30004", [text]]), "{protocol}");
+        assert_eq!(
+            item["data"]["echo"],
+            serde_json::json!(["POST", "application/json", [text]]),
+            "{protocol}"
+        );
         assert!(warc_text(&job.out()).contains(&format!("\r\n\r\n[\"{text}\"]")));
     }
 }

@@ -70,6 +70,8 @@ fn a_recrawl_compares_items_by_key_across_pages() {
             ("b=1 a=1|b=1 c=2|d=1", "changed:c2"),
             ("b=1 c=2|d=1 e=1|f=1", "gone: new:e1 new:f1"),
             ("a=1 b=1 c=2|d=1 e=1|f=1", "new:a1"),
+            ("a=1 b=1 c=2", "gone: gone: gone:"),
+            ("a=1 b=1 c=2|d=1|f=2", "new:d1 new:f2"),
         ],
     );
 }
@@ -84,6 +86,110 @@ fn a_recrawl_carries_fresh_values_to_a_page_that_has_not_changed() {
         rules,
         &[("a=1|b=1", "new:a1 new:b1"), ("a=1|b=2", "changed:b2"), ("a=1|b=2|c=1", "new:c1")],
     );
+}
+
+#[test]
+fn a_recrawl_repeats_no_old_cursor_and_keeps_a_listing_whose_page_is_unreadable() {
+    let (site, round) = (Site::start(), Arc::new(Mutex::new(0)));
+    let shown = round.clone();
+    site.host("a.test", move |request: &Request| {
+        match (request.query().strip_prefix("at="), *shown.lock().unwrap()) {
+            (_, 3) => Reply::html("<h1>Maintenance</h1>"),
+            (None, round) => Reply::with("application/json", format!(r#"{{"next": "snapshot{round}"}}"#)),
+            (Some(snapshot), _) => {
+                Reply::with("application/json", format!(r#"{{"id": 1, "seen": "{snapshot}"}}"#))
+            }
+        }
+    });
+    let rules = "start: {url: ORIGIN, rule: r}
+rules: [{name: r, key: id, fields: {id: {json: $.id}, seen: {json: $.seen}}, follow: {json: $.next, param: at}}]";
+    for rules in [rules.replace("ORIGIN", &site.url("a.test", "/")), rules.lines().nth(1).unwrap().to_owned()]
+    {
+        let (mut job, is_named) = (job(&site, "/", &rules), rules.starts_with("start"));
+        for now in 1..=if is_named { 3 } else { 2 } {
+            *round.lock().unwrap() = now;
+            let said = job.flag("--only-changes").complete(DEADLINE).stderr;
+            assert_eq!(said.contains("cannot read it"), now == 3, "{said}");
+            job.flag("--refresh");
+        }
+        let changes: Vec<_> =
+            items(&job).iter().map(|it| json!([it["change"], it["data"]["seen"]])).collect();
+        assert_eq!(changes, [json!(["new", "snapshot1"]), json!(["changed", "snapshot2"])], "{rules}");
+    }
+}
+
+#[test]
+fn a_listing_goes_on_from_its_own_url_after_a_redirect() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| {
+        match (request.query().strip_prefix("page="), request.path.strip_prefix("/list/")) {
+            (Some(page), None) => Reply::redirect(301, format!("/list/{page}")),
+            (_, page) => Reply::html(format!("<li>{}", page.map_or("1", |page| page.min("4")))),
+        }
+    });
+    let job = job(
+        &site,
+        "/list",
+        "rules: [{name: r, each: {css: li}, paginate: {param: page}, fields: {n: {css: li}}}]",
+    );
+    job.complete(DEADLINE);
+    assert_eq!(
+        items(&job).iter().map(|item| item["data"]["n"].clone()).collect::<Vec<_>>(),
+        ["1", "2", "3", "4"]
+    );
+}
+
+#[test]
+fn the_result_of_a_post_is_fetched_before_the_next_post() {
+    let (site, session) = (Site::start(), Mutex::new(String::new()));
+    site.host("a.test", move |request: &Request| match (&*request.method, request.path.as_str()) {
+        ("POST", _) => {
+            *session.lock().unwrap() = request.query().to_owned();
+            Reply::redirect(303, "/wait")
+        }
+        (_, "/wait") => Reply::redirect(302, "/result"),
+        _ => Reply::html(format!("<h1>{}</h1>", session.lock().unwrap())),
+    });
+    let rules = format!(
+        "start: {{url: '{}?{{{{ q }}}}', method: POST, for: {{q: {{to: 30}}}}}}
+rules: [{{name: r, fields: {{got: {{css: h1, type: number}}, asked: {{template: '{{{{ carried.q }}}}'}}}}}}]",
+        site.url("a.test", "/search")
+    );
+    let mut job = Job::new(&site);
+    job.set("--rules-text", rules).complete(DEADLINE);
+    let items = items(&job);
+    assert!(
+        items.len() == 30 && items.iter().all(|item| item["data"]["got"] == item["data"]["asked"]),
+        "{items:?}"
+    );
+}
+
+#[test]
+fn a_session_that_ends_through_two_redirects_loses_no_page_and_keeps_the_delay() {
+    let (site, pages_left) = (Site::start(), Mutex::new(0));
+    site.host("a.test", move |request: &Request| {
+        let mut left = pages_left.lock().unwrap();
+        match (&*request.method, request.path.as_str()) {
+            ("POST", _) => {
+                *left = 3;
+                // This server does not read bodies, so the connection cannot be used again.
+                Reply::html("Welcome").header("Connection", "close")
+            }
+            (_, "/robots.txt") => Reply::not_found(),
+            (_, "/enter") => Reply::html("<form method=post><input type=password name=p></form>"),
+            (_, "/auth/check") => Reply::redirect(302, if *left == 0 { "/enter" } else { "/" }),
+            _ if *left == 0 => Reply::redirect(302, "/auth/check"),
+            _ => {
+                *left -= 1;
+                Reply::page("Page", (1..8).map(|n| format!("/{n}")))
+            }
+        }
+    });
+    let mut job = job(&site, "/", "rules: [{name: r, fields: {title: {css: title}}}]");
+    job.set("--middleware", "{hosts: a.test, login: {url: /enter, password: x, success: {text: Welcome}}}");
+    job.set("--delay", "60").set("--per-host", "4").complete(DEADLINE);
+    assert_eq!((items(&job).len(), site.log().hits("a.test", "/auth/check")), (8, 0));
+    assert!(site.log().min_gap("a.test").unwrap().as_millis() >= 30, "{:?}", site.log().closest("a.test"));
 }
 
 #[test]

@@ -341,6 +341,9 @@ impl Run {
                 {
                     watch.on_breaker(&visitor.job, transition, blocked, now);
                 }
+                if visited.yields_host {
+                    scheduler.yield_host(host);
+                }
                 let after = scheduler.handle_result(host, visited.host, now);
                 if let Some(FetchResult::Response { status: status @ (429 | 503), .. }) = visited.host
                     && let Some(hold_ms) =

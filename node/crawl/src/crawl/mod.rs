@@ -30,7 +30,7 @@ use dolomedes_raft::{embedded::Embedded, group::Group};
 use dolomedes_sink::{sink::WarcOptions, totals::Totals};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::fetch::request::JOB as SITE_COOKIES;
+pub(crate) use self::fetch::{login::may_sign_in, request::JOB as SITE_COOKIES};
 use self::{commit::finisher::Finisher, driver::Driver, fetch::visit::Visitor};
 pub use self::{
     error_code::{ErrorCode, NotRequested},

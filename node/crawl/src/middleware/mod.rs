@@ -111,6 +111,8 @@ pub struct Reply {
     pub(crate) cookies_changed: bool,
     /// The failure is that of a login, which another attempt would only repeat.
     pub(crate) login_failed: bool,
+    /// An earlier response to this call showed that the session had ended.
+    pub(crate) was_bounced: bool,
 }
 
 impl Reply {
@@ -122,6 +124,7 @@ impl Reply {
             extra_delay: Duration::ZERO,
             cookies_changed: false,
             login_failed: false,
+            was_bounced: false,
         }
     }
 

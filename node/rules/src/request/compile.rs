@@ -50,8 +50,11 @@ impl Scope {
                 None => Target::Links(sources),
             }
         };
-        let (plan, when) = (scope.plan(yaml, is_built)?, scope.expression_at(yaml, "when")?);
-        Ok(Link { target, plan, when, per_item })
+        let (plan, when) = (scope.plan(yaml, is_built)?, scope.condition(yaml)?);
+        let is_field = |name: &String| name != "parent" && fields.contains(name);
+        let used = when.iter().flat_map(|when| &when.usage.paths).filter_map(|path| path.first());
+        let starts_at_item = used.chain(&plan.carry).any(is_field);
+        Ok(Link { target, plan, when, per_item, starts_at_item })
     }
 
     fn url(&self, yaml: &Yaml) -> Result<UrlTemplate> {
@@ -97,7 +100,7 @@ impl Scope {
             method,
             headers,
             form: self.members(yaml, "form")?,
-            json: json.map(|json| self.tree(json)).transpose()?,
+            json: json.map(|json| self.tree(json, true)).transpose()?,
             rules: yaml.list_at("rule")?.iter().map(|name| self.rule_name(name)).collect::<Result<_>>()?,
             carry: yaml
                 .list_at("carry")?
@@ -110,20 +113,31 @@ impl Scope {
 
     fn members(&self, owner: &Yaml, key: &str) -> Result<Option<Vec<(String, Tree)>>> {
         let Some(yaml) = owner.get(key) else { return Ok(None) };
-        match self.tree(yaml)? {
+        match self.tree(yaml, false)? {
             Tree::Object(members) => Ok(Some(members)),
             _ => Err(yaml.error(format!("`{key}` must be a mapping such as `{{name: value}}`"))),
         }
     }
 
-    fn tree(&self, yaml: &Yaml) -> Result<Tree> {
-        Ok(match yaml.json() {
+    /// The value, or its text if reading that as a number would change it, as with the postal code 01067.
+    fn as_written(&self, yaml: &Yaml) -> serde_json::Value {
+        let value = yaml.json();
+        let written = value.is_number().then(|| yaml.word_in(&self.lines)).flatten();
+        written.filter(|word| *word != value.to_string()).map_or(value, Into::into)
+    }
+
+    fn tree(&self, yaml: &Yaml, is_json: bool) -> Result<Tree> {
+        let written = self.as_written(yaml);
+        // `1.10` is a number in JSON too.
+        let is_number =
+            is_json && written.as_str().is_some_and(|it| it.parse::<serde_json::Number>().is_ok());
+        Ok(match if is_number { yaml.json() } else { written } {
             serde_json::Value::String(text) => Tree::Template(self.template(yaml, Template::value(&text))?),
             serde_json::Value::Array(values) if !values.is_empty() => {
-                Tree::List(yaml.list()?.iter().map(|it| self.tree(it)).collect::<Result<_>>()?)
+                Tree::List(yaml.list()?.iter().map(|it| self.tree(it, is_json)).collect::<Result<_>>()?)
             }
             serde_json::Value::Object(_) => {
-                let member = |(name, value): (&str, _)| Ok((name.to_owned(), self.tree(value)?));
+                let member = |(name, value): (&str, _)| Ok((name.to_owned(), self.tree(value, is_json)?));
                 Tree::Object(yaml.entries().map(member).collect::<Result<_>>()?)
             }
             constant => Tree::Constant(constant),
@@ -138,10 +152,16 @@ impl Scope {
             _ => return Err(yaml.error("give either `param`, or `url` with `{{ page }}` in it")),
         };
         const MAX: i64 = u32::MAX as i64;
+        let (start, step) =
+            (yaml.integer_at("start", 0..=MAX)?, yaml.integer_at("step", 1..=MAX)?.unwrap_or(1));
+        if step > 1 && start.is_none() {
+            return Err(yaml
+                .error("with `step`, give the first page's number; for offsets that is usually `start: 0`"));
+        }
         Ok(Paginate {
             counter,
-            start: yaml.integer_at("start", 0..=MAX)?.unwrap_or(1),
-            step: yaml.integer_at("step", 1..=MAX)?.unwrap_or(1),
+            start: start.unwrap_or(1),
+            step,
             max: yaml.integer_at("max", 1..=MAX)?.and_then(|max| max.try_into().ok()),
         })
     }
@@ -172,7 +192,7 @@ impl Scope {
                 ranges.error("expected a mapping such as `{n: {from: 1, to: 9}, city: [Bern, Basel]}`")
             );
         }
-        let variable = |(name, yaml): (&str, _)| Ok((name.into(), values(yaml)?));
+        let variable = |(name, yaml): (&str, _)| Ok((name.into(), values(yaml, self)?));
         let variables = ranges
             .into_iter()
             .flat_map(Yaml::entries)
@@ -210,9 +230,9 @@ fn parameter(yaml: &Yaml) -> Result<Option<Parameter>> {
     Ok(name.map(|name| Parameter { name, in_body }))
 }
 
-fn values(yaml: &Yaml) -> Result<Values> {
+fn values(yaml: &Yaml, scope: &Scope) -> Result<Values> {
     if yaml.entries().next().is_none() {
-        return Ok(Values::List(yaml.list()?.iter().map(Yaml::json).collect()));
+        return Ok(Values::List(yaml.list()?.iter().map(|it| scope.as_written(it)).collect()));
     }
     yaml.check_keys(&["from", "to", "step"])?;
     const MAX: i64 = 1 << 60;

@@ -93,13 +93,19 @@ impl Form {
             setting("action").map_or_else(|| Ok(document.page.url.clone()), |it| document.resolve(it));
         let accepted = attribute(form.value(), "accept-charset").unwrap_or_default().split([' ', ',']);
         let encoding = accepted.filter_map(|label| Encoding::for_label(label.as_bytes())).next();
+        let encoding = encoding.unwrap_or(document.decoded().encoding).output_encoding();
+        let mut fields: Vec<_> = controls.iter().flat_map(|control| entries(*control, clicked)).collect();
+        fields
+            .iter_mut()
+            .filter(|(name, _)| name == "_charset_")
+            .for_each(|(_, it)| *it = encoding.name().into());
         let password = controls.iter().find(|it| input_type(**it) == "password");
         Ok(Self {
             action: action.map_err(|_| "the form's `action` is not a URL")?,
             password: password.and_then(|it| attribute(it.value(), "name")).map(str::to_owned),
             is_post: setting("method").is_some_and(|method| method.eq_ignore_ascii_case("post")),
-            fields: controls.iter().flat_map(|control| entries(*control, clicked)).collect(),
-            encoding: encoding.unwrap_or(document.decoded().encoding).output_encoding(),
+            fields,
+            encoding,
         })
     }
 }

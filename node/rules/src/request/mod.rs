@@ -45,6 +45,21 @@ pub struct Request {
     /// The identity of the POST that redirected here. Sites keep its result in the session, under one URL for all.
     #[prost(string, tag = "8")]
     pub after: String,
+    /// The start of the redirects that led here, which is what a listing's next request is made from.
+    #[prost(message, optional, tag = "9")]
+    pub first: Option<First>,
+}
+
+/// A request before its redirects.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct First {
+    #[prost(string, tag = "1")]
+    url: String,
+    /// The method and body, if a redirect has dropped them.
+    #[prost(string, optional, tag = "2")]
+    method: Option<String>,
+    #[prost(string, optional, tag = "3")]
+    body: Option<String>,
 }
 
 /// An item that waits for a file.
@@ -67,6 +82,13 @@ pub struct Planned {
     pub priority: Option<u8>,
     /// The default for a plain link.
     pub request: Request,
+}
+
+impl Planned {
+    /// Whether a crawl would take both for one request.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.url == other.url && self.request.identity() == other.request.identity()
+    }
 }
 
 /// The `request` of a page's record.
@@ -92,6 +114,11 @@ pub struct RequestRecord {
 }
 
 impl RequestRecord {
+    /// The request's body.
+    pub fn body(&self) -> Option<&str> {
+        self.body.as_deref()
+    }
+
     /// As much of the request as extraction needs.
     pub fn to_request(&self) -> Request {
         Request {
@@ -113,7 +140,7 @@ impl Request {
 
     /// Whether it holds data from the page that made it, so that a recrawl must make it again instead of repeating it.
     pub fn depends_on_page(&self) -> bool {
-        !Self { rules: Vec::new(), ..self.clone() }.is_plain()
+        !Self { rules: Vec::new(), first: None, ..self.clone() }.is_plain()
     }
 
     /// The method's name.
@@ -146,13 +173,27 @@ impl Request {
         format!("{:032x}", xxhash_rust::xxh3::xxh3_128(parts.to_string().as_bytes()))
     }
 
-    /// The request for the target of a redirect, as in the Fetch Standard. Another origin gets none of the headers.
-    pub fn redirected(&self, status: u16, same_origin: bool) -> Self {
+    /// The same request as it was before any redirect.
+    pub(super) fn original(&self, url: &Url) -> (Url, Self) {
+        let mut request = Self { after: String::new(), ..self.clone() };
+        let Some(first) = request.first.take() else { return (url.clone(), request) };
+        (request.method, request.body) = (request.method.or(first.method), request.body.or(first.body));
+        (Url::parse(&first.url).unwrap_or_else(|_| url.clone()), request)
+    }
+
+    /// The request for the target of a redirect from `url`, as in the Fetch Standard. Another origin gets none of the headers.
+    pub fn redirected(&self, url: &Url, status: u16, same_origin: bool) -> Self {
         let mut next = self.clone();
+        if !self.is_plain() && self.download.is_none() {
+            next.first.get_or_insert_with(|| First { url: url.to_string(), ..First::default() });
+        }
         let keeps_method =
             matches!(status, 307 | 308) || matches!(status, 301 | 302) && self.method_name() != "POST";
         if !keeps_method && self.method.is_some() {
             (next.method, next.body, next.after) = (None, None, self.identity());
+            next.first
+                .iter_mut()
+                .for_each(|first| (first.method, first.body) = (self.method.clone(), self.body.clone()));
             next.headers.remove("content-type");
         }
         next.headers.retain(|name, _| same_origin || name == "content-type");

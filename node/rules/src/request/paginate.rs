@@ -44,6 +44,11 @@ pub struct Paging {
 }
 
 impl Paging {
+    /// The rule that has asked for this page.
+    pub(crate) fn rule(&self) -> &str {
+        &self.rule
+    }
+
     pub(super) fn ended(rule: String) -> Self {
         Self { rule, has_ended: true, ..Self::default() }
     }
@@ -72,7 +77,7 @@ impl Paginate {
 
     /// `hashes` are those of what the rule found on the page.
     pub(crate) fn next(&self, rule: &str, hashes: Vec<u64>, context: &Context<'_>) -> Result<Next, String> {
-        let (url, request, hashes) = (context.url, context.request, summary(hashes));
+        let ((url, request), hashes) = (&context.request.original(context.url), summary(hashes));
         let state = request.paging.clone().filter(|state| state.rule == rule).unwrap_or_default();
         if hashes.is_empty() {
             return Ok(Next::End);

@@ -19,6 +19,10 @@ impl Parameter {
         request.body.as_deref().filter(|_| self.in_body.unwrap_or_else(|| !in_query()))
     }
 
+    pub(crate) fn is_in_json(&self, url: &Url, request: &Request) -> bool {
+        self.body(url, request).is_some_and(is_json)
+    }
+
     pub(crate) fn get(&self, url: &Url, request: &Request) -> Option<Value> {
         let body = self.body(url, request);
         if let Some(json) = body.filter(|body| is_json(body)) {

@@ -107,6 +107,16 @@ impl Template {
         Self::compile(&TEXT, format!("{{% set {RESULT} = ({text}) %}}"), Program::Expression)
     }
 
+    /// In a condition, a missing value equals nothing and contains nothing. It still has no order.
+    pub(super) fn into_condition(mut self) -> Self {
+        if let Program::Expression(environment) = &mut self.program
+            && !self.usage.orders
+        {
+            environment.set_undefined_behavior(UndefinedBehavior::Chainable);
+        }
+        self
+    }
+
     /// A text that is just one `{{ expression }}` keeps the type of its value.
     pub(super) fn value(text: &str) -> Result<Self, String> {
         match leading_expression(text) {

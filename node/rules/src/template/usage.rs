@@ -16,6 +16,8 @@ pub(crate) struct Usage {
     /// Those that are compared with a number, or multiplied by one.
     pub numbers: Vec<Path>,
     pub has_slice: bool,
+    /// Whether it has `<` or the like, or a chain of comparisons.
+    pub orders: bool,
 }
 
 impl Usage {
@@ -53,6 +55,7 @@ impl Usage {
                     usage.paths.push(path);
                 }
                 Instruction::StoreLocal(name) => usage.locals.push(name.to_owned()),
+                Gt | Gte | Lt | Lte | CompareAndPreserve(_) => usage.orders = true,
                 Instruction::Slice => usage.has_slice = true,
                 Instruction::ApplyFilter(name, ..)
                     if state.apply_filter(name, &[]).is_err_and(is_unknown) =>

@@ -49,6 +49,10 @@ fn a_value_stays_data_in_a_request() {
             "url: /p, json: {a: ['{{ n }}', 'x{{ n }}', '{{ line }}', null]}",
             r#"POST /p {"a":[7,"x7","a\nb",null]}"#,
         ),
+        ("url: /p, form: {a: 01067, b: 1.10, c: [0x1F, 5]}", "POST /p a=01067&b=1.10&c=0x1F&c=5"),
+        ("url: /p, json: {a: 01067, b: 1.10}", r#"POST /p {"a":"01067","b":1.1}"#),
+        ("url: /p, when: gone != 'x' and 'x' not in gone", "GET /p"),
+        ("url: /p, when: gone < 5", ""),
         ("json: $.link, carry: [n, gone]", r#"GET /x?y=1  {"gone":null,"n":7}"#),
     ] {
         assert_eq!(
@@ -95,6 +99,31 @@ fn a_form_is_submitted_as_a_browser_would() {
     ] {
         assert_eq!(requests(&format!("follow: {{submit: {follow}}}"), &page), expected, "{page}");
     }
+}
+
+#[test]
+fn a_selector_starts_at_the_item_only_where_the_item_has_the_link() {
+    const ROWS: &str = "<li>0<li>1<form action=a></form><li>2<form action=b></form></li><p><form action=c></form><a href=n></a>";
+    for (follow, expected) in [
+        ("submit: {css: 'form:not([action=c])'}, carry: v", r#"GET /d/a?  {"v":"1"}; GET /d/b?  {"v":"2"}"#),
+        ("submit: {css: '[action=c]'}, form: {v: '{{ v }}'}", "GET /d/c?v=0; GET /d/c?v=1; GET /d/c?v=2"),
+        ("css: a, when: url", "GET /d/n"),
+        ("css: a, attr: href, param: at, when: v", "GET /d/?at=n"),
+        ("css: form, attr: action, when: v == '2'", "GET /d/b"),
+        ("css: a, rule: r", "GET /d/n"),
+    ] {
+        let keys = format!("each: {{css: li}}, fields: {{v: {{css: ':scope'}}}}, follow: {{{follow}}}");
+        assert_eq!(requests(&keys, ROWS), expected, "{follow}");
+    }
+}
+
+#[test]
+fn a_cursor_in_json_may_be_a_list() {
+    let rules =
+        "start: {url: 'http://a.test/', json: {}}\nrules: [{name: r, follow: {json: $.c, param: after}}]";
+    let rules = RuleSet::parse(rules).unwrap();
+    let results = respond(&rules, &rules.start().next().unwrap(), r#"{"c": [17, "x"]}"#);
+    assert_eq!(results.requests.iter().map(shown).collect::<Vec<_>>(), [r#"POST / {"after":[17,"x"]}"#]);
 }
 
 /// Crawls a listing whose pages have these letters as items. The last page repeats. Returns the items and the last request.
@@ -151,11 +180,11 @@ fn start_makes_each_combination_up_to_its_limit() {
         RuleSet::parse(&format!("start: {start}\nrules: [{{name: r, fields: {{a: {{template: x}}}}}}]"))
     };
     let rules =
-        parse("{url: 'http://a.test/{{ c }}/{{ n }}', for: {c: [a b, c], n: {from: 1, to: 4, step: 3}}}")
+        parse("{url: 'http://a.test/{{ c }}/{{ n }}', for: {c: [a b, 01], n: {from: 1, to: 4, step: 3}}}")
             .unwrap();
     assert_eq!(
         rules.start().map(|it| shown(&it)).collect::<Vec<_>>(),
-        ["GET /a%20b/1", "GET /a%20b/4", "GET /c/1", "GET /c/4"]
+        ["GET /a%20b/1", "GET /a%20b/4", "GET /01/1", "GET /01/4"]
     );
     for (start, says) in [
         (
@@ -177,7 +206,9 @@ fn requests_differ_by_what_the_server_acts_on() {
         |body: &str| Request { method: Some("POST".into()), body: Some(body.into()), ..Request::default() };
     assert_eq!(post("q=1&csrf_token=a").identity(), post("q=1&csrf_token=b").identity());
     assert_ne!(post("q=1&pageToken=a").identity(), post("q=1&pageToken=b").identity());
-    let [one, other] = ["q=1", "q=2"].map(|body| post(body).redirected(303, true));
+    let url = "http://a.test/".parse().unwrap();
+    let [one, other] = ["q=1", "q=2"].map(|body| post(body).redirected(&url, 303, true));
+    assert_eq!(one.original(&"http://a.test/result".parse().unwrap()), (url.clone(), post("q=1")));
     assert!(one.method.is_none() && one.body.is_none() && one.identity() != other.identity());
-    assert_eq!(post("q=1").redirected(307, true), post("q=1"));
+    assert_eq!(post("q=1").redirected(&url, 307, true).identity(), post("q=1").identity());
 }

@@ -54,7 +54,7 @@ fn a_template_that_fails_or_has_no_end_is_an_error_on_its_field() {
         ("{{ name > 5 }}", "type: number"),
         ("{{ 2 * name }}", "type: number"),
         ("{{ (code | trim) * 9000000 }}", "limit"),
-        ("{{ tags * 9000000 }}", "limit"),
+        ("{{ tags * 9000000 }}", "too large"),
         ("{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}", "limit"),
         ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", "recursion"),
     ] {
@@ -100,6 +100,7 @@ fn unknown_names_and_misplaced_keys_are_found_before_any_page() {
         ("follow: {url: /a, css: a}", "next to `url`"),
         ("follow: {url: /a, method: GET, json: {a: 1}}", "body of a POST"),
         ("follow: {url: /a, headers: {Content-Length: 1}}", "cannot be set"),
+        ("follow: {css: a}, paginate: {param: offset, step: 20}", "start: 0"),
         ("follow: {css: a}, paginate: {start: 1}", "either `param`"),
     ] {
         let error = RuleSet::parse(&format!("rules: [{{name: r, {keys}}}]")).unwrap_err().to_string();

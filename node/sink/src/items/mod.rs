@@ -178,6 +178,8 @@ pub struct Output {
     pub duplicates: Vec<String>,
     /// The requests that are more than a plain link.
     pub requests: Vec<Planned>,
+    /// See [`rules::Results::next_page`].
+    pub next_page: Option<Planned>,
     /// See [`rules::Results::repeats`].
     pub repeats: Option<String>,
     /// Hash of the items' fields, if a rule with fields matched. It shows the trap detector what is new.
@@ -298,13 +300,14 @@ fn extract(
     wants_metadata: bool,
     with: &Comparison,
 ) -> Output {
-    let rules::Results { extraction: mut rest, requests, repeats, mut metadata } = rules::extract_response(
-        &input.page(),
-        &input.request,
-        version.map(|version| &version.rules),
-        content,
-        wants_metadata,
-    );
+    let rules::Results { extraction: mut rest, requests, next_page, repeats, mut metadata } =
+        rules::extract_response(
+            &input.page(),
+            &input.request,
+            version.map(|version| &version.rules),
+            content,
+            wants_metadata,
+        );
     let as_text = content.filter(|content| content.format != ContentFormat::Html);
     if (as_text.is_some() || wants_metadata) && input.page().is_pdf() {
         let reply = pdf::read(&input.body, as_text);
@@ -401,6 +404,7 @@ fn extract(
         held,
         duplicates,
         requests,
+        next_page,
         repeats,
         data_hash,
         digests,

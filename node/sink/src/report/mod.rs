@@ -118,7 +118,7 @@ impl Report {
 
         let (mut tally, mut pages_without_text, mut start, mut count) = (Tally::default(), 0, None, 0);
         file.each(|offset, record: Record| {
-            if latest.get(&records::hash(&record.url)) == Some(&offset) {
+            if latest.get(&record.key()) == Some(&offset) {
                 pages_without_text += u64::from(record.is_page() && !texts.has(&record));
                 tally.add(offset, &record, record.is_page().then(|| texts.simhash(&record)).flatten(), limit);
                 count += 1;

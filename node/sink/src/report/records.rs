@@ -35,6 +35,17 @@ pub(super) struct Record {
     pub fetched_at: String,
     pub skips: Option<SkipCounts>,
     pub content: Option<String>,
+    request: Option<dolomedes_rules::RequestRecord>,
+}
+
+impl Record {
+    /// The hash of its URL, unless it is one of many POSTs to that.
+    pub(super) fn key(&self) -> u64 {
+        match self.request.as_ref().filter(|request| request.body().is_some()) {
+            Some(request) => hash(&format!("{} {}", self.url, request.id)),
+            None => hash(&self.url),
+        }
+    }
 }
 
 pub(super) fn hash(text: &str) -> u64 {
@@ -95,7 +106,7 @@ pub(super) fn latest(
             .map_or(0, |time| time.timestamp_millis());
         let rank =
             (if record.status == Some(304) && record.error.is_none() { i64::MIN } else { time }, offset);
-        latest.entry(hash(&record.url)).and_modify(|last| *last = rank.max(*last)).or_insert(rank);
+        latest.entry(record.key()).and_modify(|last| *last = rank.max(*last)).or_insert(rank);
         progress("URLs read", latest.len());
     })?;
     Ok((latest.into_iter().map(|(url, (_, offset))| (url, offset)).collect(), unreadable))

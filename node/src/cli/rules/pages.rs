@@ -88,7 +88,8 @@ impl Pages {
             match class {
                 ResponseClass::Redirect(target) => {
                     let target = self.hsts.upgrade(target, self.clock.now_ms());
-                    request = request.redirected(response.status.as_u16(), target.origin() == url.origin());
+                    request =
+                        request.redirected(&url, response.status.as_u16(), target.origin() == url.origin());
                     url = target;
                 }
                 ResponseClass::BrokenRedirect(code) => bail!("cannot fetch {url}: {}", code.text()),

@@ -46,6 +46,16 @@ pub(crate) fn is_logout(url: &Url) -> bool {
     is_one_of(&LOGOUT, name(url)) || url.query().is_some_and(|query| query.split('&').any(in_query))
 }
 
+/// Whether a redirect from `source` may lead to a login: by a segment of its path, or because it takes `source` along.
+pub(crate) fn may_sign_in(target: &Url, source: &Url) -> bool {
+    let is_step = |name: &str| {
+        is_one_of(&SIGN_IN, name)
+            || is_one_of(&["auth", "authenticate", "oauth", "oauth2", "sso", "saml", "cas"], name)
+    };
+    let is_source = |value: &str| value == source.as_str() || value == &source[Position::BeforePath..];
+    target.path().split(['/', '.']).any(is_step) || target.query_pairs().any(|(_, value)| is_source(&value))
+}
+
 /// The warning for a skipped logout URL. It hides the query, which often holds a token.
 pub(crate) fn skipped(url: &Url) -> String {
     let (page, query) = (&url[..Position::AfterPath], if url.query().is_some() { "?…" } else { "" });

@@ -40,7 +40,7 @@ pub(crate) fn next_hop(
         || canonical.scheme() == "https"
             && canonical.port().is_none()
             && canonical.host() == source.url.host();
-    let request = source.request.redirected(status, is_same_host);
+    let request = source.request.redirected(source.requested, status, is_same_host);
     let identify = |url: &Url| rules.identity(url.as_str(), &request);
     let wanted = from.kind != TaskKind::Page
         || request.download.is_some()

@@ -4,6 +4,7 @@
 mod changes;
 mod downloads;
 mod keys;
+mod listings;
 mod record;
 mod seed_warnings;
 mod spelling;
@@ -75,6 +76,8 @@ pub(crate) struct Visited {
     /// The result for the host throttle, or `None` if no request was made.
     pub host: Option<FetchResult>,
     pub feedback: Option<Feedback>,
+    /// Whether an outlink must come before the URLs of the host that are leased already.
+    pub yields_host: bool,
     /// The keys to release, because the URL no longer has a page.
     pub gone: Option<Box<keys::Release>>,
 }
@@ -95,6 +98,7 @@ impl Visited {
             host: None,
             feedback: None,
             gone: None,
+            yields_host: false,
         }
     }
 }
@@ -160,8 +164,16 @@ impl Visitor {
                 record.tracking.ask(self.context(work, self.extractor.current().as_deref()));
             let reply = self.requester.send(call, sent).await;
             let feedback = Some(self.requester.feedback(&work.url, &reply));
-            let Reply { result: exchange, source, cookies_changed, login_failed, .. } = reply;
+            let Reply { result: exchange, source, cookies_changed, login_failed, was_bounced, .. } = reply;
             record.optional.source = source.map(String::from);
+            if was_bounced && !work.task.via.is_empty() {
+                let path = work.url.path();
+                let text = format!(
+                    "the session ended while pages redirected to {path}, so they may be missing; if that is a step to the \
+                     login page, add `expired: {{url: {path}}}` to the login and use --refresh"
+                );
+                self.watch.warn("logins", &self.job, self.clock.now_ms(), text);
+            }
             if login_failed {
                 self.watch.stats.error(&ErrorCode::Login.text());
                 let failed = self.fail(work, record, exchange, UrlOutcome::Failed, ErrorCode::Login);
@@ -325,11 +337,7 @@ impl Visitor {
                 )
                 .await;
         }
-        let keyed = extracted.held.iter().filter(|item| item.key.is_some()).count();
-        record.tracking.makes_requests = extracted.requests.iter().any(|it| it.request.depends_on_page());
-        // A key may move to another page, and a listing's end depends on the pages before it.
-        record.tracking.reads_again = keyed > 1 || extracted.repeats.is_some();
-        record.optional.request.iter_mut().for_each(|shown| shown.repeats = extracted.repeats.take());
+        self.review_results(&mut extracted, &mut record);
         let mut waiting = Vec::new();
         if !record.tracking.is_links_only() {
             let Some(granted) = self.claim(work, &record.tracking, &mut extracted).await else {
@@ -343,6 +351,7 @@ impl Visitor {
         let follow = RuleResults {
             links: &extracted.rest.follow,
             requests: &extracted.requests,
+            next_page: extracted.next_page.as_ref(),
             only: version.as_ref().map(|version| &version.rules).filter(|rules| rules.follow_only()),
             data_hash: extracted.data_hash,
             unchanged,
@@ -507,7 +516,15 @@ impl Visitor {
                 self.report_dead_end(work, &record.page);
             }
         }
+        let follows_post = !outlinks.is_empty() && (request.method.is_some() || !request.after.is_empty());
+        if follows_post && self.run.per_host > 1 && url.query().is_none() {
+            let text = format!(
+                "a POST redirects to {url}; if the site keeps the result in its session, results get mixed up unless --per-host is 1"
+            );
+            self.watch.warn("redirects after POST", &self.job, self.clock.now_ms(), text);
+        }
         let mut visited = self.complete(work, record, exchange, UrlOutcome::Redirected, None);
+        visited.yields_host = follows_post;
         visited.outlinks.splice(..0, outlinks);
         visited
     }

@@ -116,7 +116,8 @@ impl Extractor {
             fetched_at: fetched_at.to_owned(),
         };
         // If no rule applies any more, the last visit's items are gone.
-        let must_run = !with.last.is_empty() || !input.request.rules.is_empty();
+        let must_run =
+            !with.last.is_empty() || !input.request.rules.is_empty() || input.request.paging.is_some();
         let version = version.filter(|it| must_run || it.rules.applies_to(&input.page(), &input.request));
         match (version, self.content) {
             (None, None) if !self.metadata => Output::default(),

@@ -191,7 +191,10 @@ impl LinkRules {
         let details = Details::new(task::spelling(&planned.url, &url), &planned.request);
         let task = Task::page(url.to_string(), 0);
         let message = detailed_message(&url, &details, &task, self.identity(url.as_str(), &planned.request));
-        Ok(NewMessage { priority: planned.priority.unwrap_or(message.priority), ..message })
+        Ok(NewMessage {
+            priority: below_redirects(planned.priority.unwrap_or(message.priority), &planned.request),
+            ..message
+        })
     }
 
     /// The [`Recurring::rank`] of a URL at `depth`. Only a depth limit makes it matter which link is the shortest path.
@@ -335,8 +338,13 @@ impl<'a> Source<'a> {
         self.classify(link, self.task.depth.saturating_add(1), TaskKind::Page, None, true)
     }
 
-    /// Classifies a request that a rule has built. A download is in scope where an asset would be.
-    pub(crate) fn built(&self, Planned { url: written, priority, request }: &Planned) -> LinkVerdict {
+    /// Classifies a request that a rule has built. A download is in scope where an asset would be. The next page of a
+    /// listing is visited only through this one, like the target of a redirect.
+    pub(crate) fn built(
+        &self,
+        Planned { url: written, priority, request }: &Planned,
+        is_next_page: bool,
+    ) -> LinkVerdict {
         let (rules, is_file) = (self.rules, request.download.is_some());
         let url = match self.admit(written.as_str(), rules.fingerprint(written.as_str()), true, is_file) {
             Ok(url) => url,
@@ -344,7 +352,7 @@ impl<'a> Source<'a> {
         };
         let depth = self.task.depth.saturating_add(u32::from(!is_file));
         let (identity, rank) = (rules.identity(url.as_str(), request), rules.rank(depth));
-        let dependent = request.depends_on_page();
+        let dependent = is_next_page || request.depends_on_page();
         if !dependent && rules.known.contains(known::entry(identity, rank)) {
             return LinkVerdict::Known;
         }
@@ -356,7 +364,9 @@ impl<'a> Source<'a> {
         if message.payload.len() > MAX_PAYLOAD_BYTES {
             return LinkVerdict::Skipped(SkipReason::TooLong);
         }
-        message.priority = priority.unwrap_or(if is_file { TOP_PRIORITY } else { message.priority });
+        // A listing's next page goes ahead of the last visits of its former pages, which may hold the same keys.
+        let usual = if is_file { TOP_PRIORITY } else { message.priority.max(is_next_page.into()) };
+        message.priority = below_redirects(priority.unwrap_or(usual), request);
         if rules.has_rounds && (dependent || rank > 0) {
             let hints = Recurring { dependent, round: self.round, rank, ..Recurring::wrap(&message.payload) };
             message.payload = hints.to_payload();
@@ -517,6 +527,11 @@ pub(crate) fn www_twin(seed: &Url) -> Option<Url> {
 /// The frontier message of a task, deduplicated by `fingerprint`.
 pub(crate) fn message(url: &Url, task: &Task, fingerprint: u128) -> NewMessage {
     detailed_message(url, &Details::default(), task, fingerprint)
+}
+
+/// The redirect after a POST must be followed before the next POST, because sites keep its result in the session.
+fn below_redirects(priority: u8, request: &Request) -> u8 {
+    if request.method.is_some() { priority.min(TOP_PRIORITY - 1) } else { priority }
 }
 
 fn is_front_page(url: &Url) -> bool {

@@ -61,7 +61,7 @@ pub(crate) struct Parsed {
     pub is_page: bool,
     /// The page requests an immediate reload.
     pub reloads: bool,
-    /// The fingerprint of the message that a meta refresh or `Refresh` header leads to.
+    /// The fingerprint of the message that a meta refresh or `Refresh` header leads to, or of a listing's next page.
     pub leads_to: Option<u128>,
 }
 
@@ -70,6 +70,8 @@ pub(crate) struct Parsed {
 pub(crate) struct RuleResults<'a> {
     pub links: &'a [Follow],
     pub requests: &'a [Planned],
+    /// The entry of `requests` that continues a listing.
+    pub next_page: Option<&'a Planned>,
     /// The rules, if other links are not followed.
     pub only: Option<&'a RuleSet>,
     pub data_hash: Option<u64>,
@@ -357,7 +359,12 @@ impl LinkCollector<'_> {
             } else if self.at_last_depth() {
                 self.skips.add(self.source, link, SkipReason::Depth, None);
             } else {
-                self.take(link, self.source.built(planned));
+                let is_next = self.follow.next_page.is_some_and(|next| next.is_same(planned));
+                let verdict = self.source.built(planned, is_next);
+                if let (true, LinkVerdict::New(message)) = (is_next, &verdict) {
+                    self.leads_to = self.leads_to.or(message.fingerprint);
+                }
+                self.take(link, verdict);
             }
         }
         self.outlinks.extend(links);

@@ -21,7 +21,7 @@ use url::{Position, Url};
 
 pub(super) use self::settings::{Settings, inline_password, names_local_password};
 use super::{BoxFuture, Call, Middleware, Next, Reply};
-use crate::crawl::SITE_COOKIES;
+use crate::crawl::{SITE_COOKIES, may_sign_in};
 
 const MARKER_PATH: &str = "/.dolomedes-login";
 const MAX_REDIRECTS: usize = 10;
@@ -54,6 +54,14 @@ fn failed(message: String) -> Reply {
 
 fn same_page(one: &Url, other: &Url) -> bool {
     one.host() == other.host() && one.path().trim_end_matches('/') == other.path().trim_end_matches('/')
+}
+
+/// Whether the reply redirects to what may be a step before the login page. If it does so with a new session too, it is not.
+fn leads_to_sign_in(url: &Url, reply: &Reply) -> bool {
+    let is_temporary = |response: &&Fetched| matches!(response.status.as_u16(), 302 | 303 | 307);
+    let target = |it: &Fetched| redirect::location(url, it.status, &it.headers).ok().flatten();
+    let target = reply.result.as_ref().ok().filter(is_temporary).and_then(target);
+    target.is_some_and(|target| may_sign_in(&target, url) && !may_sign_in(url, &target))
 }
 
 impl Login {
@@ -198,10 +206,10 @@ impl Login {
         // The session that the site has just refused. Each turn that does not return has seen another request log in.
         let mut expired = None;
         for _ in 0..MAX_REDIRECTS {
-            let mut refusals = match lock.try_lock() {
-                Ok(refusals) => refusals,
-                Err(_) => {
-                    // The requests that waited leave one by one.
+            let mut refusals = match lock.try_lock().ok().filter(|_| expired.is_none()) {
+                Some(refusals) => refusals,
+                None => {
+                    // Under the lock, so that no other request starts meanwhile, and those that waited leave one by one.
                     let refusals = lock.lock().await;
                     sleep(call.pause).await;
                     refusals
@@ -211,12 +219,12 @@ impl Login {
             if session.is_some() && session != expired {
                 drop(refusals);
                 let reply = next.run(call.clone()).await;
-                if !self.is_bounced(&url, &login, &reply).await {
-                    return reply;
+                if !self.is_bounced(&url, &login, &reply).await
+                    && !(expired.is_none() && leads_to_sign_in(&url, &reply))
+                {
+                    return Reply { was_bounced: expired.is_some(), ..reply };
                 }
-                drop(reply);
                 expired = session;
-                sleep(call.pause).await;
                 continue;
             }
             refusals.retain(|_, (_, at)| at.elapsed() < REFUSAL_KEPT);
@@ -244,7 +252,7 @@ impl Login {
                     "the page asks for a login right after one; the account may lack access to it".into(),
                 );
             }
-            return reply;
+            return Reply { was_bounced: expired.is_some(), ..reply };
         }
         Reply::unsent(
             FailureKind::Reset,

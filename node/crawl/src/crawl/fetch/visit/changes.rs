@@ -52,6 +52,8 @@ pub(super) struct Tracking {
     pub makes_requests: bool,
     /// Whether the same body may give other results next time, so that a 304 would not do.
     pub reads_again: bool,
+    /// Whether the extraction had a problem, so that the listing may go on as it did before.
+    pub may_lack_next_page: bool,
     /// The keys of a page that is no longer there.
     pub gone: Option<Box<Release>>,
 }
@@ -211,6 +213,7 @@ impl Visitor {
             identity,
             makes_requests: false,
             reads_again: false,
+            may_lack_next_page: false,
             gone: None,
         }
     }
@@ -309,7 +312,7 @@ impl Visitor {
             sequence: 0,
             fingerprint: tracking.identity.into(),
             memory: (change.is_some() || partial.is_some()).then(|| memory.encode_to_vec().into()),
-            answered: change.is_some(),
+            answered: change.is_some() && !(tracking.may_lack_next_page && tracking.leads_to.is_none()),
             leads_to: tracking.leads_to.map(Into::into),
             has_content,
             interval_ms: if leads_on { 0 } else { memory.interval_ms },

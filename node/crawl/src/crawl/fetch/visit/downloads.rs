@@ -97,7 +97,7 @@ impl Visitor {
             let request =
                 Request { download: Some(Download { id, item: item.encode() }), ..Request::default() };
             let planned = Url::parse(link).map(|url| Planned { url, priority: None, request });
-            let cause = match planned.as_ref().map(|planned| (source.built(planned), &planned.url)) {
+            let cause = match planned.as_ref().map(|planned| (source.built(planned, false), &planned.url)) {
                 Ok((LinkVerdict::New(message), _)) => return Some(message),
                 Ok((LinkVerdict::Skipped(reason), url)) => {
                     record.skips.add(source, link, reason, None);

@@ -75,6 +75,7 @@ impl Visitor {
             record: None,
             extras: None,
             host: None,
+            yields_host: false,
             feedback: None,
             gone: None,
         }
@@ -132,6 +133,7 @@ impl Visitor {
             record: Some(recorded),
             extras,
             host: None,
+            yields_host: false,
             feedback: None,
             gone,
         }

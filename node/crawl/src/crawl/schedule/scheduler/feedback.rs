@@ -33,6 +33,11 @@ impl HostScheduler {
         }
     }
 
+    /// Gives back the host's URLs, so that they are claimed anew in the frontier's order. Call it before the result is handled.
+    pub(crate) fn yield_host(&mut self, id: HostId) {
+        self.hosts.get_mut(&id).into_iter().for_each(|host| host.leaving = true);
+    }
+
     /// The URL to request instead of `next` if the breaker needs a probe: the last page served, or else the front page.
     pub(crate) fn probe_url(&self, id: HostId, next: &Url) -> Option<Url> {
         let host = self.hosts.get(&id).filter(|host| host.needs_probe())?;
