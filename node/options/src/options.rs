@@ -348,7 +348,7 @@ options! {
     /// Do not read the sitemaps listed in robots.txt
     #[arg(long, help_heading = "Scope")]
     no_sitemaps: bool [since 1],
-    /// With --assets, also fetch the assets on this host, or on *.DOMAIN (repeatable)
+    /// Also fetch the --assets, or the downloads of rules, on this host, or on *.DOMAIN (repeatable)
     #[arg(long, value_name = "HOST", help_heading = "Scope")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     assets_host: Vec<String> [since 3],
@@ -419,7 +419,7 @@ options! {
 options! {
     /// Unresolved options of a local crawl. All are optional.
     CrawlOptions {
-    /// Start URLs (http or https); https is assumed without a scheme
+    /// Start URLs (http or https); https is assumed without a scheme. Optional if the rules have `start`
     #[arg(value_name = "URL")]
     urls: Vec<String>,
 

@@ -1,6 +1,5 @@
 //! Requests that rules build: what distinguishes one from a plain link, and how `follow`, `paginate` and `start` make them.
 
-pub(super) mod compile;
 pub(super) mod form;
 pub(super) mod paginate;
 mod parameter;
@@ -10,6 +9,7 @@ pub(super) mod start;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use url::{Url, form_urlencoded};
+use xxhash_rust::xxh3::xxh3_128;
 
 use self::paginate::Paging;
 
@@ -42,7 +42,7 @@ pub struct Request {
     /// Set if the response is a file for an item.
     #[prost(message, optional, tag = "7")]
     pub download: Option<Download>,
-    /// The identity of the POST that redirected here. Sites keep its result in the session, under one URL for all.
+    /// The hash of the POST that redirected here. Sites keep its result in the session, under one URL for all.
     #[prost(string, tag = "8")]
     pub after: String,
     /// The start of the redirects that led here, which is what a listing's next request is made from.
@@ -170,7 +170,7 @@ impl Request {
             return String::new();
         }
         let parts = serde_json::json!([self.method, headers, body, self.rules, download, self.after]);
-        format!("{:032x}", xxhash_rust::xxh3::xxh3_128(parts.to_string().as_bytes()))
+        format!("{:032x}", xxh3_128(parts.to_string().as_bytes()))
     }
 
     /// The same request as it was before any redirect.
@@ -190,7 +190,8 @@ impl Request {
         let keeps_method =
             matches!(status, 307 | 308) || matches!(status, 301 | 302) && self.method_name() != "POST";
         if !keeps_method && self.method.is_some() {
-            (next.method, next.body, next.after) = (None, None, self.identity());
+            (next.method, next.body, next.after) =
+                (None, None, format!("{:032x}", xxh3_128(format!("{url} {}", self.identity()).as_bytes())));
             next.first
                 .iter_mut()
                 .for_each(|first| (first.method, first.body) = (self.method.clone(), self.body.clone()));

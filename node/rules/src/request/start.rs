@@ -28,7 +28,7 @@ pub(crate) enum Values {
 }
 
 impl Values {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Self::List(values) => values.len(),
             Self::Range { count, .. } => *count,

@@ -4,9 +4,9 @@ use std::{fs, path::Path, process::Command};
 
 use dolomedes_tests::{
     cluster::TIMEOUT,
-    process::{Process, python_with},
+    process::{Job, Process, python_with},
     shop::{RULES, Shop},
-    site::{Random, Site},
+    site::{Random, Reply, Request, Site},
     warc,
 };
 use serde_json::{Value, json};
@@ -32,6 +32,37 @@ pub(super) fn assert_each_once(formats: &[&str], dir: &Path, shop: Shop) {
         check.arg(dir).args([shop.pages, shop.pages * shop.items].map(|count| count.to_string()));
         Process::start(check).wait(DEADLINE).expect_code(0);
     }
+}
+
+#[test]
+fn downloads_reach_a_bucket_under_the_paths_in_its_items_needs_python() {
+    let moto = Process::start(script("serve"));
+    until("the bucket exists", || moto.stdout().ends_with('\n'));
+    let (endpoint, site) = (format!("AWS_ENDPOINT_URL={}", moto.stdout().trim()), Site::start());
+    site.host("a.test", |request: &Request| match request.path.as_str() {
+        "/" => Reply::html("<img src=/one.png><img src=/two.png>"),
+        path => Reply::with("image/png", path.to_owned()),
+    });
+    let mut job = Job::new(&site);
+    job.through(["env", &endpoint, "AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY=b"])
+        .seed(site.url("a.test", "/"));
+    job.set(
+        "--rules-text",
+        "rules: [{name: r, each: {css: img}, key: image, fields: {image: {css: img, download: true}}}]",
+    );
+    job.set("--sink", "s3://results/x").complete(DEADLINE);
+
+    let mut download = script("download");
+    download.arg(job.dir()).env("AWS_ENDPOINT_URL", moto.stdout().trim());
+    Process::start(download).wait(DEADLINE).expect_code(0);
+    let bucket = job.dir().join("x");
+    let objects = fs::read_dir(bucket.join("jsonl/items")).unwrap();
+    let items: String = objects.map(|object| fs::read_to_string(object.unwrap().path()).unwrap()).collect();
+    let path =
+        |line| bucket.join(serde_json::from_str::<Value>(line).unwrap()["data"]["image"].as_str().unwrap());
+    let mut files: Vec<String> = items.lines().map(|line| fs::read_to_string(path(line)).unwrap()).collect();
+    files.sort();
+    assert_eq!(files, ["/one.png", "/two.png"]);
 }
 
 #[test]

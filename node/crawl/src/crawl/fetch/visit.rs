@@ -6,6 +6,7 @@ mod downloads;
 mod keys;
 mod listings;
 mod record;
+mod redirects;
 mod seed_warnings;
 mod spelling;
 
@@ -23,7 +24,7 @@ use dolomedes_options::clock::Clock;
 use dolomedes_raft::command::{NewMessage, Outcome, QueueId};
 use dolomedes_sink::{
     items::Output,
-    record::{Extras, PageRecord, SkipReason, UrlOutcome},
+    record::{Extras, PageRecord, UrlOutcome},
 };
 use url::Url;
 
@@ -34,9 +35,8 @@ use super::{
     challenge,
     classify::{self, ResponseClass},
     large_sitemaps::LargeSitemaps,
-    login::{self, SignIns},
+    login::SignIns,
     preflight::Causes,
-    redirect::{self, Hop},
     request::Requester,
 };
 use crate::{
@@ -406,126 +406,6 @@ impl Visitor {
         let outcome = if is_page { UrlOutcome::Fetched } else { UrlOutcome::Sitemap };
         let mut visited = self.complete(work, record, Ok(response), outcome, error);
         visited.outlinks.splice(..0, outlinks.into_iter().chain(files));
-        visited
-    }
-
-    fn redirect(
-        &self,
-        work: &LeasedTask,
-        mut record: Draft,
-        exchange: Result<Fetched, FetchFailure>,
-        target: Url,
-        cookies_changed: bool,
-    ) -> Visited {
-        let has_cookies = cookies_changed || self.requester.has_cookies(&target);
-        let (written, request) = (record.tracking.written().cloned(), record.tracking.request().clone());
-        let source = Source::new(&self.rules, work, self.clock.now_ms()).visited(
-            record.tracking.round(),
-            written.as_ref(),
-            &request,
-        );
-        let status = record.page.status.unwrap_or_default();
-        let (url, hop) = match redirect::next_hop(&source, target, status, has_cookies) {
-            Ok(next) => next,
-            Err(error) => {
-                record.page.notes.push(error.to_string());
-                return self.complete(
-                    work,
-                    record,
-                    exchange,
-                    UrlOutcome::Failed,
-                    Some(ErrorCode::RedirectInvalid),
-                );
-            }
-        };
-        record.page.redirect_to = Some(url.to_string());
-        if self.sign_ins.is_repeated(&url) && self.rules.has_credentials {
-            let page = &url[..url::Position::AfterPath];
-            let text = format!(
-                "pages keep redirecting to {page}; the login may have expired, so renew it and run again with --refresh"
-            );
-            self.watch.warn("logins", &self.job, self.clock.now_ms(), text);
-        }
-        let temporary = matches!(record.page.status, Some(302 | 303 | 307));
-        let first_hop = work.failures == 0 && work.task.via.is_empty() && !work.task.is_seed();
-        let may_be_gate = cookies_changed
-            && temporary
-            && request.method.is_none()
-            && first_hop
-            && url.query().is_none()
-            && url.origin() == work.url.origin();
-        let mut outlinks = Vec::new();
-        let last_attempt = work.failures + 1 >= self.run.max_attempts;
-        match hop {
-            // The usual cookie check: the same URL again, now with the cookie.
-            Hop::ToItself if cookies_changed && (!last_attempt || work.attempt == 1) => {
-                return Visited::again(0, "cookie".into(), last_attempt);
-            }
-            Hop::ToItself | Hop::Loop => {
-                return self.complete(
-                    work,
-                    record,
-                    exchange,
-                    UrlOutcome::Failed,
-                    Some(ErrorCode::RedirectLoop),
-                );
-            }
-            Hop::TooMany => {
-                return self.complete(
-                    work,
-                    record,
-                    exchange,
-                    UrlOutcome::Failed,
-                    Some(ErrorCode::TooManyRedirects),
-                );
-            }
-            Hop::Follow(_) if may_be_gate && !last_attempt => {
-                let outlinks = vec![redirect::to_gate(&source, &url)];
-                return Visited {
-                    outlinks,
-                    ..Visited::again(self.run.retry_delay_ms, "cookie".into(), false)
-                };
-            }
-            Hop::Follow(message) => {
-                record.page.links.followed += 1;
-                (record.tracking.leads_to, record.tracking.has_links) = (message.fingerprint, true);
-                outlinks.push(message);
-            }
-            Hop::Skipped(SkipReason::Logout) => {
-                record.skips.add(&source, url.as_str(), SkipReason::Logout, Some("redirect"));
-                record.page.links.out_of_scope += 1;
-                record.page.notes.push(login::skipped(&url));
-                self.watch.warn("logins", &self.job, self.clock.now_ms(), login::skipped(&url));
-            }
-            Hop::Skipped(reason) => {
-                record.skips.add(&source, url.as_str(), reason, Some("redirect"));
-                record.page.links.out_of_scope += 1;
-                record.page.notes.push(match reason {
-                    SkipReason::Scope => {
-                        "the redirect leaves the crawl's scope; add its target as a seed to crawl it".into()
-                    }
-                    _ => format!("the redirect's target is out of scope: {}", reason.cause()),
-                });
-                if self.rules.assets && url.host_str() != work.url.host_str() {
-                    let host = url.host_str().unwrap_or_default();
-                    let text = format!(
-                        "redirects to {host} are not followed; if it serves assets, pass --assets-host {host}"
-                    );
-                    self.watch.warn("assets", &self.job, self.clock.now_ms(), text);
-                }
-                self.report_dead_end(work, &record.page);
-            }
-        }
-        let follows_post = !outlinks.is_empty() && (request.method.is_some() || !request.after.is_empty());
-        if follows_post && self.run.per_host > 1 && url.query().is_none() {
-            let text = format!(
-                "a POST redirects to {url}; if the site keeps the result in its session, results get mixed up unless --per-host is 1"
-            );
-            self.watch.warn("redirects after POST", &self.job, self.clock.now_ms(), text);
-        }
-        let mut visited = self.complete(work, record, exchange, UrlOutcome::Redirected, None);
-        visited.yields_host = follows_post;
-        visited.outlinks.splice(..0, outlinks);
         visited
     }
 

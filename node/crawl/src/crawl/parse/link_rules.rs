@@ -1,5 +1,7 @@
 //! Decides which links a job follows: canonical form, scope, traps and depth. A pure core.
 
+mod built;
+
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use dolomedes_document::{
     trap::{Detector, TrapRules},
@@ -13,9 +15,9 @@ use dolomedes_document::{
 use dolomedes_options::{host_pattern, redact};
 use dolomedes_raft::{
     command::{NewMessage, rounds::Recurring},
-    machine::limits::{PAYLOAD_BYTES, TOP_PRIORITY},
+    machine::limits::PAYLOAD_BYTES,
 };
-use dolomedes_rules::{Planned, Request};
+use dolomedes_rules::Request;
 use dolomedes_sink::record::SkipReason;
 use url::Url;
 
@@ -185,18 +187,6 @@ impl LinkRules {
             || self.front_pages.contains(host_key(&work.url).as_ref())
     }
 
-    /// The message of an entry of the rules' `start`, which is a seed.
-    pub(crate) fn start(&self, planned: &Planned) -> Result<NewMessage, CanonicalError> {
-        let url = canonical::canonicalize(planned.url.clone(), &self.canonical)?;
-        let details = Details::new(task::spelling(&planned.url, &url), &planned.request);
-        let task = Task::page(url.to_string(), 0);
-        let message = detailed_message(&url, &details, &task, self.identity(url.as_str(), &planned.request));
-        Ok(NewMessage {
-            priority: below_redirects(planned.priority.unwrap_or(message.priority), &planned.request),
-            ..message
-        })
-    }
-
     /// The [`Recurring::rank`] of a URL at `depth`. Only a depth limit makes it matter which link is the shortest path.
     pub(crate) fn rank(&self, depth: u32) -> u32 {
         self.max_depth.map_or(0, |_| depth.saturating_add(1))
@@ -336,42 +326,6 @@ impl<'a> Source<'a> {
     /// The same for a resource of this page, to which the prefix and `--include` do not apply.
     pub(crate) fn asset(&self, link: &str) -> LinkVerdict {
         self.classify(link, self.task.depth.saturating_add(1), TaskKind::Page, None, true)
-    }
-
-    /// Classifies a request that a rule has built. A download is in scope where an asset would be. The next page of a
-    /// listing is visited only through this one, like the target of a redirect.
-    pub(crate) fn built(
-        &self,
-        Planned { url: written, priority, request }: &Planned,
-        is_next_page: bool,
-    ) -> LinkVerdict {
-        let (rules, is_file) = (self.rules, request.download.is_some());
-        let url = match self.admit(written.as_str(), rules.fingerprint(written.as_str()), true, is_file) {
-            Ok(url) => url,
-            Err(reason) => return reason.map_or(LinkVerdict::Unusable, LinkVerdict::Skipped),
-        };
-        let depth = self.task.depth.saturating_add(u32::from(!is_file));
-        let (identity, rank) = (rules.identity(url.as_str(), request), rules.rank(depth));
-        let dependent = is_next_page || request.depends_on_page();
-        if !dependent && rules.known.contains(known::entry(identity, rank)) {
-            return LinkVerdict::Known;
-        }
-        // The files of one item follow each other, and all belong to its page.
-        let page = self.task.referrer.clone().filter(|_| self.request.download.is_some());
-        let referrer = page.or_else(|| Some(Task::referrer_of(&self.task.url, self.root.as_ref())));
-        let task = Task { referrer, ..Task::page(url.to_string(), depth) };
-        let mut message = self.message_with(&url, Some(written), &task, request, identity);
-        if message.payload.len() > MAX_PAYLOAD_BYTES {
-            return LinkVerdict::Skipped(SkipReason::TooLong);
-        }
-        // A listing's next page goes ahead of the last visits of its former pages, which may hold the same keys.
-        let usual = if is_file { TOP_PRIORITY } else { message.priority.max(is_next_page.into()) };
-        message.priority = below_redirects(priority.unwrap_or(usual), request);
-        if rules.has_rounds && (dependent || rank > 0) {
-            let hints = Recurring { dependent, round: self.round, rank, ..Recurring::wrap(&message.payload) };
-            message.payload = hints.to_payload();
-        }
-        LinkVerdict::New(message)
     }
 
     /// Why a link is skipped that the page may not follow because of `reason`. `None` if that costs nothing, as far as this node
@@ -527,11 +481,6 @@ pub(crate) fn www_twin(seed: &Url) -> Option<Url> {
 /// The frontier message of a task, deduplicated by `fingerprint`.
 pub(crate) fn message(url: &Url, task: &Task, fingerprint: u128) -> NewMessage {
     detailed_message(url, &Details::default(), task, fingerprint)
-}
-
-/// The redirect after a POST must be followed before the next POST, because sites keep its result in the session.
-fn below_redirects(priority: u8, request: &Request) -> u8 {
-    if request.method.is_some() { priority.min(TOP_PRIORITY - 1) } else { priority }
 }
 
 fn is_front_page(url: &Url) -> bool {

@@ -1,5 +1,8 @@
 //! Validates a rule file and compiles its selectors.
 
+mod names;
+mod requests;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,7 +13,7 @@ use super::RuleError;
 use super::convert::{Conversion, Locale, Type, date_format};
 use super::document::Format;
 use super::json::Projection;
-use super::rule::{Field, Filter, Link, Rule, RuleSet, Source, Target};
+use super::rule::{Field, Filter, Rule, RuleSet, Source};
 use super::select::{Attribute, Css, EmbeddedJson, JsonLd, JsonPath, Selector, skips_tbody};
 use super::template::Template;
 use super::xpath::XPath;
@@ -45,50 +48,9 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
         rule.project(&mut projection);
         rules.push(rule);
     }
-    let Findings { mut warnings, is_extended, rule_uses, carried, carried_uses, uses_all_carried } =
-        scope.findings.take();
-    let names: Vec<&str> = rules.iter().map(|rule| rule.name.as_str()).collect();
-    check_uses(&rule_uses, &names, |name| unknown("rule", name, &names))?;
-    let carried: Vec<&str> = carried.iter().map(String::as_str).collect();
-    check_uses(&carried_uses, &carried, |name| {
-        format!("`{name}` is neither a field here nor carried by any request; check it and the `carry` lists")
-    })?;
-    let follow_only = file.flag_at("follow-only")?.unwrap_or(false);
-    for rule in &mut rules {
-        let own =
-            rule.follow.iter().flat_map(|link| &link.plan.rules).filter(|name| **name == rule.name).count();
-        // A rule that only names itself has to start somewhere.
-        rule.is_named = rule_uses.iter().filter(|(name, _)| *name == rule.name).count() > own;
-        let is_plain =
-            |link: &&mut Link| link.plan.rules == [rule.name.clone()] && link.plan.carry.is_empty();
-        rule.follow
-            .iter_mut()
-            .filter(|link| !rule.is_named && is_plain(link))
-            .for_each(|link| link.plan.rules.clear());
-    }
-    // A request that carries nothing is the same as a link to its URL.
-    for start in &mut start {
-        start.plan.carry.retain(|name| uses_all_carried || carried_uses.iter().any(|(used, _)| used == name));
-    }
-    let runs_twice = |link: &Link| !follow_only && !link.plan.carry.is_empty() && link.plan.rules.is_empty();
-    warnings.extend(rules.iter().filter(|rule| rule.follow.iter().any(runs_twice)).map(|rule| {
-        format!(
-            "the pages that `{}` follows are also read without the carried values; add `rule:`",
-            rule.name
-        )
-    }));
-    if rules.iter().all(|rule| rule.is_named) {
-        let is_lost = |link: &Link| link.plan.rules.is_empty() && !matches!(link.target, Target::Cursor(..));
-        let lost = rules.iter().filter(|rule| rule.follow.iter().any(is_lost));
-        warnings.extend(
-            lost.map(|it| format!("no rule runs on the pages that `{}` follows; add `rule:`", it.name)),
-        );
-        if start.is_empty() || start.iter().any(|start| start.plan.rules.is_empty()) {
-            warnings.push(
-                "every rule is named by a request, so none runs on a seed; give each entry of `start` a `rule`".into(),
-            );
-        }
-    }
+    let (mut findings, follow_only) = (scope.findings.take(), file.flag_at("follow-only")?.unwrap_or(false));
+    names::resolve(&mut findings, &mut rules, &mut start, follow_only)?;
+    let Findings { warnings, is_extended, .. } = findings;
     Ok(RuleSet {
         rules,
         start,
@@ -100,100 +62,34 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     })
 }
 
-fn check_uses(uses: &[(String, RuleError)], known: &[&str], message: impl Fn(&str) -> String) -> Result<()> {
-    let unknown = uses.iter().find(|(name, _)| !known.contains(&name.as_str()));
-    unknown.map_or(Ok(()), |(name, position)| Err(position.with_message(message(name))))
-}
-
 /// Settings that rules and fields inherit.
 #[derive(Clone, Default)]
-pub(super) struct Scope {
+struct Scope {
     namespaces: BTreeMap<String, String>,
     locale: Option<Locale>,
     /// The variables of templates, and the fields of `parent`.
     names: Vec<String>,
     parent_names: Vec<String>,
     /// Those of the file.
-    pub lines: Rc<[Vec<char>]>,
-    pub findings: Rc<RefCell<Findings>>,
+    lines: Rc<[Vec<char>]>,
+    findings: Rc<RefCell<Findings>>,
 }
 
 /// See the fields of [`RuleSet`].
 #[derive(Default)]
-pub(super) struct Findings {
+struct Findings {
     warnings: Vec<String>,
     is_extended: bool,
     /// Names that are checked once the whole file is read, each with its position.
     rule_uses: Vec<(String, RuleError)>,
     carried_uses: Vec<(String, RuleError)>,
-    pub carried: Vec<String>,
+    carried: Vec<String>,
     /// Whether a template reads `carried` other than by a name.
     uses_all_carried: bool,
 }
 
-/// The names that a file uses.
 impl Scope {
-    pub(super) fn with_names(&self, names: &[String]) -> Self {
-        let mut scope = self.clone();
-        scope.names.extend_from_slice(names);
-        scope
-    }
-
-    /// Checks the names in a template that was compiled from `yaml`.
-    pub(super) fn template(
-        &self,
-        yaml: &Yaml,
-        compiled: std::result::Result<Template, String>,
-    ) -> Result<Template> {
-        let template =
-            compiled.and_then(|it| it.check_names(&self.names).map(|()| it)).map_err(|it| yaml.error(it))?;
-        for path in &template.usage.paths {
-            match path.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-                ["carried", name, ..] => {
-                    self.findings.borrow_mut().carried_uses.push((name.into(), yaml.error("")))
-                }
-                ["carried"] => self.findings.borrow_mut().uses_all_carried = true,
-                ["parent", name, ..]
-                    if !self.parent_names.is_empty() && !self.parent_names.iter().any(|it| it == name) =>
-                {
-                    let known: Vec<&str> = self.parent_names.iter().map(String::as_str).collect();
-                    return Err(yaml.error(unknown("field of `within`", name, &known)));
-                }
-                _ => {}
-            }
-        }
-        Ok(template)
-    }
-
-    pub(super) fn condition(&self, owner: &Yaml) -> Result<Option<Template>> {
-        Ok(self.expression_at(owner, "when")?.map(Template::into_condition))
-    }
-
-    fn expression_at(&self, owner: &Yaml, key: &str) -> Result<Option<Template>> {
-        let compile = |yaml: &Yaml| self.template(yaml, Ok(yaml.compile(Template::expression)?));
-        owner.get(key).map(compile).transpose()
-    }
-
-    pub(super) fn rule_name(&self, yaml: &Yaml) -> Result<String> {
-        let name = yaml.compile(|name| Ok(name.to_owned()))?;
-        self.findings.borrow_mut().rule_uses.push((name.clone(), yaml.error("")));
-        Ok(name)
-    }
-
-    /// An entry of `carry`: a variable, or a value that is passed on.
-    pub(super) fn carried_name(&self, yaml: &Yaml) -> Result<String> {
-        let (name, mut findings) = (yaml.compile(|name| Ok(name.to_owned()))?, self.findings.borrow_mut());
-        if self.names.contains(&name) {
-            findings.carried.push(name.clone());
-        } else {
-            findings.carried_uses.push((name.clone(), yaml.error("")));
-        }
-        Ok(name)
-    }
-}
-
-impl Scope {
-    pub(super) fn extended_if(&self, condition: bool) {
+    fn extended_if(&self, condition: bool) {
         self.findings.borrow_mut().is_extended |= condition;
     }
 
@@ -371,7 +267,7 @@ impl Scope {
     }
 
     /// The fallbacks of a list, or of a mapping that may also have the keys in `options`.
-    pub(super) fn sources(&self, yaml: &Yaml, options: &[&str]) -> Result<Vec<Source>> {
+    fn sources(&self, yaml: &Yaml, options: &[&str]) -> Result<Vec<Source>> {
         let list = if yaml.is_list() {
             yaml
         } else {
@@ -441,7 +337,7 @@ impl Scope {
     }
 }
 
-pub(super) fn non_empty(sources: Vec<Source>, yaml: &Yaml) -> Result<Vec<Source>> {
+fn non_empty(sources: Vec<Source>, yaml: &Yaml) -> Result<Vec<Source>> {
     if sources.is_empty() {
         Err(yaml.error("no selector; add `css:`, `xpath:` or `json:`"))
     } else {
@@ -449,7 +345,7 @@ pub(super) fn non_empty(sources: Vec<Source>, yaml: &Yaml) -> Result<Vec<Source>
     }
 }
 
-pub(super) fn forbid(yaml: &Yaml, keys: &[&str], reason: &str) -> Result<()> {
+fn forbid(yaml: &Yaml, keys: &[&str], reason: &str) -> Result<()> {
     match yaml.entries().find(|(key, _)| keys.contains(key)) {
         Some((key, value)) => Err(value.error(format!("`{key}` {reason}"))),
         None => Ok(()),

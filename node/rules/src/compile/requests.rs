@@ -1,9 +1,9 @@
 //! Validates `follow`, `paginate` and `start`.
 
-use super::paginate::{Counter, Paginate};
-use super::plan::{Parameter, Plan, Tree, UrlTemplate};
-use super::start::{MAX_REQUESTS, Start, Values};
-use crate::compile::{Scope, forbid, non_empty};
+use super::{Scope, forbid, non_empty};
+use crate::request::paginate::{Counter, Paginate};
+use crate::request::plan::{Parameter, Plan, Tree, UrlTemplate};
+use crate::request::start::{MAX_REQUESTS, Start, Values};
 use crate::rule::{Link, Target};
 use crate::template::{Template, leading_expression};
 use crate::yaml::{Result, Yaml, unknown};
@@ -14,7 +14,7 @@ const MAX_PRIORITY: i64 = 9;
 
 impl Scope {
     /// `fields` are the names that only an item has.
-    pub(crate) fn link(&self, yaml: &Yaml, fields: &[String]) -> Result<Link> {
+    pub(super) fn link(&self, yaml: &Yaml, fields: &[String]) -> Result<Link> {
         let is_built = yaml.get("url").or(yaml.get("submit")).is_some();
         let carry = yaml.list_at("carry")?.iter().map(|name| name.compile(|name| Ok(name.to_owned())));
         let carries_field = carry.collect::<Result<Vec<_>>>()?.iter().any(|name| fields.contains(name));
@@ -144,7 +144,7 @@ impl Scope {
         })
     }
 
-    pub(crate) fn paginate(&self, yaml: &Yaml) -> Result<Paginate> {
+    pub(super) fn paginate(&self, yaml: &Yaml) -> Result<Paginate> {
         yaml.check_keys(&["param", "url", "in", "start", "step", "max"])?;
         let counter = match (parameter(yaml)?, yaml.get("url")) {
             (Some(parameter), None) => Counter::Parameter(parameter),
@@ -166,7 +166,7 @@ impl Scope {
         })
     }
 
-    pub(crate) fn starts(&self, list: &[Yaml]) -> Result<Vec<Start>> {
+    pub(super) fn starts(&self, list: &[Yaml]) -> Result<Vec<Start>> {
         let mut total = 0_usize;
         let start = |yaml: &Yaml| {
             let start = self.start(yaml)?;
