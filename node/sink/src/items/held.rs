@@ -19,7 +19,8 @@ const FIELD_BYTES: usize = NAME_BYTES + 8;
 const PLAIN: u8 = 0;
 const DEFLATED: u8 = 1;
 const PLAIN_BYTES: usize = 4 << 10;
-const MAX_BYTES: u64 = 64 << 20;
+/// A larger one would not fit in a message even then.
+const MAX_BYTES: usize = 1 << 20;
 
 /// An item with the keys of its line. It is stored in the frontier while it waits for a file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -127,7 +128,10 @@ impl Held {
             Ok(path) => file.path = Some(path),
             Err(cause) => {
                 let field = self.fields.get(file.field).map(|(name, _)| name.clone()).unwrap_or_default();
-                self.errors.push((field, format!("cannot download {}: {cause}", file.url)));
+                self.errors.push((
+                    field,
+                    format!("cannot download {}: {cause}", &file.url[..file.url.floor_char_boundary(500)]),
+                ));
             }
         }
     }
@@ -161,7 +165,7 @@ impl Held {
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
         let json = serde_json::to_vec(self).unwrap_or_default();
-        if json.len() <= PLAIN_BYTES {
+        if !(PLAIN_BYTES..=MAX_BYTES).contains(&json.len()) {
             return [&[PLAIN], &json[..]].concat();
         }
         let mut encoder = DeflateEncoder::new(vec![DEFLATED], Compression::default());
@@ -174,7 +178,7 @@ impl Held {
         let json = match bytes.split_first()? {
             (&PLAIN, json) => json,
             (&DEFLATED, rest) => {
-                DeflateDecoder::new(rest).take(MAX_BYTES).read_to_end(&mut inflated).ok()?;
+                DeflateDecoder::new(rest).take(MAX_BYTES as u64).read_to_end(&mut inflated).ok()?;
                 &inflated
             }
             _ => return None,

@@ -92,26 +92,37 @@ impl Visitor {
     }
 
     fn next_request(&self, source: &Source<'_>, item: &mut Held, record: &mut Draft) -> Option<NewMessage> {
+        let mut is_too_large = false;
         loop {
             let (link, id) = item.next_file()?;
-            let request =
-                Request { download: Some(Download { id, item: item.encode() }), ..Request::default() };
-            let planned = Url::parse(link).map(|url| Planned { url, priority: None, request });
-            let cause = match planned.as_ref().map(|planned| (source.built(planned, false), &planned.url)) {
-                Ok((LinkVerdict::New(message), _)) => return Some(message),
-                Ok((LinkVerdict::Skipped(reason), url)) => {
+            let Ok(url) = Url::parse(link) else {
+                self.fail_file(item, "it is not a URL".into());
+                continue;
+            };
+            let verdict = |item| {
+                let request =
+                    Request { download: Some(Download { id: id.clone(), item }), ..Request::default() };
+                source.built(&Planned { url: url.clone(), priority: None, request }, false)
+            };
+            // The item is encoded only for a request that can be made, and once at most.
+            let cause = match verdict(Vec::new()) {
+                LinkVerdict::New(_) => {
+                    if !is_too_large && let LinkVerdict::New(message) = verdict(item.encode()) {
+                        return Some(message);
+                    }
+                    is_too_large = true;
+                    "the item is too large to wait for it; give the files a rule of their own".to_owned()
+                }
+                LinkVerdict::Skipped(reason) => {
                     record.skips.add(source, link, reason, None);
                     match (reason, url.host_str()) {
-                        (SkipReason::TooLong, _) => {
-                            "the URL is too long, or the item too large to wait for it".into()
-                        }
                         (SkipReason::AssetsHost, Some(host)) => {
                             format!("pass --assets-host {host} to allow its host")
                         }
                         _ => reason.cause().to_owned(),
                     }
                 }
-                _ => "it is not an http or https URL".to_owned(),
+                LinkVerdict::Known | LinkVerdict::Unusable => "it is not an http or https URL".to_owned(),
             };
             self.fail_file(item, cause);
         }
