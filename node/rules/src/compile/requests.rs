@@ -123,7 +123,8 @@ impl Scope {
     fn as_written(&self, yaml: &Yaml) -> serde_json::Value {
         let value = yaml.json();
         let written = value.is_number().then(|| yaml.word_in(&self.lines)).flatten();
-        written.filter(|word| *word != value.to_string()).map_or(value, Into::into)
+        let read = value.to_string();
+        written.filter(|word| *word != read).map_or(value, Into::into)
     }
 
     fn tree(&self, yaml: &Yaml, is_json: bool) -> Result<Tree> {

@@ -38,7 +38,9 @@ impl Values {
     fn get(&self, at: usize) -> Value {
         match self {
             Self::List(values) => values.get(at).cloned().unwrap_or_default(),
-            Self::Range { from, step, .. } => from.wrapping_add(step.wrapping_mul(at as i64)).into(),
+            Self::Range { from, step, .. } => {
+                from.wrapping_add(step.wrapping_mul(at.try_into().unwrap_or(0))).into()
+            }
         }
     }
 }

@@ -83,7 +83,7 @@ pub struct OptionalKeys {
     pub requested_url: Option<String>,
     /// What a rule has added to the request.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub request: Option<dolomedes_rules::RequestRecord>,
+    pub request: Option<Box<dolomedes_rules::RequestRecord>>,
     /// Where a downloaded file is stored, below OUT.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,

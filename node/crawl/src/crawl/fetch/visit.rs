@@ -142,7 +142,7 @@ impl Visitor {
             sent();
             return Visited {
                 host: Some(FetchResult::Abandoned),
-                ..self.release(self.retire(work, record)).await
+                ..Box::pin(self.release(self.retire(work, record))).await
             };
         }
         if let Some(file) = self.known_file(work, &record).filter(|_| !record.tracking.is_links_only()) {
@@ -232,7 +232,9 @@ impl Visitor {
                 // Refused locally, or failed permanently.
                 ResponseClass::Failed(code) => self.fail(work, record, exchange, UrlOutcome::Refused, code),
             };
-            Visited { host, feedback, ..self.release(visited).await }
+            let visited =
+                if visited.gone.is_some() { Box::pin(self.release(visited)).await } else { visited };
+            Visited { host, feedback, ..visited }
         };
         attempt.scope(visit).await
     }
@@ -340,10 +342,16 @@ impl Visitor {
         self.review_results(&mut extracted, &mut record);
         let mut waiting = Vec::new();
         if !record.tracking.is_links_only() {
-            let Some(granted) = self.claim(work, &record.tracking, &mut extracted).await else {
+            // Boxed, like every rare step, because each visit copies its whole future.
+            let claimed = match extracted.held.is_empty() {
+                true => Some(Vec::new()),
+                false => Box::pin(self.claim(work, &record.tracking, &mut extracted)).await,
+            };
+            let Some(granted) = claimed else {
                 return Visited::given_back();
             };
             waiting = granted;
+            extracted.discount_duplicates();
             record.optional.duplicate_items = Some(extracted.duplicates.len()).filter(|count| *count > 0);
             self.extractor.count(&extracted);
         }

@@ -78,7 +78,8 @@ pub(crate) struct LinkRules {
     uses_lastmod: bool,
     /// Fingerprints of canonical URLs that the frontier knows.
     pub known: KnownCache,
-    /// Fingerprints of out-of-scope absolute URLs, before canonicalization, each with its reason.
+    /// Fingerprints of out-of-scope absolute URLs, before canonicalization, each with its reason. With `FollowOnly`:
+    /// canonical URLs in scope that a page was not allowed to follow.
     foreign: KnownCache,
     /// The reasons that `foreign` can hold.
     foreign_reasons: Vec<SkipReason>,
@@ -335,7 +336,19 @@ impl<'a> Source<'a> {
         if known.contains(as_written) {
             return None;
         }
+        // Every page repeats the site's navigation, which need not be parsed each time.
+        let entry = known::entry(as_written, SkipReason::FollowOnly as u32);
+        let cacheable = self.root.is_none();
+        if cacheable && self.rules.foreign.contains(entry) {
+            return Some(reason);
+        }
         match self.admit(link, as_written, true, false) {
+            Ok(url) if url.as_str() == link => {
+                if cacheable {
+                    self.rules.foreign.insert(entry);
+                }
+                Some(reason)
+            }
             Ok(url) => (!known.contains(self.rules.fingerprint(url.as_str()))).then_some(reason),
             Err(other) => other,
         }

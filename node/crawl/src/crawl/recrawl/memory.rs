@@ -68,7 +68,7 @@ pub(crate) enum Found {
         for_good: bool,
         round: u64,
     },
-    Body(Body),
+    Body(Box<Body>),
     /// A 304.
     NotModified,
 }
@@ -168,7 +168,7 @@ impl Memory {
             Found::NotModified => (Change::Unchanged, None),
             Found::Body(body) => {
                 let differs = self.current_body(returns).is_none_or(|last| body.differs(last, by));
-                self.body = Some(body);
+                self.body = Some(*body);
                 (if is_new { Change::New } else { Change::if_differs(differs) }, None)
             }
         };
@@ -206,11 +206,11 @@ mod tests {
                 (_, Some((kind, to))) => {
                     Found::Redirect { target: xxh3_64(to.as_bytes()), for_good: kind == "=", round }
                 }
-                _ => Found::Body(Body {
+                _ => Found::Body(Box::new(Body {
                     digest: visit[..1].into(),
                     content: visit[1..].parse().ok(),
                     ..Body::default()
-                }),
+                })),
             };
             let (change, lost) = memory.update(found, by, returns);
             format!("{}{}", change.as_str(), if lost.is_some() { "!" } else { "" })

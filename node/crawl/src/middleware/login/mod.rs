@@ -219,9 +219,8 @@ impl Login {
             if session.is_some() && session != expired {
                 drop(refusals);
                 let reply = next.run(call.clone()).await;
-                if !self.is_bounced(&url, &login, &reply).await
-                    && !(expired.is_none() && leads_to_sign_in(&url, &reply))
-                {
+                let is_suspect = expired.is_none() && leads_to_sign_in(&url, &reply);
+                if !(is_suspect || self.is_bounced(&url, &login, &reply).await) {
                     return Reply { was_bounced: expired.is_some(), ..reply };
                 }
                 expired = session;

@@ -253,7 +253,7 @@ impl Visitor {
             200..=299 => {
                 let body = tracking.body.take()?;
                 let capture = exchange.filter(|_| body.conditional().is_some()).map(Capture::of);
-                Some(Found::Body(Body { capture, ..body }))
+                Some(Found::Body(Box::new(Body { capture, ..body })))
             }
             status => {
                 let target = redirect_key(page.redirect_to.as_ref()?, &self.rules.canonical);

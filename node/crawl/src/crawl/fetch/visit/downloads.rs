@@ -64,7 +64,7 @@ impl Visitor {
     /// Completes a download without a request.
     pub(super) fn reuse_file(&self, work: &LeasedTask, mut record: Draft, file: StoredFile) -> Visited {
         record.page.notes.push("not requested, because the file was just fetched for another item".into());
-        record.file = Some(file);
+        record.file = Some(file.into());
         Stats::add(&self.watch.stats.pages, 1);
         Stats::add(&self.watch.stats.ok, 1);
         self.recorded(work, record, None, UrlOutcome::Fetched, None, Outcome::Done { units: 1, bytes: 0 })
@@ -165,7 +165,7 @@ impl Visitor {
             }
             _ => Err("it redirects out of scope; allow the target with --assets-host".to_owned()),
         };
-        let file = known.map_or_else(fetched, Ok);
+        let file = known.map_or_else(fetched, |file| Ok(*file));
         match &file {
             Ok(file) => {
                 self.stored_files.put(self.file_entry(work, record), file);

@@ -68,7 +68,6 @@ impl Visitor {
             };
             kept.extend(is_wanted.then_some(item));
         }
-        output.discount_duplicates();
         Some(kept)
     }
 

@@ -29,12 +29,12 @@ pub(super) struct Draft {
     pub items: Bytes,
     pub skips: Skips,
     /// A download that needed no request.
-    pub file: Option<StoredFile>,
+    pub file: Option<Box<StoredFile>>,
 }
 
 impl Visitor {
     pub(super) fn blank_record(&self, work: &LeasedTask, revisit: Revisit) -> Draft {
-        let request = revisit.request.as_ref().map(|request| request.record());
+        let request = revisit.request.as_ref().map(|request| Box::new(request.record()));
         let (task, tracking) = (&work.task, self.tracking(work, revisit));
         let page = PageRecord {
             url: task.url.clone(),
