@@ -122,7 +122,7 @@ rules: [{name: r, key: id, fields: {id: {json: $.id}, seen: {json: $.seen}}, fol
 fn a_listing_goes_on_from_its_own_url_after_a_redirect() {
     let site = Site::start();
     site.host("a.test", |request: &Request| {
-        match (request.query().strip_prefix("page="), request.path.strip_prefix("/list/")) {
+        match (request.query().strip_prefix("page="), request.path_only().strip_prefix("/list/")) {
             (Some(page), None) => Reply::redirect(301, format!("/list/{page}")),
             (_, page) => Reply::html(format!("<li>{}", page.map_or("1", |page| page.min("4")))),
         }
@@ -137,6 +137,12 @@ fn a_listing_goes_on_from_its_own_url_after_a_redirect() {
         items(&job).iter().map(|item| item["data"]["n"].clone()).collect::<Vec<_>>(),
         ["1", "2", "3", "4"]
     );
+
+    let rules = "rules: [{name: r, each: {css: li}, paginate: {param: page}, fields: {n: {css: li}}}]";
+    self::job(&site, "/list?page=1", rules).complete(DEADLINE).says(&["use `paginate` with `url`"]);
+    let by_url = self::job(&site, "/list?page=1", &rules.replace("param: page", "url: '/list/{{ page }}'"));
+    assert!(!by_url.complete(DEADLINE).stderr.contains("warning"));
+    assert_eq!(items(&by_url).len(), 4);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! What the results of rules mean for the page's next visit.
 
+use dolomedes_rules::Planned;
 use dolomedes_sink::items::Output;
 
 use super::{Visitor, record::Draft};
@@ -19,6 +20,26 @@ impl Visitor {
         if has_dependents && self.run.only_changes && record.tracking.round() > 0 {
             let text = "items of requests with carried values or a body are not marked `gone` when no page makes the request any more";
             self.watch.warn("recrawls", &self.job, self.clock.now_ms(), text.to_owned());
+        }
+        // The redirect of a plain link does not remember the URL that had the parameter.
+        let page = &record.page;
+        if page.hops > 0 && !page.url.contains('?') && record.tracking.request().is_plain() {
+            let is_on_target = |next: &Planned| {
+                next.request.paging.is_some() && next.url.as_str().starts_with(&format!("{}?", page.url))
+            };
+            let is_numbered = page
+                .url
+                .trim_end_matches('/')
+                .rsplit('/')
+                .next()
+                .is_some_and(|it| it.contains(|c: char| c.is_ascii_digit()));
+            if is_numbered && output.next_page.as_ref().is_some_and(is_on_target) {
+                let text = format!(
+                    "a listing was redirected to {}, where `param` may have no effect; if it ends early, use `paginate` with `url`",
+                    page.url
+                );
+                self.watch.warn("listings", &self.job, self.clock.now_ms(), text);
+            }
         }
         let keyed = output.held.iter().filter(|item| item.key.is_some()).count();
         let tracking = &mut record.tracking;
