@@ -178,7 +178,7 @@ pub(super) async fn warn(shared: Arc<Shared>) {
     futures_util::future::join_all(shared.groups.values().map(warn)).await;
 }
 
-async fn refresh(shared: &Arc<Shared>) -> dolomedes_storage::Result<()> {
+pub(super) async fn refresh(shared: &Arc<Shared>) -> dolomedes_storage::Result<()> {
     let shared = shared.clone();
     let reading = tokio::task::spawn_blocking(move || shared.refresh_from_rows().map(drop));
     reading.await.unwrap_or(Ok(()))

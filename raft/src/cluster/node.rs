@@ -304,6 +304,15 @@ impl ClusterNode {
         self.shared.draining.load(Relaxed)
     }
 
+    /// On the leader of group 0, makes a change of its own desired state count before the next heartbeat.
+    #[doc(hidden)]
+    pub async fn reread_drain(&self) {
+        // After an error, that heartbeat tries again and reports it.
+        if super::heartbeat::refresh(&self.shared).await.is_ok() {
+            self.shared.draining.store(self.shared.is_to_drain(self.shared.number), Relaxed);
+        }
+    }
+
     /// Checks that a node is not known to be removed.
     ///
     /// # Errors

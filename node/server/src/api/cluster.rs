@@ -182,6 +182,7 @@ impl Cluster for ClusterService {
                 life: None,
             };
             submit(&group, command, None).await?;
+            self.api.node.reread_drain().await;
             Ok(v1::DrainNodeReply {})
         };
         self.api.serve(META, request, here, there!(drain_node)).await
