@@ -118,6 +118,16 @@ impl CookieJar {
         if header.is_empty() { None } else { HeaderValue::from_bytes(&syntax::to_bytes(&header)).ok() }
     }
 
+    /// The names and values that a script on the page at `url` may read.
+    #[doc(hidden)]
+    pub fn for_scripts(&self, partition: u64, url: &Url) -> Vec<(String, String)> {
+        let Some(key) = site(url).map(|site| (partition, site)) else { return Vec::new() };
+        let mut shard = self.shard(&key);
+        let cookies = shard.get_mut(&key).map(|site| site.store.matches(url)).unwrap_or_default();
+        let readable = cookies.into_iter().filter(|cookie| cookie.http_only() != Some(true));
+        readable.map(|cookie| (cookie.name().to_owned(), cookie.value().to_owned())).collect()
+    }
+
     /// Stores the `Set-Cookie` headers of a response from `url`. Returns whether the jar changed.
     pub fn store(&self, partition: u64, url: &Url, headers: &HeaderMap) -> bool {
         let mut values = headers.get_all(header::SET_COOKIE).iter().take(MAX_PER_RESPONSE).peekable();

@@ -4,7 +4,9 @@
 
 #[allow(deprecated, reason = "defines the deprecated items")]
 pub mod compat;
+pub mod outline;
 pub mod scan;
 pub mod sitemap;
 pub mod trap;
 pub mod url;
+mod visible;

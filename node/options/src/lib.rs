@@ -15,7 +15,9 @@ mod secret;
 pub mod units;
 pub mod versions;
 
-pub use options::{CrawlOptions, HttpChoice, JobOptions, NetworkOptions, PolitenessBy, Switch};
+pub use options::{
+    BrowserOptions, CrawlOptions, HttpChoice, JobOptions, NetworkOptions, PolitenessBy, RenderOptions, Switch,
+};
 pub use recrawl::{ChangeBy, Every};
 pub use secret::SecretPem;
 

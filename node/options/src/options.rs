@@ -7,7 +7,7 @@ use std::{net::IpAddr, path::PathBuf};
 
 use clap::{Args, ValueEnum};
 use dolomedes_document::url::scope::ScopeKind;
-use dolomedes_rules::ContentFormat;
+use dolomedes_rules::{ContentFormat, RenderMode};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -256,6 +256,46 @@ options! {
 }
 
 options! {
+    /// Unresolved options that say which pages are rendered, and how.
+    RenderOptions {
+    /// Run the pages' JavaScript in a browser [default: never]
+    #[arg(long, value_name = "WHEN", help_heading = "Rendering")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    render: Option<RenderMode> [since 3],
+    /// Always render the URLs that match this regular expression (repeatable)
+    #[arg(long, value_name = "RE", help_heading = "Rendering")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    render_url: Vec<String> [since 3],
+    /// Never render the URLs that match this regular expression, unless a rule says so (repeatable)
+    #[arg(long, value_name = "RE", help_heading = "Rendering")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    no_render_url: Vec<String> [since 3],
+    /// Time for a page and its steps in the browser, after which it is read as it is [default: 30s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Rendering")]
+    #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
+    render_timeout: Option<u64> [since 3],
+    /// Also fetch the images and fonts of rendered pages
+    #[arg(long, help_heading = "Rendering")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    render_images: bool [since 3],
+    }
+}
+
+options! {
+    /// The browser of this machine. A job cannot choose it, because it is a program to run.
+    BrowserOptions {
+    /// The Chromium to render with, or `none` [default: chromium-headless-shell, chromium or google-chrome on PATH]
+    #[arg(long, value_name = "PATH", env = "DOLOMEDES_BROWSER", help_heading = "Rendering")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    browser: Option<PathBuf>,
+    /// Maximum browsers, each of which renders one page at a time [default: 3 per core, at most 1 per GiB of memory and 32]
+    #[arg(long, value_name = "N", help_heading = "Rendering")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    browsers: Option<u32>,
+    }
+}
+
+options! {
     /// Unresolved options shared by local crawls and cluster jobs. All are optional.
     JobOptions {
     /// Also write WARC 1.1 files with an index to OUT/warc
@@ -409,6 +449,15 @@ options! {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     retry_status: Vec<u16> [since 3],
 
+    /// Rendering options.
+    #[command(flatten)]
+    #[serde(flatten)]
+    rendering: RenderOptions,
+    /// Save a PNG of each rendered page in OUT/files; implies --render-images, and --render always unless it is given
+    #[arg(long, help_heading = "Rendering")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    screenshot: bool [since 3],
+
     /// Network options.
     #[command(flatten)]
     #[serde(flatten)]
@@ -450,6 +499,10 @@ options! {
     #[command(flatten)]
     #[serde(flatten)]
     job: JobOptions,
+    /// The browser.
+    #[command(flatten)]
+    #[serde(flatten)]
+    browser: BrowserOptions,
 
     /// Print the summary as JSON
     #[arg(long, help_heading = "Output")]

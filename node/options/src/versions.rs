@@ -3,10 +3,10 @@
 
 use dolomedes_rules::RuleSet;
 
-use crate::{JobOptions, NetworkOptions};
+use crate::{JobOptions, NetworkOptions, RenderOptions};
 
 fn all() -> impl Iterator<Item = &'static (&'static str, u32)> {
-    JobOptions::VERSIONS.iter().chain(NetworkOptions::VERSIONS)
+    JobOptions::VERSIONS.iter().chain(NetworkOptions::VERSIONS).chain(RenderOptions::VERSIONS)
 }
 
 /// The newest version that added an option.

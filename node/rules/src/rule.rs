@@ -9,6 +9,7 @@ use url::Url;
 use super::convert::Conversion;
 use super::document::{Format, Page};
 use super::json::Projection;
+use super::render::Rendering;
 use super::request::paginate::Paginate;
 use super::request::plan::{Parameter, Plan, UrlTemplate};
 use super::request::start::Start;
@@ -137,6 +138,7 @@ pub(super) struct Rule {
     pub key: Vec<String>,
     pub follow: Vec<Link>,
     pub paginate: Option<Paginate>,
+    pub rendering: Rendering,
 }
 
 /// A rule's `match`. An empty list accepts every page.

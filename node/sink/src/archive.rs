@@ -22,13 +22,17 @@ pub const MAX_BODY: u64 = 64 << 20;
 pub(crate) const CANONICAL_URI: &str = "Dolomedes-Canonical-URI";
 /// Our extension field for the `request` of a page's record.
 pub(crate) const REQUEST: &str = "Dolomedes-Request";
+/// Our extension field that marks a browser's `input`, which is a rendered page or one of its resources, and its `output`.
+pub(crate) const RENDERING: &str = "Dolomedes-Rendering";
 
-/// A `response` or `revisit` record.
+/// A `response` or `revisit` record, or the `conversion` record of a rendered DOM.
 pub struct Capture {
     /// The requested URL, in canonical form if the record has that.
     pub url: Url,
     /// What a rule has added to the request.
     pub request: Option<dolomedes_rules::RequestRecord>,
+    /// Whether it only served to render a page, whose DOM is another capture.
+    pub is_rendering_input: bool,
     /// When it was fetched, as the archive states it.
     pub date: String,
     /// `WARC-Payload-Digest`, by which a revisit names its original.
@@ -73,6 +77,7 @@ impl Reader {
                     Some(Capture {
                         url,
                         request: serde_json::from_str(&field(REQUEST)).ok(),
+                        is_rendering_input: field(RENDERING) == "input",
                         truncated: fields.contains_key("warc-truncated"),
                         date: field("warc-date").into_owned(),
                         digest: field("warc-payload-digest").into_owned(),
@@ -85,6 +90,21 @@ impl Reader {
                         headers,
                     })
                 }
+                (Some(url), "conversion") if field(RENDERING) == "output" => Some(Capture {
+                    url,
+                    request: serde_json::from_str(&field(REQUEST)).ok(),
+                    is_rendering_input: false,
+                    truncated: false,
+                    date: field("warc-date").into_owned(),
+                    digest: String::new(),
+                    status: 200,
+                    body: Some(body(&mut block, &HeaderMap::new())?),
+                    headers: fields
+                        .get(header::CONTENT_TYPE)
+                        .map(|it| (header::CONTENT_TYPE, it.clone()))
+                        .into_iter()
+                        .collect(),
+                }),
                 _ => None,
             };
             io::copy(&mut block, &mut io::sink())?;

@@ -7,9 +7,9 @@ mod outcome;
 mod page;
 mod skip;
 
-pub use self::page::OptionalKeys;
+pub use self::page::{OptionalKeys, RenderRecord};
 pub use self::{
-    envelope::{Capture, Envelope, Exchange, Extras, Truncated},
+    envelope::{Capture, Envelope, Exchange, Extras, Rendering, Truncated},
     file::{FILES_DIR, StoredFile},
     outcome::UrlOutcome,
     page::{LinkCounts, PageRecord, RobotsFlags, Timings, Word, blake3_digest, millis},

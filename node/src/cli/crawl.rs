@@ -57,7 +57,11 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
     }
     let signal = if stop.is_cancelled() { signalled.await.ok() } else { None };
     let summary = result?;
-    print(&FullSummary { summary: &summary, skips: watch.stats.skips() }, output.json, stdout_is_sink)?;
+    print(
+        &FullSummary { summary: &summary, skips: watch.stats.skips(), shells: watch.stats.shells() },
+        output.json,
+        stdout_is_sink,
+    )?;
     Ok(match (summary.end, signal) {
         (End::Stopped, Some(number)) => Exit::Stopped(number),
         (End::Stopped, None) => Exit::Failed,

@@ -101,6 +101,7 @@ impl Run {
                     eprintln!("dolomedes: {error:#}");
                     complete = false;
                 }
+                Ok(Capture { is_rendering_input: true, .. }) => {}
                 Ok(Capture { status: 0, url, .. }) => {
                     eprintln!("warning: {url}: the record has no HTTP response")
                 }

@@ -1,18 +1,18 @@
 //! `dolomedes fetch`: fetches one URL and shows its redirects, protocol, TLS, timings, headers and robots
 //! verdict.
 
-use std::{io::Write as _, time::Duration};
+use std::{io::Write as _, path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
 use clap::Args;
 use dolomedes_crawl::{
-    config::{self, NetworkConfig},
-    crawl::{Hsts, MAX_HOPS, Requester, ResponseClass, classify},
+    config::{self, NetworkConfig, RenderConfig},
+    crawl::{Dom, Hsts, MAX_HOPS, RenderTarget, Renderer, Requester, ResponseClass, classify},
     robots::VerdictKind,
 };
 use dolomedes_document::url::host_key::host_key;
 use dolomedes_netproto::fetch::{FetchFailure, Fetched, Timings};
-use dolomedes_options::{NetworkOptions, clock::Clock};
+use dolomedes_options::{BrowserOptions, NetworkOptions, RenderOptions, clock::Clock};
 use dolomedes_sink::record::{blake3_digest, millis};
 use serde_json::{Value, json};
 use url::Url;
@@ -25,7 +25,14 @@ pub(super) struct FetchArgs {
     url: String,
     #[command(flatten)]
     network: NetworkOptions,
-    /// Print the decoded body of the last response instead of the report
+    #[command(flatten)]
+    rendering: RenderOptions,
+    /// Save a PNG of the rendered page in this file; implies --render always
+    #[arg(long, value_name = "FILE", help_heading = "Rendering")]
+    screenshot: Option<PathBuf>,
+    #[command(flatten)]
+    browser: BrowserOptions,
+    /// Print the decoded body of the last response, or its rendered DOM, instead of the report
     #[arg(long)]
     body: bool,
     /// Print one JSON object
@@ -39,7 +46,23 @@ pub(super) fn run(args: FetchArgs) -> anyhow::Result<Exit> {
     super::proxy_variables::warn(&args.network);
     let network = config::resolve::network(&args.network).map_err(Usage)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let hops = runtime.block_on(fetch(url, &network, !args.body))?;
+    let mut render =
+        RenderConfig::resolve(&args.rendering, args.screenshot.is_some(), None).map_err(Usage)?;
+    render.pool = config::browsers(&args.browser).map_err(Usage)?;
+    let hops = runtime.block_on(async {
+        let renderer = Renderer::start(render, &network).await.map_err(Usage)?;
+        fetch(url, &network, renderer, !args.body).await
+    })?;
+    let dom = hops.last().and_then(|hop| hop.dom.as_ref());
+    dom.iter().flat_map(|dom| &dom.notes).for_each(|note| eprintln!("warning: {note}"));
+    if let Some(path) = &args.screenshot {
+        match dom.and_then(|dom| dom.screenshot.as_ref()) {
+            Some(png) => {
+                std::fs::write(path, png).with_context(|| format!("cannot write `{}`", path.display()))?
+            }
+            None => eprintln!("warning: no screenshot was saved, because no page was rendered"),
+        }
+    }
     let good = hops.last().is_some_and(|hop| {
         hop.note.is_none() && hop.exchange.as_ref().is_ok_and(|response| !response.status.is_server_error())
     });
@@ -52,9 +75,15 @@ struct Hop {
     robots: Option<Value>,
     exchange: Result<Fetched, FetchFailure>,
     note: Option<String>,
+    dom: Option<Dom>,
 }
 
-async fn fetch(mut url: Url, network: &NetworkConfig, with_robots: bool) -> anyhow::Result<Vec<Hop>> {
+async fn fetch(
+    mut url: Url,
+    network: &NetworkConfig,
+    renderer: Option<Renderer>,
+    with_robots: bool,
+) -> anyhow::Result<Vec<Hop>> {
     let requester =
         Requester::new(network, false, 2_000, Clock::start())?.with_seeds(&[url.to_string()], &[]);
     let mut hops: Vec<Hop> = Vec::new();
@@ -95,7 +124,22 @@ async fn fetch(mut url: Url, network: &NetworkConfig, with_robots: bool) -> anyh
             | ResponseClass::Retry(_)
             | ResponseClass::Failed(_) => Ok(None),
         };
-        hops.push(Hop { url: url.clone(), robots, exchange, note: None });
+        let mut dom = None;
+        if let Some((renderer, response)) =
+            renderer.as_ref().zip(exchange.as_ref().ok().filter(|it| it.status.is_success()))
+        {
+            let target = RenderTarget {
+                url: &url,
+                requested: &url,
+                request: &Default::default(),
+                response,
+                rules: None,
+                round: 0,
+            };
+            dom = renderer.dom(&requester, target).await?;
+        }
+        let next = next.map(|next| next.or_else(|| dom.as_ref()?.navigation.clone()));
+        hops.push(Hop { url: url.clone(), robots, exchange, note: None, dom });
         let end = match next {
             Ok(Some(target)) if hops.len() > MAX_HOPS => {
                 Some(format!("not followed to {target}: {MAX_HOPS} redirects"))
@@ -131,9 +175,11 @@ fn print(hops: &[Hop], args: &FetchArgs) -> std::io::Result<()> {
         return writeln!(out, "{}", json!({ "hops": hops }));
     }
     if args.body {
-        return match hops.last().map(|hop| &hop.exchange) {
-            Some(Ok(response)) => out.write_all(&response.body),
-            Some(Err(failure)) => {
+        return match hops.last().map(|hop| (&hop.exchange, &hop.dom)) {
+            Some((Ok(response), dom)) => {
+                out.write_all(&dom.as_ref().map_or(response, |dom| &dom.response).body)
+            }
+            Some((Err(failure), _)) => {
                 eprintln!("dolomedes: {failure}");
                 Ok(())
             }
@@ -143,9 +189,18 @@ fn print(hops: &[Hop], args: &FetchArgs) -> std::io::Result<()> {
     for hop in hops {
         let json = hop_json(hop);
         writeln!(out, "{}", hop.url)?;
-        for key in
-            ["error", "note", "status", "protocol", "remote_addr", "tls", "robots", "timings_ms", "body"]
-        {
+        for key in [
+            "error",
+            "note",
+            "status",
+            "protocol",
+            "remote_addr",
+            "tls",
+            "robots",
+            "timings_ms",
+            "body",
+            "render",
+        ] {
             if let Some(value) = json.get(key).filter(|value| !value.is_null()) {
                 writeln!(out, "  {key:<12}{}", for_people(value))?;
             }
@@ -173,6 +228,10 @@ fn for_people(value: &Value) -> String {
 
 fn hop_json(hop: &Hop) -> Value {
     let mut json = json!({ "url": hop.url.as_str(), "note": hop.note, "robots": hop.robots });
+    if let Some(dom) = &hop.dom {
+        json["render"] = json!(dom.record);
+        json["render"]["notes"] = json!(dom.notes);
+    }
     let fields = match &hop.exchange {
         Ok(response) => json!({
             "status": response.status.as_u16(),

@@ -90,6 +90,8 @@ pub(super) struct NodeArgs {
     #[command(flatten)]
     job_policy: PolicyFlags,
     #[command(flatten)]
+    browser: dolomedes_options::BrowserOptions,
+    #[command(flatten)]
     http: web::HttpArgs,
     #[command(flatten)]
     scaling: PolicyArgs,
@@ -140,7 +142,8 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
 async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
-    let policy = Policy::new(&args.job_policy).map_err(Usage)?;
+    let mut policy = Policy::new(&args.job_policy).map_err(Usage)?;
+    policy.browsers = dolomedes_crawl::config::browsers(&args.browser).map_err(Usage)?;
     let place = args
         .snapshots
         .as_deref()

@@ -3,6 +3,7 @@
 mod bounds;
 mod job;
 mod network;
+mod render;
 pub mod resolve;
 mod resume;
 mod run;
@@ -10,12 +11,14 @@ pub mod transport;
 
 use std::path::PathBuf;
 
+pub use dolomedes_browser::Pool as Browsers;
 use dolomedes_rules::Content;
 use dolomedes_sink::sink::{SinkConfig, SinkSettings};
 
 pub use self::{
     job::JobSpec,
     network::{NetworkConfig, USER_AGENT},
+    render::{RenderConfig, browsers},
     run::RunConfig,
 };
 
@@ -40,6 +43,8 @@ pub struct CrawlConfig {
     pub network: NetworkConfig,
     /// What to extract from pages.
     pub extract: ExtractConfig,
+    /// Which pages to render.
+    pub render: RenderConfig,
     /// Where records go besides the default files.
     pub sinks: SinkConfig,
     /// What to print.

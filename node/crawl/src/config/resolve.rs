@@ -12,7 +12,9 @@ use dolomedes_sink::{items::RuleVersion, sink::SinkConfig};
 use url::Url;
 
 pub use super::network::network;
-use super::{CrawlConfig, ExtractConfig, JobSpec, OutputConfig, RunConfig, bounds::MAX_DEADLINE};
+use super::{
+    CrawlConfig, ExtractConfig, JobSpec, OutputConfig, RenderConfig, RunConfig, bounds::MAX_DEADLINE,
+};
 
 /// Longest start URL before canonicalization.
 const MAX_SEED_BYTES: usize = 16 << 10;
@@ -41,7 +43,8 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
         "--out and --data-dir must be different directories; both are `{}`",
         out.display()
     );
-    let config = job(seeds, &options.job, data_dir, out)?;
+    let mut config = job(seeds, &options.job, data_dir, out)?;
+    config.render.pool = super::browsers(&options.browser)?;
     if options.seeds.is_none() {
         require_start(&config)?;
     }
@@ -72,10 +75,19 @@ pub fn job(
         ensure!(!options.only_changes, "--only-changes selects items; add --rules");
         ensure!(options.change_by != Some(ChangeBy::Items), "--change-by items compares items; add --rules");
     }
+    let version = match (&options.rules, &options.rules_text) {
+        (Some(path), _) => Some(RuleVersion::load(path)?),
+        (None, text) => text.clone().map(RuleVersion::parse).transpose().context("in --rules-text")?,
+    };
     Ok(CrawlConfig {
         data_dir,
         fresh: false,
-        extract: extraction(options)?,
+        render: RenderConfig::resolve(
+            &options.rendering,
+            options.screenshot,
+            version.as_ref().map(|it| &it.rules),
+        )?,
+        extract: extraction(options, version),
         sinks: SinkConfig::parse(options)?,
         retry_failed: false,
         refresh: false,
@@ -87,18 +99,14 @@ pub fn job(
     })
 }
 
-fn extraction(options: &JobOptions) -> anyhow::Result<ExtractConfig> {
-    let version = match (&options.rules, &options.rules_text) {
-        (Some(path), _) => Some(RuleVersion::load(path)?),
-        (None, text) => text.clone().map(RuleVersion::parse).transpose().context("in --rules-text")?,
-    };
+fn extraction(options: &JobOptions, version: Option<RuleVersion>) -> ExtractConfig {
     let format = options.content.or(options.main_content.then_some(ContentFormat::Text));
-    Ok(ExtractConfig {
+    ExtractConfig {
         rules: version.map(|version| version.text),
         rules_file: options.rules.clone(),
         metadata: options.metadata,
         content: format.map(|format| Content { format, main: options.main_content }),
-    })
+    }
 }
 
 /// Refuses a job that has neither seeds nor rules with `start`.

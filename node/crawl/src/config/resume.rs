@@ -60,6 +60,9 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["follow-logout"], Warns(|it| switch(it.run.follow_logout))),
     (&["skipped"], Warns(|it| switch(it.run.skipped))),
     (&["traps"], Warns(|it| switch(it.run.traps))),
+    (&["render", "render-url", "no-render-url"], Warns(|it| it.render.selection())),
+    (&["screenshot"], Warns(|it| switch(it.render.screenshot))),
+    (&["render-timeout", "render-images", "browser", "browsers"], Applies),
     // A new Cookie header also drops the stored cookies.
     (&["header", "credentials-host", "middleware", "send-traceparent"], Applies),
     (&["urls", "seeds", "data-dir", "config", "fresh", "retry-failed"], Applies),
@@ -146,6 +149,7 @@ mod tests {
             "max-depth" | "max-body" => "=1",
             "content" => "=html",
             "traps" => "=off",
+            "render" => "=auto",
             "assets-host" => "=b.test",
             _ => "",
         };

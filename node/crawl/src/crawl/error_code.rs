@@ -17,6 +17,10 @@ pub enum ErrorCode {
     Challenge,
     /// The login failed, or did not give access to the page.
     Login,
+    /// The browser crashed, froze or did not start.
+    Browser,
+    /// A script or data request of a rendered page failed. Only an attempt has this code, never a record.
+    Resource,
     /// A redirect names no target.
     RedirectWithoutLocation,
     /// A redirect's target is not a URL.
@@ -47,6 +51,8 @@ impl ErrorCode {
             Self::Body(cut) => cut.as_str(),
             Self::Challenge => "challenge",
             Self::Login => "login_failed",
+            Self::Browser => "browser_failed",
+            Self::Resource => "resource_failed",
             Self::RedirectWithoutLocation => "redirect_without_location",
             Self::RedirectInvalid => "redirect_invalid",
             Self::RedirectScheme => "redirect_scheme",

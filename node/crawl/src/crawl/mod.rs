@@ -26,7 +26,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use dolomedes_document::url::scope::{Scope, ScopeKind};
 use dolomedes_options::{PolitenessBy, clock::Clock};
-use dolomedes_raft::{embedded::Embedded, group::Group};
+use dolomedes_raft::{command::QueueState, embedded::Embedded, group::Group};
 use dolomedes_sink::{sink::WarcOptions, totals::Totals};
 use tokio_util::sync::CancellationToken;
 
@@ -38,6 +38,7 @@ pub use self::{
         challenge::vendor as challenge_vendor,
         classify::{ResponseClass, classify},
         hsts::Hsts,
+        render::{Dom, Renderer, Target as RenderTarget},
         request::Requester,
     },
     frontier::{Frontier, Shared},
@@ -101,6 +102,12 @@ async fn run_embedded(
         opened = seeding::open_file(&mut config) => opened.map_err(dolomedes_options::Usage)?,
         () = stop.cancelled() => anyhow::bail!("stopped while waiting for seeds; nothing was changed"),
     };
+    if config.render.is_enabled {
+        stop.run_until_cancelled(config.render.pool.check())
+            .await
+            .transpose()
+            .map_err(dolomedes_options::Usage)?;
+    }
     let offsets = (!config.fresh).then(|| config.data_dir.join("sinks"));
     tokio::select! {
         biased;
@@ -245,6 +252,13 @@ async fn work_on(
     let extractor =
         Arc::new(parse::extractor::Extractor::open(config, frontier, dirs, watch.clone(), clock).await?);
     let version = extractor.current();
+    if !embedded && config.render.is_enabled && attached.before == Some(QueueState::Running) {
+        // Before this node takes any of the job's hosts.
+        stop.run_until_cancelled(config.render.pool.check())
+            .await
+            .transpose()
+            .context("this node leaves the job to the others")?;
+    }
     let roots = version.iter().flat_map(|version| start::roots(&version.rules)).collect::<Vec<_>>();
     let seeds = [&config.job.seeds[..], &roots].concat();
     let mut requester = requester.with_seeds(&seeds, &attached.spec.seeds).for_job(&dirs.job);
@@ -262,6 +276,7 @@ async fn work_on(
         let (identity, has_rounds) = (requester.identity, rules.has_rounds);
         let visitor = Visitor {
             requester,
+            renderer: config.render.is_enabled.then(|| Renderer::for_crawl(config, &rules)),
             frontier: frontier.clone(),
             queue,
             stored_files: fetch::visit::StoredFiles::default(),

@@ -38,7 +38,15 @@ pub(super) async fn add_seeds(
     watch: &Watch,
 ) -> anyhow::Result<()> {
     let canonical = CanonicalRules::for_options(config.job.keep_tracking, config.job.sort_query);
-    let message = |url| crate::seeds::spelled_message(url, &canonical, attached.spec.hash_seed, true);
+    let message = |url| {
+        crate::seeds::spelled_message(
+            url,
+            &canonical,
+            attached.spec.hash_seed,
+            true,
+            config.render.is_enabled,
+        )
+    };
     let seeds = config
         .job
         .seeds

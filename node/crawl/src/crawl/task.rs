@@ -14,6 +14,8 @@ pub const MAX_HOPS: usize = 20;
 
 /// A longer spelling is requested in canonical form.
 const MAX_SPELLING_BYTES: usize = 8 << 10;
+/// How the scope root in [`Task::referrer`] begins. A route begins with `#/` or `#!`, and has no further `#`.
+const ROOT_START: &str = "#h";
 /// Combined by XOR with an entry of [`Task::via`] whose URL was requested in another spelling.
 pub(crate) const RESPELLED: u128 = 1;
 
@@ -43,7 +45,7 @@ pub struct Task {
     /// The page on which it was found first; `None` for seeds.
     ///
     /// A fragment names the scope root: the seed that this task descends from, if that seed is not in the job's stored
-    /// list (a redirect target, or a streamed seed). Requested URLs have no fragment, and 0.1.0 can still read the task.
+    /// list (a redirect target, or a streamed seed). It follows the referring page's own route, if that has one. 0.1.0 can still read the task.
     pub referrer: Option<String>,
 }
 
@@ -80,12 +82,14 @@ impl Task {
 
     /// The referring page, without the scope root.
     pub(crate) fn referrer_url(&self) -> Option<&str> {
-        self.referrer.as_deref()?.split('#').next()
+        let referrer = self.referrer.as_deref()?;
+        Some(referrer.find(ROOT_START).map_or(referrer, |at| &referrer[..at]))
     }
 
     /// See [`Task::referrer`].
     pub(super) fn scope_root(&self) -> Option<&str> {
-        Some(self.referrer.as_deref()?.split_once('#')?.1)
+        let referrer = self.referrer.as_deref()?;
+        Some(&referrer[referrer.find(ROOT_START)? + 1..])
     }
 
     /// The value of [`Task::referrer`] for a link on `page`.
@@ -163,12 +167,16 @@ impl Task {
 /// The path and query of `written`, if they differ from those of its `canonical` form. They are what is requested.
 pub(crate) fn spelling<'a>(written: &'a Url, canonical: &Url) -> Option<&'a str> {
     let tail = &written[Position::BeforePath..Position::AfterQuery];
-    (tail != &canonical[Position::BeforePath..] && tail.len() <= MAX_SPELLING_BYTES).then_some(tail)
+    (tail != &canonical[Position::BeforePath..Position::AfterQuery] && tail.len() <= MAX_SPELLING_BYTES)
+        .then_some(tail)
 }
 
 /// The inverse of [`spelling`].
 pub(crate) fn respell(canonical: &Url, spelling: &str) -> Option<Url> {
-    let written = Url::parse(&[&canonical[..Position::BeforePath], spelling].concat()).ok()?;
+    let written = Url::parse(
+        &[&canonical[..Position::BeforePath], spelling, &canonical[Position::AfterQuery..]].concat(),
+    )
+    .ok()?;
     (written.origin() == canonical.origin()).then_some(written)
 }
 

@@ -63,6 +63,8 @@ pub struct Call<'a> {
     pub(crate) cookies: Vec<u8>,
     /// A mirror has a jar of its own, because cookies do not tell ports or a domain's hosts apart.
     pub(crate) is_mirrored: bool,
+    /// Made by a page that may not use the crawl's login, so it is sent without the crawl's credentials and cookies.
+    pub(crate) is_anonymous: bool,
     /// The host's politeness delay, for a step that sends several requests to it.
     pub(crate) pause: Duration,
 }
@@ -79,6 +81,7 @@ impl Call<'_> {
             proxy: None,
             cookies: Vec::new(),
             is_mirrored: false,
+            is_anonymous: false,
         }
     }
 

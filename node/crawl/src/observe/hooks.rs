@@ -3,6 +3,7 @@
 use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
+use dolomedes_browser::{Error as BrowserError, Rendered};
 use dolomedes_netproto::fetch::{FetchFailure, Fetched, Fetcher, Request};
 use dolomedes_raft::command::{NewMessage, PutStatus};
 use dolomedes_sink::record::PageRecord;
@@ -109,6 +110,12 @@ impl Requests {
         self.job = Some(super::job_label(job));
     }
 
+    /// Call it before a page is given to the browser.
+    pub(crate) fn render(&self) -> Render<'_> {
+        let span = traces::current().map(|attempt| Span::child("html.render", SpanKind::Internal, &attempt));
+        Render { job: self.job.as_ref(), span, started: Instant::now() }
+    }
+
     /// [`Fetcher::send`], observed.
     pub(crate) async fn fetch(
         &self,
@@ -151,6 +158,35 @@ impl Requests {
             describe(span, &exchange);
         }
         exchange
+    }
+}
+
+/// A page's time in the browser: the span `html.render`.
+pub(crate) struct Render<'a> {
+    job: Option<&'a KeyValue>,
+    span: Option<Span>,
+    started: Instant,
+}
+
+impl Render<'_> {
+    pub(crate) fn end(mut self, result: &Result<Rendered, BrowserError>) {
+        let outcome = match result {
+            Ok(rendered) if rendered.is_partial => "partial",
+            Ok(_) => "ok",
+            Err(BrowserError::Crashed) => "crashed",
+            Err(BrowserError::Frozen) => "frozen",
+            Err(BrowserError::Start(_) | BrowserError::Command(_)) => "failed",
+        };
+        if let Some(span) = &mut self.span {
+            span.set("dolomedes.render.result", || outcome);
+            if result.is_err() {
+                span.fail(outcome);
+            }
+        }
+        if let Some((job, instruments)) = self.job.zip(super::instruments()) {
+            let labels = [job.clone(), KeyValue::new("result", outcome)];
+            instruments.render_duration.record(self.started.elapsed().as_secs_f64(), &labels);
+        }
     }
 }
 

@@ -42,6 +42,7 @@ const FSYNC_BUCKETS: &[f64] =
 struct Instruments {
     requests: Counter<u64>,
     request_duration: Histogram<f64>,
+    render_duration: Histogram<f64>,
     links: Counter<u64>,
     new_links: Counter<u64>,
     fsync_duration: Histogram<f64>,
@@ -73,6 +74,11 @@ fn register() -> Option<Instruments> {
             "crawler_request_duration_seconds",
             "Time to the end of the body",
             REQUEST_BUCKETS,
+        ),
+        render_duration: seconds(
+            "crawler_render_duration_seconds",
+            "Time to render a page, with the wait for a browser",
+            &REQUEST_BUCKETS[5..],
         ),
         links: counter("crawler_links", "Links to follow, including duplicates"),
         new_links: counter("crawler_new_links", "Links that were new to the frontier"),

@@ -11,9 +11,10 @@ mod table;
 mod tests;
 
 use dolomedes_document::url::{
-    canonical::{CanonicalError, CanonicalRules, canonicalize},
+    canonical::{CanonicalError, CanonicalRules},
     fingerprint::fingerprint,
     host_key::host_key,
+    route::page_url,
 };
 use dolomedes_raft::command::NewMessage;
 use url::Url;
@@ -26,17 +27,19 @@ use crate::crawl::{Task, task};
 /// # Errors
 /// If the URL has no canonical form.
 pub fn message(url: Url, rules: &CanonicalRules, hash_seed: u64) -> Result<NewMessage, CanonicalError> {
-    spelled_message(url, rules, hash_seed, false)
+    spelled_message(url, rules, hash_seed, false, false)
 }
 
 /// As [`message`]. `as_written`: the seed is requested as it is given, which needs cluster version 3.
+/// `renders`: a route in its fragment selects the page.
 pub fn spelled_message(
     written: Url,
     rules: &CanonicalRules,
     hash_seed: u64,
     as_written: bool,
+    renders: bool,
 ) -> Result<NewMessage, CanonicalError> {
-    let url = canonicalize(written.clone(), rules)?;
+    let url = page_url(written.clone(), rules, renders)?;
     let task = Task::page(url.as_str().to_owned(), 0);
     let spelling = task::spelling(&written, &url).filter(|_| as_written);
     Ok(NewMessage {

@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
-use memchr::{memchr, memmem};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
+
+use crate::visible::{Part, visible};
 
 /// Distinct words that count towards a template hash.
 const MAX_WORDS: usize = 100_000;
@@ -38,32 +39,6 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
         .filter(|word| !(word.is_ascii() && word.contains(|c: char| c.is_ascii_digit())))
         .flat_map(|word| word.split(char::is_numeric))
         .filter(|word| !word.is_empty())
-}
-
-enum Part<'a> {
-    Text(&'a str),
-    Image(&'a str),
-}
-
-/// A rough scan is enough: markup taken for text only makes two pages look different.
-fn visible<'a>(mut html: &'a str, mut each: impl FnMut(Part<'a>)) {
-    while let Some(open) = memchr(b'<', html.as_bytes()) {
-        each(Part::Text(&html[..open]));
-        html = &html[open..];
-        let hidden = [("<script", "</script"), ("<style", "</style"), ("<!--", "-->")];
-        let skip = match hidden.iter().find(|(start, _)| html.starts_with(start)) {
-            Some((_, end)) => memmem::find(html.as_bytes(), end.as_bytes()),
-            None => Some(0),
-        };
-        let Some(close) = skip.and_then(|skip| Some(skip + memchr(b'>', &html.as_bytes()[skip..])?)) else {
-            break;
-        };
-        if html.get(..4).is_some_and(|name| name.eq_ignore_ascii_case("<img")) {
-            each(Part::Image(&html[..close]));
-        }
-        html = &html[close + 1..];
-    }
-    each(Part::Text(html));
 }
 
 #[cfg(test)]

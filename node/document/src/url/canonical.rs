@@ -147,7 +147,7 @@ pub fn canonicalize(mut url: Url, rules: &CanonicalRules) -> Result<Url, Canonic
     Ok(url)
 }
 
-fn check_length(text: &str, limit: usize) -> Result<(), CanonicalError> {
+pub(super) fn check_length(text: &str, limit: usize) -> Result<(), CanonicalError> {
     if text.len() <= limit {
         return Ok(());
     }

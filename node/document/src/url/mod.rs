@@ -3,6 +3,7 @@
 pub mod canonical;
 pub mod fingerprint;
 pub mod host_key;
+pub mod route;
 pub mod scope;
 
 pub use canonical::{CanonicalError, CanonicalRules, canonicalize};

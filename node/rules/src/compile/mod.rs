@@ -1,6 +1,7 @@
 //! Validates a rule file and compiles its selectors.
 
 mod names;
+mod rendering;
 mod requests;
 
 use std::cell::RefCell;
@@ -13,20 +14,21 @@ use super::RuleError;
 use super::convert::{Conversion, Locale, Type, date_format};
 use super::document::Format;
 use super::json::Projection;
+use super::render::reply_selector;
 use super::rule::{Field, Filter, Rule, RuleSet, Source};
 use super::select::{Attribute, Css, EmbeddedJson, JsonLd, JsonPath, Selector, skips_tbody};
 use super::template::Template;
 use super::xpath::XPath;
 use super::yaml::{Result, Yaml, unknown};
 
-const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "json-ld", "attr", "regex"];
+const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "json-ld", "reply", "attr", "regex"];
 const FIELD_KEYS: &[&str] = &[
     "type", "all", "required", "default", "trim", "locale", "format", "fields", "template", "then",
     "download",
 ];
 const RULE_KEYS: &[&str] = &["name", "match", "each", "fields", "follow", "namespaces", "locale"];
 /// The keys of a rule that need cluster version 3.
-const NEWER_RULE_KEYS: &[&str] = &["within", "when", "emit", "key", "paginate"];
+const NEWER_RULE_KEYS: &[&str] = &["within", "when", "emit", "key", "paginate", "render", "steps"];
 /// What every template of a rule sees.
 const PAGE_NAMES: [&str; 3] = ["url", "page_url", "carried"];
 
@@ -86,6 +88,8 @@ struct Findings {
     carried: Vec<String>,
     /// Whether a template reads `carried` other than by a name.
     uses_all_carried: bool,
+    /// The values of `reply` in the rule that is being compiled.
+    replies: Vec<String>,
 }
 
 impl Scope {
@@ -177,6 +181,7 @@ impl Scope {
             fields,
             follow,
             paginate: yaml.get("paginate").map(|paginate| self.paginate(paginate)).transpose()?,
+            rendering: self.rendering(yaml)?,
         })
     }
 
@@ -305,6 +310,21 @@ impl Scope {
             .collect::<Result<_>>()?;
         let regex = yaml.compile_at("regex", regex)?;
         let source = |selector: Box<dyn Selector>| Source { selector, regex: regex.clone() };
+        if let Some(text) = yaml.string_at("reply")? {
+            forbid(
+                yaml,
+                &["css", "xpath", "json-ld", "attr"],
+                "cannot be next to `reply`; use `first-of` for a fallback",
+            )?;
+            if paths.is_empty() {
+                return Err(yaml.error("`reply` gives JSON; add `json:`"));
+            }
+            let containers =
+                Box::new(Css::compile(&reply_selector(&text)).map_err(|error| yaml.error(error))?);
+            self.extended_if(true);
+            self.findings.borrow_mut().replies.push(text);
+            return Ok(vec![source(Box::new(EmbeddedJson { containers, paths }))]);
+        }
         if let Some(types) = yaml.get("json-ld") {
             forbid(
                 yaml,

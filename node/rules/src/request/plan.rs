@@ -64,7 +64,9 @@ impl UrlTemplate {
 }
 
 pub(crate) fn crawlable(mut url: Url) -> Option<Url> {
-    url.set_fragment(None);
+    // The crawl drops a route unless it renders.
+    let route = dolomedes_document::url::route::of(&url).map(str::to_owned);
+    url.set_fragment(route.as_deref());
     (matches!(url.scheme(), "http" | "https") && url.as_str().len() <= MAX_URL).then_some(url)
 }
 

@@ -2,7 +2,7 @@
 //! does not check.
 
 use anyhow::{Context as _, bail, ensure};
-use dolomedes_crawl::middleware;
+use dolomedes_crawl::{config::Browsers, middleware};
 use dolomedes_netproto::fetch::StaticNames;
 use dolomedes_options::{JobOptions, NetworkOptions, redact};
 use dolomedes_sink::sink::{RemoteSink, SinkPattern};
@@ -43,6 +43,8 @@ pub struct Policy {
     nets: Vec<IpNet>,
     /// As [`endpoint`] gives them. `None` allows any.
     proxies: Option<Vec<String>>,
+    /// The browsers that the node's jobs share.
+    pub browsers: Browsers,
 }
 
 impl Policy {
@@ -68,6 +70,7 @@ impl Policy {
             nets: IpNet::aggregate(allow_job_net),
             proxies: allow_list(allow_job_proxy, |text| Ok(endpoint(&proxy(text)?)))
                 .context("--allow-job-proxy")?,
+            browsers: Browsers::default(),
         })
     }
 

@@ -54,7 +54,8 @@ impl Run {
         let dir = self.dir.clone();
         dolomedes_storage::private::create_dir(&dir)
             .with_context(|| format!("cannot create `{}`", dir.display()))?;
-        let config = spec.config(&dir)?;
+        let mut config = spec.config(&dir)?;
+        config.render.pool = self.policy.browsers.clone();
         let requester =
             Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, self.clock)?;
         let place = JobDirs {

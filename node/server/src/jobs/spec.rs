@@ -5,11 +5,12 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use dolomedes_crawl::{
-    config::{CrawlConfig, resolve},
+    config::{CrawlConfig, RenderConfig, resolve},
     crawl::random_seed,
 };
 use dolomedes_document::url::canonical::CanonicalRules;
 use dolomedes_options::{JobOptions, document::Document, file, redact, versions};
+use dolomedes_sink::items::RuleVersion;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -93,6 +94,14 @@ impl Spec {
     /// How the job's URLs are canonicalized.
     pub(crate) fn canonical_rules(&self) -> CanonicalRules {
         CanonicalRules::for_options(self.options.keep_tracking, self.options.sort_query)
+    }
+
+    /// Whether the job may render pages.
+    pub(crate) fn renders(&self) -> bool {
+        let JobOptions { rendering, screenshot, rules_text, .. } = &self.options;
+        let rules = rules_text.as_deref().and_then(|text| RuleVersion::parse(text.to_owned()).ok());
+        RenderConfig::resolve(rendering, *screenshot, rules.as_ref().map(|it| &it.rules))
+            .is_ok_and(|config| config.is_enabled)
     }
 
     /// Decodes the output of [`bytes`](Self::bytes). Refuses a job with options that this release does not know.

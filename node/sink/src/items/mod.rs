@@ -111,6 +111,8 @@ pub struct Comparison {
     pub only_changes: bool,
     /// The URL in the items' ids, if it is not the requested one, which may hold a session id or stand for several requests.
     pub id_url: Option<String>,
+    /// Whether the page may lack some of its content, so that no item counts as gone.
+    pub is_partial: bool,
 }
 
 impl Comparison {
@@ -392,7 +394,7 @@ fn extract(
         rest.notes
             .push(format!("{dropped} items exceed the output limit of one page; narrow the `each` selector"));
     }
-    if rest.notes.is_empty() {
+    if rest.notes.is_empty() && !with.is_partial {
         lines.extend(with.gone_lines(&digests, input.url.as_str(), &input.fetched_at, version));
         held.extend(with.gone_keys(&digests, input.url.as_str(), &input.fetched_at, version));
     } else {

@@ -95,7 +95,7 @@ impl Truncated {
 const FORMAT: u8 = 1;
 /// The format of records with items: this byte, then [`Extended`].
 const ITEMS_FORMAT: u8 = 2;
-/// The same with a visit, a capture, skipped links or a file.
+/// The same with a visit, a capture, skipped links, a file or a rendering.
 const VISIT_FORMAT: u8 = 3;
 
 #[derive(prost::Message)]
@@ -113,6 +113,11 @@ struct Extended {
     skipped: Bytes,
     #[prost(message, optional, tag = "6")]
     file: Option<StoredFile>,
+    /// Each as in format 1.
+    #[prost(bytes = "bytes", repeated, tag = "7")]
+    resources: Vec<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "8")]
+    dom: Option<Bytes>,
 }
 
 /// What a spool record holds besides its [`Envelope`], so that all of it is committed together.
@@ -126,8 +131,27 @@ pub struct Extras {
     pub capture: Option<Capture>,
     /// Lines of skipped.jsonl.
     pub skipped: Bytes,
-    /// A download.
+    /// A download or a screenshot.
     pub file: Option<StoredFile>,
+    /// For the WARC.
+    pub rendering: Rendering,
+}
+
+/// What a browser has requested for a page, and made of it.
+#[derive(Clone, Debug, Default)]
+pub struct Rendering {
+    /// The exchanges that no earlier page has archived.
+    pub resources: Vec<Exchange>,
+    /// The HTML that the page's record was read from.
+    pub dom: Option<Bytes>,
+}
+
+impl Rendering {
+    /// The approximate size in memory; 0 only if it is empty.
+    pub fn bytes(&self) -> usize {
+        let resources = self.resources.iter().map(|it| it.url.len() + it.request_head.len() + it.body.len());
+        resources.chain(self.dom.iter().map(|dom| dom.len() + 1)).sum()
+    }
 }
 
 /// Identifies a response in the WARC files.
@@ -195,13 +219,21 @@ impl Envelope {
 
     /// The bytes of a spool record with extras, in the oldest format that can hold them.
     #[doc(hidden)]
-    pub fn encode_with(&self, Extras { items, visit, capture, skipped, file }: Extras) -> Vec<u8> {
-        let format = match (&visit, &capture, skipped.is_empty() && file.is_none()) {
+    pub fn encode_with(&self, Extras { items, visit, capture, skipped, file, rendering }: Extras) -> Vec<u8> {
+        let format = match (&visit, &capture, skipped.is_empty() && file.is_none() && rendering.bytes() == 0)
+        {
             (None, None, true) if items.is_empty() => return self.encode(),
             (None, None, true) => ITEMS_FORMAT,
             _ => VISIT_FORMAT,
         };
-        let record = Extended { envelope: self.encode().into(), items, visit, capture, skipped, file };
+        let encode = |exchange| {
+            let mut out = Encoder::with_capacity(1024);
+            encode_exchange(&mut out, exchange);
+            out.finish().into()
+        };
+        let (resources, dom) = (rendering.resources.iter().map(encode).collect(), rendering.dom.clone());
+        let record =
+            Extended { envelope: self.encode().into(), items, visit, capture, skipped, file, resources, dom };
         let mut bytes = Vec::with_capacity(1 + record.encoded_len());
         bytes.push(format);
         record.encode_raw(&mut bytes);
@@ -215,10 +247,18 @@ impl Envelope {
         const PLACE: &str = "a spool record";
         match bytes.first() {
             Some(&(ITEMS_FORMAT | VISIT_FORMAT)) => {
-                let Extended { envelope, items, visit, capture, skipped, file } =
+                let Extended { envelope, items, visit, capture, skipped, file, resources, dom } =
                     Extended::decode(bytes.slice(1..))
                         .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
-                Ok((Self::decode_current(&envelope)?, Extras { items, visit, capture, skipped, file }))
+                let decode = |bytes: &Bytes| {
+                    decode_exchange(&mut Decoder::new("spool record", bytes), |part| bytes.slice_ref(part))
+                };
+                let rendering =
+                    Rendering { resources: resources.iter().map(decode).collect::<Result<_, _>>()?, dom };
+                Ok((
+                    Self::decode_current(&envelope)?,
+                    Extras { items, visit, capture, skipped, file, rendering },
+                ))
             }
             Some(&found) if found > VISIT_FORMAT => Err(Error::UnknownFormat {
                 place: PLACE.into(),

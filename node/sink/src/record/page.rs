@@ -87,6 +87,9 @@ pub struct OptionalKeys {
     /// Where a downloaded file is stored, below OUT.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
+    /// If the page was read from a browser's DOM.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub render: Option<Box<RenderRecord>>,
     /// Items that were dropped because another has their key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duplicate_items: Option<usize>,
@@ -102,6 +105,26 @@ pub struct OptionalKeys {
     /// With `--content`; null if the page has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content: Option<Option<String>>,
+}
+
+/// How a page was rendered.
+#[derive(Clone, Debug, Serialize)]
+pub struct RenderRecord {
+    /// Milliseconds in the browser.
+    pub ms: f64,
+    /// The page's own requests, with those that the cache answered.
+    pub requests: u32,
+    /// Those that were refused, failed or had an error status.
+    pub failed: u32,
+    /// The page's address, if a script has changed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    /// How often each step acted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<u32>,
+    /// The PNG, below OUT.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub screenshot: Option<String>,
 }
 
 /// Milliseconds spent on each phase; null where it did not happen (a reused connection has no `connect`).

@@ -12,7 +12,7 @@ use super::{
     spec::Spec,
     table::{Schema, Source, Table},
 };
-use crate::record::{Capture, Envelope, Extras, StoredFile};
+use crate::record::{Capture, Envelope, Extras, Rendering, StoredFile};
 
 /// The records of one job on one node.
 #[derive(Clone, Debug)]
@@ -38,6 +38,7 @@ pub(super) struct Record {
     /// The items' lines, unless the sink takes only pages.
     pub items: Bytes,
     pub capture: Option<Capture>,
+    pub rendering: Rendering,
     /// A download, if the sink takes items.
     pub file: Option<StoredFile>,
 }
@@ -72,12 +73,14 @@ impl Batch {
         let mut tables = Tables::new(stream, input.columns != Some(Columns::Text));
         let mut records = Vec::new();
         for entry in entries {
-            let (envelope, Extras { items, capture, file, .. }) = Envelope::decode_with_extras(&entry.body)?;
+            let (envelope, Extras { items, capture, file, rendering, .. }) =
+                Envelope::decode_with_extras(&entry.body)?;
             let page = spec.pages.then(|| envelope.line.clone());
             let record = Record {
                 envelope,
                 page,
                 capture,
+                rendering,
                 file: file.filter(|_| spec.items),
                 items: if spec.items { items } else { Bytes::new() },
             };

@@ -175,10 +175,13 @@ impl Delivery {
                     for sink in &mut self.sinks {
                         if entry.seq > sink.delivered_upto() {
                             extras.file.iter().try_for_each(|file| sink.write_file(file))?;
-                            self.unsynced_bytes +=
-                                sink.write_captured(entry.seq, &record, extras.capture.as_ref())?
-                                    + sink.write_items(&extras.items)?
-                                    + sink.write_skipped(&extras.skipped)?;
+                            self.unsynced_bytes += sink.write_captured(
+                                entry.seq,
+                                &record,
+                                extras.capture.as_ref(),
+                                &extras.rendering,
+                            )? + sink.write_items(&extras.items)?
+                                + sink.write_skipped(&extras.skipped)?;
                         }
                     }
                 }

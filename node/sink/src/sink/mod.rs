@@ -60,7 +60,7 @@ pub use spec::{SinkConfig, SinkSettings};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
 use crate::{
-    record::{Capture, Envelope, StoredFile},
+    record::{Capture, Envelope, Rendering, StoredFile},
     totals::Totals,
 };
 
@@ -78,9 +78,15 @@ pub trait Sink: Send {
     /// the bytes added to the sink's files.
     fn write(&mut self, seq: u64, record: &Envelope) -> Result<u64>;
 
-    /// As [`write`](Self::write), with [`Extras::capture`](crate::record::Extras::capture).
+    /// As [`write`](Self::write), with what an archive needs of the record's extras.
     #[doc(hidden)]
-    fn write_captured(&mut self, seq: u64, record: &Envelope, _capture: Option<&Capture>) -> Result<u64> {
+    fn write_captured(
+        &mut self,
+        seq: u64,
+        record: &Envelope,
+        _capture: Option<&Capture>,
+        _rendering: &Rendering,
+    ) -> Result<u64> {
         self.write(seq, record)
     }
 

@@ -82,6 +82,8 @@ struct InitArgs {
     document: String,
     #[command(flatten)]
     network: NetworkOptions,
+    #[command(flatten)]
+    render: pages::RenderArgs,
 }
 
 /// Runs the command.
@@ -101,6 +103,9 @@ async fn init(args: &InitArgs) -> anyhow::Result<Report> {
     let network = resolve::network(&args.network).map_err(Usage)?;
     let seeds: Vec<String> = Pages::url_of(&args.document)?.into_iter().map(String::from).collect();
     let input = Pages::new(&network, &seeds, Duration::from_secs(1))?
+        .rendering(&args.render, &network, None, !seeds.is_empty())
+        .await
+        .map_err(Usage)?
         .open(&args.document, Default::default())
         .await?;
     let draft = on_pool(move || dolomedes_rules::draft(&input.page())).await;

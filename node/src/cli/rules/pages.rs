@@ -1,25 +1,36 @@
 //! The pages that `rules try` and `rules init` read: local files, and URLs fetched as a crawl would.
 
-use std::{collections::HashMap, io::Read as _, path::Path, time::Duration};
+use std::{collections::HashMap, io::Read as _, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use dolomedes_crawl::{
-    config::{NetworkConfig, resolve},
-    crawl::{Hsts, MAX_HOPS, Requester, ResponseClass, classify},
+    config::{self, NetworkConfig, RenderConfig, resolve},
+    crawl::{Hsts, MAX_HOPS, RenderTarget, Renderer, Requester, ResponseClass, classify},
     robots::RobotsVerdict,
 };
 use dolomedes_document::{scan::ContentType, url::host_key};
 use dolomedes_options::{
+    BrowserOptions, RenderOptions,
     clock::{Clock, rfc3339_ms},
     redact,
 };
 use dolomedes_rules::Request;
-use dolomedes_sink::items::Input;
+use dolomedes_sink::items::{Input, RuleVersion};
 use url::Url;
 
 use crate::cli::Usage;
 
+#[derive(clap::Args)]
+pub(super) struct RenderArgs {
+    #[command(flatten)]
+    rendering: RenderOptions,
+    #[command(flatten)]
+    browser: BrowserOptions,
+}
+
 pub(super) struct Pages {
+    renderer: Option<Renderer>,
+    rules: Option<Arc<RuleVersion>>,
     requester: Requester,
     max_body: u64,
     delay: Duration,
@@ -35,6 +46,8 @@ impl Pages {
         let mut requester = Requester::new(network, false, 2_000, clock)?.with_seeds(seeds, &[]);
         requester.announce = Box::new(|text| eprintln!("{text}"));
         Ok(Self {
+            renderer: None,
+            rules: None,
             requester,
             max_body: network.max_body,
             delay,
@@ -42,6 +55,25 @@ impl Pages {
             hsts: Hsts::default(),
             robots: HashMap::new(),
         })
+    }
+
+    /// Renders the pages that the flags or the rules select. A file is read as it is, so it needs no browser.
+    pub(super) async fn rendering(
+        self,
+        args: &RenderArgs,
+        network: &NetworkConfig,
+        rules: Option<Arc<RuleVersion>>,
+        fetches: bool,
+    ) -> anyhow::Result<Self> {
+        let mut render = RenderConfig::resolve(&args.rendering, false, rules.as_ref().map(|it| &it.rules))?;
+        render.pool = config::browsers(&args.browser)?;
+        if render.is_enabled && !fetches {
+            eprintln!(
+                "warning: a file is not rendered; give a URL, or save the DOM with `fetch --render always --body`"
+            );
+            return Ok(self);
+        }
+        Ok(Self { renderer: Renderer::start(render, network).await?, rules, ..self })
     }
 
     /// The URL that a command's argument names, unless it is a file.
@@ -83,7 +115,7 @@ impl Pages {
             let _ = (url.set_username(""), url.set_password(None));
             let exchange = Box::pin(self.requester.fetch(&url, &request, self.delay)).await;
             let class = classify(&url, &exchange);
-            let response = exchange.with_context(|| format!("cannot fetch {url}"))?;
+            let mut response = exchange.with_context(|| format!("cannot fetch {url}"))?;
             self.hsts.learn(&url, &response.headers, self.clock.now_ms());
             match class {
                 ResponseClass::Redirect(target) => {
@@ -95,9 +127,35 @@ impl Pages {
                 ResponseClass::BrokenRedirect(code) => bail!("cannot fetch {url}: {}", code.text()),
                 _ if !response.status.is_success() => bail!("cannot fetch {url}: {}", response.status),
                 _ => {
+                    let (shared, mut dom) = (Arc::new(request), None);
+                    if let Some(renderer) = &self.renderer {
+                        let rules = self.rules.as_ref();
+                        let target = RenderTarget {
+                            url: &url,
+                            requested: &url,
+                            request: &shared,
+                            response: &response,
+                            rules,
+                            round: 0,
+                        };
+                        dom = renderer
+                            .dom(&self.requester, target)
+                            .await
+                            .with_context(|| format!("cannot render {url}"))?;
+                    }
+                    if let Some(dom) = dom {
+                        eprintln!("rendered {url}: {}", serde_json::json!(dom.record));
+                        dom.notes.iter().for_each(|note| eprintln!("warning: {note}"));
+                        if let Some(target) = dom.navigation {
+                            (request, url) =
+                                (shared.redirected(&url, 303, target.origin() == url.origin()), target);
+                            continue;
+                        }
+                        response = dom.response;
+                    }
                     return Ok(Input {
                         url,
-                        request: request.into(),
+                        request: shared,
                         content_type: ContentType::of(&response.headers),
                         truncated: response.truncated.is_some(),
                         body: response.body,

@@ -16,7 +16,10 @@ use dolomedes_sink::items::{self, Comparison, Health, Input, Output, Pending, Ru
 use serde_json::{Map, Value, json};
 use url::Url;
 
-use super::{Report, cases, pages::Pages};
+use super::{
+    Report, cases,
+    pages::{Pages, RenderArgs},
+};
 use crate::cli::Usage;
 
 #[derive(Args)]
@@ -46,6 +49,8 @@ pub(super) struct TryArgs {
     save: Option<PathBuf>,
     #[command(flatten)]
     network: NetworkOptions,
+    #[command(flatten)]
+    render: RenderArgs,
 }
 
 /// Applies the rules as a crawl would, but fetches no files and knows only the keys in `seen`.
@@ -163,7 +168,10 @@ pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
         None => start.as_ref().map(|start| start.url.clone()),
     };
     let seeds: Vec<String> = url.into_iter().map(String::from).collect();
-    let mut pages = Pages::new(&network, &seeds, Duration::from_millis(args.delay))?;
+    let pages = Pages::new(&network, &seeds, Duration::from_millis(args.delay))?;
+    let fetches = args.follow > 0 || args.document.as_ref().is_none_or(|document| document.contains("://"));
+    let mut pages =
+        pages.rendering(&args.render, &network, Some(version.clone()), fetches).await.map_err(Usage)?;
     let mut input = match (&args.document, start) {
         (Some(document), _) => pages.open(document, first_request(args, &version).map_err(Usage)?).await?,
         (None, Some(start)) => {

@@ -116,7 +116,9 @@ impl Finished {
         });
         let memory = self.extras.as_ref().and_then(|extras| extras.visit.as_ref()?.memory.as_ref());
         let skipped = self.extras.as_ref().map_or(0, |extras| {
-            extras.skipped.len() + extras.file.as_ref().map_or(0, |file| file.bytes.len())
+            extras.skipped.len()
+                + extras.rendering.bytes()
+                + extras.file.as_ref().map_or(0, |file| file.bytes.len())
         });
         record
             + skipped

@@ -60,9 +60,14 @@ impl Facts {
     pub fn read(state: &State<'_>, queue: QueueId, spec: &JobSpec, asked: &Url) -> anyhow::Result<Self> {
         let rules = CanonicalRules::for_options(spec.keep_tracking, spec.sort_query);
         let url = canonicalize(asked.clone(), &rules).context("this URL cannot be crawled")?;
+        // A route is a page of its own if the crawl has made it one.
+        let routed = dolomedes_document::url::route::page_url(asked.clone(), &rules, true)
+            .unwrap_or_else(|_| url.clone());
+        let url =
+            if state.has_seen(queue, fingerprint(routed.as_str(), spec.hash_seed))? { routed } else { url };
         let mut asked = asked.clone();
         // Neither can fail on an http URL.
-        let _ = (asked.set_username(""), asked.set_password(None), asked.set_fragment(None));
+        let _ = (asked.set_username(""), asked.set_password(None), asked.set_fragment(url.fragment()));
 
         let (lookup, key) = (Lookup { state, queue, hash_seed: spec.hash_seed }, host_key(&url));
         let (is_known, found) = (lookup.is_known(&url)?, lookup.find(&url)?);

@@ -78,6 +78,12 @@ impl Credentials {
         headers
     }
 
+    /// Whether the user has given the URL's origin as a seed or as a `--credentials-host`.
+    pub(crate) fn covers(&self, url: &Url) -> bool {
+        self.origins.contains(host_key(url).as_ref())
+            || self.named.iter().any(|pattern| matches(pattern, url))
+    }
+
     /// The seeds' login, unless they have different ones.
     fn only_login(&self) -> Option<&HeaderValue> {
         self.logins.values().next().filter(|first| self.logins.values().all(|login| login == *first))

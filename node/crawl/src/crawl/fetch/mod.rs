@@ -9,6 +9,7 @@ pub(super) mod large_sitemaps;
 pub(super) mod login;
 pub(super) mod preflight;
 pub(super) mod redirect;
+pub(super) mod render;
 pub(super) mod request;
 pub(super) mod sender;
 pub(super) mod visit;

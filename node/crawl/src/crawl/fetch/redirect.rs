@@ -1,6 +1,6 @@
 //! The next hop of a redirect chain: the URL to request and, separately, the key that deduplicates it. A core.
 
-use dolomedes_document::url::{CanonicalError, OutReason, Verdict, canonicalize, registrable_domain};
+use dolomedes_document::url::{CanonicalError, OutReason, Verdict, registrable_domain};
 use dolomedes_raft::{command::NewMessage, machine::limits::TOP_PRIORITY};
 use dolomedes_sink::record::SkipReason;
 use url::Url;
@@ -34,7 +34,7 @@ pub(crate) fn next_hop(
 ) -> Result<(Url, Hop), CanonicalError> {
     let (rules, from) = (source.rules, source.task);
     let mut literal = rules.hsts.upgrade(target, source.now_ms);
-    let canonical = canonicalize(literal.clone(), &rules.canonical)?;
+    let canonical = rules.page_url(literal.clone())?;
     // An upgrade to https keeps the headers.
     let is_same_host = canonical.origin() == source.url.origin()
         || canonical.scheme() == "https"
@@ -58,7 +58,7 @@ pub(crate) fn next_hop(
     let visits = |url: &Url| count(identify(url));
     let identity = identify(&canonical);
     let was_respelled = count(identity ^ RESPELLED) > 0;
-    literal.set_fragment(None);
+    literal.set_fragment(canonical.fragment());
     // Neither can fail on an http URL.
     let _ = (literal.set_username(""), literal.set_password(None));
     // A server that redirects away from the canonical form requires its own form of the URL, such as one with a session
@@ -120,7 +120,7 @@ fn promises_return(source: &Source<'_>, target: &Url) -> bool {
         && target.query_pairs().any(|(_, value)| value == path || value == source.url.as_str())
 }
 
-fn same_site(one: &Url, other: &Url) -> bool {
+pub(super) fn same_site(one: &Url, other: &Url) -> bool {
     match (registrable_domain(one), registrable_domain(other)) {
         (Some(one), Some(other)) => one == other,
         _ => one.host_str() == other.host_str(),

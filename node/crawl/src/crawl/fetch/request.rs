@@ -52,7 +52,7 @@ pub struct Requester {
     ranged: bool,
     robots: RobotsPolicy,
     pub(crate) identity: Identity,
-    clock: Clock,
+    pub(super) clock: Clock,
 }
 
 /// The jar's partition for the crawled sites.
@@ -229,7 +229,8 @@ impl Requester {
         self.cookies.import(JOB, &session.cookies);
     }
 
-    fn request(&self, url: Url, max_body: Option<u64>, keep_wire: bool) -> Request {
+    fn request(&self, mut url: Url, max_body: Option<u64>, keep_wire: bool) -> Request {
+        url.set_fragment(None);
         let limits = max_body.map_or(self.limits, |bytes| Limits {
             wire_bytes: bytes,
             decoded_bytes: bytes,

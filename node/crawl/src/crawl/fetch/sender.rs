@@ -6,7 +6,7 @@ use dolomedes_netproto::fetch::{
     ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions,
     cookies::{CookieJar, MAX_PER_SITE},
 };
-use http::header;
+use http::{HeaderName, HeaderValue, header};
 use lru::LruCache;
 use url::Url;
 
@@ -75,7 +75,16 @@ impl Transport for Sender<'_> {
             headers.extend(request.headers);
             let jar = if call.is_mirrored { MIRRORS } else { JOB };
             cookies.import(jar, &call.cookies);
-            if let Some(cookie) = cookies.header(jar, &url) {
+            if call.is_anonymous {
+                let is_kept = |(name, value): &(&HeaderName, &HeaderValue)| {
+                    !value.is_sensitive() || *name == header::PROXY_AUTHORIZATION
+                };
+                headers = headers
+                    .iter()
+                    .filter(is_kept)
+                    .map(|(name, value)| (name.clone(), value.clone()))
+                    .collect();
+            } else if let Some(cookie) = cookies.header(jar, &url) {
                 merge_cookies(&mut headers, cookie);
             }
             request.headers = headers;
@@ -84,8 +93,8 @@ impl Transport for Sender<'_> {
                 Err(error) => return Reply::unsent(FailureKind::InvalidRequest, error.to_string()),
             };
             let result = self.requester.telemetry.fetch(&fetcher, request, call.body, self.sent).await;
-            let cookies_changed =
-                result.as_ref().is_ok_and(|response| cookies.store(jar, &url, &response.headers));
+            let cookies_changed = !call.is_anonymous
+                && result.as_ref().is_ok_and(|response| cookies.store(jar, &url, &response.headers));
             if let Some(site) = cookies.take_first_eviction() {
                 self.announce(format!(
                     "warning: {site} has over {MAX_PER_SITE} cookies or 7 KiB of them, so some are dropped; if a login is \

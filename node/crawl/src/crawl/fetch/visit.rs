@@ -7,6 +7,7 @@ mod keys;
 mod listings;
 mod record;
 mod redirects;
+mod rendering;
 mod seed_warnings;
 mod spelling;
 
@@ -23,7 +24,7 @@ use dolomedes_netproto::fetch::{Cut, FailureKind, FetchFailure, Fetched};
 use dolomedes_options::clock::Clock;
 use dolomedes_raft::command::{NewMessage, Outcome, QueueId};
 use dolomedes_sink::{
-    items::Output,
+    items::{Comparison, Output},
     record::{Extras, PageRecord, UrlOutcome},
 };
 use url::Url;
@@ -37,6 +38,7 @@ use super::{
     large_sitemaps::LargeSitemaps,
     login::SignIns,
     preflight::Causes,
+    render::Renderer,
     request::Requester,
 };
 use crate::{
@@ -106,6 +108,8 @@ impl Visited {
 /// State shared by all visits.
 pub(crate) struct Visitor {
     pub requester: Requester,
+    /// `None` if no page is rendered.
+    pub renderer: Option<Renderer>,
     pub frontier: Frontier,
     pub queue: QueueId,
     pub stored_files: StoredFiles,
@@ -234,6 +238,8 @@ impl Visitor {
             };
             let visited =
                 if visited.gone.is_some() { Box::pin(self.release(visited)).await } else { visited };
+            // A request of a rendered page may have been told to slow down.
+            let host = visited.host.filter(|it| matches!(it, FetchResult::Response { .. })).or(host);
             Visited { host, feedback, ..visited }
         };
         attempt.scope(visit).await
@@ -293,7 +299,7 @@ impl Visitor {
         mut record: Draft,
         exchange: Result<Fetched, FetchFailure>,
     ) -> Visited {
-        let response = match exchange {
+        let mut response = match exchange {
             Ok(response) => response,
             Err(_) => {
                 return self.fail(
@@ -326,8 +332,15 @@ impl Visitor {
             && self.requester.is_success(response.status)
             && (work.task.kind == TaskKind::Page || has_content());
         let has_rules = extracts && version.is_some();
+        if let Some(renderer) = self.renderer.as_ref().filter(|_| extracts)
+            && let Err((code, host)) =
+                Box::pin(self.render(renderer, work, version.as_ref(), &mut record, &mut response)).await
+        {
+            return Visited { host, ..self.retry(work, record, Ok(response), code) };
+        }
         if extracts {
-            let with = self.comparison(work, &record.tracking);
+            let is_partial = record.rendered.as_ref().is_some_and(|it| it.is_partial);
+            let with = Comparison { is_partial, ..self.comparison(work, &record.tracking) };
             extracted = self
                 .extractor
                 .extract(
@@ -364,6 +377,7 @@ impl Visitor {
             data_hash: extracted.data_hash,
             unchanged,
             links_only: record.tracking.is_links_only(),
+            navigation: record.rendered.as_ref().and_then(|it| it.navigation.as_ref()),
         };
         let inline = response.body.len() <= INLINE_BODY;
         let read = |response: &Fetched, record: &mut PageRecord| {
@@ -398,6 +412,11 @@ impl Visitor {
             let text =
                 format!("{} is larger than --max-body, so its last links are not followed", work.task.url);
             self.watch.warn("large pages", &self.job, self.clock.now_ms(), text);
+        }
+        match &record.rendered {
+            Some(rendered) => rendered.describe(&mut record.page),
+            None if self.renderer.is_none() => self.report_shell(&record.page, &response),
+            None => {}
         }
         self.report_dead_end(work, &record.page);
         let status = response.status;

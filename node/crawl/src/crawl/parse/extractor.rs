@@ -38,6 +38,8 @@ pub(crate) struct Extractor {
     pub metadata: bool,
     /// Whether the text is extracted only to compare it.
     compares_text: bool,
+    /// Whether the run was started with a browser.
+    renders: bool,
     origin: Origin,
     catalog: Catalog,
     job: String,
@@ -56,7 +58,7 @@ impl Extractor {
     ) -> anyhow::Result<Self> {
         let compares_text =
             config.run.change_by == Some(ChangeBy::Content) && config.extract.content.is_none();
-        let config = &config.extract;
+        let (renders, config) = (config.render.is_enabled, &config.extract);
         let origin = match (frontier, &config.rules_file) {
             (Frontier::Cluster(_), _) if config.rules.is_some() => Origin::Published(frontier.clone()),
             // A pipe cannot be read again.
@@ -70,6 +72,7 @@ impl Extractor {
                 .or(compares_text.then_some(Content { format: ContentFormat::Text, main: false })),
             metadata: config.metadata,
             compares_text,
+            renders,
             origin,
             catalog: Catalog::new(&place.sinks),
             job: place.job.clone(),
@@ -211,6 +214,10 @@ impl Extractor {
                     let is_known = new.rules.cluster_version() <= shared.node.cluster_version().max(2);
                     anyhow::ensure!(is_known, "they need a newer release on every node");
                 }
+                anyhow::ensure!(
+                    self.renders || !new.rules.renders(),
+                    "they need a browser; start the crawl again, or submit a new job with them"
+                );
                 if !new.rules.start().eq(old.rules.start()) {
                     let text =
                         "a changed `start` takes effect when the crawl or node starts again".to_owned();

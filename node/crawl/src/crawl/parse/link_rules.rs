@@ -9,6 +9,7 @@ use dolomedes_document::{
         canonical::{self, CanonicalError, CanonicalRules},
         fingerprint::fingerprint,
         host_key::host_key,
+        route,
         scope::{OutReason, Scope, ScopeError, ScopeKind, SeedIndex, Verdict},
     },
 };
@@ -58,6 +59,8 @@ pub(crate) struct LinkRules {
     pub hsts: Hsts,
     /// Maximum link depth from a seed.
     pub max_depth: Option<u32>,
+    /// Whether routes are pages of their own.
+    pub renders: bool,
     /// Whether embedded resources are wanted.
     pub assets: bool,
     assets_hosts: Vec<String>,
@@ -151,6 +154,7 @@ impl LinkRules {
             hsts: Hsts::default(),
             traps: config.run.traps.then(|| Detector::new(TrapRules::new(year))),
             max_depth: job.max_depth,
+            renders: config.render.is_enabled,
             assets: job.assets,
             assets_hosts: config.run.assets_hosts.clone(),
             ignore_robots: job.ignore_robots,
@@ -167,6 +171,20 @@ impl LinkRules {
                 .collect(),
             logged: (!config.run.skipped).then(|| KnownCache::with_bytes(LOGGED_BYTES)),
         })
+    }
+
+    /// The canonical form of a page's URL.
+    pub(crate) fn page_url(&self, url: Url) -> Result<Url, CanonicalError> {
+        route::page_url(url, &self.canonical, self.renders)
+    }
+
+    /// The same for a link.
+    pub(crate) fn parse(&self, link: &str) -> Result<Url, CanonicalError> {
+        let url = canonical::parse(link, &self.canonical)?;
+        match self.renders && link.contains('#') {
+            true => Url::parse(link).map_or(Ok(url), |link| self.page_url(link)),
+            false => Ok(url),
+        }
     }
 
     /// Identity of a canonical URL in this job.
@@ -229,6 +247,7 @@ impl LinkRules {
             &self.canonical,
             self.hash_seed,
             self.has_rounds,
+            self.renders,
         )
     }
 }
@@ -370,7 +389,7 @@ impl<'a> Source<'a> {
         {
             return Err(Some(*reason));
         }
-        let url = canonical::parse(link, &rules.canonical).map_err(|error| {
+        let url = rules.parse(link).map_err(|error| {
             matches!(error, CanonicalError::TooLong { .. }).then_some(SkipReason::TooLong)
         })?;
         crate::observe::saw_url(&url);

@@ -12,7 +12,7 @@ use dolomedes_document::{
     },
     sitemap::{after_notices, is_sitemap},
     trap::{self, SuspectedTrap},
-    url::{canonical::doubtful_session_id, host_key},
+    url::{canonical::doubtful_session_id, host_key, route},
 };
 use dolomedes_netproto::fetch::{Fetched, link_header};
 use dolomedes_raft::command::NewMessage;
@@ -79,6 +79,8 @@ pub(crate) struct RuleResults<'a> {
     pub unchanged: bool,
     /// The page is read again for its links, so the trap detector has seen it.
     pub links_only: bool,
+    /// Where a script tried to take the browser.
+    pub navigation: Option<&'a Url>,
 }
 
 /// Parses the response to `source`: fills the record's content fields and returns the links to queue.
@@ -315,6 +317,9 @@ impl LinkCollector<'_> {
             let shuns = link.rel.nofollow && !self.rules.ignore_robots && link.kind != LinkKind::Canonical;
             self.link(link.url, shuns, withheld);
         }
+        if self.rules.renders {
+            self.routes(&page, &base, &text.text, withheld);
+        }
         self.header_links(url, headers);
         if self.rules.assets {
             let further = scan::css::page(&text.text, options.syntax);
@@ -325,10 +330,23 @@ impl LinkCollector<'_> {
             );
         }
         self.skip_traps(&text.text, true);
-        self.refresh(
-            page.refresh.as_ref().and_then(|refresh| Some((refresh.delay, absolute(&refresh.href)?))),
-            headers,
-        );
+        let meta =
+            || page.refresh.as_ref().and_then(|refresh| Some((refresh.delay, absolute(&refresh.href)?)));
+        self.refresh(self.follow.navigation.map(|target| (0, target.clone())).or_else(meta), headers);
+    }
+
+    /// Takes the links to routes. The other links are resolved without their fragments.
+    fn routes(&mut self, page: &scan::PageScan<'_>, base: &Url, html: &str, withheld: Option<SkipReason>) {
+        let mut taken = HashSet::new();
+        for link in page.links.iter().filter(|link| !link.kind.is_asset() && link.href.contains('#')) {
+            let Ok(url) = base.join(&link.href) else { continue };
+            if route::of(&url).is_some()
+                && taken.insert(&link.href)
+                && !route::is_anchor(&url, self.source.url, html)
+            {
+                self.link(url.as_str(), link.rel.nofollow && !self.rules.ignore_robots, withheld);
+            }
+        }
     }
 
     /// Takes the links that rules selected. They go first, so that their priority wins over a plain link's.
@@ -496,8 +514,7 @@ impl LinkCollector<'_> {
         if delay > MAX_REDIRECT_DELAY {
             return self.link(target.as_str(), false, self.withheld());
         }
-        let canonical =
-            |url: &Url| dolomedes_document::url::canonicalize(url.clone(), &self.rules.canonical).ok();
+        let canonical = |url: &Url| self.rules.page_url(url.clone()).ok();
         // A page that reloads itself with a new session id each time is followed once.
         if !self.task.via.is_empty() && canonical(&target) == canonical(self.source.url) {
             return;

@@ -1,6 +1,5 @@
 //! Collects the links of one response that are not followed. A core.
 
-use dolomedes_document::url::canonical;
 use dolomedes_sink::record::{SkipCounts, SkipReason, SkippedLink};
 
 use super::link_rules::Source;
@@ -27,7 +26,7 @@ impl Skips {
         if self.is_cut || !source.rules.logs_skip(link, reason) {
             return;
         }
-        let mut url = canonical::parse(link, &source.rules.canonical).ok();
+        let mut url = source.rules.parse(link).ok();
         // The query of a logout link often holds a token.
         url.iter_mut().filter(|_| reason == SkipReason::Logout).for_each(|url| url.set_query(None));
         let start = || dolomedes_options::redact::url(&link[..link.floor_char_boundary(MAX_URL_BYTES)]);

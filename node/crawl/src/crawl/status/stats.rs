@@ -48,6 +48,7 @@ pub struct Stats {
     skips: Mutex<SkipCounts>,
     changes: Mutex<BTreeMap<&'static str, u64>>,
     rule_health: Mutex<Health>,
+    shells: AtomicU64,
 }
 
 impl Stats {
@@ -92,6 +93,17 @@ impl Stats {
     #[doc(hidden)]
     pub fn skips(&self) -> SkipCounts {
         self.skips.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns whether it is the first.
+    pub(crate) fn count_shell(&self) -> bool {
+        self.shells.fetch_add(1, Relaxed) == 0
+    }
+
+    /// Pages that were not rendered, and have scripts but almost no text.
+    #[doc(hidden)]
+    pub fn shells(&self) -> u64 {
+        self.shells.load(Relaxed)
     }
 
     pub(crate) fn count_change(&self, change: &'static str) {

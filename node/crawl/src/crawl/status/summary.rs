@@ -79,22 +79,24 @@ pub struct FullSummary<'a> {
     pub summary: &'a Summary,
     /// The links that this run skipped.
     pub skips: SkipCounts,
+    /// The pages of this run that seem to need rendering.
+    pub shells: u64,
 }
 
 impl fmt::Display for FullSummary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.summary.write(f, &self.skips)
+        self.summary.write(f, &self.skips, self.shells)
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &SkipCounts::new())
+        self.write(f, &SkipCounts::new(), 0)
     }
 }
 
 impl Summary {
-    fn write(&self, f: &mut fmt::Formatter<'_>, skips: &SkipCounts) -> fmt::Result {
+    fn write(&self, f: &mut fmt::Formatter<'_>, skips: &SkipCounts, shells: u64) -> fmt::Result {
         let head = match (self.end, self.already_finished) {
             _ if self.no_seed_reached() => {
                 "failed: no seed could be reached; fix the cause and run the same command again"
@@ -147,6 +149,12 @@ impl Summary {
                     patterns.len() - PATTERNS_SHOWN
                 )?;
             }
+        }
+        if shells > 0 {
+            writeln!(
+                f,
+                "  pages with scripts but almost no text: {shells} (--render auto --fresh runs their JavaScript)"
+            )?;
         }
         if self.dead > 0 && !self.no_seed_reached() {
             writeln!(f, "  --retry-failed retries the URLs that were given up")?;

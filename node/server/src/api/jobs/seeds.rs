@@ -80,7 +80,7 @@ pub(super) async fn add(
 
 /// Builds one message per distinct valid seed.
 fn messages(spec: &Spec, urls: &[String], as_written: bool) -> (Vec<NewMessage>, Vec<v1::RejectedSeed>) {
-    let rules = spec.canonical_rules();
+    let (rules, renders) = (spec.canonical_rules(), spec.renders());
     let stored: HashSet<&str> = spec.seeds.iter().map(String::as_str).collect();
     let build = |text: &str| {
         let url = resolve::seed(text)?;
@@ -89,7 +89,7 @@ fn messages(spec: &Spec, urls: &[String], as_written: bool) -> (Vec<NewMessage>,
             "`{}`: credentials cannot be added to an existing job; submit this seed as a new job",
             redact::excerpt(text)
         );
-        let message = seeds::spelled_message(url, &rules, spec.hash_seed, as_written)?;
+        let message = seeds::spelled_message(url, &rules, spec.hash_seed, as_written, renders)?;
         ensure!(message.key.len() <= KEY_BYTES, "`{}`: the host name is too long", redact::excerpt(text));
         Ok(message)
     };

@@ -20,7 +20,7 @@ use super::{
     committed::{Committed, CommittedFile, CommittedOffsets, remove},
     output::{Output, create_dir, open_out, refuse_foreign, sync_dir},
 };
-use crate::record::{Capture, Envelope};
+use crate::record::{Capture, Envelope, Rendering};
 
 pub(super) const NAME: &str = "warc";
 const DIR: &str = "warc";
@@ -194,10 +194,16 @@ impl Sink for Warc {
     }
 
     fn write(&mut self, seq: u64, envelope: &Envelope) -> Result<u64> {
-        self.write_captured(seq, envelope, None)
+        self.write_captured(seq, envelope, None, &Rendering::default())
     }
 
-    fn write_captured(&mut self, seq: u64, envelope: &Envelope, capture: Option<&Capture>) -> Result<u64> {
+    fn write_captured(
+        &mut self,
+        seq: u64,
+        envelope: &Envelope,
+        capture: Option<&Capture>,
+        rendering: &Rendering,
+    ) -> Result<u64> {
         let Some(exchange) = &envelope.exchange else {
             self.handled = seq;
             return Ok(0);
@@ -215,7 +221,8 @@ impl Sink for Warc {
             current.warc.append(self.members.member(&written.parts()).map_err(fail)?)?;
             current.info_id = Some(id);
         }
-        for written in record::fetch(envelope, exchange, capture, current.info_id.as_deref(), &mut self.seen)
+        for written in
+            record::fetch(envelope, exchange, capture, rendering, current.info_id.as_deref(), &mut self.seen)
         {
             let WarcRecord { entry, .. } = &written;
             let member = self.members.member(&written.parts()).map_err(fail)?;

@@ -9,7 +9,7 @@ use super::{
     cdxj::{self, Entry},
     seen::{Digest, Original, SeenPayloads},
 };
-use crate::record::{Capture, Envelope, Exchange};
+use crate::record::{Capture, Envelope, Exchange, Rendering};
 
 const REVISIT: &str = "http://netpreserve.org/warc/1.1/revisit/identical-payload-digest";
 const NOT_MODIFIED: &str = "http://netpreserve.org/warc/1.1/revisit/server-not-modified";
@@ -58,45 +58,68 @@ pub(super) fn warcinfo(
     (id, WarcRecord { header, block: Block::Own(block), entry: None })
 }
 
-/// The records of one fetch: response or revisit, request, metadata.
+/// The records of one page: response or revisit, request and metadata, then the same for each resource that a browser has
+/// requested, then the DOM.
 pub(super) fn fetch<'a>(
     envelope: &Envelope,
     exchange: &'a Exchange,
     capture: Option<&Capture>,
+    rendering: &'a Rendering,
     info_id: Option<&str>,
     seen: &mut SeenPayloads,
-) -> [WarcRecord<'a>; 3] {
-    let id_of = |kind: &str| {
-        uuid(&[
-            kind.as_bytes(),
-            &envelope.queue.to_be_bytes(),
-            &envelope.message.index.to_be_bytes(),
-            &envelope.message.ordinal.to_be_bytes(),
-            &envelope.attempt.to_be_bytes(),
-            &exchange.fetched_at_ms.to_be_bytes(),
-            exchange.url.as_bytes(),
-        ])
-    };
-    let response_id = id_of("response");
-    let about = CommonHeaders {
-        exchange,
-        url: escape_url(&exchange.url),
-        canonical: canonical_url(&envelope.line, &exchange.url),
-        request: built_request(&envelope.line),
-        date: rfc3339_ms(exchange.fetched_at_ms),
-        ip: exchange.remote_ip.map(|ip| ip.to_string()),
-        info_id,
-        response: urn(&response_id),
-    };
-    let request_id = urn(&id_of("request"));
-    let metadata_id = urn(&id_of("metadata"));
-    let response = match capture {
-        Some(original) if cdxj::status(&exchange.response_head) == "304" => {
-            not_modified(&about, &request_id, original)
+) -> Vec<WarcRecord<'a>> {
+    let (mut records, mut dom) = (Vec::with_capacity(3), None);
+    for (position, exchange) in [exchange].into_iter().chain(&rendering.resources).enumerate() {
+        let is_page = position == 0;
+        let id_of = |kind: &str| {
+            // A page may request one URL twice in a millisecond.
+            let kind = if is_page { Cow::Borrowed(kind) } else { format!("{kind} {position}").into() };
+            uuid(&[
+                kind.as_bytes(),
+                &envelope.queue.to_be_bytes(),
+                &envelope.message.index.to_be_bytes(),
+                &envelope.message.ordinal.to_be_bytes(),
+                &envelope.attempt.to_be_bytes(),
+                &exchange.fetched_at_ms.to_be_bytes(),
+                exchange.url.as_bytes(),
+            ])
+        };
+        let (response_id, line) = (id_of("response"), is_page.then_some(&envelope.line));
+        let about = CommonHeaders {
+            exchange,
+            url: escape_url(&exchange.url),
+            canonical: line.and_then(|line| canonical_url(line, &exchange.url)),
+            request: line.and_then(|line| built_request(line)),
+            is_rendering_input: !is_page || rendering.dom.is_some(),
+            date: rfc3339_ms(exchange.fetched_at_ms),
+            ip: exchange.remote_ip.map(|ip| ip.to_string()),
+            info_id,
+            response: urn(&response_id),
+        };
+        let (request_id, capture) = (urn(&id_of("request")), capture.filter(|_| is_page));
+        let response = match capture {
+            Some(original) if cdxj::status(&exchange.response_head) == "304" => {
+                not_modified(&about, &request_id, original)
+            }
+            _ => response(&about, response_id, &request_id, capture.is_some(), seen),
+        };
+        records.extend([response, request(&about, &request_id), metadata(&about, &urn(&id_of("metadata")))]);
+        if let Some(html) = rendering.dom.as_ref().filter(|_| is_page) {
+            dom = Some(conversion(&about, &urn(&id_of("conversion")), html));
         }
-        _ => response(&about, response_id, &request_id, capture.is_some(), seen),
-    };
-    [response, request(&about, &request_id), metadata(&about, &metadata_id)]
+    }
+    records.extend(dom);
+    records
+}
+
+/// The record of a rendered DOM. It is not indexed, because replay tools run the page's scripts themselves.
+fn conversion<'a>(about: &CommonHeaders<'a, '_>, id: &str, html: &'a [u8]) -> WarcRecord<'a> {
+    let mut header = about.begin("conversion", id);
+    push(&mut header, crate::archive::RENDERING, "output");
+    push(&mut header, "WARC-Refers-To", &about.response);
+    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[html])));
+    end(&mut header, "text/html; charset=utf-8", html.len());
+    WarcRecord { header, block: Block::Shared(html, &[]), entry: None }
 }
 
 /// The `url` of a record's line, unless that is what was `requested`.
@@ -129,6 +152,7 @@ struct CommonHeaders<'a, 'b> {
     url: String,
     canonical: Option<String>,
     request: Option<String>,
+    is_rendering_input: bool,
     date: String,
     ip: Option<String>,
     info_id: Option<&'b str>,
@@ -142,10 +166,15 @@ impl CommonHeaders<'_, '_> {
         if let Some(canonical) = &self.canonical {
             push(&mut header, crate::archive::CANONICAL_URI, canonical);
         }
-        if let Some(request) = self.request.as_ref().filter(|_| matches!(kind, "response" | "revisit")) {
+        if let Some(request) =
+            self.request.as_ref().filter(|_| matches!(kind, "response" | "revisit" | "conversion"))
+        {
             push(&mut header, crate::archive::REQUEST, request);
         }
-        if let Some(ip) = &self.ip {
+        if self.is_rendering_input && matches!(kind, "response" | "revisit") {
+            push(&mut header, crate::archive::RENDERING, "input");
+        }
+        if let Some(ip) = self.ip.as_ref().filter(|_| kind != "conversion") {
             push(&mut header, "WARC-IP-Address", ip);
         }
         if let Some(id) = self.info_id {

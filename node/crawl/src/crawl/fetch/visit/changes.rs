@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_document::url::canonicalize;
 use dolomedes_netproto::fetch::{Conditional, Cut, Fetched};
 use dolomedes_options::redact::is_credential;
 use dolomedes_raft::{
@@ -189,7 +188,11 @@ pub(crate) fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
         headers,
         seeds
     ]);
-    xxh3_64(options.to_string().as_bytes())
+    let hash = xxh3_64(options.to_string().as_bytes());
+    match config.render.is_enabled {
+        true => xxh3_64_with_seed(config.render.selection().as_bytes(), hash),
+        false => hash,
+    }
 }
 
 impl Visitor {
@@ -231,12 +234,18 @@ impl Visitor {
 
     pub(super) fn comparison(&self, work: &LeasedTask, tracking: &Tracking) -> Comparison {
         let last = tracking.memory.body.as_ref().and_then(|body| body.items.clone()).unwrap_or_default();
-        let canonical = || canonicalize(work.url.clone(), &self.rules.canonical).ok().map(String::from);
+        let canonical = || self.rules.page_url(work.url.clone()).ok().map(String::from);
         let id_url = tracking.returns().then(canonical).flatten();
         let url = id_url.as_deref().unwrap_or(&work.task.url);
         let id_url =
             tracking.revisit.request.as_ref().and_then(|it| items::id_url(url, &it.record())).or(id_url);
-        Comparison { last, marks: self.marks_changes(tracking), only_changes: self.run.only_changes, id_url }
+        Comparison {
+            last,
+            marks: self.marks_changes(tracking),
+            only_changes: self.run.only_changes,
+            id_url,
+            is_partial: false,
+        }
     }
 
     /// `None` if the record does not show what the URL holds, as after a timeout or a 403.

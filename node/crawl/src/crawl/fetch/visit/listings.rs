@@ -45,7 +45,7 @@ impl Visitor {
         let tracking = &mut record.tracking;
         tracking.makes_requests = has_dependents || output.next_page.is_some();
         // A key may move to another page, a file may change, and a listing's end depends on the pages before it.
-        tracking.reads_again = keyed > 1
+        tracking.reads_again |= keyed > 1
             || output.repeats.is_some()
             || output.held.iter().any(|item| item.next_file().is_some());
         tracking.may_lack_next_page =

@@ -12,7 +12,7 @@ use dolomedes_sink::record::{
 use dolomedes_sink::totals::Class;
 use http::Version;
 
-use super::{Visited, Visitor, changes::Tracking};
+use super::{Visited, Visitor, changes::Tracking, rendering::Rendered};
 use crate::{
     crawl::{
         ErrorCode, commit::finisher::Recorded, parse::skips::Skips, recrawl::Revisit,
@@ -30,6 +30,7 @@ pub(super) struct Draft {
     pub skips: Skips,
     /// A download that needed no request.
     pub file: Option<Box<StoredFile>>,
+    pub rendered: Option<Box<Rendered>>,
 }
 
 impl Visitor {
@@ -53,7 +54,15 @@ impl Visitor {
             request,
             ..OptionalKeys::default()
         };
-        Draft { page, optional, tracking, items: Bytes::new(), skips: Skips::default(), file: None }
+        Draft {
+            page,
+            optional,
+            tracking,
+            items: Bytes::new(),
+            skips: Skips::default(),
+            file: None,
+            rendered: None,
+        }
     }
 
     /// Ends a visit that only read the links of a page again, because a shorter path to it was found. It has a record already.
@@ -98,11 +107,17 @@ impl Visitor {
         observe::recorded(&record.page);
         let _room = response.as_ref().and_then(|response| response.room.clone());
         let (file, next_file) = self.settle_download(work, &mut record, response.as_ref(), &mut result);
-        let exchange = response.and_then(|response| self.exchange(work, &record, response));
+        let mut rendered = record.rendered.take();
+        let digest = rendered.as_ref().and_then(|it| it.fetched_digest());
+        let response = rendered.as_mut().and_then(|it| it.fetched.take()).or(response);
+        let exchange = response.and_then(|response| self.exchange(work, &record, response, digest));
         let mut extras = self.track(work, &mut record, exchange.as_ref());
         let Skips { counts, lines, is_cut } = std::mem::take(&mut record.skips);
         if let Some(extras) = &mut extras {
             (extras.skipped, extras.file) = (lines.into(), file);
+            if let Some(rendered) = rendered {
+                (extras.file, extras.rendering) = (rendered.screenshot, rendered.archived);
+            }
         }
         record
             .page
@@ -139,40 +154,56 @@ impl Visitor {
         }
     }
 
-    /// The raw exchange for the WARC sink, if it was kept.
-    fn exchange(&self, work: &LeasedTask, draft: &Draft, response: Fetched) -> Option<Exchange> {
-        let record = &draft.page;
-        let protocol = response.protocol().to_owned();
-        let tls = response.tls.as_ref().and_then(|tls| tls.version).and_then(|version| match version {
-            "TLSv1.2" => Some("tls/1.2".to_owned()),
-            "TLSv1.3" => Some("tls/1.3".to_owned()),
-            _ => None,
-        });
+    /// The page's exchange for the WARC sink, if it was kept. `digest` is that of its body, unless the record has that.
+    fn exchange(
+        &self,
+        work: &LeasedTask,
+        draft: &Draft,
+        response: Fetched,
+        digest: Option<String>,
+    ) -> Option<Exchange> {
+        response.wire.as_ref()?;
+        let url = draft.tracking.written().unwrap_or(&work.url);
+        let body = draft.tracking.request().body.as_deref().unwrap_or_default();
         Some(Exchange {
-            url: draft.optional.requested_url.clone().unwrap_or_else(|| work.task.url.clone()),
-            fetched_at_ms: self
-                .clock
-                .now_ms()
-                .saturating_sub(u64::try_from(response.timings.total.as_millis()).unwrap_or(0)),
-            took_ms: u64::try_from(response.timings.total.as_millis()).unwrap_or(u64::MAX),
-            remote_ip: response.remote_addr.map(|address| address.ip()),
-            protocols: std::iter::once(protocol).chain(tls).collect(),
-            request_head: match (response.request_head?, &draft.tracking.request().body) {
-                (head, Some(body)) => [&head, body.as_bytes()].concat().into(),
-                (head, None) => head,
-            },
-            response_head: response.response_head?,
-            body: response.wire?,
-            truncated: response.truncated.map(|cut| match cut {
-                Cut::WireSize | Cut::DecodedSize | Cut::Ratio => Truncated::Length,
-                Cut::Incomplete => Truncated::Disconnect,
-                _ => Truncated::Unspecified,
-            }),
-            decoded_digest: record.digest.clone(),
-            via: record.referrer.clone(),
+            decoded_digest: digest.or_else(|| draft.page.digest.clone()),
+            via: draft.page.referrer.clone(),
             depth: work.task.depth,
+            ..archive(response, &url[..url::Position::AfterQuery], body.as_bytes(), self.clock.now_ms())?
         })
     }
+}
+
+/// The exchange that ended at `ended_ms`, if its bytes were kept.
+pub(super) fn archive(response: Fetched, url: &str, request_body: &[u8], ended_ms: u64) -> Option<Exchange> {
+    let protocol = response.protocol().to_owned();
+    let tls = response.tls.as_ref().and_then(|tls| tls.version).and_then(|version| match version {
+        "TLSv1.2" => Some("tls/1.2".to_owned()),
+        "TLSv1.3" => Some("tls/1.3".to_owned()),
+        _ => None,
+    });
+    let took_ms = u64::try_from(response.timings.total.as_millis()).unwrap_or(0);
+    Some(Exchange {
+        url: url.to_owned(),
+        fetched_at_ms: ended_ms.saturating_sub(took_ms),
+        took_ms,
+        remote_ip: response.remote_addr.map(|address| address.ip()),
+        protocols: std::iter::once(protocol).chain(tls).collect(),
+        request_head: match (response.request_head?, request_body) {
+            (head, []) => head,
+            (head, body) => [&head, body].concat().into(),
+        },
+        response_head: response.response_head?,
+        body: response.wire?,
+        truncated: response.truncated.map(|cut| match cut {
+            Cut::WireSize | Cut::DecodedSize | Cut::Ratio => Truncated::Length,
+            Cut::Incomplete => Truncated::Disconnect,
+            _ => Truncated::Unspecified,
+        }),
+        decoded_digest: None,
+        via: None,
+        depth: 0,
+    })
 }
 
 /// Copies the exchange's status, sizes and timings into the record.

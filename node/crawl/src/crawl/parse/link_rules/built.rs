@@ -1,6 +1,6 @@
 //! The frontier messages of requests that rules have built.
 
-use dolomedes_document::url::canonical::{self, CanonicalError};
+use dolomedes_document::url::canonical::CanonicalError;
 use dolomedes_raft::{
     command::{NewMessage, rounds::Recurring},
     machine::limits::TOP_PRIORITY,
@@ -17,7 +17,7 @@ use crate::crawl::{
 impl LinkRules {
     /// The message of an entry of the rules' `start`, which is a seed.
     pub(crate) fn start(&self, planned: &Planned) -> Result<NewMessage, CanonicalError> {
-        let url = canonical::canonicalize(planned.url.clone(), &self.canonical)?;
+        let url = self.page_url(planned.url.clone())?;
         let details = Details::new(task::spelling(&planned.url, &url), &planned.request);
         let task = Task::page(url.to_string(), 0);
         let message = detailed_message(&url, &details, &task, self.identity(url.as_str(), &planned.request));

@@ -1,0 +1,107 @@
+//! What the requests of a page say about its progress. The interceptor writes it, and the driver reads it.
+
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher as _, RandomState},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+use url::Url;
+
+use crate::Request;
+
+/// A request that is made more often than this is polling, which a page never finishes.
+const MAX_REPEATS: u32 = 2;
+/// Further requests count as polling.
+const MAX_DISTINCT: usize = 10_000;
+
+pub(crate) struct Activity(Mutex<State>);
+
+struct State {
+    pending: usize,
+    /// When a request last began or ended, or a step acted.
+    last: Instant,
+    hasher: RandomState,
+    repeats: HashMap<u64, u32>,
+    navigation: Option<Url>,
+    notes: Vec<String>,
+}
+
+impl Activity {
+    pub(crate) fn new() -> Self {
+        Self(Mutex::new(State {
+            pending: 0,
+            last: Instant::now(),
+            hasher: RandomState::new(),
+            repeats: HashMap::new(),
+            navigation: None,
+            notes: Vec::new(),
+        }))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether the page is waited for until [`Self::end`].
+    pub(crate) fn begin(&self, request: &Request) -> bool {
+        let mut state = self.state();
+        if state.repeats.len() >= MAX_DISTINCT {
+            return false;
+        }
+        // jQuery and others add `_=TIME` to get past caches.
+        let query: Vec<_> = request.url.query_pairs().filter(|(name, _)| name != "_").collect();
+        let key = state.hasher.hash_one((&request.url[..url::Position::AfterPath], query, &request.body));
+        let count = state.repeats.entry(key).or_default();
+        *count = count.saturating_add(1);
+        let is_new = *count <= MAX_REPEATS;
+        if is_new {
+            (state.pending, state.last) = (state.pending + 1, Instant::now());
+        }
+        is_new
+    }
+
+    pub(crate) fn end(&self) {
+        let mut state = self.state();
+        (state.pending, state.last) = (state.pending.saturating_sub(1), Instant::now());
+    }
+
+    /// After a navigation, scroll or click, the same request can bring something new.
+    pub(crate) fn restart(&self) {
+        let mut state = self.state();
+        state.repeats.clear();
+        state.last = Instant::now();
+    }
+
+    /// `None` while a request is pending.
+    pub(crate) fn idle_for(&self) -> Option<Duration> {
+        let state = self.state();
+        (state.pending == 0).then(|| state.last.elapsed())
+    }
+
+    pub(crate) fn navigate(&self, target: Url) {
+        self.state().navigation.get_or_insert(target);
+    }
+
+    pub(crate) fn wants_to_leave(&self) -> bool {
+        self.state().navigation.is_some()
+    }
+
+    pub(crate) fn take_navigation(&self) -> Option<Url> {
+        self.state().navigation.take()
+    }
+
+    /// Each text is kept once. There are a few for each step, and a fixed set of others.
+    pub(crate) fn note(&self, text: impl Into<String>) {
+        let (text, mut state) = (text.into(), self.state());
+        if !state.notes.contains(&text) {
+            state.notes.push(text);
+        }
+    }
+
+    pub(crate) fn take_notes(&self) -> Vec<String> {
+        std::mem::take(&mut self.state().notes)
+    }
+}

@@ -1,0 +1,268 @@
+//! Takes a page from its navigation to its DOM: waits until it is ready, runs the steps, and interrupts it at the deadline. The
+//! functions that it calls in the page are in `agent.js`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dolomedes_rules::Step;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+use url::Url;
+
+use crate::{Error, Page, Rendered, activity::Activity, pipe::Pipe, tab::Tab};
+
+/// How long neither the DOM nor the network may change, after the load and after a step.
+const QUIET: Duration = Duration::from_millis(500);
+const QUIET_AFTER_STEP: Duration = Duration::from_millis(250);
+/// A DOM that still changes this long after the last request is an animation.
+const ANIMATION: Duration = Duration::from_secs(5);
+/// How often a quiet page's timers are waited for, if the last ones have changed it.
+const TIMER_ROUNDS: u32 = 3;
+const POLL: Duration = Duration::from_millis(50);
+/// For reading the DOM, and for the screenshot.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_SCREENSHOT_HEIGHT: u32 = 16_000;
+/// Elements that disappear during a step before their content counts as lost. Spinners and buttons are fewer.
+const MAX_LOST_ELEMENTS: u32 = 5;
+
+pub(crate) struct Driver<'a> {
+    pub pipe: &'a Pipe,
+    pub tab: &'a Tab,
+    pub page: &'a Page<'a>,
+    pub activity: &'a Activity,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Progress {
+    is_loaded: bool,
+    /// Since the DOM last changed.
+    quiet_ms: u64,
+    /// Until the last of the timers that are due soon.
+    timers_ms: u64,
+    changes: u64,
+    /// Elements with text that a step found, and that are gone or show something else.
+    lost: u32,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Dom {
+    html: String,
+    is_cut: bool,
+    url: String,
+    has_socket: bool,
+    width: u32,
+    height: u32,
+}
+
+/// What the page has got through before its deadline.
+#[derive(Default)]
+struct Done {
+    navigation: Option<Url>,
+    /// The last is that of the running step.
+    steps: Vec<u32>,
+    has_failed_step: bool,
+}
+
+impl Driver<'_> {
+    /// Also returns whether the page's scripts had to be stopped.
+    pub(crate) async fn run(self) -> Result<(Rendered, bool), Error> {
+        let (started, mut done) = (Instant::now(), Done::default());
+        let is_late = timeout(self.page.timeout, self.load(&mut done)).await.ok().transpose()?.is_none();
+        if is_late {
+            let step = done.steps.len().checked_sub(1).and_then(|running| self.page.steps.get(running));
+            self.activity.note(format!(
+                "the page was not ready after {:?}{}, so content may be missing; --render-timeout sets the limit",
+                self.page.timeout,
+                step.map(|step| format!(" in the step `{step}`")).unwrap_or_default()
+            ));
+        }
+        let read = if is_late { None } else { timeout(READ_TIMEOUT, self.read()).await.ok() };
+        let was_interrupted = read.is_none();
+        let dom = match read {
+            Some(dom) => dom?,
+            None => timeout(READ_TIMEOUT, self.interrupt_and_read()).await.map_err(|_| Error::Frozen)??,
+        };
+        let url = Url::parse(&dom.url).ok().filter(|url| url.origin() == self.page.url.origin());
+        let url = url.ok_or_else(|| Error::Command("the page has left for an empty document".into()))?;
+        if dom.has_socket {
+            self.activity.note("the page opens a WebSocket, which is not connected");
+        }
+        let screenshot = if self.page.screenshot { self.screenshot(&dom).await? } else { None };
+        let Dom { html, is_cut, .. } = dom;
+        let (Done { navigation, steps, has_failed_step }, notes) = (done, self.activity.take_notes());
+        let (is_partial, took) = (is_late || has_failed_step, started.elapsed());
+        Ok((
+            Rendered { html, is_cut, url, navigation, steps, screenshot, notes, is_partial, took },
+            was_interrupted,
+        ))
+    }
+
+    /// Calls a function of the agent.
+    async fn ask<T: DeserializeOwned>(&self, function: &str, arguments: Value) -> Result<T, Error> {
+        let expression = format!("window[Symbol.for('dolomedes')].{function}(...{arguments})");
+        let params = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
+        let mut reply: Value = self.tab.call(self.pipe, "Runtime.evaluate", params).await?;
+        if let Some(exception) = reply.get("exceptionDetails") {
+            let text = exception["exception"]["description"].as_str().unwrap_or("a script failed");
+            return Err(Error::Command(text.lines().next().unwrap_or_default().chars().take(200).collect()));
+        }
+        let value = reply.pointer_mut("/result/value").map(Value::take).unwrap_or_default();
+        serde_json::from_value(value).map_err(|error| Error::Command(format!("{function}: {error}")))
+    }
+
+    /// As [`Self::ask`], for a call that may meet a reload or an interruption and can be repeated.
+    async fn insist<T: DeserializeOwned>(&self, function: &str, arguments: Value) -> Result<T, Error> {
+        for _ in 0..5 {
+            match self.ask(function, arguments.clone()).await {
+                Err(Error::Command(_)) => sleep(POLL).await,
+                result => return result,
+            }
+        }
+        self.ask(function, arguments).await
+    }
+
+    async fn load(&self, done: &mut Done) -> Result<(), Error> {
+        let reply: Value =
+            self.tab.call(self.pipe, "Page.navigate", json!({"url": self.page.url.as_str()})).await?;
+        if let Some(error) = reply["errorText"].as_str().filter(|text| !text.is_empty()) {
+            return Err(Error::Command(format!("cannot open the page: {error}")));
+        }
+        self.activity.restart();
+        self.settle(QUIET).await?;
+        done.navigation = self.activity.take_navigation();
+        for step in self.page.steps.iter().filter(|_| done.navigation.is_none()) {
+            done.steps.push(0);
+            let Some(count) = done.steps.last_mut() else { break };
+            let problem = match self.step(step, count).await {
+                Err(Error::Command(error)) => Some(format!("fails: {error}")),
+                other => other?,
+            };
+            let left =
+                self.activity.take_navigation().map(|url| format!("leads to {url}; use `follow` for links"));
+            if let Some(problem) = left.or(problem) {
+                done.has_failed_step = true;
+                self.activity.note(format!("the step `{step}` {problem}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the page has nothing more to show, or tries to leave.
+    async fn settle(&self, quiet: Duration) -> Result<Progress, Error> {
+        let (mut rounds, mut changes_before_timers) = (0, None);
+        loop {
+            let idle = self.activity.idle_for();
+            if idle.is_none_or(|idle| idle < quiet) && !self.activity.wants_to_leave() {
+                sleep(idle.map_or(POLL, |idle| quiet - idle)).await;
+                continue;
+            }
+            let progress: Progress = self.insist("progress", json!([])).await?;
+            if self.activity.wants_to_leave() {
+                return Ok(progress);
+            }
+            // The answer may have waited for a long script, which may have made a request.
+            let Some(idle) = self.activity.idle_for().filter(|idle| *idle >= quiet) else { continue };
+            let unchanged = Duration::from_millis(progress.quiet_ms);
+            if !progress.is_loaded {
+                sleep(POLL).await;
+            } else if unchanged < quiet && idle < ANIMATION {
+                sleep(quiet - unchanged).await;
+            } else if progress.timers_ms > 0
+                && unchanged >= quiet
+                && rounds < TIMER_ROUNDS
+                && changes_before_timers != Some(progress.changes)
+            {
+                (rounds, changes_before_timers) = (rounds + 1, Some(progress.changes));
+                sleep(Duration::from_millis(progress.timers_ms) + POLL).await;
+            } else {
+                return Ok(progress);
+            }
+        }
+    }
+
+    /// Returns what went wrong, as the predicate of a sentence.
+    async fn step(&self, step: &Step, count: &mut u32) -> Result<Option<String>, Error> {
+        let (function, arguments, max) = match step {
+            Step::Wait { css, timeout } => {
+                let started = Instant::now();
+                while !self.insist::<bool>("has", json!([css])).await? {
+                    if timeout.is_some_and(|timeout| started.elapsed() > timeout)
+                        || self.activity.wants_to_leave()
+                    {
+                        return Ok(Some("finds no element".into()));
+                    }
+                    sleep(2 * POLL).await;
+                }
+                *count = 1;
+                self.settle(QUIET_AFTER_STEP).await?;
+                return Ok(None);
+            }
+            Step::Scroll { max } => ("scroll", json!([]), *max),
+            Step::Click { css, text, max } => ("click", json!([css, text]), *max),
+        };
+        let is_click = matches!(step, Step::Click { .. });
+        let mut changes = self.insist::<Progress>("progress", json!([])).await?.changes;
+        while !self.activity.wants_to_leave() {
+            let may_act = *count < max;
+            self.activity.restart();
+            if !self.ask::<bool>(function, json!([may_act, arguments])).await? {
+                break;
+            }
+            if !may_act {
+                return Ok(Some(format!("stops at its `max` of {max}, so content may be missing")));
+            }
+            *count += 1;
+            self.activity.restart();
+            let progress = self.settle(QUIET_AFTER_STEP).await?;
+            // A single click chooses a tab or closes a dialog.
+            if is_click && max == 1 {
+                break;
+            }
+            if progress.lost > MAX_LOST_ELEMENTS {
+                self.activity.note(format!(
+                    "in the step `{step}`, the page recycles or replaces its rows, so the DOM has only the last; `reply` reads them all"
+                ));
+            }
+            if is_click && std::mem::replace(&mut changes, progress.changes) == progress.changes {
+                let is_left = self.ask::<bool>(function, json!([false, arguments])).await?;
+                return Ok(is_left.then(|| "changes nothing, although its element is still there".into()));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read(&self) -> Result<Dom, Error> {
+        self.insist("read", json!([self.page.url.as_str(), self.page.max_chars])).await
+    }
+
+    /// The browser handles both commands even while a script runs.
+    async fn interrupt_and_read(&self) -> Result<Dom, Error> {
+        let session = Some(self.tab.session.as_str());
+        self.pipe.send(session, "Emulation.setScriptExecutionDisabled", json!({"value": true})).await;
+        self.pipe.send(session, "Runtime.terminateExecution", json!({})).await;
+        // A pending reload would hold back further commands.
+        self.pipe.send(session, "Page.stopLoading", json!({})).await;
+        self.read().await
+    }
+
+    async fn screenshot(&self, dom: &Dom) -> Result<Option<Bytes>, Error> {
+        let (width, height) = (dom.width.clamp(1, 4_000), dom.height.clamp(1, MAX_SCREENSHOT_HEIGHT));
+        let clip = json!({"x": 0, "y": 0, "width": width, "height": height, "scale": 1});
+        let params = json!({"format": "png", "captureBeyondViewport": true, "clip": clip});
+        let reply =
+            match timeout(READ_TIMEOUT, self.tab.call::<Value>(self.pipe, "Page.captureScreenshot", params))
+                .await
+            {
+                Ok(Err(Error::Crashed)) => return Err(Error::Crashed),
+                reply => reply.ok().and_then(Result::ok).unwrap_or_default(),
+            };
+        let png = reply["data"].as_str().and_then(|data| data_encoding::BASE64.decode(data.as_bytes()).ok());
+        if png.is_none() {
+            self.activity.note("the browser could not take the screenshot");
+        }
+        Ok(png.map(Bytes::from))
+    }
+}

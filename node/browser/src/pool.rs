@@ -1,0 +1,162 @@
+//! The browsers of one process. Each renders one page at a time, so a crash costs one page one attempt, and every request belongs
+//! to that page.
+
+use std::{
+    fmt,
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    time::Duration,
+};
+
+use anyhow::{Context as _, bail};
+use futures_util::future::BoxFuture;
+use tokio::{sync::Semaphore, time::Instant};
+
+use crate::{Error, Network, Page, Rendered, tab::Browser};
+
+/// In the order of preference. The headless shell needs half the CPU time and memory.
+const PROGRAMS: [&str; 6] = [
+    "chromium-headless-shell",
+    "chrome-headless-shell",
+    "chromium",
+    "chromium-browser",
+    "google-chrome-stable",
+    "google-chrome",
+];
+/// The value of `--browser` that turns rendering off.
+const NONE: &str = "none";
+const MAX_DEFAULT_SIZE: u64 = 32;
+/// The machine's memory for each browser of the default pool. A browser typically uses a quarter of it.
+const MEMORY_PER_BROWSER: u64 = 1 << 30;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Starts browsers when pages need them. Clones share them.
+#[derive(Clone)]
+pub struct Pool(Arc<Shared>);
+
+struct Shared {
+    program: Option<PathBuf>,
+    slots: Semaphore,
+    /// Each with the time since when.
+    idle: Mutex<Vec<(Browser, Instant)>>,
+}
+
+impl Shared {
+    fn idle(&self) -> MutexGuard<'_, Vec<(Browser, Instant)>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Pool {
+    /// `program` is searched on `PATH` unless it has a directory. By default, `size` follows from cores and memory.
+    pub fn new(program: Option<PathBuf>, size: Option<u32>) -> Self {
+        let slots = Semaphore::new(size.map_or_else(default_size, |size| size as usize).max(1));
+        Self(Arc::new(Shared { program, slots, idle: Mutex::default() }))
+    }
+
+    /// The browser's executable.
+    pub fn program(&self) -> anyhow::Result<PathBuf> {
+        const REMEDY: &str = "install the package chromium-headless-shell, or name a Chromium with --browser";
+        match self.0.program.as_deref() {
+            Some(name) if name == Path::new(NONE) => {
+                bail!("rendering needs a browser, but this process has --browser {NONE}")
+            }
+            Some(name) => find(name)
+                .with_context(|| format!("--browser: `{}` is not a program; {REMEDY}", name.display())),
+            None => (PROGRAMS.iter().find_map(|name| find(Path::new(name))))
+                .with_context(|| format!("rendering needs a browser, but none is on PATH; {REMEDY}")),
+        }
+    }
+
+    /// Checks that a browser starts.
+    pub fn check(&self) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async {
+            self.program()?;
+            let _slot = self.0.slots.acquire().await?;
+            self.put(self.take("").await?);
+            Ok(())
+        })
+    }
+
+    /// Waits for a free browser and renders the page. Dropping the future kills that browser.
+    pub fn render<'a>(
+        &'a self,
+        page: &'a Page<'a>,
+        network: &'a dyn Network,
+    ) -> BoxFuture<'a, Result<Rendered, Error>> {
+        Box::pin(async move {
+            let _slot = self.0.slots.acquire().await.map_err(|error| Error::Start(error.to_string()))?;
+            let mut browser = self.take(page.context).await?;
+            let rendered = browser.render(page, network).await?;
+            if browser.reset(page).await {
+                self.put(browser);
+            }
+            Ok(rendered)
+        })
+    }
+
+    /// Prefers a browser that has a tab for `context`.
+    async fn take(&self, context: &str) -> Result<Browser, Error> {
+        let found = {
+            let mut idle = self.0.idle();
+            idle.retain_mut(|(browser, _)| browser.is_alive());
+            let same = idle.iter().rposition(|(browser, _)| browser.has_context(context));
+            same.or((!idle.is_empty()).then_some(0)).map(|at| idle.remove(at).0)
+        };
+        if let Some(browser) = found {
+            return Ok(browser);
+        }
+        let mut browser =
+            Browser::start(&self.program().map_err(|error| Error::Start(error.to_string()))?).await?;
+        browser.keep(tokio::spawn(close_idle(Arc::downgrade(&self.0))));
+        Ok(browser)
+    }
+
+    fn put(&self, browser: Browser) {
+        self.0.idle().push((browser, Instant::now()));
+    }
+}
+
+impl Default for Pool {
+    fn default() -> Self {
+        Self::new(None, None)
+    }
+}
+
+impl fmt::Debug for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Pool").field(&self.0.program).finish()
+    }
+}
+
+async fn close_idle(pool: Weak<Shared>) {
+    loop {
+        tokio::time::sleep(IDLE_TIMEOUT / 3).await;
+        let Some(pool) = pool.upgrade() else { return };
+        pool.idle().retain(|(_, since)| since.elapsed() < IDLE_TIMEOUT);
+    }
+}
+
+fn find(name: &Path) -> Option<PathBuf> {
+    let is_program =
+        |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
+    if name.components().count() > 1 {
+        return std::path::absolute(name).ok().filter(is_program);
+    }
+    std::env::split_paths(&std::env::var_os("PATH")?).map(|dir| dir.join(name)).find(is_program)
+}
+
+/// Pages spend most of their time waiting, so a core serves several browsers.
+fn default_size() -> usize {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let machine = number_after(&read("/proc/meminfo"), "MemTotal:").map_or(4 << 30, |kib| kib << 10);
+    let container = number_after(&read("/sys/fs/cgroup/memory.max"), "").unwrap_or(u64::MAX);
+    let by_memory = (machine.min(container) / MEMORY_PER_BROWSER).min(MAX_DEFAULT_SIZE) as usize;
+    by_memory.min(3 * std::thread::available_parallelism().map_or(1, usize::from))
+}
+
+/// The number on the first line that starts with `label`.
+pub(crate) fn number_after(text: &str, label: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()
+}

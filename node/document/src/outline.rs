@@ -1,0 +1,118 @@
+//! How much an HTML page shows and which scripts it runs: the evidence for whether it needs a browser.
+
+use std::collections::HashSet;
+
+use url::Url;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::{
+    scan::{
+        self, ScanOptions, Syntax,
+        element::{Element, ElementSet},
+        tokenizer::Tokenizer,
+    },
+    visible::{Part, visible},
+};
+
+/// A page with scripts and less text than this may be the shell of an application. It allows for a title and a request to enable
+/// JavaScript.
+const SHELL_CHARS: usize = 250;
+/// What rendering must add to a page that has content. A cookie banner or a version switcher adds less.
+const MIN_NEW_CHARS: usize = 300;
+const MIN_NEW_LINKS: usize = 3;
+
+/// A hash of the names of the page's script files, or `None` if it runs no script. Pages of one application share it.
+pub fn scripts(html: &str) -> Option<u64> {
+    let mut tags =
+        Tokenizer::new(html, Syntax::Html, ElementSet::of(&[Element::Script]), ElementSet::of(&[]));
+    let mut hash = None;
+    while tags.next_tag().is_some() {
+        let value =
+            |name| tags.attributes().find(|it| it.raw_name.eq_ignore_ascii_case(name)).map(|it| it.raw_value);
+        if value("type").is_some_and(|kind| kind.contains("json") || kind.contains("template")) {
+            continue;
+        }
+        let file = value("src").and_then(|src| src.split('?').next()?.rsplit('/').next());
+        let before = hash.unwrap_or(0);
+        hash = Some(file.map_or(before, |file| xxh3_64_with_seed(file.as_bytes(), before)));
+    }
+    hash
+}
+
+/// Whether a page shows almost no text.
+pub fn is_bare(html: &str) -> bool {
+    let mut chars = 0;
+    words(html, |word| chars += word.len());
+    chars < SHELL_CHARS
+}
+
+fn words<'a>(html: &'a str, mut each: impl FnMut(&'a str)) {
+    visible(html, |part| {
+        if let Part::Text(text) = part {
+            text.split(|c: char| !c.is_alphanumeric()).for_each(&mut each);
+        }
+    });
+}
+
+/// The hashes of the page's links to its own host.
+fn links(html: &str, url: &Url) -> HashSet<u64> {
+    let page = scan::scan(html, &ScanOptions::default());
+    let base = scan::resolve::base_of(&page, url);
+    let targets =
+        page.links.iter().filter(|link| !link.kind.is_asset()).filter_map(|link| base.join(&link.href).ok());
+    let hash = |link: Url| {
+        let route = crate::url::route::of(&link).unwrap_or_default();
+        xxh3_64_with_seed(route.as_bytes(), xxh3_64(link[..url::Position::AfterQuery].as_bytes()))
+    };
+    targets.filter(|link| link.host() == url.host()).map(hash).collect()
+}
+
+/// Whether the rendered page has text or links that the fetched one lacks.
+pub fn has_gained(url: &Url, fetched: &str, rendered: &str) -> bool {
+    let (mut known, mut old_chars, mut new_chars) = (HashSet::new(), 0, 0);
+    words(fetched, |word| {
+        old_chars += word.len();
+        known.insert(word);
+    });
+    words(rendered, |word| new_chars += if known.contains(word) { 0 } else { word.len() });
+    let new_links = || links(rendered, url).difference(&links(fetched, url)).count();
+    match old_chars < SHELL_CHARS {
+        true => new_chars > old_chars / 10 || new_links() > 0,
+        false => new_chars >= MIN_NEW_CHARS.min(old_chars / 4) || new_links() >= MIN_NEW_LINKS,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_of_one_application_share_their_scripts() {
+        let app = scripts("<script src='../js/app.js?v=1'></script><script>a()</script>");
+        assert_eq!(app, scripts("<SCRIPT SRC=/js/app.js></SCRIPT>"));
+        assert!(app.is_some() && app != scripts("<script src=other.js></script>"));
+        assert_eq!(scripts("<script type=application/ld+json>{}</script><!-- <script> -->"), None);
+    }
+
+    #[test]
+    fn only_real_additions_count() {
+        let url = "http://a.test/".parse().unwrap();
+        let article = "<p>Some words of a long article.</p>".repeat(100);
+        let reviews: String = (0..50).map(|number| format!("<li>review{number}")).collect();
+        for (fetched, added, expected) in [
+            ("<title>App</title><div></div>", "Lamp", true),
+            ("<title>App</title><div></div>", "<a href=#/a></a>", true),
+            (
+                "<title>App</title><div></div>",
+                "<b>App</b><a href=//b.test/></a><script>code()</script>",
+                false,
+            ),
+            (&article, "Accept cookies <a href=/privacy>Privacy</a>", false),
+            (&article, &reviews, true),
+            (&article, "<a href=/1></a><a href=/2></a><a href=/3></a>", true),
+        ] {
+            assert_eq!(is_bare(fetched), fetched != article);
+            assert_eq!(has_gained(&url, fetched, &format!("{fetched}{added}")), expected, "{added}");
+        }
+    }
+}
