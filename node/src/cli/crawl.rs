@@ -50,8 +50,10 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
     let screen = indicatif::MultiProgress::new();
     let shown = (!output.quiet && !dolomedes_telemetry::logs_json())
         .then(|| tokio::spawn(progress::show(watch.clone(), screen.clone(), output.hosts)));
-    let result =
-        progress::with_notices(&watch, &screen, crawl::run(config, watch.clone(), stop.clone())).await;
+    // On a worker thread, the crawl loop can start a request without waking another thread.
+    let crawling = tokio::spawn(crawl::run(config, watch.clone(), stop.clone()));
+    let result = progress::with_notices(&watch, &screen, crawling).await;
+    let result = result.unwrap_or_else(|error| Err(error).context("the crawl failed with an internal error"));
     if let Some(shown) = shown {
         shown.abort();
     }

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dolomedes_raft::command::{NewMessage, rounds::Recurring};
 
-/// Entries per set. A full set evicts its least recently used entry.
+/// Entries per set. A full set evicts its last entry.
 const WAYS: usize = 8;
 /// Independently locked parts.
 const SHARDS: usize = 64;
@@ -15,7 +15,7 @@ const MIN_SETS: usize = 8;
 /// Marks an unused entry.
 const EMPTY: u128 = 0;
 
-/// Fingerprints, the most recently used first.
+/// Fingerprints, roughly the most recently used first.
 type Set = [u128; WAYS];
 
 /// The entry for a fingerprint together with a small number, such as a rank. With 0, that is the fingerprint.
@@ -86,11 +86,12 @@ impl Shard {
         &mut self.sets[index]
     }
 
-    /// Moves the fingerprint to the front of its set, and returns whether it is there.
+    /// Returns whether the fingerprint is there. One in the back half of its set moves to the front; moving the others too would
+    /// make most lookups writes.
     fn touch(&mut self, fingerprint: u128) -> bool {
         let set = self.set(fingerprint);
         let Some(way) = set.iter().position(|&entry| entry == fingerprint) else { return false };
-        if way > 0 {
+        if way >= WAYS / 2 {
             set.copy_within(..way, 1);
             set[0] = fingerprint;
         }

@@ -8,7 +8,10 @@ use std::{
 use tokio::sync::mpsc;
 
 use super::{Event, Run, TaskRef};
-use crate::crawl::{HostId, NotRequested, Start, fetch::visit::Visited};
+use crate::{
+    crawl::{HostId, NotRequested, Start, fetch::visit::Visited},
+    middleware::BoxFuture,
+};
 
 /// Notifies the loop when a request is sent, which is when the politeness delay starts.
 struct Sent {
@@ -80,11 +83,10 @@ impl Run {
                             sent.notify();
                         }
                     };
-                    let visit = async {
-                        match &probe {
-                            Some(url) => visitor.probe_page(url, &notify).await,
-                            None => visitor.visit(&work, revisit, &notify).await,
-                        }
+                    // Boxed, because spawning and ending a task copy its whole future several times.
+                    let visit: BoxFuture<'_, Visited> = match &probe {
+                        Some(url) => Box::pin(visitor.probe_page(url, &notify)),
+                        None => Box::pin(visitor.visit(&work, revisit, &notify)),
                     };
                     let visited = tokio::select! {
                         visited = visit => visited,

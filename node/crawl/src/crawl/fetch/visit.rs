@@ -12,6 +12,7 @@ mod seed_warnings;
 mod spelling;
 
 use std::{
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -158,7 +159,7 @@ impl Visitor {
         let attempt = observe::attempt(&self.job, fingerprint, work);
         let requested = record.tracking.written().unwrap_or(&work.url).clone();
         record.optional.requested_url = record.tracking.written().map(Url::to_string);
-        let visit = async {
+        let visit = pin!(async {
             let mut call = Call {
                 referrer: work.task.referrer_url(),
                 pause: record.tracking.pause(),
@@ -241,7 +242,7 @@ impl Visitor {
             // A request of a rendered page may have been told to slow down.
             let host = visited.host.filter(|it| matches!(it, FetchResult::Response { .. })).or(host);
             Visited { host, feedback, ..visited }
-        };
+        });
         attempt.scope(visit).await
     }
 

@@ -438,7 +438,7 @@ impl<'a> Source<'a> {
             Err(reason) => return reason.map_or(LinkVerdict::Unusable, LinkVerdict::Skipped),
         };
         let identity = rules.fingerprint(url.as_str());
-        if is_known(identity) {
+        if identity != as_written && is_known(identity) {
             return LinkVerdict::Known;
         }
         let written = (identity != as_written).then(|| Url::parse(link).ok()).flatten();
