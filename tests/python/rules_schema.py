@@ -46,6 +46,9 @@ PLACES = {
     "follow with url": ("builtLink", rule("follow: {url: /a, ENTRY}")),
     "submit": ("selector", rule("follow: {submit: {css: form, ENTRY}}")),
     "paginate": ("paginate", rule("paginate: {param: p, ENTRY}")),
+    "wait": ("waitStep", rule("steps: {wait: a, ENTRY}")),
+    "scroll": ("scrollStep", rule("steps: {scroll: end, ENTRY}")),
+    "click": ("clickStep", rule("steps: {click: a, ENTRY}")),
     "start": ("startRequest", start("ENTRY")),
     "range": ("range", start("for: {n: {to: 3, ENTRY}}")),
 }
