@@ -156,6 +156,9 @@ class Drill:
                 self.failures.append(f"no new page for {STALL_SECONDS} s after {loaded} pages")
                 return
             if kill_at and loaded >= kill_at and loaded > first:
+                # A frozen browser cannot notice that its pipe has closed.
+                if self.faults["crawler_kill"] and self.schedule:
+                    self.inject(crawler.pid, "browser_freeze")
                 return
             if self.schedule and self.schedule[0][0] <= loaded and self.inject(crawler.pid, self.schedule[0][1]):
                 del self.schedule[0]
