@@ -33,7 +33,7 @@ mod yaml;
 #[cfg(test)]
 mod tests;
 
-pub use content::{Content, ContentFormat};
+pub use content::{Content, ContentFormat, filter};
 pub use document::Page;
 pub use draft::draft;
 pub use evaluate::{extract, extract_response};

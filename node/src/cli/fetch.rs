@@ -134,6 +134,7 @@ async fn fetch(
                 request: &Default::default(),
                 response,
                 rules: None,
+                mode: None,
                 round: 0,
             };
             dom = renderer.dom(&requester, target).await?;

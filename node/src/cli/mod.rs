@@ -79,6 +79,8 @@ enum Command {
     Rules(rules::RulesArgs),
     /// Extract items from WARC files and print them as JSON lines
     Extract(extract::ExtractArgs),
+    /// Serve an HTTP API that Firecrawl's clients speak, and the dashboard, from a one-node cluster
+    Serve(Box<node::serve::ServeArgs>),
     /// Run a cluster node: bootstrap a cluster, join one, or restart
     Node(Box<node::NodeArgs>),
     /// Show cluster status and manage members and tokens
@@ -135,7 +137,7 @@ pub fn main() -> ExitCode {
         }
     };
     let role = match cli.command {
-        Command::Node(_) => Role::Node,
+        Command::Node(_) | Command::Serve(_) => Role::Node,
         Command::Crawl(_) => Role::Crawl,
         _ => Role::Client,
     };
@@ -151,6 +153,7 @@ pub fn main() -> ExitCode {
         Command::Report(args) => report::run(&args),
         Command::Rules(args) => rules::run(args),
         Command::Extract(args) => extract::run(&args),
+        Command::Serve(args) => node::serve::run(*args),
         Command::Node(args) => node::run(*args),
         Command::Cluster(args) => cluster::run(args),
         Command::Job(args) => job::run(args),

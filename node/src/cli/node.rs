@@ -1,6 +1,7 @@
 //! `dolomedes node`: runs a cluster member until shutdown. Bootstrapping and joining are in [`dolomedes_server::startup`].
 
 mod config;
+pub(super) mod serve;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -94,6 +95,11 @@ pub(super) struct NodeArgs {
     #[command(flatten)]
     http: web::HttpArgs,
     #[command(flatten)]
+    api: web::ApiFlags,
+    /// Whether HTTP callers on this machine act as the operator.
+    #[arg(skip)]
+    without_tokens: bool,
+    #[command(flatten)]
     scaling: PolicyArgs,
     /// Remove a worker that is silent for this long, and fetch its undelivered pages again; set it on every voter
     #[arg(long, value_name = "TIME", value_parser = time, help_heading = HEADING)]
@@ -119,6 +125,13 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
         }
     }
     args.scaling.policy()?;
+    args.api.check().map_err(Usage)?;
+    if let Some(flag) = args.api.first_set().filter(|_| !args.http.listens()) {
+        return Err(Usage(anyhow::anyhow!(
+            "{flag} applies to the HTTP API; add --http-listen, or pass it to `job submit`"
+        ))
+        .into());
+    }
     if args.evict_workers_after.is_some_and(|ms| ms < MIN_EVICTION_MS) {
         return Err(Usage(anyhow::anyhow!(
             "--evict-workers-after: expected at least {}s",
@@ -181,7 +194,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let threads = args.raft_threads.map(usize::from);
     let node = Arc::new(ClusterNode::open_with_threads(dir, config, start, options, threads).await?);
     policy.warn_if_open();
-    let jobs = Jobs::with_policy(node.clone(), clock, policy);
+    let jobs = Jobs::with_policy(node.clone(), clock, policy.clone());
     let snapshotter = Snapshotter::new(node.clone());
     let monitor = Monitor::start(node.clone(), security.clone());
     let observers = dolomedes_server::observe::observe_node(&node, monitor.clone());
@@ -195,7 +208,9 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     );
     let routes = routes.await?;
     if let Some(http) = &http {
-        http.attach(web::ClusterBackend::new(routes.clone(), monitor.clone(), &security));
+        let backend = web::ClusterBackend::new(routes.clone(), monitor.clone(), &security);
+        http.attach_api(web::Api::new(routes.clone(), &args.api, &policy, clock)?);
+        http.attach(if args.without_tokens { backend.without_tokens(node.dir().path())? } else { backend });
     }
     let stopping = CancellationToken::new();
     let stopped = stopping.clone().cancelled_owned();

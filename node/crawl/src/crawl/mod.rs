@@ -26,7 +26,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use dolomedes_document::url::scope::{Scope, ScopeKind};
 use dolomedes_options::{PolitenessBy, clock::Clock};
-use dolomedes_raft::{command::QueueState, embedded::Embedded, group::Group};
+use dolomedes_raft::{embedded::Embedded, group::Group};
 use dolomedes_sink::{sink::WarcOptions, totals::Totals};
 use tokio_util::sync::CancellationToken;
 
@@ -40,6 +40,8 @@ pub use self::{
         hsts::Hsts,
         render::{Dom, Renderer, Target as RenderTarget},
         request::Requester,
+        scraper::{Refusal, Scrape, Scraper},
+        single::{Single, SinglePage},
     },
     frontier::{Frontier, Shared},
     open::{AttachedJob, JobDirs, queue_rules, random_seed},
@@ -252,13 +254,6 @@ async fn work_on(
     let extractor =
         Arc::new(parse::extractor::Extractor::open(config, frontier, dirs, watch.clone(), clock).await?);
     let version = extractor.current();
-    if !embedded && config.render.is_enabled && attached.before == Some(QueueState::Running) {
-        // Before this node takes any of the job's hosts.
-        stop.run_until_cancelled(config.render.pool.check())
-            .await
-            .transpose()
-            .context("this node leaves the job to the others")?;
-    }
     let roots = version.iter().flat_map(|version| start::roots(&version.rules)).collect::<Vec<_>>();
     let seeds = [&config.job.seeds[..], &roots].concat();
     let mut requester = requester.with_seeds(&seeds, &attached.spec.seeds).for_job(&dirs.job);

@@ -95,6 +95,7 @@ pub(crate) fn recorded(record: &PageRecord) {
 }
 
 /// Counts, times and traces the requests of one job.
+#[derive(Clone)]
 pub(crate) struct Requests {
     /// `None` outside a job, where nothing is counted.
     job: Option<KeyValue>,

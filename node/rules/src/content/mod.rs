@@ -1,6 +1,7 @@
 //! A page's content as HTML, text or Markdown, whole or without its navigation.
 
 mod boilerplate;
+mod filter;
 mod main;
 mod markdown;
 mod markup;
@@ -9,6 +10,7 @@ mod view;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::filter::filter;
 pub(crate) use self::text::Gap;
 use self::view::View;
 use super::document::{Document, Format, Node};

@@ -30,7 +30,7 @@ pub struct Form {
 
 /// A compiled CSS selector, for checks outside a rule file.
 #[derive(Debug)]
-pub struct CssSelector(Css);
+pub struct CssSelector(pub(crate) Css);
 
 impl CssSelector {
     /// Compiles a selector.

@@ -254,7 +254,8 @@ impl JobsApi for JobService {
             let (info, _) = found.ok_or_else(|| no_job(&request.name))?;
             let has_stopped = info.state != QueueState::Running;
             let dirs = jobs.exportable(&request.name, (group, info.id), has_stopped).await;
-            export::stream(dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?).await
+            let dirs = dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?;
+            export::stream(dirs.into_iter().map(|(_, dir)| dir).collect()).await
         };
         let there = |channel, request| async move {
             let stream = client(channel).export(request).await?.into_inner();

@@ -15,6 +15,7 @@ mod problems;
 mod queues;
 mod records;
 mod registry;
+mod results;
 mod roles;
 mod scaling;
 mod snapshots;
@@ -48,6 +49,7 @@ use tonic::{
     transport::Channel,
 };
 
+pub(crate) use self::results::MAX_REPLY_BYTES as MAX_RESULT_BYTES;
 pub use self::{auth::CALLER_REMOVED, jobs::describe as describe_job, roles::Role};
 use crate::{
     health::{Monitor, explain_outage},
@@ -127,6 +129,7 @@ pub fn services(
         let (authority, certificates) = authority::services(api.clone());
         let rounds = jobs::rounds::service(api.clone());
         let explain = jobs::explain::service(api.clone(), jobs.clone());
+        let results = results::service(api.clone(), jobs.clone());
         let records = records::service(api.clone(), jobs.clone());
         let jobs = v1::jobs_server::JobsServer::new(jobs::JobService { api, jobs })
             .max_decoding_message_size(MESSAGE_BYTES)
@@ -153,6 +156,7 @@ pub fn services(
             .add_service(certificates)
             .add_service(jobs)
             .add_service(records)
+            .add_service(results)
             .add_service(rounds)
             .add_service(explain)
             .add_service(problems)

@@ -35,8 +35,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(super) struct RecordService {
-    api: Api,
-    jobs: Arc<Jobs>,
+    pub api: Api,
+    pub jobs: Arc<Jobs>,
 }
 
 pub(super) fn service(api: Api, jobs: Arc<Jobs>) -> RecordsServer<RecordService> {

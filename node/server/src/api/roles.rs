@@ -22,6 +22,7 @@ const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Read, "Records", &["ListHeld", "ListHandedOver", "ExportStored"]),
     (Role::Read, "Queues", &["DescribeQueue", "ListQueues", "ListQueuesPage", "Pending", "Dead"]),
     (Role::Read, "Registry", &["Get", "List", "Watch"]),
+    (Role::Read, "Results", &["ReadResults", "ReadNodeResults"]),
     (Role::Read, "Rounds", &["ShowRound"]),
     (Role::Read, "Scaling", &["GetDemand", "GetNodeLoad"]),
     (Role::Write, "Checkpoints", &["SetCheckpoint"]),

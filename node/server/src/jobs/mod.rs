@@ -4,6 +4,7 @@
 
 mod change;
 mod cleanup;
+pub(crate) mod cursor;
 mod departure;
 pub(crate) mod files;
 pub mod handover;
@@ -307,8 +308,10 @@ impl Jobs {
             }
             Err(error) => {
                 let text = format!("{error:#}");
-                tracing::warn!(job = entry.name, error = text, "the job failed on this node; retrying");
-                entry.log.say(self.clock.now_ms(), format!("error: {text}"));
+                if text != entry.trouble {
+                    tracing::warn!(job = entry.name, error = text, "the job failed on this node; retrying");
+                    entry.log.say(self.clock.now_ms(), format!("error: {text}"));
+                }
                 entry.trouble = text;
                 entry.failures = entry.failures.saturating_add(1);
                 entry.ended_cleanly = false;

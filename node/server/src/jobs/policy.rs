@@ -33,6 +33,13 @@ pub struct PolicyFlags {
     allow_job_proxy: Vec<String>,
 }
 
+impl PolicyFlags {
+    /// Allows these networks and proxies, and no remote sink.
+    pub(crate) fn only(allow_job_net: Vec<IpNet>, allow_job_proxy: Vec<String>) -> Self {
+        Self { restrict_jobs: true, allow_job_net, allow_job_proxy, ..Self::default() }
+    }
+}
+
 /// The operator's limits on jobs. The default has none.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {

@@ -56,6 +56,11 @@ impl Run {
             .with_context(|| format!("cannot create `{}`", dir.display()))?;
         let mut config = spec.config(&dir)?;
         config.render.pool = self.policy.browsers.clone();
+        if config.render.is_enabled && info.state == QueueState::Running {
+            // Before this node takes any of the job's hosts.
+            let checked = self.stop.run_until_cancelled(config.render.pool.check()).await;
+            checked.transpose().context("this node leaves the job to the others")?;
+        }
         let requester =
             Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, self.clock)?;
         let place = JobDirs {

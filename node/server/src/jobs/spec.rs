@@ -149,7 +149,7 @@ impl Spec {
 }
 
 /// The options that are set, by name.
-pub(super) fn set_options(options: &JobOptions) -> anyhow::Result<Map<String, Value>> {
+pub(crate) fn set_options(options: &JobOptions) -> anyhow::Result<Map<String, Value>> {
     let mut map: Map<String, Value> = serde_json::from_value(serde_json::to_value(options)?)?;
     map.retain(|_, value| {
         !matches!(value, Value::Null | Value::Bool(false)) && !value.as_array().is_some_and(Vec::is_empty)

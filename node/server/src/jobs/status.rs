@@ -133,7 +133,7 @@ impl Jobs {
         name: &str,
         job: JobId,
         has_stopped: bool,
-    ) -> anyhow::Result<Vec<PathBuf>> {
+    ) -> anyhow::Result<Vec<(u64, PathBuf)>> {
         let on_disk = self.directories().await?.into_iter().map(|found| found.part);
         let own = Part { job, origin: self.node.number() };
         let mut dirs = Vec::new();
@@ -146,7 +146,7 @@ impl Jobs {
                     .await
                     .context("some of the job's records are not written yet")?;
             }
-            dirs.push(self.place(name, part));
+            dirs.push((part.origin, self.place(name, part)));
         }
         Ok(dirs)
     }

@@ -17,6 +17,10 @@ pub(super) const DEAD_LETTERS: u32 = 50;
 pub trait Backend: Send + Sync + 'static {
     /// Whether the calls below check the caller's access token.
     fn needs_token(&self) -> bool;
+    /// On whose behalf a request with these headers acts.
+    fn caller(&self, headers: &HeaderMap) -> Caller {
+        Caller::of(headers)
+    }
     /// For `/readyz`. Must not wait for the disk or the network.
     fn health(&self) -> v1::HealthReply;
     async fn overview(&self, caller: &Caller) -> Result<Overview, Status>;
@@ -34,6 +38,13 @@ impl Caller {
     pub(super) fn of(headers: &HeaderMap) -> Self {
         let token = headers.get(header::AUTHORIZATION).map(|value| (header::AUTHORIZATION, value.clone()));
         Self(MetadataMap::from_headers(token.into_iter().collect()))
+    }
+
+    /// The holder of an access token.
+    pub(super) fn with_token(token: &str) -> anyhow::Result<Self> {
+        let mut value = http::HeaderValue::try_from(format!("Bearer {}", token.trim()))?;
+        value.set_sensitive(true);
+        Ok(Self::of(&HeaderMap::from_iter([(header::AUTHORIZATION, value)])))
     }
 
     pub(super) fn request<T>(&self, message: T) -> Request<T> {

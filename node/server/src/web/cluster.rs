@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use anyhow::Context as _;
 use dolomedes_crawl::crawl::status::activity::now_ms;
 use dolomedes_netproto::{
     peer::Security,
@@ -36,6 +37,8 @@ pub struct ClusterBackend {
     api: Routes,
     monitor: Monitor,
     secure: bool,
+    /// Acts for every caller, so that none needs a token.
+    operator: Option<Caller>,
     /// The last report by job and node, so that a node's past work stays in the charts while it is down.
     reports: Mutex<LruCache<(String, u64), v1::JobActivityReply>>,
 }
@@ -44,7 +47,25 @@ impl ClusterBackend {
     /// A backend that calls the gRPC services in `api`.
     pub fn new(api: Routes, monitor: Monitor, security: &Security) -> Self {
         let secure = !matches!(security, Security::Insecure);
-        Self { api: api.prepare(), monitor, secure, reports: Mutex::new(LruCache::new(CACHED_REPORTS)) }
+        Self {
+            api: api.prepare(),
+            monitor,
+            secure,
+            operator: None,
+            reports: Mutex::new(LruCache::new(CACHED_REPORTS)),
+        }
+    }
+
+    /// Lets callers on this machine act with the initial access token of the node in `data_dir`.
+    pub fn without_tokens(self, data_dir: &std::path::Path) -> anyhow::Result<Self> {
+        let path = crate::keys::Keys::of(data_dir).operator_token();
+        let token = std::fs::read_to_string(&path).with_context(|| {
+            format!(
+                "cannot read `{}`, which stands in for the callers' tokens; pass --require-token",
+                path.display()
+            )
+        })?;
+        Ok(Self { operator: Some(Caller::with_token(&token)?), ..self })
     }
 
     fn jobs(&self) -> JobsClient<Routes> {
@@ -90,7 +111,11 @@ async fn optional<T>(call: impl Future<Output = Result<Response<T>, Status>>) ->
 #[tonic::async_trait]
 impl Backend for ClusterBackend {
     fn needs_token(&self) -> bool {
-        self.secure
+        self.secure && self.operator.is_none()
+    }
+
+    fn caller(&self, headers: &http::HeaderMap) -> Caller {
+        self.operator.clone().unwrap_or_else(|| Caller::of(headers))
     }
 
     fn health(&self) -> v1::HealthReply {

@@ -3,7 +3,7 @@
 use http::{HeaderMap, uri::Authority};
 use url::Host;
 
-const CROSS_SITE: &str = "cross-site request refused; only the dashboard itself may use this API";
+const CROSS_SITE: &str = "cross-site request refused; no other web page may use this API";
 const CLEAR_TEXT: &str = "access tokens are not accepted in clear text beyond loopback; start the node with \
                           --http-cert and --http-key, or open the dashboard at localhost through an SSH tunnel";
 const LOCAL_ONLY: &str = "this dashboard has no access tokens, so it works only at localhost; use an SSH tunnel \
@@ -21,9 +21,24 @@ pub(super) struct Transport {
 /// Checks a request to the API. `tokens`: the backend will ask for an access token.
 pub(super) fn check_api(transport: Transport, headers: &HeaderMap, tokens: bool) -> Result<(), &'static str> {
     // Another origin can set a custom header only after a CORS preflight, which is never granted.
-    let same_origin = headers.contains_key("x-requested-with")
-        && headers.get("sec-fetch-site").is_none_or(|site| site == "same-origin");
-    if !same_origin {
+    if !headers.contains_key("x-requested-with") {
+        return Err(CROSS_SITE);
+    }
+    check_program(transport, headers, tokens)
+}
+
+/// The same for the API of programs, which send no custom header. A browser says where a request comes from.
+pub(super) fn check_program(
+    transport: Transport,
+    headers: &HeaderMap,
+    tokens: bool,
+) -> Result<(), &'static str> {
+    let is_foreign = match headers.get("sec-fetch-site") {
+        // `none` is an address that the user has typed.
+        Some(site) => site != "same-origin" && site != "none",
+        None => headers.contains_key("origin") && !headers.contains_key("x-requested-with"),
+    };
+    if is_foreign {
         return Err(CROSS_SITE);
     }
     let proxied =

@@ -1,6 +1,10 @@
 //! Accepts HTTP/1.1 connections, and bounds their number, memory and idle time.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use axum::{Extension, Router};
 use hyper::server::conn::http1;
@@ -20,38 +24,63 @@ use tower::Layer as _;
 
 use super::guard::Transport;
 
-/// A further connection closes the oldest, so that idle clients cannot lock out a health check.
-const MAX_CONNECTIONS: usize = 128;
+/// A further connection closes the oldest that has no API request in progress, so that idle clients cannot lock out a health check.
+const MAX_CONNECTIONS: usize = 256;
 /// For the TLS handshake, and for the head of each request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_HEAD_BYTES: usize = 32 << 10;
 /// Wait after a failed accept, which usually means that descriptors have run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
+/// Lets a request mark its connection as in use.
+#[derive(Clone)]
+pub(super) struct Activity(Weak<()>);
+
+/// Keeps the connection from being closed for another.
+pub(super) struct Busy(#[expect(dead_code, reason = "only its reference count is read")] Option<Arc<()>>);
+
+impl Activity {
+    pub(super) fn busy(&self) -> Busy {
+        Busy(self.0.upgrade())
+    }
+}
+
 pub(super) async fn serve(socket: TcpListener, tls: Option<watch::Receiver<TlsAcceptor>>, router: Router) {
     let local_listener = socket.local_addr().is_ok_and(|address| address.ip().is_loopback());
-    let mut connections: VecDeque<AbortOnDropHandle<()>> = VecDeque::new();
+    let mut connections: VecDeque<(AbortOnDropHandle<()>, Arc<()>)> = VecDeque::new();
     loop {
         let Ok((stream, peer)) = socket.accept().await else {
             sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        connections.retain(|connection| !connection.is_finished());
-        connections.truncate(MAX_CONNECTIONS - 1);
+        connections.retain(|(connection, _)| !connection.is_finished());
+        if connections.len() >= MAX_CONNECTIONS {
+            let idle = connections.iter().rposition(|(_, users)| Arc::strong_count(users) == 1);
+            connections.remove(idle.unwrap_or(MAX_CONNECTIONS - 1));
+        }
+        // Replies are written whole, and the last part of one must not wait for an acknowledgement.
+        let _ = stream.set_nodelay(true);
+        let users = Arc::new(());
         let local_peer = peer.ip().to_canonical().is_loopback();
-        let transport = Transport { tls: tls.is_some(), local_peer, local_listener };
+        let transport =
+            (Transport { tls: tls.is_some(), local_peer, local_listener }, Activity(Arc::downgrade(&users)));
         let (acceptor, router) = (tls.as_ref().map(|tls| tls.borrow().clone()), router.clone());
-        connections.push_front(AbortOnDropHandle::new(tokio::spawn(async move {
+        let connection = tokio::spawn(async move {
             let Some(acceptor) = acceptor else { return respond(stream, transport, router).await };
             if let Ok(Ok(stream)) = timeout(IDLE_TIMEOUT, acceptor.accept(stream)).await {
                 respond(stream, transport, router).await;
             }
-        })));
+        });
+        connections.push_front((AbortOnDropHandle::new(connection), users));
     }
 }
 
-async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, transport: Transport, router: Router) {
-    let service = TowerToHyperService::new(Extension(transport).layer(router));
+async fn respond(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    (transport, activity): (Transport, Activity),
+    router: Router,
+) {
+    let service = TowerToHyperService::new((Extension(transport), Extension(activity)).layer(router));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT)

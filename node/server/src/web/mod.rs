@@ -1,4 +1,4 @@
-//! The HTTP endpoint of `node` and `crawl`: health checks, metrics and the dashboard.
+//! The HTTP endpoint of `node` and `crawl`: health checks, metrics, the dashboard and the API.
 
 mod backend;
 mod cluster;
@@ -6,6 +6,7 @@ mod embedded;
 mod guard;
 mod listener;
 mod merge;
+mod rest;
 mod routes;
 mod tls;
 
@@ -21,14 +22,18 @@ use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::{backend::Backend, routes::App};
-pub use self::{cluster::ClusterBackend, embedded::CrawlBackend};
+pub use self::{
+    cluster::ClusterBackend,
+    embedded::CrawlBackend,
+    rest::{Api, ApiFlags},
+};
 
 const HEADING: &str = "Monitoring";
 
 /// The options of the HTTP endpoint.
 #[derive(Args)]
 pub struct HttpArgs {
-    /// Serve the dashboard, /metrics, /healthz and /readyz on this address; port 0 picks a free port
+    /// Serve the dashboard, /metrics, /healthz, /readyz and, on a node, the HTTP API on this address; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT", value_parser = address, help_heading = HEADING)]
     http_listen: Option<String>,
     /// Serve HTTPS with this PEM certificate chain; a renewed file is picked up without a restart
@@ -39,7 +44,20 @@ pub struct HttpArgs {
     http_key: Option<PathBuf>,
 }
 
-fn address(text: &str) -> Result<String, &'static str> {
+impl HttpArgs {
+    /// The endpoint at `address`, with the files of a certificate and its key.
+    pub fn at(address: String, http_cert: Option<PathBuf>, http_key: Option<PathBuf>) -> Self {
+        Self { http_listen: Some(address), http_cert, http_key }
+    }
+
+    /// Whether there is an endpoint.
+    pub fn listens(&self) -> bool {
+        self.http_listen.is_some()
+    }
+}
+
+/// Checks the form HOST:PORT.
+pub fn address(text: &str) -> Result<String, &'static str> {
     match text.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() => {
             Ok(text.to_owned())
@@ -70,9 +88,14 @@ impl Server {
             "dashboard and metrics at {}://{local}/",
             if tls.is_some() { "https" } else { "http" }
         );
-        let app = Arc::new(App { backend: OnceLock::new() });
+        let app = Arc::new(App { backend: OnceLock::new(), api: OnceLock::new() });
         let serving = tokio::spawn(listener::serve(socket, tls, routes::router(app.clone())));
         Ok(Some(Self { app, _listener: AbortOnDropHandle::new(serving) }))
+    }
+
+    /// Connects the API. Call it before [`Self::attach`].
+    pub fn attach_api(&self, api: Api) {
+        self.app.api.get_or_init(|| Arc::new(api));
     }
 
     /// Connects the dashboard and `/readyz`, which report "starting" until then.

@@ -53,10 +53,11 @@ const HEADERS: [(&str, &str); 6] = [
 
 pub(super) struct App {
     pub backend: OnceLock<Box<dyn Backend>>,
+    pub api: OnceLock<Arc<super::Api>>,
 }
 
 impl App {
-    fn backend(&self) -> Result<&dyn Backend, Status> {
+    pub(super) fn backend(&self) -> Result<&dyn Backend, Status> {
         self.backend.get().map(Box::as_ref).ok_or_else(|| Status::unavailable(STARTING))
     }
 }
@@ -72,7 +73,8 @@ pub(super) fn router(app: Arc<App>) -> Router {
         .route("/api/jobs/{name}", get(job))
         .route("/api/jobs/{name}/{action}", post(act))
         .route_layer(from_fn_with_state(app.clone(), admit_api));
-    let mut router = public.merge(api).route("/healthz", get(|| async { "ok\n" }));
+    let mut router =
+        public.merge(api).merge(super::rest::router(app.clone())).route("/healthz", get(|| async { "ok\n" }));
     for (path, kind, content) in ASSETS {
         router = router.route(path, get(move || async move { ([(header::CONTENT_TYPE, kind)], content) }));
     }
@@ -104,7 +106,7 @@ async fn admit_api(
 ) -> Result<Response, ApiError> {
     guard::check_api(transport, request.headers(), app.backend()?.needs_token())
         .map_err(Status::permission_denied)?;
-    let caller = Caller::of(request.headers());
+    let caller = app.backend()?.caller(request.headers());
     request.extensions_mut().insert(caller);
     let response = tokio::time::timeout(API_TIMEOUT, next.run(request)).await;
     response.map_err(|_| Status::unavailable("the request timed out").into())

@@ -295,7 +295,8 @@ fn key_hash(item: &Item, version: Option<&RuleVersion>) -> Option<u128> {
     Some(u128::from_be_bytes(*blake3::hash(text.as_bytes()).as_bytes().first_chunk()?))
 }
 
-fn extract(
+/// Extracts on this thread, which must be one of the [pool](on_pool).
+pub fn extract(
     input: &Input,
     version: Option<&RuleVersion>,
     content: Option<Content>,

@@ -2,10 +2,10 @@
 
 use std::{collections::HashMap, io::Read as _, path::Path, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use dolomedes_crawl::{
     config::{self, NetworkConfig, RenderConfig, resolve},
-    crawl::{Hsts, MAX_HOPS, RenderTarget, Renderer, Requester, ResponseClass, classify},
+    crawl::{Renderer, Requester, Single, SinglePage},
     robots::RobotsVerdict,
 };
 use dolomedes_document::{scan::ContentType, url::host_key};
@@ -35,7 +35,6 @@ pub(super) struct Pages {
     max_body: u64,
     delay: Duration,
     clock: Clock,
-    hsts: Hsts,
     robots: HashMap<String, RobotsVerdict>,
 }
 
@@ -52,7 +51,6 @@ impl Pages {
             max_body: network.max_body,
             delay,
             clock,
-            hsts: Hsts::default(),
             robots: HashMap::new(),
         })
     }
@@ -109,62 +107,15 @@ impl Pages {
     }
 
     /// The successful response at the end of a request's redirects.
-    pub(super) async fn fetch(&self, mut url: Url, mut request: Request) -> anyhow::Result<Input> {
-        for _ in 0..=MAX_HOPS {
-            // The requester has the login, and it must not be printed. Neither call can fail on an http URL.
-            let _ = (url.set_username(""), url.set_password(None));
-            let exchange = Box::pin(self.requester.fetch(&url, &request, self.delay)).await;
-            let class = classify(&url, &exchange);
-            let mut response = exchange.with_context(|| format!("cannot fetch {url}"))?;
-            self.hsts.learn(&url, &response.headers, self.clock.now_ms());
-            match class {
-                ResponseClass::Redirect(target) => {
-                    let target = self.hsts.upgrade(target, self.clock.now_ms());
-                    request =
-                        request.redirected(&url, response.status.as_u16(), target.origin() == url.origin());
-                    url = target;
-                }
-                ResponseClass::BrokenRedirect(code) => bail!("cannot fetch {url}: {}", code.text()),
-                _ if !response.status.is_success() => bail!("cannot fetch {url}: {}", response.status),
-                _ => {
-                    let (shared, mut dom) = (Arc::new(request), None);
-                    if let Some(renderer) = &self.renderer {
-                        let rules = self.rules.as_ref();
-                        let target = RenderTarget {
-                            url: &url,
-                            requested: &url,
-                            request: &shared,
-                            response: &response,
-                            rules,
-                            round: 0,
-                        };
-                        dom = renderer
-                            .dom(&self.requester, target)
-                            .await
-                            .with_context(|| format!("cannot render {url}"))?;
-                    }
-                    if let Some(dom) = dom {
-                        eprintln!("rendered {url}: {}", serde_json::json!(dom.record));
-                        dom.notes.iter().for_each(|note| eprintln!("warning: {note}"));
-                        if let Some(target) = dom.navigation {
-                            (request, url) =
-                                (shared.redirected(&url, 303, target.origin() == url.origin()), target);
-                            continue;
-                        }
-                        response = dom.response;
-                    }
-                    return Ok(Input {
-                        url,
-                        request: shared,
-                        content_type: ContentType::of(&response.headers),
-                        truncated: response.truncated.is_some(),
-                        body: response.body,
-                        fetched_at: rfc3339_ms(self.clock.now_ms()),
-                    });
-                }
-            }
-        }
-        bail!("cannot fetch {url}: over {MAX_HOPS} redirects")
+    pub(super) async fn fetch(&self, url: Url, request: Request) -> anyhow::Result<Input> {
+        let (renderer, rules) = (self.renderer.as_ref(), self.rules.as_ref());
+        let single =
+            Single { requester: &self.requester, renderer, mode: None, rules, round: 0, pause: self.delay };
+        let SinglePage { response, input, render, notes } = single.fetch(url, request).await?;
+        ensure!(response.status.is_success(), "cannot fetch {}: {}", input.url, response.status);
+        render.iter().for_each(|render| eprintln!("rendered {}: {}", input.url, serde_json::json!(render)));
+        notes.iter().for_each(|note| eprintln!("warning: {note}"));
+        Ok(input)
     }
 }
 

@@ -52,7 +52,7 @@ fn the_api_checks_origin_transport_token_and_role() {
 fn idle_connections_make_room_for_a_health_check() {
     let mut cluster = cluster(1);
     let http = Endpoint::of(cluster.process(0));
-    let mut idle: Vec<_> = (0..128).map(|_| http.connect()).collect();
+    let mut idle: Vec<_> = (0..256).map(|_| http.connect()).collect();
     assert_eq!(http.send("GET /healthz", &[LOCAL]).status, 200);
     assert_eq!(idle[0].read(&mut [0]).unwrap(), 0);
     // The second is still open, so the first was not closed by the idle timeout.

@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 use url::Url;
 
 /// The user's credentials and their recipients.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(crate) struct Credentials {
     headers: HeaderMap,
     /// Origins of the seeds.

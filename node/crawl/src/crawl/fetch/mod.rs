@@ -11,5 +11,7 @@ pub(super) mod preflight;
 pub(super) mod redirect;
 pub(super) mod render;
 pub(super) mod request;
+pub(super) mod scraper;
 pub(super) mod sender;
+pub(super) mod single;
 pub(super) mod visit;

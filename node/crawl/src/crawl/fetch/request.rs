@@ -37,7 +37,7 @@ const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 /// Makes requests.
 pub struct Requester {
-    pub(crate) fetchers: Fetchers,
+    pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) telemetry: Requests,
     chain: Chain,
     /// Receives the events that middleware reports.
@@ -125,7 +125,7 @@ impl Requester {
                 None => "cannot set up the network".to_owned(),
             })?;
         Ok(Self {
-            fetchers,
+            fetchers: fetchers.into(),
             telemetry: Requests::new(config.send_traceparent),
             chain: config.middleware.clone(),
             announce: Box::new(|text| tracing::warn!("{text}")),
@@ -156,6 +156,20 @@ impl Requester {
         earlier.iter().filter_map(parse).for_each(|seed| self.credentials.add_login(&seed));
         seeds.iter().filter_map(parse).for_each(|seed| self.credentials.add_seed(&seed));
         self
+    }
+
+    /// A requester with the same connections and settings, and with cookies of its own.
+    pub(super) fn session(&self) -> Self {
+        Self {
+            fetchers: self.fetchers.clone(),
+            telemetry: self.telemetry.clone(),
+            chain: self.chain.clone(),
+            announce: Box::new(|text| tracing::warn!("{text}")),
+            cookies: CookieJar::new(COOKIE_SITES),
+            credentials: self.credentials.clone(),
+            robots: self.robots.clone(),
+            ..*self
+        }
     }
 
     /// Counts requests in the metrics of `job`.

@@ -128,7 +128,7 @@ impl Cache {
     }
 }
 
-pub(super) struct Robots(Mutex<Cells<Arc<RobotsFetched>>>);
+pub(crate) struct Robots(Mutex<Cells<Arc<RobotsFetched>>>);
 
 impl Default for Robots {
     fn default() -> Self {
@@ -137,13 +137,13 @@ impl Default for Robots {
 }
 
 impl Robots {
-    pub(super) async fn of(&self, url: &Url, requester: &Requester) -> Arc<RobotsFetched> {
+    pub(crate) async fn of(&self, url: &Url, requester: &Requester) -> Arc<RobotsFetched> {
         let (host, now_ms) = (host_key(url), requester.clock.now_ms());
         let cell = lock(&self.0).get(&host, |known| !known.verdict.is_fresh(now_ms));
         let fetch = async {
-            let mut fetched = Box::pin(requester.robots(&host, None, Duration::ZERO, &|| {})).await;
-            fetched.verdict.take_sitemaps();
-            lock(&self.0).put(&host, cell.clone(), fetched.verdict.heap_bytes());
+            let fetched = Box::pin(requester.robots(&host, None, Duration::ZERO, &|| {})).await;
+            let sitemaps: usize = fetched.verdict.sitemaps().iter().map(|url| url.as_str().len()).sum();
+            lock(&self.0).put(&host, cell.clone(), fetched.verdict.heap_bytes() + sitemaps);
             Arc::new(fetched)
         };
         cell.get_or_init(|| fetch).await.clone()

@@ -26,8 +26,9 @@ use dolomedes_sink::{
 use http::{HeaderValue, header};
 use url::Url;
 
+pub(super) use self::cache::Robots;
 use self::{
-    cache::{Cache, Robots},
+    cache::Cache,
     resources::{Log, Resources},
     verdicts::Verdicts,
 };
@@ -70,7 +71,9 @@ pub struct Target<'a> {
     pub response: &'a Fetched,
     /// The rules that will read it.
     pub rules: Option<&'a Arc<RuleVersion>>,
-    /// The round of a recrawl. Each fetches its own scripts.
+    /// Replaces the mode of the options, but not that of a rule.
+    pub mode: Option<RenderMode>,
+    /// Only pages of the same round share scripts and styles.
     pub round: u64,
 }
 
@@ -114,7 +117,7 @@ impl Renderer {
         Ok(Some(Self::new(config, network)))
     }
 
-    fn new(config: RenderConfig, network: &NetworkConfig) -> Self {
+    pub(super) fn new(config: RenderConfig, network: &NetworkConfig) -> Self {
         Self {
             config,
             id: fastrand::u64(..),
@@ -160,7 +163,7 @@ impl Renderer {
         }
         let page = Page { url, content_type: content_type.as_ref(), body: &response.body };
         let wanted = target.rules.map(|it| it.rules.rendering(&page, target.request)).unwrap_or_default();
-        let mode = wanted.mode.unwrap_or_else(|| self.config.mode(url));
+        let mode = wanted.mode.or(target.mode).unwrap_or_else(|| self.config.mode(url));
         if mode == RenderMode::Never {
             return Ok(None);
         }

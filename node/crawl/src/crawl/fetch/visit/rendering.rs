@@ -74,6 +74,7 @@ impl Visitor {
             request: tracking.request(),
             response,
             rules,
+            mode: None,
             round: tracking.round(),
         };
         let warn = |text| self.watch.warn("rendering", &self.job, self.clock.now_ms(), text);

@@ -1,0 +1,84 @@
+//! Cuts a page down to the elements that a caller selects.
+
+use std::collections::HashSet;
+
+use ego_tree::NodeId;
+
+use super::tag;
+use crate::document::{Document, Format, Node, Page, Storage};
+use crate::request::form::CssSelector;
+use crate::select::{Flow, Selector as _};
+
+/// The page's HTML without the elements of `exclude`. If `include` is not empty, the body keeps only its elements and their
+/// ancestors. `None` for a page that is not HTML.
+pub fn filter(
+    page: &Page<'_>,
+    include: &[CssSelector],
+    exclude: &[CssSelector],
+) -> Result<Option<String>, String> {
+    let storage = Storage::default();
+    let document = Document::new(*page, &storage);
+    if document.format != Format::Html {
+        return Ok(None);
+    }
+    let root = document.html().tree.root();
+    let select = |selectors: &[CssSelector]| {
+        let mut found: HashSet<NodeId> = HashSet::new();
+        for selector in selectors {
+            selector.0.select(&document, &Node::Html(root), &mut |node| {
+                found.extend(document.as_html(&node).map(|node| node.id()));
+                Ok(Flow::Continue)
+            })?;
+        }
+        Ok::<_, String>(found)
+    };
+    let (included, mut dropped) = (select(include)?, select(exclude)?);
+    let mut ancestors = HashSet::new();
+    for node in included.iter().filter_map(|id| root.tree().get(*id)) {
+        node.ancestors().take_while(|ancestor| ancestors.insert(ancestor.id())).for_each(drop);
+    }
+    let mut open = if include.is_empty() { Vec::new() } else { vec![root] };
+    while let Some(parent) = open.pop() {
+        for child in parent.children().filter(|child| !included.contains(&child.id())) {
+            match tag(child.value()) {
+                "head" => {}
+                "html" | "body" => open.push(child),
+                _ if ancestors.contains(&child.id()) => open.push(child),
+                _ if child.value().is_doctype() => {}
+                _ => _ = dropped.insert(child.id()),
+            }
+        }
+    }
+    let mut html = document.html().clone();
+    for id in dropped {
+        html.tree.get_mut(id).iter_mut().for_each(|node| node.detach());
+    }
+    Ok(Some(html.html()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_body_keeps_what_is_included_and_not_excluded() {
+        let body = b"<title>T</title><nav>n</nav>loose<main><p>a<i>b</i></p><ul><li>c</ul></main>";
+        let page = Page {
+            url: &"http://a.test/".parse().unwrap(),
+            content_type: Some(&dolomedes_document::scan::ContentType::parse("text/html").unwrap()),
+            body,
+        };
+        let parse = |list: &str| {
+            list.split_whitespace().map(|it| CssSelector::parse(it).unwrap()).collect::<Vec<_>>()
+        };
+        for (include, exclude, expected) in [
+            ("p", "i", "<main><p>a</p></main>"),
+            ("nav li", "", "<nav>n</nav><main><ul><li>c</li></ul></main>"),
+            ("", "main", "<nav>n</nav>loose"),
+            ("table", "", ""),
+        ] {
+            let html = filter(&page, &parse(include), &parse(exclude)).unwrap().unwrap();
+            assert_eq!(html, format!("<html><head><title>T</title></head><body>{expected}</body></html>"));
+        }
+    }
+}

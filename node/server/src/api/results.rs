@@ -1,0 +1,147 @@
+//! The `Results` service: reads a job's output files on all nodes, from a cursor.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use dolomedes_netproto::wire::v1::{
+    self,
+    records_server::Records as _,
+    results_client::ResultsClient,
+    results_server::{Results, ResultsServer},
+};
+use dolomedes_raft::command::QueueState;
+use futures_util::future::join_all;
+use tonic::{Code, Request, Response, Status};
+
+use super::{
+    Api, failed,
+    jobs::{no_job, queue_name},
+    records::RecordService,
+};
+use crate::jobs::{
+    Jobs,
+    cursor::{Cursor, ForeignCursor, read_lines},
+};
+
+const SINCE: u32 = 3;
+/// What one node reads at a time, and what a reply holds, before the line that exceeds it.
+const NODE_BYTES: u64 = 1 << 20;
+const REPLY_BYTES: usize = 2 << 20;
+/// Leaves room for the longest line, and for the cursors of the shortest.
+pub(crate) const MAX_REPLY_BYTES: usize = 64 << 20;
+/// A node may first wait for its last records.
+const NODE_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(super) struct ResultService(RecordService);
+
+pub(super) fn service(api: Api, jobs: Arc<Jobs>) -> ResultsServer<ResultService> {
+    ResultsServer::new(ResultService(RecordService { api, jobs }))
+}
+
+fn foreign(error: ForeignCursor) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+#[tonic::async_trait]
+impl Results for ResultService {
+    async fn read_results(
+        &self,
+        request: Request<v1::ReadResultsRequest>,
+    ) -> Result<Response<v1::ReadResultsReply>, Status> {
+        self.0.api.require(SINCE, "reading results").await?;
+        let read = request.into_inner();
+        let mut cursor: Cursor = read.cursor.parse().map_err(foreign)?;
+        let holders = async || {
+            let request = Request::new(v1::ListHandedOverRequest { job: read.name.clone() });
+            self.0.list_handed_over(request).await.map(Response::into_inner)
+        };
+        let before = holders().await?;
+        let ask = async |node| {
+            let request = Request::new(v1::ReadNodeResultsRequest { read: Some(read.clone()), node });
+            let answer = tokio::time::timeout(NODE_TIMEOUT, self.read_node_results(request)).await;
+            (node, answer.unwrap_or_else(|_| Err(Status::unavailable("it does not answer"))))
+        };
+        let mut reply = v1::ReadResultsReply { is_final: true, ..Default::default() };
+        let (mut bytes, mut origins) = (0, BTreeSet::new());
+        for (node, answer) in join_all(self.0.api.node.members().into_keys().map(ask)).await {
+            let answer = match answer {
+                Ok(answer) => answer.into_inner(),
+                Err(status) if status.code() == Code::InvalidArgument => return Err(status),
+                Err(status) => {
+                    reply
+                        .problems
+                        .push(format!("the results on node {node} are unavailable: {}", status.message()));
+                    reply.is_final = false;
+                    continue;
+                }
+            };
+            (reply.is_final, cursor.queue) = (reply.is_final && answer.is_final, Some(answer.queue));
+            // During a hand-over, two nodes may send the same part.
+            for part in answer.parts.into_iter().filter(|part| origins.insert(part.origin)) {
+                reply.has_more |= part.has_more;
+                for line in part.data.split_inclusive(|byte| *byte == b'\n') {
+                    if bytes >= REPLY_BYTES {
+                        reply.has_more = true;
+                        break;
+                    }
+                    *cursor.offsets.entry(part.origin).or_default() += line.len() as u64;
+                    let line = v1::ResultLine {
+                        json: part.data.slice_ref(line.trim_ascii_end()),
+                        cursor: cursor.to_string(),
+                    };
+                    bytes += line.json.len() + line.cursor.len();
+                    reply.lines.push(line);
+                }
+            }
+        }
+        // Or neither may.
+        reply.is_final = reply.is_final && holders().await? == before;
+        Ok(Response::new(reply))
+    }
+
+    async fn read_node_results(
+        &self,
+        request: Request<v1::ReadNodeResultsRequest>,
+    ) -> Result<Response<v1::ReadNodeResultsReply>, Status> {
+        let here = |request: v1::ReadNodeResultsRequest| self.read_here(request.read.unwrap_or_default());
+        let there = |channel, request| async move {
+            ResultsClient::new(channel)
+                .max_decoding_message_size(MAX_REPLY_BYTES)
+                .read_node_results(request)
+                .await
+        };
+        self.0.api.serve_on(request.get_ref().node, request, here, there).await
+    }
+}
+
+impl ResultService {
+    async fn read_here(&self, read: v1::ReadResultsRequest) -> Result<v1::ReadNodeResultsReply, Status> {
+        let (RecordService { api, jobs }, name) = (&self.0, &read.name);
+        let cursor: Cursor = read.cursor.parse().map_err(foreign)?;
+        let group = api.node.group_of(&queue_name(name));
+        let (info, _) =
+            api.node.queue(group, &queue_name(name)).await.map_err(failed)?.ok_or_else(|| no_job(name))?;
+        if cursor.queue.is_some_and(|queue| queue != info.id) {
+            return Err(foreign(ForeignCursor));
+        }
+        let is_final = !matches!(info.state, QueueState::Running | QueueState::Paused);
+        let dirs = jobs.exportable(name, (group, info.id), is_final).await;
+        let dirs = dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?;
+        let file = match read.kind() {
+            v1::ResultKind::Pages => "pages.jsonl",
+            v1::ResultKind::Items => dolomedes_sink::items::FILE,
+        };
+        let mut left = NODE_BYTES;
+        let read_part = move |(origin, dir): (u64, std::path::PathBuf)| {
+            let (data, has_more) =
+                read_lines(&dir, file, cursor.offsets.get(&origin).copied().unwrap_or(0), left)?;
+            left = left.saturating_sub(data.len() as u64);
+            anyhow::Ok(v1::PartLines { origin, data: data.into(), has_more })
+        };
+        let parts = tokio::task::spawn_blocking(move || dirs.into_iter().map(read_part).collect()).await;
+        let parts = parts.map_err(anyhow::Error::new).flatten().map_err(|error| match error.downcast() {
+            Ok(error) => foreign(error),
+            Err(error) => Status::internal(format!("{error:#}")),
+        })?;
+        Ok(v1::ReadNodeResultsReply { queue: info.id, parts, is_final })
+    }
+}

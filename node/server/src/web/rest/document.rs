@@ -1,0 +1,265 @@
+//! A page as Firecrawl's clients expect it, made from a response or from a job's record.
+
+use std::{collections::HashSet, sync::Arc};
+
+use dolomedes_document::scan::{self, CharsetHints, ContentType, DocumentKind, ScanOptions};
+use dolomedes_rules::{Content, ContentFormat, CssSelector};
+use dolomedes_sink::items::{Comparison, Input, Output, RuleVersion, extract};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use url::Url;
+
+/// The parts of a document that a caller wants. A crawl keeps it in a checkpoint.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Formats {
+    pub markdown: bool,
+    pub html: bool,
+    pub raw_html: bool,
+    pub links: bool,
+    pub main: bool,
+    pub include: Vec<String>,
+    pub exclude: Vec<String>,
+}
+
+impl Formats {
+    /// Whether a job can write the final content. Otherwise it keeps the HTML, which is converted when it is read.
+    pub(super) fn is_only_markdown(&self) -> bool {
+        !(self.html || self.raw_html || self.links || self.has_tags())
+    }
+
+    fn has_tags(&self) -> bool {
+        !self.include.is_empty() || !self.exclude.is_empty()
+    }
+
+    pub(super) fn selectors(&self) -> Result<[Vec<CssSelector>; 2], String> {
+        let parse =
+            |text: &String| CssSelector::parse(text).map_err(|error| format!("the tag `{text}`: {error}"));
+        Ok([
+            self.include.iter().map(parse).collect::<Result<_, _>>()?,
+            self.exclude.iter().map(parse).collect::<Result<_, _>>()?,
+        ])
+    }
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Document {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    markdown: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    html: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    raw_html: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    links: Option<Vec<String>>,
+    /// Clients keep the keys in here that they do not know.
+    metadata: Map<String, Value>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    warning: String,
+}
+
+/// The keys of a record in pages.jsonl that the API reads.
+#[derive(Deserialize)]
+pub(super) struct Record {
+    #[serde(deserialize_with = "url")]
+    pub url: Url,
+    pub outcome: String,
+    pub error: Option<String>,
+    pub trace_id: String,
+    pub fetched_at: String,
+    pub notes: Vec<String>,
+    pub links: dolomedes_sink::record::LinkCounts,
+    pub redirect_to: Option<String>,
+    status: Option<u16>,
+    title: Option<String>,
+    lang: Option<String>,
+    content_type: Option<String>,
+    /// Set for HTML.
+    charset: Option<String>,
+    truncated: bool,
+    #[serde(default)]
+    metadata: Value,
+    content: Option<String>,
+}
+
+fn url<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Url, D::Error> {
+    String::deserialize(input)?.parse().map_err(serde::de::Error::custom)
+}
+
+/// What one pass over an HTML page gives.
+#[derive(Default)]
+pub(super) struct Outline {
+    pub title: Option<String>,
+    lang: Option<String>,
+    pub links: Vec<String>,
+}
+
+impl Outline {
+    pub(super) fn of(input: &Input, wants_links: bool) -> Self {
+        let kind = DocumentKind::of(input.content_type.as_ref(), &input.body);
+        if !matches!(kind, DocumentKind::Html | DocumentKind::Xhtml) {
+            return Self::default();
+        }
+        let header = input.content_type.as_ref().and_then(|it| it.charset.as_deref());
+        let tld = input.url.host_str().and_then(|host| host.rsplit('.').next());
+        let text =
+            scan::decode(&input.body, CharsetHints { header, tld, is_xml: kind == DocumentKind::Xhtml });
+        let page = scan::scan(&text.text, &ScanOptions::default());
+        let (base, mut seen) = (scan::resolve::base_of(&page, &input.url), HashSet::new());
+        let resolve = |link: &scan::Link<'_>| {
+            let mut url = scan::resolve::join(&link.href, &base, text.encoding)
+                .ok()
+                .filter(|url| url.scheme().starts_with("http"))?;
+            let route = dolomedes_document::url::route::of(&url).map(str::to_owned);
+            url.set_fragment(route.as_deref());
+            Some(String::from(url))
+        };
+        let links = page.links.iter().filter(|link| wants_links && !link.kind.is_asset()).filter_map(resolve);
+        let links = links.filter(|link| seen.insert(link.clone())).collect();
+        Self { title: page.title.clone(), lang: page.lang.as_deref().map(str::to_owned), links }
+    }
+}
+
+/// These functions need the stack of the extraction pool.
+impl Document {
+    /// `source` is the URL that the caller gave.
+    pub(super) fn of_response(
+        input: &Input,
+        source: &str,
+        status: u16,
+        formats: &Formats,
+        rules: Option<&RuleVersion>,
+    ) -> Self {
+        let mut document = Self::default();
+        let Outline { title, lang, links } = Outline::of(input, formats.links);
+        let metadata = document.convert(input, formats, true);
+        document.links = formats.links.then_some(links);
+        if rules.is_some() {
+            let mut output = document.extract(input, rules, None, false);
+            output.settle_offline(&mut HashSet::new());
+            let items = serde_json::Deserializer::from_slice(&output.lines).into_iter::<Value>().flatten();
+            document.set("items", items.collect::<Value>());
+        }
+        document.describe(&input.url, Some(status), title, lang, &metadata);
+        document.set("sourceURL", source);
+        document.set("contentType", input.content_type.as_ref().map(|it| it.essence.as_str()));
+        document
+    }
+
+    pub(super) fn of_record(record: Record, formats: &Formats) -> Self {
+        let mut document = Self::default();
+        record.notes.iter().for_each(|note| document.warn(note));
+        match record.content {
+            None => document.warn("this type of file has no content in these formats"),
+            Some(markdown) if formats.is_only_markdown() => document.markdown = Some(markdown),
+            Some(text) => {
+                let media_type = if record.charset.is_some() { "text/html" } else { "text/plain" };
+                let input = Input {
+                    url: record.url.clone(),
+                    request: Arc::default(),
+                    content_type: ContentType::parse(&format!("{media_type}; charset=utf-8")),
+                    body: text.into(),
+                    truncated: record.truncated,
+                    fetched_at: record.fetched_at,
+                };
+                document.convert(&input, formats, false);
+                document.links = formats.links.then(|| Outline::of(&input, true).links);
+            }
+        }
+        document.describe(&record.url, record.status, record.title, record.lang, &record.metadata);
+        document.set("sourceURL", record.url.as_str());
+        document.set("contentType", record.content_type);
+        document
+    }
+
+    pub(super) fn warn(&mut self, note: &str) {
+        if !self.warning.contains(note) {
+            self.warning += if self.warning.is_empty() { "" } else { ". " };
+            self.warning += note;
+        }
+    }
+
+    pub(super) fn set(&mut self, key: &str, value: impl Into<Value>) {
+        self.metadata
+            .extend(Some(value.into()).filter(|value| !value.is_null()).map(|value| (key.to_owned(), value)));
+    }
+
+    fn extract(
+        &mut self,
+        input: &Input,
+        rules: Option<&RuleVersion>,
+        content: Option<Content>,
+        metadata: bool,
+    ) -> Output {
+        let output = extract(input, rules, content, metadata, &Comparison::default());
+        output.rest.notes.iter().for_each(|note| self.warn(note));
+        output
+    }
+
+    /// Fills in the text formats, and returns the page's metadata if it is wanted.
+    fn convert(&mut self, input: &Input, formats: &Formats, wants_metadata: bool) -> Value {
+        let filter = || {
+            formats
+                .selectors()
+                .and_then(|[include, exclude]| dolomedes_rules::filter(&input.page(), &include, &exclude))
+        };
+        let filtered = formats.has_tags().then(filter).transpose().unwrap_or_else(|error| {
+            self.warn(&format!("the tags were not applied: {error}"));
+            None
+        });
+        let content_type = || ContentType::parse("text/html; charset=utf-8");
+        let filtered = filtered.flatten().map(|html| Input {
+            body: html.into(),
+            content_type: content_type(),
+            ..input.clone()
+        });
+        // What the caller has selected is not searched for its main content again.
+        let (shown, main) = (filtered.as_ref().unwrap_or(input), formats.main && formats.include.is_empty());
+        let markdown = formats.markdown.then_some(Content { format: ContentFormat::Markdown, main });
+        let output = self.extract(shown, None, markdown, wants_metadata);
+        let mut html = |input, main| {
+            self.extract(input, None, Some(Content { format: ContentFormat::Html, main }), false).rest.content
+        };
+        (self.html, self.raw_html) = (
+            formats.html.then(|| html(shown, main)).flatten(),
+            formats.raw_html.then(|| html(input, false)).flatten(),
+        );
+        self.markdown = output.rest.content;
+        if formats.markdown && self.markdown.is_none() {
+            self.warn("this type of file has no content in these formats");
+        }
+        json!(output.metadata)
+    }
+
+    fn describe(
+        &mut self,
+        url: &Url,
+        status: Option<u16>,
+        title: Option<String>,
+        lang: Option<String>,
+        metadata: &Value,
+    ) {
+        self.set("url", url.as_str());
+        self.set("statusCode", status);
+        self.set("title", title);
+        self.set("language", lang.map_or_else(|| metadata["language"].clone(), Value::from));
+        for (key, ours) in [
+            ("description", "description"),
+            ("author", "author"),
+            ("publishedTime", "published"),
+            ("modifiedTime", "modified"),
+            ("ogImage", "image"),
+        ] {
+            self.set(key, metadata[ours].clone());
+        }
+        for (key, ours) in [
+            ("ogTitle", "title"),
+            ("ogDescription", "description"),
+            ("ogUrl", "url"),
+            ("ogSiteName", "site_name"),
+        ] {
+            self.set(key, metadata["opengraph"][ours].clone());
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The operator's settings for the work that arrives through the HTTP API. Callers can narrow them, but not widen them.
+
+use dolomedes_crawl::config::{CrawlConfig, resolve};
+use dolomedes_options::{
+    JobOptions, NetworkOptions, RenderOptions,
+    options::{MergeDefaults as _, StaticName},
+    proxy, units,
+};
+use dolomedes_rules::RenderMode;
+use http::StatusCode;
+use ipnet::IpNet;
+
+use super::error::Error;
+use crate::jobs::{Policy, PolicyFlags};
+
+const HEADING: &str = "HTTP API";
+
+/// The flags of the HTTP API.
+#[derive(clap::Args, Clone, Debug, Default)]
+pub struct ApiFlags {
+    /// Let the HTTP API fetch from a private or reserved address range, such as 127.0.0.0/8 (repeatable)
+    #[arg(long, value_name = "CIDR", help_heading = HEADING)]
+    allow_net: Vec<IpNet>,
+    /// Least delay between its requests to a host [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = HEADING)]
+    delay: Option<u64>,
+    /// Maximum concurrent requests per host in its crawls [default: 1]
+    #[arg(long, value_name = "N", help_heading = HEADING)]
+    per_host: Option<u32>,
+    /// When it runs JavaScript, unless a request says so [default: auto if this node has a browser]
+    #[arg(long, value_name = "WHEN", help_heading = HEADING)]
+    render: Option<RenderMode>,
+    /// Its User-Agent header
+    #[arg(long, value_name = "TEXT", help_heading = HEADING)]
+    user_agent: Option<String>,
+    /// Let it fetch through this proxy, written as for `crawl`
+    #[arg(long, value_name = "URL", value_parser = proxy::argument, help_heading = HEADING)]
+    proxy: Option<String>,
+    /// Let it resolve a host name or `*.` pattern to a fixed address (repeatable)
+    #[arg(long, value_name = "NAME=ADDR", help_heading = HEADING)]
+    resolve: Vec<StaticName>,
+}
+
+impl ApiFlags {
+    /// Checks the values.
+    pub fn check(&self) -> anyhow::Result<()> {
+        self.resolve(false).and(self.policy()).map(drop)
+    }
+
+    /// The name of a flag that is set, if any.
+    pub fn first_set(&self) -> Option<&'static str> {
+        let Self { allow_net, delay, per_host, render, user_agent, proxy, resolve } = self;
+        let flags = [
+            ("--allow-net", !allow_net.is_empty()),
+            ("--delay", delay.is_some()),
+            ("--per-host", per_host.is_some()),
+            ("--render", render.is_some()),
+            ("--user-agent", user_agent.is_some()),
+            ("--proxy", proxy.is_some()),
+            ("--resolve", !resolve.is_empty()),
+        ];
+        flags.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))
+    }
+
+    /// The job policy that allows these settings and nothing else.
+    pub fn policy_flags(&self) -> PolicyFlags {
+        PolicyFlags::only(self.allow_net.clone(), self.proxy.iter().cloned().collect())
+    }
+
+    pub(super) fn policy(&self) -> anyhow::Result<Policy> {
+        Policy::new(&self.policy_flags())
+    }
+
+    pub(super) fn resolve(&self, has_browser: bool) -> anyhow::Result<(JobOptions, CrawlConfig)> {
+        let Self { allow_net, delay, per_host, render, user_agent, proxy, resolve } = self.clone();
+        let mut options = JobOptions {
+            delay,
+            per_host,
+            rendering: RenderOptions {
+                render: render.or(has_browser.then_some(RenderMode::Auto)),
+                ..Default::default()
+            },
+            network: NetworkOptions { allow_net, user_agent, proxy, resolve, ..Default::default() },
+            ..Default::default()
+        };
+        let config = resolve::job(Vec::new(), &options, "/".into(), "/".into())?;
+        (options.delay, options.per_host) = (Some(config.run.delay_ms), Some(config.run.per_host));
+        Ok((options, config))
+    }
+}
+
+/// A caller's options, completed with the operator's `defaults`.
+pub(super) fn within(
+    options: JobOptions,
+    defaults: &JobOptions,
+    policy: &Policy,
+) -> Result<JobOptions, Error> {
+    let forbidden = |text: String| Error::new(StatusCode::FORBIDDEN, text);
+    let options = options.or_else_from(defaults.clone());
+    for (flag, is_wider) in
+        [("delay", options.delay < defaults.delay), ("per-host", options.per_host > defaults.per_host)]
+    {
+        if is_wider {
+            return Err(forbidden(format!(
+                "`{flag}` is less polite than this server's --{flag}; leave it out"
+            )));
+        }
+    }
+    policy.check(&options).map_err(|error| {
+        // The remedy names flags that do not apply to the HTTP API.
+        let cause = error.to_string().replace("the node's job policy", "the HTTP API");
+        forbidden(format!(
+            "{}; submit such a job with `dolomedes job submit`",
+            cause.split(';').next().unwrap_or_default()
+        ))
+    })?;
+    Ok(options)
+}

@@ -1,0 +1,253 @@
+//! The HTTP API for programs: a subset of Firecrawl's under `/v2`, and our own under `/v1`. Like the dashboard, it calls the node's
+//! gRPC services in process with the caller's token.
+
+mod crawls;
+mod document;
+mod error;
+mod flags;
+mod jobs;
+mod map;
+mod options;
+mod scrape;
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    Extension, Router,
+    extract::{DefaultBodyLimit, Request, State},
+    middleware::{Next, from_fn_with_state},
+    response::Response,
+    routing::{get, post},
+};
+use dolomedes_crawl::crawl::Scraper;
+use dolomedes_netproto::wire::v1::{
+    self, jobs_client::JobsClient, monitor_client::MonitorClient, results_client::ResultsClient,
+};
+use dolomedes_options::{JobOptions, clock::Clock};
+use http::StatusCode;
+use tokio::{sync::Semaphore, time::Instant};
+use tonic::{Code, Status, service::Routes};
+
+use self::error::Error;
+pub use self::flags::ApiFlags;
+use super::{
+    backend::Caller,
+    guard::{self, Transport},
+    listener::Activity,
+    routes::App,
+};
+use crate::{
+    api::{MAX_RESULT_BYTES, Role},
+    jobs::Policy,
+};
+
+/// Requests in progress; further ones get 429. It is below the listener's limit on connections.
+const MAX_REQUESTS: usize = 96;
+const MAX_BODY_BYTES: usize = 2 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a call is repeated while the cluster is unavailable. Clients give up on the first error.
+const RETRY_TIME: Duration = Duration::from_secs(45);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// The state of the API on a node.
+pub struct Api {
+    services: Routes,
+    /// What the operator has set for all requests.
+    defaults: JobOptions,
+    /// Keeps callers within those.
+    policy: Policy,
+    scraper: Scraper,
+    /// Why pages cannot be rendered here.
+    no_browser: Option<String>,
+    requests: Arc<Semaphore>,
+}
+
+impl Api {
+    /// An API that calls the gRPC `services`, and renders with the browsers of `node_policy`.
+    pub fn new(
+        services: Routes,
+        flags: &ApiFlags,
+        node_policy: &Policy,
+        clock: Clock,
+    ) -> anyhow::Result<Self> {
+        let no_browser = node_policy.browsers.program().err().map(|error| format!("{error:#}"));
+        let (defaults, mut config) = flags.resolve(no_browser.is_none())?;
+        config.render.pool = node_policy.browsers.clone();
+        Ok(Self {
+            services: services.prepare(),
+            defaults,
+            policy: flags.policy()?,
+            scraper: Scraper::new(&config, clock)?,
+            no_browser,
+            requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
+        })
+    }
+
+    fn jobs(&self) -> JobsClient<Routes> {
+        JobsClient::new(self.services.clone()).max_decoding_message_size(MAX_RESULT_BYTES)
+    }
+}
+
+/// One admitted request.
+#[derive(Clone)]
+struct Call {
+    api: Arc<Api>,
+    caller: Caller,
+    /// Such as `http://127.0.0.1:3002`, as the client has addressed us.
+    origin: String,
+    /// Held until the last clone is gone, which for a stream is its end.
+    _slot: Arc<(tokio::sync::OwnedSemaphorePermit, super::listener::Busy)>,
+}
+
+impl Call {
+    /// Makes an idempotent gRPC call, and repeats it during a failover.
+    async fn ask<Q: Clone, T, F>(
+        &self,
+        message: Q,
+        call: impl Fn(Arc<Api>, tonic::Request<Q>) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        let deadline = Instant::now() + RETRY_TIME;
+        loop {
+            let answer = tokio::time::timeout_at(
+                deadline,
+                call(self.api.clone(), self.caller.request(message.clone())),
+            )
+            .await;
+            match answer.unwrap_or_else(|_| Err(Status::unavailable("the cluster does not answer"))) {
+                Err(status)
+                    if matches!(status.code(), Code::Unavailable | Code::Unknown)
+                        && Instant::now() + RETRY_DELAY < deadline =>
+                {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                answer => return Ok(answer?.into_inner()),
+            }
+        }
+    }
+
+    async fn job(&self, name: &str) -> Result<v1::Job, Error> {
+        self.ask(v1::ShowJobRequest { name: name.to_owned() }, async |api, request| {
+            api.jobs().show_job(request).await
+        })
+        .await
+    }
+
+    async fn all_jobs(&self) -> Result<Vec<v1::Job>, Error> {
+        Ok(self
+            .ask(v1::ListJobsRequest::default(), async |api, request| api.jobs().list_jobs(request).await)
+            .await?
+            .jobs)
+    }
+
+    async fn set_state(&self, name: &str, state: v1::JobState) -> Result<(), Error> {
+        let request = v1::SetJobStateRequest { name: name.to_owned(), state: state.into() };
+        self.ask(request, async |api, request| api.jobs().set_job_state(request).await).await.map(drop)
+    }
+
+    /// Submits a job within the operator's limits, and returns whether it is new.
+    async fn submit(&self, name: &str, seeds: Vec<String>, options: JobOptions) -> Result<bool, Error> {
+        let options = flags::within(options, &self.api.defaults, &self.api.policy)?;
+        let options = serde_json::to_string(&crate::jobs::spec::set_options(&options).map_err(Error::bad)?)
+            .map_err(Error::bad)?;
+        let request = v1::SubmitJobRequest { name: name.to_owned(), seeds, options, ca: String::new() };
+        Ok(self.ask(request, async |api, request| api.jobs().submit_job(request).await).await?.created)
+    }
+
+    async fn results(
+        &self,
+        name: &str,
+        kind: v1::ResultKind,
+        cursor: &str,
+    ) -> Result<v1::ReadResultsReply, Error> {
+        let request =
+            v1::ReadResultsRequest { name: name.to_owned(), kind: kind.into(), cursor: cursor.to_owned() };
+        self.ask(request, async |api, request| {
+            ResultsClient::new(api.services.clone())
+                .max_decoding_message_size(MAX_RESULT_BYTES)
+                .read_results(request)
+                .await
+        })
+        .await
+    }
+
+    /// For work that no gRPC service checks.
+    async fn require_write(&self) -> Result<(), Error> {
+        let reply = MonitorClient::new(self.api.services.clone())
+            .health(self.caller.request(v1::HealthRequest {}))
+            .await?;
+        match reply.extensions().get() {
+            Some(Role::Read) => {
+                Err(Error::new(StatusCode::FORBIDDEN, "this needs a token with the role `write`"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(super) fn router(app: Arc<App>) -> Router<Arc<App>> {
+    let mut router = Router::new()
+        .route("/v2/scrape", post(scrape::scrape))
+        .route("/v2/map", post(map::map))
+        .route("/v2/crawl", post(crawls::crawl))
+        .route("/v2/crawl/active", get(crawls::active))
+        .route("/v2/batch/scrape", post(crawls::batch))
+        .route("/v1/jobs", get(jobs::list))
+        .route("/v1/jobs/{name}", get(jobs::show).put(jobs::submit).delete(jobs::delete))
+        .route("/v1/jobs/{name}/state", axum::routing::put(jobs::set_state))
+        .route("/v1/jobs/{name}/why", get(jobs::why))
+        .route("/v1/jobs/{name}/{kind}", get(jobs::results));
+    for path in ["/v2/crawl/{id}", "/v2/batch/scrape/{id}"] {
+        router = router
+            .route(path, get(crawls::status).delete(crawls::cancel))
+            .route(&format!("{path}/errors"), get(crawls::errors));
+    }
+    let unknown = async |uri: http::Uri| {
+        let text = format!(
+            "{} is not supported; this server has scrape, map, crawl and batch/scrape under /v2, and jobs under /v1",
+            uri.path()
+        );
+        Error::new(StatusCode::NOT_FOUND, text)
+    };
+    router
+        .route_layer(from_fn_with_state(app, admit))
+        .route("/v1/{*rest}", axum::routing::any(unknown))
+        .route("/v2/{*rest}", axum::routing::any(unknown))
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+}
+
+async fn admit(
+    State(app): State<Arc<App>>,
+    Extension(transport): Extension<Transport>,
+    Extension(activity): Extension<Activity>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Error> {
+    let (backend, headers) = (app.backend()?, request.headers());
+    guard::check_program(transport, headers, backend.needs_token()).map_err(Status::permission_denied)?;
+    let api = app
+        .api
+        .get()
+        .cloned()
+        .ok_or_else(|| Status::not_found("`dolomedes crawl` has no API; run `dolomedes serve`"))?;
+    let permit = api.requests.clone().try_acquire_owned();
+    let permit = permit.map_err(|_| {
+        Error::busy(format!("{MAX_REQUESTS} requests are in progress; try again"), Duration::ZERO)
+    })?;
+    let is_https = transport.tls || headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+    let host = headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("localhost");
+    let origin = format!("{}://{host}", if is_https { "https" } else { "http" });
+    let call =
+        Call { api, caller: backend.caller(headers), origin, _slot: Arc::new((permit, activity.busy())) };
+    if backend.needs_token() {
+        // Before a stranger's body is read.
+        call.ask(v1::HealthRequest {}, async |api, request| {
+            MonitorClient::new(api.services.clone()).health(request).await
+        })
+        .await?;
+    }
+    request.extensions_mut().insert(call.clone());
+    Ok(next.run(request).await)
+}

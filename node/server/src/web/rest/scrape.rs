@@ -1,0 +1,99 @@
+//! `POST /v2/scrape`: one page, fetched by this node while the caller waits.
+
+use std::time::Duration;
+
+use axum::{Extension, Json};
+use dolomedes_crawl::crawl::{Refusal, Scrape, SinglePage};
+use dolomedes_options::redact;
+use dolomedes_sink::items::on_pool;
+use http::StatusCode;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::{
+    Call,
+    document::Document,
+    error::{Body, Error},
+    options::{Options, PageOptions},
+};
+
+const DEFAULT_TIMEOUT_MS: u64 = 60_000;
+const MAX_TIMEOUT_MS: u64 = 300_000;
+
+#[derive(Serialize)]
+pub(super) struct Scraped {
+    success: bool,
+    data: Document,
+}
+
+pub(super) async fn scrape(
+    Extension(call): Extension<Call>,
+    Body(body): Body,
+) -> Result<Json<Scraped>, Error> {
+    call.require_write().await?;
+    let source = redact::url(body.get("url").and_then(|url| url.as_str()).unwrap_or_default());
+    let mut options = Options(body);
+    let url = options.url()?;
+    let page = call.page_options(options).await?;
+    if let Some(reason) = call.api.no_browser.as_ref().filter(|_| page.needs_browser()) {
+        return Err(Error::bad(format!(
+            "`waitFor`, `render` and rules that render are not available on this node: {reason}"
+        )));
+    }
+    let PageOptions { formats, headers, timeout_ms, mode, rules } = page;
+    let fetched = call
+        .fetch(Scrape { url, headers, rules: rules.clone(), mode, deadline: deadline(timeout_ms)? })
+        .await?;
+    let data = compute(move || {
+        let SinglePage { response, input, render, notes } = fetched;
+        let rules = rules.as_deref().filter(|_| response.status.is_success());
+        let mut document = Document::of_response(&input, &source, response.status.as_u16(), &formats, rules);
+        notes.iter().for_each(|note| document.warn(note));
+        document.set("render", serde_json::json!(render));
+        document.set("error", (!response.status.is_success()).then(|| response.status.to_string()));
+        document
+    });
+    Ok(Json(Scraped { success: true, data: data.await? }))
+}
+
+pub(super) fn deadline(timeout_ms: Option<u64>) -> Result<Instant, Error> {
+    match timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS) {
+        ms @ 1..=MAX_TIMEOUT_MS => Ok(Instant::now() + Duration::from_millis(ms)),
+        _ => Err(Error::bad(format!("`timeout` must be 1 to {MAX_TIMEOUT_MS} milliseconds"))),
+    }
+}
+
+/// Runs CPU-bound work on the extraction pool.
+pub(super) async fn compute<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    let failed = |_| {
+        Error::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "extraction failed with an internal error; please report this page",
+        )
+    };
+    on_pool(work).await.map_err(failed)
+}
+
+impl Call {
+    /// Reads the remaining options as those for each page. Compiling rules or selectors is work for the pool.
+    pub(super) async fn page_options(&self, mut options: Options) -> Result<PageOptions, Error> {
+        let compiles = ["rules", "includeTags", "excludeTags"].iter().any(|key| options.0.contains_key(*key));
+        let read = move || PageOptions::take(&mut options).and_then(|page| options.finish().map(|()| page));
+        if compiles { compute(read).await? } else { read() }
+    }
+
+    pub(super) async fn fetch(&self, scrape: Scrape) -> Result<SinglePage, Error> {
+        let fetched = tokio::time::timeout_at(scrape.deadline, self.api.scraper.scrape(scrape)).await;
+        let fetched = fetched.map_err(|_| {
+            Error::new(StatusCode::REQUEST_TIMEOUT, "the page did not arrive in time; raise `timeout`")
+        })?;
+        fetched.map_err(|error| match error.downcast_ref() {
+            Some(Refusal::Busy(_, wait)) => Error::busy(&error, *wait),
+            Some(Refusal::Disallowed(_)) => Error::new(StatusCode::FORBIDDEN, error),
+            // Clients repeat a request after 502, and take 500 for a fault of ours.
+            None => Error::new(StatusCode::FAILED_DEPENDENCY, error),
+        })
+    }
+}

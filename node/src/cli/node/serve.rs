@@ -1,0 +1,59 @@
+//! `dolomedes serve`: a node with the HTTP API and defaults for everything else.
+
+use std::{net::ToSocketAddrs as _, path::PathBuf};
+
+use anyhow::Context as _;
+use clap::{Args, FromArgMatches as _};
+use dolomedes_options::BrowserOptions;
+use dolomedes_raft::cluster::NodeConfig;
+use dolomedes_server::web::{self, ApiFlags, HttpArgs};
+
+use super::NodeArgs;
+use crate::cli::{Exit, Usage};
+
+#[derive(Args)]
+pub(in crate::cli) struct ServeArgs {
+    /// Address of the HTTP API and the dashboard; beyond loopback, callers need access tokens and HTTPS
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:3002", value_parser = web::address)]
+    listen: String,
+    /// Directory for the jobs and their results; reuse it to resume them
+    #[arg(long, value_name = "DIR", default_value = "dolomedes-server")]
+    data_dir: PathBuf,
+    /// Ask for access tokens on loopback too
+    #[arg(long)]
+    require_token: bool,
+    /// Serve HTTPS with this PEM certificate chain
+    #[arg(long, value_name = "FILE", requires = "http_key")]
+    http_cert: Option<PathBuf>,
+    /// PEM private key for --http-cert
+    #[arg(long, value_name = "FILE", requires = "http_cert")]
+    http_key: Option<PathBuf>,
+    /// Address for other nodes and for commands; remembered across restarts [default: a free port on loopback]
+    #[arg(long, value_name = "HOST:PORT", value_parser = web::address)]
+    cluster_listen: Option<String>,
+    #[command(flatten)]
+    api: ApiFlags,
+    #[command(flatten)]
+    browser: BrowserOptions,
+}
+
+/// Runs the command.
+pub(in crate::cli) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
+    let ServeArgs { listen, data_dir, require_token, http_cert, http_key, cluster_listen, api, browser } =
+        args;
+    let addresses = listen.to_socket_addrs().with_context(|| format!("--listen {listen}: cannot resolve it"));
+    let is_local = addresses.map_err(Usage)?.all(|address| address.ip().is_loopback());
+    let is_new = NodeConfig::load(&data_dir)?.is_none();
+    let defaults =
+        NodeArgs::augment_args(clap::Command::new("node")).try_get_matches_from(["node", "--data-dir=."])?;
+    super::run(NodeArgs {
+        data_dir,
+        listen: cluster_listen.or_else(|| is_new.then(|| "127.0.0.1:0".to_owned())),
+        http: HttpArgs::at(listen, http_cert, http_key),
+        without_tokens: is_local && !require_token,
+        job_policy: api.policy_flags(),
+        api,
+        browser,
+        ..NodeArgs::from_arg_matches(&defaults)?
+    })
+}
