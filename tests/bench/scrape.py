@@ -1,0 +1,137 @@
+#!/usr/bin/env python3
+"""Measures scrapes to Markdown through `dolomedes serve`, and compares their CPU time with that of `crawl`.
+
+URL is a site on a loopback address. Linux only.
+"""
+
+import argparse
+import http.client
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from queue import SimpleQueue
+
+FLAGS = ["--allow-net", "127.0.0.0/8", "--delay", "0", "--per-host", "16"]
+TIMEOUT = 120
+
+
+def crawl(binary: str, url: str, pages: int | None, directory: Path) -> tuple[list[str], float]:
+    """Returns the site's HTML pages and the CPU seconds per record."""
+    command = [binary, "crawl", url, *FLAGS, "--content", "markdown", "--main-content", "--quiet"]
+    command += ["--out", str(directory / "out"), "--data-dir", str(directory / "crawl")]
+    command += ["--max-pages", str(pages)] if pages else []
+    before = os.times()
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    after = os.times()
+    cpu = after.children_user + after.children_system - before.children_user - before.children_system
+    with open(directory / "out/pages.jsonl") as lines:
+        records = [json.loads(line) for line in lines]
+    urls = [record["url"] for record in records if (record["status"], record["content_type"]) == (200, "text/html")]
+    if not urls:
+        sys.exit(f"the crawl of {url} found no page")
+    return urls, cpu / len(records)
+
+
+def is_ready(address: str) -> bool:
+    with closing(http.client.HTTPConnection(address, timeout=TIMEOUT)) as connection:
+        connection.request("GET", "/readyz")
+        return connection.getresponse().status == 200
+
+
+def wait_for_address(server: subprocess.Popen[bytes], log: Path) -> str:
+    deadline = time.monotonic() + TIMEOUT
+    while not ((match := re.search(r"http://(127\.0\.0\.1:\d+)", log.read_text())) and is_ready(match[1])):
+        if server.poll() is not None or time.monotonic() > deadline:
+            sys.exit(f"serve did not start:\n{log.read_text()}")
+        time.sleep(0.05)
+    return match[1]
+
+
+def cpu_seconds(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+
+
+def peak_rss_mib(pid: int) -> float:
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
+
+
+def client(address: str, urls: SimpleQueue[str | None]) -> int:
+    """Scrapes over one connection until it takes None, and returns the number of 429 replies."""
+    refusals = 0
+    with closing(http.client.HTTPConnection(address, timeout=TIMEOUT)) as connection:
+        while url := urls.get():
+            while True:
+                connection.request("POST", "/v2/scrape", json.dumps({"url": url}).encode(), {"Content-Type": "application/json"})
+                response = connection.getresponse()
+                body = response.read()
+                if response.status != 429:
+                    break
+                refusals += 1
+                time.sleep(int(response.headers["Retry-After"]))
+            if response.status != 200 or "markdown" not in json.loads(body)["data"]:
+                raise RuntimeError(f"{url}: status {response.status}: {body[:300]!r}")
+    return refusals
+
+
+def measure(address: str, pid: int, urls: list[str], clients: int, crawl_cpu: float) -> dict[str, float]:
+    # Every client gets several pages, also on a small site.
+    urls = urls * -(-3 * clients // len(urls))
+    queue: SimpleQueue[str | None] = SimpleQueue()
+    for url in [*urls, *[None] * clients]:
+        queue.put(url)
+    start, cpu = time.monotonic(), cpu_seconds(pid)
+    with ThreadPoolExecutor(clients) as pool:
+        refusals = sum(pool.map(client, [address] * clients, [queue] * clients))
+    seconds, cpu = time.monotonic() - start, (cpu_seconds(pid) - cpu) / len(urls)
+    return {
+        "clients": clients,
+        "scrapes": len(urls),
+        "scrapes_per_second": len(urls) / seconds,
+        "cpu_ms_per_page": cpu * 1000,
+        "cpu_ratio": cpu / crawl_cpu,
+        "peak_rss_mib": peak_rss_mib(pid),
+        "refusals": refusals,
+    }
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary")
+    parser.add_argument("url")
+    parser.add_argument("--clients", type=int, default=16)
+    parser.add_argument("--pages", type=int, help="stop the crawl after this many pages")
+    parser.add_argument("--json", action="store_true")
+    arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory(prefix="dolomedes-bench-") as name:
+        directory = Path(name)
+        urls, crawl_cpu = crawl(arguments.binary, arguments.url, arguments.pages, directory)
+        command = [arguments.binary, "serve", "--listen", "127.0.0.1:0", "--browser", "none", *FLAGS]
+        with open(directory / "log", "w") as log:
+            server = subprocess.Popen([*command, "--data-dir", str(directory / "serve")], stdout=log, stderr=log)
+        try:
+            address = wait_for_address(server, directory / "log")
+            runs = [measure(address, server.pid, urls, arguments.clients * factor, crawl_cpu) for factor in (1, 10)]
+        finally:
+            server.kill()
+            server.wait()
+    if arguments.json:
+        print(json.dumps({"pages": len(urls), "crawl_cpu_ms_per_page": crawl_cpu * 1000, "serve": runs}))
+        return
+    print(f"crawl: {len(urls)} pages, {crawl_cpu * 1000:.2f} ms of CPU per page")
+    for run in runs:
+        print(
+            "serve, {clients} clients: {scrapes_per_second:.0f} scrapes/s, {cpu_ms_per_page:.2f} ms of CPU per page "
+            "({cpu_ratio:.2f} x crawl), peak RSS {peak_rss_mib:.0f} MiB, {refusals} replies with 429".format(**run)
+        )
+
+
+if __name__ == "__main__":
+    main()
