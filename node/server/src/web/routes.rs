@@ -27,7 +27,7 @@ use crate::health::STARTING;
 const API_TIMEOUT: Duration = Duration::from_secs(8);
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 /// Path, content type and content.
-const ASSETS: [(&str, &str, &str); 9] = [
+const ASSETS: [(&str, &str, &str); 25] = [
     ("/", "text/html; charset=utf-8", include_str!("assets/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
     ("/icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
@@ -37,6 +37,22 @@ const ASSETS: [(&str, &str, &str); 9] = [
     ("/job.js", SCRIPT, include_str!("assets/job.js")),
     ("/overview.js", SCRIPT, include_str!("assets/overview.js")),
     ("/widgets.js", SCRIPT, include_str!("assets/widgets.js")),
+    ("/run/api.js", SCRIPT, include_str!("assets/run/api.js")),
+    ("/run/causes.js", SCRIPT, include_str!("assets/run/causes.js")),
+    ("/run/controls.js", SCRIPT, include_str!("assets/run/controls.js")),
+    ("/run/create.js", SCRIPT, include_str!("assets/run/create.js")),
+    ("/run/download.js", SCRIPT, include_str!("assets/run/download.js")),
+    ("/run/editor.js", SCRIPT, include_str!("assets/run/editor.js")),
+    ("/run/items.js", SCRIPT, include_str!("assets/run/items.js")),
+    ("/run/options.js", SCRIPT, include_str!("assets/run/options.js")),
+    ("/run/record.js", SCRIPT, include_str!("assets/run/record.js")),
+    ("/run/results.js", SCRIPT, include_str!("assets/run/results.js")),
+    ("/run/route.js", SCRIPT, include_str!("assets/run/route.js")),
+    ("/run/rules.js", SCRIPT, include_str!("assets/run/rules.js")),
+    ("/run/settings.js", SCRIPT, include_str!("assets/run/settings.js")),
+    ("/run/style.css", "text/css; charset=utf-8", include_str!("assets/run/style.css")),
+    ("/run/views.js", SCRIPT, include_str!("assets/run/views.js")),
+    ("/run/why.js", SCRIPT, include_str!("assets/run/why.js")),
 ];
 const HEADERS: [(&str, &str); 6] = [
     (

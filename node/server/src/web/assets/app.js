@@ -3,21 +3,21 @@
 import { h, patch } from "./dom.js";
 import { jobPage } from "./job.js";
 import { overviewPage } from "./overview.js";
-import { badge, clock, empty, plural } from "./widgets.js";
+import { TOKEN, credentials } from "./run/api.js";
+import { READ_ONLY } from "./run/controls.js";
+import { parseRoute } from "./run/route.js";
+import { mount, tabs, viewOf } from "./run/views.js";
+import { badge, clock, empty, plural, sentence } from "./widgets.js";
 
 const POLL_MS = 2000;
 const TIMEOUT_MS = 10000;
 const TOAST_MS = 6000;
-// Not a cookie: browsers send those to every port of a host, and with requests that other sites start.
-const TOKEN = "dolomedes-token";
 
-const ui = { pointer: null, busy: false, toast: null, toastTimer: null };
+const ui = { pointer: null, busy: false, toast: null, toastTimer: null, route: parseRoute(location.hash), visits: 0 };
 
 /** Resolves to {data} or to {error, status}. */
 async function call(method, path) {
-  const headers = { "X-Requested-With": "dashboard" };
-  const token = sessionStorage.getItem(TOKEN);
-  if (token && isSecureContext) headers.Authorization = `Bearer ${encodeURI(token)}`;
+  const headers = credentials();
   try {
     const response = await fetch(`api/${path}`, { method, headers, signal: AbortSignal.timeout(TIMEOUT_MS) });
     const body = await response.json();
@@ -56,15 +56,9 @@ class Feed {
 const overview = new Feed();
 const job = new Feed();
 
-/** Formats a message of the server, in which backticks quote names and commands. */
-function sentence(text) {
-  const parts = `${text.charAt(0).toUpperCase()}${text.slice(1)}.`.split("`");
-  return parts.map((part, at) => (at % 2 ? h("samp", part) : part));
-}
-
 function selectedJob() {
   const { data } = overview.state;
-  return data?.embedded ? data.jobs[0].name : location.hash.match(/^#\/jobs\/(\w[\w.-]*)$/)?.[1];
+  return data?.embedded ? data.jobs[0].name : ui.route.job;
 }
 
 /** The tone and label of the health badge, and the problem if there is one. */
@@ -116,9 +110,18 @@ function content(name, { data, error, status }) {
   if (!data && !error) return empty("Loading…");
   if (status === 404) return dialog("Not found", h("p", sentence(error)), h("a", { href: "#/" }, "Show all jobs"));
   if (!data) return dialog(status < 500 ? "Access refused" : "Unavailable", h("p", sentence(error)));
-  if (!name) return overviewPage(data);
-  const locked = overview.state.data?.read_only ? "This token is read-only" : ui.busy ? "Working…" : error;
-  return jobPage(data, { pointer: ui.pointer, locked });
+  const { embedded, read_only } = overview.state.data ?? {};
+  // `crawl` has no HTTP API, which the tabs and forms need.
+  const hasApi = embedded === false;
+  const slot = hasApi && viewOf(ui.route) && h("div.stack", { "data-slot": `visit-${ui.visits}` });
+  if (!name) return slot || overviewPage(data);
+  const locked = read_only ? READ_ONLY : ui.busy ? "Working…" : error;
+  return jobPage(data, { pointer: ui.pointer, locked, tabs: hasApi && tabs(ui.route), slot });
+}
+
+function refresh() {
+  overview.refresh();
+  job.refresh();
 }
 
 function update() {
@@ -135,6 +138,10 @@ function update() {
     h(page.data && page.error ? "main.stale" : "main", content(name, page)),
     h("div.toast", { role: "status" }, ui.toast && h(`p.banner.${ui.toast.tone}`, sentence(ui.toast.text))),
   ));
+  const slot = document.querySelector("[data-slot]:empty");
+  if (!slot) return;
+  const locked = overview.state.data.read_only ? READ_ONLY : null;
+  mount(slot, viewOf(ui.route), { job: job.state.data, filters: ui.route.filters, locked, toast, refresh });
 }
 
 function toast(tone, text) {
@@ -194,6 +201,7 @@ document.addEventListener("click", async ({ target }) => {
 });
 document.addEventListener("submit", (event) => {
   event.preventDefault();
+  if (!event.target.elements.token) return;
   sessionStorage.setItem(TOKEN, event.target.elements.token.value.trim());
   restart();
 });
@@ -204,6 +212,10 @@ document.addEventListener("pointermove", ({ target, clientX }) => {
   ui.pointer = pointer;
   update();
 });
-document.addEventListener("visibilitychange", () => [overview, job].forEach((feed) => feed.refresh()));
-window.addEventListener("hashchange", update);
+document.addEventListener("visibilitychange", refresh);
+window.addEventListener("hashchange", () => {
+  ui.route = parseRoute(location.hash);
+  ui.visits += 1;
+  update();
+});
 restart();

@@ -18,13 +18,16 @@ export function h(selector, ...children) {
   return element;
 }
 
-/** Makes `live` equal to `wanted` in place, which keeps focus, selection and scroll positions. */
+/**
+ * Makes `live` equal to `wanted` in place, which keeps focus, selection and scroll positions.
+ * An element with `data-slot` keeps its content for as long as that value stays the same.
+ */
 export function patch(live, wanted) {
-  if (live.nodeName !== wanted.nodeName) {
+  if (live.nodeName !== wanted.nodeName || live.dataset?.slot !== wanted.dataset?.slot) {
     live.replaceWith(wanted);
   } else if (live.nodeType === Node.TEXT_NODE) {
     if (live.data !== wanted.data) live.data = wanted.data;
-  } else {
+  } else if (!live.dataset.slot) {
     for (const name of live.getAttributeNames()) {
       if (!wanted.hasAttribute(name)) live.removeAttribute(name);
     }

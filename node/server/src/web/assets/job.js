@@ -2,6 +2,7 @@
 
 import { chart } from "./chart.js";
 import { h } from "./dom.js";
+import { errorLink } from "./run/causes.js";
 import {
   UNKNOWN, backlog, badge, bar, bytes, card, clipped, clock, compact, count, duration, percent, plural, progress,
   roughDuration, stateBadge, table,
@@ -30,10 +31,10 @@ function heading(job, button) {
   );
 }
 
-function errors(job) {
+function errors(job, hasLinks) {
   const rows = Object.entries(job.errors).sort((a, b) => b[1] - a[1]);
   return card("Errors by cause", table(rows, [
-    ["Cause", ([cause]) => cause],
+    ["Cause", ([cause]) => (hasLinks ? h("a", { href: errorLink(job.name, cause) }, cause) : cause)],
     ["", ([, times]) => bar(rows[0][1], ["bad", times]), "grow"],
     ["Count", ([, times]) => count(times), "num"],
   ], "No errors"));
@@ -70,11 +71,12 @@ function items(job) {
   ], ["No recent items. Extract them with", h("code", "--rules FILE")]));
 }
 
-function deadLetters(job, button) {
+function deadLetters(job, button, hasLinks) {
   const [shown, all] = [job.dead_letters.length, job.counts.dead];
   const actions = h(
     "div.inline",
     h("small", shown < all ? `first ${shown} of ${count(all)}` : plural(all, "URL")),
+    hasLinks && shown < all && h("a", { href: errorLink(job.name, "any") }, h("small", "All errors")),
     job.state !== "cancelled" && button("redrive", "Redrive all"),
   );
   return card("Dead letters", table(job.dead_letters, [
@@ -119,18 +121,20 @@ function log(job) {
   ], "Nothing logged"));
 }
 
-/** `locked` is the reason why no action is possible now, if there is one. */
-export function jobPage(job, { pointer, locked }) {
+/** `locked` is the reason why no action is possible now, if there is one. `slot` is for a tab other than Activity. */
+export function jobPage(job, { pointer, locked, tabs, slot }) {
   const button = (action, label) => h("button", { "data-action": action, disabled: !!locked, title: locked }, label);
+  if (slot) return [heading(job, button), tabs, slot];
   const current = { ...job.current, backlog: backlog(job.counts) };
   return [
     heading(job, button),
+    tabs,
     job.problems.length > 0 && card("Problems", table(job.problems, [["Problem", (problem) => problem.text, "grow.wrap"]])),
     h("div.grid.four", CHARTS.map((spec) => chart(spec, job.series, current, pointer))),
-    h("div.grid.three", errors(job), slowHosts(job), blockedHosts(job)),
+    h("div.grid.three", errors(job, !!tabs), slowHosts(job), blockedHosts(job)),
     h(
       "div.grid.two",
-      pages(job), items(job), deadLetters(job, button), sinks(job),
+      pages(job), items(job), deadLetters(job, button, !!tabs), sinks(job),
       job.nodes.length > 0 && [nodes(job), log(job)],
     ),
   ];

@@ -1,6 +1,7 @@
 // The cluster's page: jobs, nodes and Raft groups.
 
 import { h } from "./dom.js";
+import { errorLink } from "./run/causes.js";
 import {
   UNKNOWN, backlog, badge, card, clipped, count, empty, percent, plural, progress, roughDuration, stateBadge, table,
 } from "./widgets.js";
@@ -22,6 +23,7 @@ function totals({ nodes, groups }, jobs) {
 function jobTable(jobs) {
   if (!jobs) return empty("Jobs cannot be listed while the cluster is unavailable.");
   const link = (job) => h("a.clip", { href: `#/jobs/${job.name}` }, job.name);
+  const dead = ({ name, counts }) => (counts.dead ? h("a", { href: errorLink(name, "any") }, count(counts.dead)) : 0);
   const done = ({ counts }) =>
     h("div.inline", progress(counts), percent((counts.done + counts.dead) / (counts.urls || 1)));
   return table(
@@ -32,7 +34,7 @@ function jobTable(jobs) {
       ["Known URLs finished", done, "wide"],
       ["Pages", (job) => count(job.counts.pages), "num"],
       ["Backlog", (job) => count(backlog(job.counts)), "num.wide"],
-      ["Dead letters", (job) => count(job.counts.dead), "num.wide"],
+      ["Dead letters", dead, "num.wide"],
     ],
     ["No jobs yet. Submit one:", h("code", "dolomedes job submit --name docs --seed https://example.com/")],
   );
@@ -66,9 +68,13 @@ function groupTable({ nodes, groups }) {
   ], "Probing the groups…");
 }
 
-export function overviewPage({ health, jobs }) {
+export function overviewPage({ health, jobs, read_only }) {
   return [
-    h("div.title", h("div", h("h1", "Cluster"), h("p.sub", `As seen from node ${health.answered_by}`))),
+    h(
+      "div.title",
+      h("div", h("h1", "Cluster"), h("p.sub", `As seen from node ${health.answered_by}`)),
+      !read_only && h("a.button", { href: "#/new" }, "New job"),
+    ),
     totals(health, jobs),
     card("Jobs", jobTable(jobs), jobs?.length > 0 && h("small", plural(jobs.length, "job"))),
     h("div.grid.two", card("Nodes", nodeTable(health)), card("Raft groups", groupTable(health))),

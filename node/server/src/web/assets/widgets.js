@@ -24,6 +24,12 @@ export function bytes(size) {
   return `${compact(size / 1000 ** power)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
 }
 
+/** Formats a message of the server, in which backticks quote names and commands. */
+export function sentence(text) {
+  const parts = `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.?]$/.test(text) ? "" : "."}`.split("`");
+  return parts.map((part, at) => (at % 2 ? h("samp", part) : part));
+}
+
 const STATE_TONES = { running: "good", paused: "warn", failed: "bad", finished: "info" };
 const PROBLEM_LABELS = { sink: "waiting for a sink", no_seed: "reached no seed" };
 

@@ -1,0 +1,47 @@
+// Calls the HTTP API. A failed call throws an Error with the server's text and `status`.
+
+// Not a cookie: browsers send those to every port of a host, and with requests that other sites start.
+export const TOKEN = "dolomedes-token";
+
+export function credentials() {
+  const headers = { "X-Requested-With": "dashboard" };
+  const token = sessionStorage.getItem(TOKEN);
+  if (token && isSecureContext) headers.Authorization = `Bearer ${encodeURI(token)}`;
+  return headers;
+}
+
+/** A query string with its "?", without the empty values. */
+export function query(values) {
+  const text = new URLSearchParams(Object.entries(values).filter(([, value]) => value)).toString();
+  return text && `?${text}`;
+}
+
+export const jobPath = (name, rest = "") => `v1/jobs/${encodeURIComponent(name)}${rest}`;
+
+async function send(method, path, { body, signal } = {}) {
+  const headers = body ? { ...credentials(), "Content-Type": "application/json" } : credentials();
+  const response = await fetch(path, { method, headers, signal, body: JSON.stringify(body) }).catch(() => {
+    throw new Error("connection lost: the node does not answer");
+  });
+  if (response.ok) return response;
+  const { error } = await response.json().catch(() => ({}));
+  const { status } = response;
+  throw Object.assign(new Error(error ?? `the server answered with status ${status}`), { status });
+}
+
+function interrupted() {
+  throw new Error("the response was interrupted; try again");
+}
+
+export const request = async (method, path, body) => (await send(method, path, { body })).json().catch(interrupted);
+
+export const readBlob = async (path) => (await send("GET", path)).blob().catch(interrupted);
+
+/** Reads an NDJSON stream to its end: {rows, cursor, more, complete, problems}. */
+export async function readStream(path, signal) {
+  const text = await (await send("GET", path, { signal })).text().catch(interrupted);
+  const lines = text.split("\n").filter(Boolean).map((line) => JSON.parse(line));
+  const last = lines.pop();
+  if (!last?.end) interrupted();
+  return { rows: lines.map((line) => line.data), cursor: last.cursor, ...last.end };
+}

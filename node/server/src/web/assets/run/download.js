@@ -1,0 +1,21 @@
+// The download buttons. A plain link could not send the access token.
+
+import { h } from "../dom.js";
+import { jobPath, query, readBlob } from "./api.js";
+import { attempt, button } from "./controls.js";
+
+const FORMATS = { csv: "CSV", jsonl: "JSONL", parquet: "Parquet" };
+const BLOB_TTL_MS = 60000;
+
+/** Downloads all rows that match `filters()`. Errors go to `output`. */
+export function downloadButtons(job, kind, filters, output) {
+  async function download(format) {
+    const href = URL.createObjectURL(await readBlob(jobPath(job, `/download${query({ kind, format, ...filters() })}`)));
+    h("a", { href, download: `${job}-${kind}.${format}` }).click();
+    setTimeout(() => URL.revokeObjectURL(href), BLOB_TTL_MS);
+  }
+  const buttons = Object.entries(FORMATS).map(([format, label]) =>
+    button(format, label, { onClick: (control) => attempt(control, output, () => download(format)) }),
+  );
+  return h("div.inline", { role: "group", "aria-label": "Download" }, h("small", "Download"), buttons);
+}

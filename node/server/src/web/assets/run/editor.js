@@ -1,0 +1,53 @@
+// A rule file beside a preview of its items on one URL.
+
+import { h } from "../dom.js";
+import { empty, plural } from "../widgets.js";
+import { request } from "./api.js";
+import { attempt, button, field, input, notice, textarea } from "./controls.js";
+import { itemTable } from "./items.js";
+
+const MAX_PREVIEW_ITEMS = 100;
+const EXAMPLE = `rules:
+  - name: product
+    match: {url: /product/}
+    fields:
+      title: {css: h1}
+      price: {css: .price, type: number}`;
+
+function outcome({ metadata, warning }) {
+  const items = metadata.items ?? [];
+  const cut = items.length > MAX_PREVIEW_ITEMS && `; the first ${MAX_PREVIEW_ITEMS} are shown`;
+  if (metadata.error) return notice("warn", `the page answered with ${metadata.error}, so no rule ran`);
+  return [
+    warning && notice("warn", warning),
+    h("p.sub.wrap", `${plural(items.length, "item")} on ${metadata.url}`, cut),
+    itemTable(items.slice(0, MAX_PREVIEW_ITEMS), "No rule matches this page, or its selectors find nothing"),
+  ];
+}
+
+/** `defaults()` gives the job's {seed, render}. The textarea is named `rules`. */
+export function rulesEditor({ text, locked, defaults }) {
+  const rules = textarea("rules", { rows: 14, placeholder: EXAMPLE, readonly: !!locked }, text);
+  const url = input("preview-url", { inputmode: "url", placeholder: "The first seed" });
+  const output = h("div.stack.preview", empty("Preview fetches the URL and shows its items. It stores nothing."));
+  const preview = () =>
+    attempt(start, output, async () => {
+      const { seed, render } = defaults();
+      const body = { url: url.value.trim() || seed, rules: rules.value, formats: ["links"], render };
+      if (!body.rules.trim()) throw new Error("write a rule first");
+      if (!body.url) throw new Error("enter a URL to preview");
+      return outcome((await request("POST", "v2/scrape", body)).data);
+    });
+  const start = button("preview", "Preview", { locked, onClick: preview });
+  const editor = h(
+    "div.grid.two",
+    field("Rule file", rules, "YAML. Ctrl+Enter previews it"),
+    h("div.stack", h("div.row", field("URL to preview", url), start), output),
+  );
+  editor.addEventListener("keydown", (event) => {
+    if (event.key !== "Enter" || !(event.target === url || event.ctrlKey || event.metaKey)) return;
+    event.preventDefault();
+    preview();
+  });
+  return editor;
+}

@@ -1,0 +1,46 @@
+// The inputs for a job's options, and their conversion from and to the API's JSON.
+
+import { field, input, select } from "./controls.js";
+
+const number = (label, placeholder, min = 1) => ({ label, attributes: { type: "number", min, placeholder }, read: Number });
+const DEFAULT = "Server default";
+
+const OPTIONS = {
+  "max-pages": number("Page limit", "No limit"),
+  "max-depth": number("Depth limit", "No limit", 0),
+  "per-host": number("Requests at once per host", DEFAULT),
+  concurrency: number("Requests at once per node", DEFAULT),
+  "max-bytes": { label: "Byte limit", attributes: { placeholder: "No limit" }, hint: "Such as 500MB" },
+  delay: {
+    label: "Delay per host",
+    attributes: { placeholder: DEFAULT },
+    hint: "Such as 500ms or 2s",
+    show: (ms) => (ms % 1000 ? `${ms}ms` : `${ms / 1000}s`),
+  },
+  scope: {
+    label: "Scope",
+    choices: [["", "Same host"], ["prefix", "Same directory"], ["domain", "Same domain"], ["any", "Any host"]],
+  },
+  render: {
+    label: "Run JavaScript",
+    choices: [["", DEFAULT], ["never", "Never"], ["auto", "Where needed"], ["always", "Always"]],
+  },
+};
+
+export function showOption(name, value) {
+  return value === undefined || value === null ? "" : (OPTIONS[name].show ?? String)(value);
+}
+
+export function optionField(name, value) {
+  const { label, attributes, hint, choices } = OPTIONS[name];
+  const text = showOption(name, value);
+  return field(label, choices ? select(name, choices, text) : input(name, { ...attributes, value: text }), hint);
+}
+
+/** The value of an option's input, or null if it is empty. */
+export function readOption(form, name) {
+  const text = form.elements[name].value.trim();
+  return text ? (OPTIONS[name].read ?? String)(text) : null;
+}
+
+export const lines = (text) => text.split("\n").map((line) => line.trim()).filter(Boolean);

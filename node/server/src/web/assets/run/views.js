@@ -1,0 +1,38 @@
+// The tabs of a job, and the views that hold input. Such a view is built once per visit, and polling leaves it alone.
+
+import { h } from "../dom.js";
+import { empty } from "../widgets.js";
+import { fill, notice } from "./controls.js";
+import { createView } from "./create.js";
+import { itemsView, pagesView } from "./results.js";
+import { jobLink } from "./route.js";
+import { rulesView } from "./rules.js";
+import { settingsView } from "./settings.js";
+import { whyView } from "./why.js";
+
+const TABS = [
+  { id: "", label: "Activity" },
+  { id: "pages", label: "Pages", view: pagesView },
+  { id: "items", label: "Items", view: itemsView },
+  { id: "rules", label: "Rules", view: rulesView },
+  { id: "why", label: "Why?", view: whyView },
+  { id: "settings", label: "Settings", view: settingsView },
+];
+
+const tabOf = (route) => TABS.find(({ id }) => id === route.tab) ?? TABS[0];
+export const viewOf = (route) => (route.isNew ? createView : tabOf(route).view);
+
+export function tabs(route) {
+  const link = (tab) => h("a", { href: jobLink(route.job, tab.id), "aria-current": tab === tabOf(route) && "page" }, tab.label);
+  return h("div.tabs", { role: "navigation", "aria-label": "Job" }, TABS.map(link));
+}
+
+/** Fills a new, empty `slot`. `context` is {job, filters, locked, toast, refresh}. */
+export async function mount(slot, view, context) {
+  fill(slot, empty("Loading…"));
+  try {
+    fill(slot, await view(context));
+  } catch (error) {
+    fill(slot, notice("bad", error.message));
+  }
+}

@@ -1,0 +1,268 @@
+"""Runs a crawl from the dashboard of `dolomedes serve` in headless Chromium, from the empty page to a downloaded CSV.
+
+Usage: dashboard_run.py BINARY
+With DOLOMEDES_SCREENSHOTS set to a directory, a screenshot of each state is saved there.
+"""
+
+import csv
+import html
+import json
+import re
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+from dashboard import Browser, card
+from selenium.common.exceptions import (
+    ElementClickInterceptedException,
+    NoSuchElementException,
+    StaleElementReferenceException,
+)
+from selenium.webdriver.common.by import By
+from selenium.webdriver.common.keys import Keys
+from selenium.webdriver.remote.webelement import WebElement
+
+MARKUP = '<img src=/ran onerror="window.ran=1"><script>window.ran=1</script>'
+# More than the 50 rows that the dashboard reads at a time.
+PRODUCTS = {f"/product/{n}": (f"{'Oak' if n % 2 else 'Pine'} desk {n}, {MARKUP}", 100 + n) for n in range(54)}
+RULES = """rules:
+  - name: product
+    match: {url: /product/}
+    fields:
+      title: {css: h1}
+      price: {css: .price, type: number}"""
+
+
+class Shop(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        status, media_type = 200, "text/html"
+        if self.path == "/":
+            links = "".join(f'<a href="{path}">Link</a>' for path in [*PRODUCTS, "/gone", "/cart"])
+            body = f"<title>Shop</title>{links}"
+        elif self.path in PRODUCTS:
+            title, price = PRODUCTS[self.path]
+            title = html.escape(title)
+            body = f"<title>{title}</title><h1>{title}</h1><p>It is <b>solid</b> wood.</p><p class=price>${price}</p>"
+        elif self.path == "/robots.txt":
+            media_type, body = "text/plain", "User-agent: *\nDisallow: /cart\n"
+        else:
+            status, body = 404, ""
+        self.send_response(status)
+        self.send_header("Content-Type", media_type)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+class User(Browser):
+    def use(self, locator: tuple[str, str], action: Callable[[WebElement], None]) -> None:
+        """Waits for the element, and finds it again if an update has replaced or moved it."""
+
+        def attempt() -> bool:
+            try:
+                action(self.find_element(*locator))
+            except (ElementClickInterceptedException, NoSuchElementException, StaleElementReferenceException):
+                return False
+            return True
+
+        self.wait(locator[1], attempt)
+
+    def click(self, selector: str) -> None:
+        self.use((By.CSS_SELECTOR, f"{selector}:not(:disabled, [aria-busy])"), WebElement.click)
+
+    def press(self, name: str) -> None:
+        self.click(f"button[name={name}]")
+
+    def follow(self, text: str) -> None:
+        self.use((By.LINK_TEXT, text), WebElement.click)
+
+    def open_tab(self, label: str, title: str) -> None:
+        self.follow(label)
+        self.expect(card(title), title)
+
+    def enter(self, name: str, text: str) -> None:
+        keys = [Keys.CONTROL, "a", Keys.NULL, Keys.DELETE, text]
+        self.use((By.NAME, name), lambda element: element.send_keys(*keys))
+
+    def value(self, name: str) -> str:
+        return self.execute_script("return document.getElementsByName(arguments[0])[0]?.value", name)
+
+    def expect_rows(self, rows: int) -> None:
+        script = "return document.querySelectorAll('.results:not([aria-busy]) tbody tr').length"
+        self.wait(f"{rows} rows", lambda: self.execute_script(script) == rows)
+
+    def await_polls(self) -> None:
+        script = "return performance.getEntriesByName(new URL('api/overview', location).href).length"
+        self.execute_script("performance.clearResourceTimings()")
+        self.wait("two polls", lambda: self.execute_script(script) >= 2)
+
+    def download(self, directory: Path, file: str) -> Path:
+        path = directory / file
+        self.press(path.suffix[1:])
+        self.wait(file, lambda: path.exists() and path.stat().st_size and not any(directory.glob("*.crdownload")))
+        return path
+
+    def review(self, state: str) -> None:
+        assert not self.find_elements(By.CSS_SELECTOR, "main script, main img"), f"crawled text became markup in {state}"
+        super().review(state)
+
+
+def start_job(user: User, site: str) -> None:
+    user.expect(card("Jobs"), "No jobs yet")
+    user.follow("New job")
+    user.enter("job", "shop")
+    user.enter("seeds", f"{site}/")
+    user.enter("max-pages", "500")
+    user.enter("rules", "rules: [{nome: product}]")
+    user.press("preview")
+    user.expect(".preview .bad", "nome")
+    user.enter("rules", RULES)
+    user.enter("preview-url", f"{site}/product/1\n")
+    user.expect(".preview table", PRODUCTS["/product/1"][0])
+    user.enter("delay", "soon")
+    user.press("start")
+    user.expect("form > .stack > .bad", "delay")
+    user.await_polls()
+    assert user.value("rules") == RULES and user.switch_to.active_element.get_attribute("name") == "start"
+    user.review("new-job")
+    user.enter("delay", "")
+    user.press("start")
+    user.expect(".title .badge", "finished")
+    user.review("activity")
+
+
+def explain_errors(user: User, site: str) -> None:
+    user.follow("status_404")
+    user.expect_rows(1)
+    user.expect(".results", f"{site}/gone")
+    user.expect(card("Pages"), "retry")
+    user.follow("Why?")
+    user.enter("url", f"{site}/cart\n")
+    user.expect(".answer", "Disallow: /cart")
+    user.review("why")
+
+
+def read_pages(user: User, site: str, downloads: Path) -> None:
+    user.open_tab("Pages", "Pages")
+    user.expect_rows(50)
+    user.press("more")
+    user.expect_rows(len(PRODUCTS) + 3)
+    user.enter("q", "OAK DESK 17\n")
+    user.expect_rows(1)
+    user.review("pages")
+    user.press("open")
+    user.expect(f"dialog {card('Content')}", "It is **solid** wood.")
+    user.expect(f"dialog {card('Record')}", '"status": 200')
+    user.review("page")
+    user.press("close")
+    records = user.download(downloads, "shop-pages.jsonl").read_text().splitlines()
+    assert [json.loads(line)["url"] for line in records] == [f"{site}/product/17"], records
+
+
+def publish_rules(user: User, site: str) -> None:
+    edited = RULES.replace("title:", "headline:")
+    user.open_tab("Rules", "Rules")
+    assert user.value("rules") == RULES
+    user.enter("rules", edited)
+    user.open_tab("Items", "Items")
+    user.open_tab("Rules", "Rules")
+    assert user.value("rules") == edited, "the draft is lost"
+    user.enter("preview-url", f"{site}/product/2\n")
+    user.expect(".preview thead", "headline")
+    user.press("publish")
+    user.expect(f"{card('Rules')} .good", "Published")
+    user.review("rules")
+    user.refresh()
+    user.wait("the published rules", lambda: user.value("rules") == edited)
+
+
+def edit_job(user: User) -> None:
+    user.open_tab("Settings", "Limits")
+    assert user.value("max-pages") == "500"
+    user.enter("max-pages", "")
+    user.enter("delay", "2s")
+    user.press("save")
+    user.expect(f"{card('Limits')} .good", "Saved")
+    user.refresh()
+    user.wait("the new limits", lambda: (user.value("delay"), user.value("max-pages")) == ("2s", ""))
+    user.review("settings")
+
+
+def download_items(user: User, site: str, downloads: Path) -> None:
+    wanted = sorted((site + path, *product) for path, product in PRODUCTS.items() if product[0].startswith("Oak"))
+    user.open_tab("Items", "Items")
+    user.enter("q", "oak\n")
+    user.expect_rows(len(wanted))
+    user.review("items")
+    with user.download(downloads, "shop-items.csv").open(newline="") as file:
+        rows = sorted((row["url"], row["title"], float(row["price"])) for row in csv.DictReader(file))
+    assert rows == wanted, rows
+    assert user.download(downloads, "shop-items.parquet").read_bytes().endswith(b"PAR1")
+
+
+def delete_job(user: User) -> None:
+    user.open_tab("Settings", "Limits")
+    user.press("delete")
+    user.review("delete")
+    user.press("close")
+    user.press("cancel")
+    user.press("confirm")
+    user.expect(".title .badge", "cancelled")
+    user.press("delete")
+    user.press("confirm")
+    user.expect(card("Jobs"), "No jobs yet")
+
+
+@contextmanager
+def serve(binary: str, directory: Path, user: User) -> Iterator[str]:
+    options = "--listen 127.0.0.1:0 --allow-net 127.0.0.1/32 --delay 0 --browser none".split()
+    log = directory / "serve.log"
+    with log.open("w") as output:
+        server = subprocess.Popen([binary, "serve", "--data-dir", directory / "data", *options], stdout=output, stderr=output)
+
+    def address() -> re.Match[str] | None:
+        assert server.poll() is None, "serve has exited"
+        return re.search(r"http://127\.0\.0\.1:\d+(?=\D)", log.read_text())
+
+    try:
+        user.wait("the address of serve", address)
+        yield address()[0]
+    except BaseException:
+        print(log.read_text(), file=sys.stderr)
+        raise
+    finally:
+        server.kill()
+        server.wait()
+
+
+def main(binary: str) -> None:
+    shop = ThreadingHTTPServer(("127.0.0.1", 0), Shop)
+    threading.Thread(target=shop.serve_forever, daemon=True).start()
+    site = f"http://127.0.0.1:{shop.server_port}"
+    with tempfile.TemporaryDirectory() as directory, User() as user, serve(binary, Path(directory), user) as url:
+        downloads = Path(directory, "downloads")
+        user.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(downloads)})
+        user.get(url)
+        start_job(user, site)
+        explain_errors(user, site)
+        read_pages(user, site, downloads)
+        assert not user.execute_script("return window.ran"), "crawled markup ran"
+        publish_rules(user, site)
+        edit_job(user)
+        download_items(user, site, downloads)
+        delete_job(user)
+        assert not user.execute_script("return window.ran"), "crawled markup ran"
+        problems = [entry for entry in user.get_log("browser") if entry["source"] != "network"]
+        assert not problems, f"script errors or CSP violations: {problems}"
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
