@@ -75,6 +75,7 @@ def client(address: str, urls: SimpleQueue[str | None]) -> int:
                 if response.status != 429:
                     break
                 refusals += 1
+                connection.close()  # The server may close it after a refusal.
                 time.sleep(int(response.headers["Retry-After"]))
             if response.status != 200 or "markdown" not in json.loads(body)["data"]:
                 raise RuntimeError(f"{url}: status {response.status}: {body[:300]!r}")

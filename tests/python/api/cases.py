@@ -4,6 +4,7 @@ Usage: python cases.py BINARY [CASE...] [--site URL]
 """
 
 import json
+import select
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -388,6 +389,24 @@ def request_limit():
 
 
 @case
+def keep_alive_after_refusal():
+    """A reply that is sent before the body arrives must keep the connection usable, or say that it closes it."""
+    api, gate = serve(), Gate(html("Held"))
+    site = Site({"/": gate})
+    for n in range(96):
+        cleanup.callback(api.open("POST", "/v2/scrape", {"url": site.url("/", f"host{n}.test")}).close)
+    gate.wait(96)
+    body = json.dumps({"url": site.url()}).encode()
+    with closing(api.open("POST", "/v2/scrape", b"", {"Content-Length": len(body)})) as connection:
+        select.select([connection.sock], [], [], 1)
+        connection.send(body)
+        response = connection.getresponse()
+        equal((response.status, json.load(response)["success"]), (429, False))
+        connection.request("GET", "/readyz")
+        equal(connection.getresponse().status, 200)
+
+
+@case
 def bad_requests():
     api, site = serve(), manual()
     body = json.dumps({"url": site.url("/blog")}).encode()
@@ -568,13 +587,9 @@ def browser():
 def without_browser():
     api, site = serve(), manual()
     api.scrape(site.url("/blog"), waitFor=1).refused(400, "browser")
-    reply = api.call("POST", "/v2/crawl", {"url": site.url("/blog"), "scrapeOptions": {"waitFor": 1}})
-    if reply.status == 200:
-        path = f"/v2/crawl/{reply.ok()['id']}"
-        wait_for("the crawl to be shown as failed", lambda: api.get(path)["status"] == "failed", 20)
-        contains(api.get(path).get("warning"), "browser")
-    else:
-        reply.refused(400, "browser")
+    job = api.client.start_crawl(site.url("/blog"), scrape_options=ScrapeOptions(wait_for=1)).id
+    equal(api.finished(job).status, "failed")
+    contains(api.get(f"/v2/crawl/{job}")["warning"], "no node can run the job")
 
 
 SITE_TIMEOUT = 900
