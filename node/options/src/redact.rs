@@ -21,6 +21,22 @@ pub fn url(text: &str) -> String {
     }
 }
 
+/// As [`url`], and masks the query values whose names suggest a secret.
+pub fn url_and_query(text: &str) -> String {
+    let masked = url(text);
+    let Some((before, query)) = masked.split_once('?') else { return masked };
+    let is_secret = |name: &str| {
+        let name = name.to_ascii_lowercase();
+        is_credential(&name.replace("keyword", "").replace("author", ""))
+            || ["sig", "pwd", "authorization"].contains(&name.as_str())
+    };
+    let mask = |pair: &str| match pair.split_once('=') {
+        Some((name, _)) if is_secret(name) => format!("{name}={MASK}"),
+        _ => pair.to_owned(),
+    };
+    format!("{before}?{}", query.split('&').map(mask).collect::<Vec<_>>().join("&"))
+}
+
 /// Makes malformed input safe to quote: no credentials, no control characters, bounded length.
 pub fn excerpt(text: &str) -> String {
     let masked = mask(text);
@@ -66,6 +82,14 @@ pub fn has_credentials(url: &Url) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn secrets_in_a_query_are_masked() {
+        assert_eq!(
+            url_and_query("http://u:p@a.test/?api_key=1&keyword=2&author=3&Sig=4&token"),
+            "http://REDACTED@a.test/?api_key=REDACTED&keyword=2&author=3&Sig=REDACTED&token"
+        );
+    }
 
     #[test]
     fn only_credentials_are_masked() {

@@ -21,7 +21,7 @@ pub struct FieldType {
 }
 
 /// The type of a field's values.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ValueType {
     /// Also nested fields and fields without a type.

@@ -209,7 +209,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let routes = routes.await?;
     if let Some(http) = &http {
         let backend = web::ClusterBackend::new(routes.clone(), monitor.clone(), &security);
-        http.attach_api(web::Api::new(routes.clone(), &args.api, &policy, clock)?);
+        http.attach_api(web::Api::new(routes.clone(), &args.api, &policy, &node, clock)?);
         http.attach(if args.without_tokens { backend.without_tokens(node.dir().path())? } else { backend });
     }
     let stopping = CancellationToken::new();
@@ -253,7 +253,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
         Err(_) => jobs.abort(),
     }
     working.abort();
-    drop(observers);
+    drop((observers, http));
     for task in saving.into_iter().chain(evicting) {
         task.abort();
     }

@@ -13,6 +13,7 @@ mod listing;
 mod load;
 mod policy;
 mod requeue;
+pub mod rules;
 mod runner;
 pub mod spec;
 mod status;

@@ -96,9 +96,8 @@ impl Spec {
         CanonicalRules::for_options(self.options.keep_tracking, self.options.sort_query)
     }
 
-    /// Whether the job may render pages.
-    pub(crate) fn renders(&self) -> bool {
-        let JobOptions { rendering, screenshot, rules_text, .. } = &self.options;
+    /// Whether a job with these options may render pages.
+    pub(crate) fn renders_with(JobOptions { rendering, screenshot, rules_text, .. }: &JobOptions) -> bool {
         let rules = rules_text.as_deref().and_then(|text| RuleVersion::parse(text.to_owned()).ok());
         RenderConfig::resolve(rendering, *screenshot, rules.as_ref().map(|it| &it.rules))
             .is_ok_and(|config| config.is_enabled)

@@ -95,7 +95,7 @@ impl From<v1::Job> for JobSummary {
             state: job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase(),
             name: job.name,
             budget_reached: job.budget_reached,
-            seed: job.seeds.into_iter().next(),
+            seed: job.seeds.first().map(|seed| redact::url_and_query(seed)),
             counts: job.counts.unwrap_or_default(),
             open_breakers: job.open_breakers,
             problems: Vec::new(),

@@ -3,7 +3,7 @@
 
 mod clickhouse;
 pub(super) mod csv;
-mod parquet;
+pub(super) mod parquet;
 mod s3;
 mod stdout;
 

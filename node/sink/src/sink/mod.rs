@@ -32,6 +32,7 @@ mod remote;
 mod skip_log;
 mod spec;
 mod table;
+mod table_file;
 #[cfg(test)]
 mod tests;
 mod warc;
@@ -57,6 +58,7 @@ pub use progress::SinkStatus;
 pub use remote::{RemoteSink, SinkPattern};
 pub use skip_log::SkipLog;
 pub use spec::{SinkConfig, SinkSettings};
+pub use table_file::{TableFormat, table_file};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
 use crate::{

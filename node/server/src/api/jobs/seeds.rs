@@ -80,7 +80,7 @@ pub(super) async fn add(
 
 /// Builds one message per distinct valid seed.
 fn messages(spec: &Spec, urls: &[String], as_written: bool) -> (Vec<NewMessage>, Vec<v1::RejectedSeed>) {
-    let (rules, renders) = (spec.canonical_rules(), spec.renders());
+    let (rules, renders) = (spec.canonical_rules(), Spec::renders_with(&spec.options));
     let stored: HashSet<&str> = spec.seeds.iter().map(String::as_str).collect();
     let build = |text: &str| {
         let url = resolve::seed(text)?;

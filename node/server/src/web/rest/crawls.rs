@@ -8,8 +8,8 @@ use axum::{
 };
 use dolomedes_crawl::config::resolve;
 use dolomedes_document::url::ScopeKind;
-use dolomedes_netproto::wire::v1::{self, JobState, checkpoints_client::CheckpointsClient};
-use dolomedes_options::JobOptions;
+use dolomedes_netproto::wire::v1::{self, JobState};
+use dolomedes_options::{JobOptions, redact};
 use http::{StatusCode, Uri};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -18,11 +18,12 @@ use tokio::time::Instant;
 use super::{
     Call, RETRY_DELAY,
     document::{Document, Formats, Record},
-    error::{Body, Error},
+    error::{Body, Checked, Error},
     options::{Options, take_crawl},
     scrape::compute,
+    webhooks::Webhook,
 };
-use crate::jobs::PREFIX;
+use crate::jobs::{PREFIX, rules::Checkpoints as _};
 
 /// Begins the names of these jobs.
 const NAME_PREFIX: &str = "api-";
@@ -41,6 +42,7 @@ impl Call {
         seeds: Vec<String>,
         options: JobOptions,
         formats: &Formats,
+        webhook: Option<Webhook>,
     ) -> Result<Value, Error> {
         let random =
             crate::keys::random().map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
@@ -49,20 +51,13 @@ impl Call {
         self.submit(&id, seeds, options).await?;
         let value = Some(json!(formats).to_string().into());
         let request = v1::SetCheckpointRequest { name: checkpoint(&id), value, ..Default::default() };
-        self.ask(request, async |api, request| {
-            CheckpointsClient::new(api.services.clone()).set_checkpoint(request).await
-        })
-        .await?;
+        self.ask(request, async |api, request| api.checkpoints().set_checkpoint(request).await).await?;
+        self.register(&id, webhook).await?;
         Ok(json!({"success": true, "url": format!("{}/v2/{route}/{id}", self.origin), "id": id}))
     }
 
     async fn formats(&self, id: &str) -> Result<Formats, Error> {
-        let request = v1::GetCheckpointRequest { name: checkpoint(id) };
-        let stored = self
-            .ask(request, async |api, request| {
-                CheckpointsClient::new(api.services.clone()).get_checkpoint(request).await
-            })
-            .await?;
+        let stored = self.get(&checkpoint(id)).await?;
         serde_json::from_slice(&stored.value).map_err(|_| {
             Error::new(
                 StatusCode::NOT_FOUND,
@@ -74,12 +69,12 @@ impl Call {
 
 pub(super) async fn crawl(Extension(call): Extension<Call>, Body(body): Body) -> Result<Json<Value>, Error> {
     let mut options = Options(body);
-    let url = options.url()?;
+    let (url, webhook) = (options.url()?, call.take_webhook(&mut options, "crawl")?);
     let page = call.page_options(Options(options.take("scrapeOptions")?.unwrap_or_default())).await?;
     let mut job = page.for_job();
     take_crawl(&mut options, &mut job, &call.api.defaults)?;
     options.finish()?;
-    call.start("crawl", vec![url.into()], job, &page.formats).await.map(Json)
+    call.start("crawl", vec![url.into()], job, &page.formats, webhook).await.map(Json)
 }
 
 pub(super) async fn batch(Extension(call): Extension<Call>, Body(body): Body) -> Result<Json<Value>, Error> {
@@ -96,6 +91,7 @@ pub(super) async fn batch(Extension(call): Extension<Call>, Body(body): Body) ->
     if urls.is_empty() {
         return Err(Error::bad("`urls` is missing or empty"));
     }
+    let webhook = call.take_webhook(&mut options, "batch_scrape")?;
     let page = call.page_options(options).await?;
     // With any scope, a redirect to another site is followed.
     let job = JobOptions {
@@ -105,8 +101,8 @@ pub(super) async fn batch(Extension(call): Extension<Call>, Body(body): Body) ->
         concurrency,
         ..page.for_job()
     };
-    let mut reply = call.start("batch/scrape", urls, job, &page.formats).await?;
-    reply["invalidURLs"] = invalid.iter().map(|url| dolomedes_options::redact::url(url)).collect();
+    let mut reply = call.start("batch/scrape", urls, job, &page.formats, webhook).await?;
+    reply["invalidURLs"] = invalid.iter().map(|url| redact::url(url)).collect();
     Ok(Json(reply))
 }
 
@@ -137,8 +133,8 @@ fn records(lines: &[v1::ResultLine]) -> Result<Vec<Record>, Error> {
 
 pub(super) async fn status(
     Extension(call): Extension<Call>,
-    Path(id): Path<String>,
-    Query(Paging { mut cursor }): Query<Paging>,
+    Checked(Path(id)): Checked<Path<String>>,
+    Checked(Query(Paging { mut cursor })): Checked<Query<Paging>>,
     uri: Uri,
 ) -> Result<Json<Progress>, Error> {
     let (job, formats) = (call.job(&id).await?, call.formats(&id).await?);
@@ -202,7 +198,7 @@ pub(super) async fn status(
 
 pub(super) async fn errors(
     Extension(call): Extension<Call>,
-    Path(id): Path<String>,
+    Checked(Path(id)): Checked<Path<String>>,
 ) -> Result<Json<Value>, Error> {
     let (mut errors, mut blocked, mut cursor) = (Vec::new(), Vec::new(), String::new());
     let warnings = loop {
@@ -237,7 +233,7 @@ pub(super) async fn errors(
 
 pub(super) async fn cancel(
     Extension(call): Extension<Call>,
-    Path(id): Path<String>,
+    Checked(Path(id)): Checked<Path<String>>,
 ) -> Result<Json<Value>, Error> {
     if call.job(&id).await?.state() == JobState::Finished {
         return Err(Error::new(
@@ -253,7 +249,7 @@ pub(super) async fn active(Extension(call): Extension<Call>) -> Result<Json<Valu
     let is_active = |job: &v1::Job| {
         job.name.starts_with(NAME_PREFIX) && !matches!(job.state(), JobState::Finished | JobState::Cancelled)
     };
-    let describe = |job: v1::Job| json!({"id": job.name, "teamId": "", "url": job.seeds.first().map_or("", String::as_str)});
+    let describe = |job: v1::Job| json!({"id": job.name, "teamId": "", "url": job.seeds.first().map(|seed| redact::url_and_query(seed)).unwrap_or_default()});
     let crawls: Value = call.all_jobs().await?.into_iter().filter(is_active).map(describe).collect();
     Ok(Json(json!({"success": true, "crawls": crawls})))
 }

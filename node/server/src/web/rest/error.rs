@@ -4,7 +4,7 @@ use std::{fmt::Display, time::Duration};
 
 use axum::{
     Json,
-    extract::{FromRequest, Request},
+    extract::{FromRequest, FromRequestParts, Request},
     response::{IntoResponse, Response},
 };
 use http::{HeaderValue, StatusCode, header};
@@ -13,7 +13,8 @@ use tonic::{Code, Status};
 
 use super::{BODY_TIMEOUT, MAX_BODY_BYTES};
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
 pub(super) struct Error {
     status: StatusCode,
     pub text: String,
@@ -50,6 +51,13 @@ impl From<Status> for Error {
     }
 }
 
+/// A failed call keeps its status. Anything else is a conflict with the job's state.
+impl From<anyhow::Error> for Error {
+    fn from(error: anyhow::Error) -> Self {
+        error.downcast().unwrap_or_else(|error| Self::new(StatusCode::CONFLICT, error))
+    }
+}
+
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let mut response = (self.status, Json(json!({"success": false, "error": self.text}))).into_response();
@@ -83,5 +91,16 @@ impl<S: Send + Sync> FromRequest<S> for Body {
             )),
             Err(refusal) => Err(Error::new(refusal.status(), refusal.body_text())),
         }
+    }
+}
+
+/// A query string or path that fails with our error reply.
+pub(super) struct Checked<T>(pub T);
+
+impl<S: Send + Sync, T: FromRequestParts<S, Rejection: Display>> FromRequestParts<S> for Checked<T> {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut http::request::Parts, state: &S) -> Result<Self, Error> {
+        T::from_request_parts(parts, state).await.map(Self).map_err(|refusal| Error::bad(refusal.to_string()))
     }
 }

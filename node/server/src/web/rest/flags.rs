@@ -16,7 +16,7 @@ use crate::jobs::{Policy, PolicyFlags};
 const HEADING: &str = "HTTP API";
 
 /// The flags of the HTTP API.
-#[derive(clap::Args, Clone, Debug, Default)]
+#[derive(clap::Args, Clone, Default)]
 pub struct ApiFlags {
     /// Let the HTTP API fetch from a private or reserved address range, such as 127.0.0.0/8 (repeatable)
     #[arg(long, value_name = "CIDR", help_heading = HEADING)]
@@ -39,6 +39,9 @@ pub struct ApiFlags {
     /// Let it resolve a host name or `*.` pattern to a fixed address (repeatable)
     #[arg(long, value_name = "NAME=ADDR", help_heading = HEADING)]
     resolve: Vec<StaticName>,
+    /// The key that signs webhooks, which are refused without one; prefer the variable, since other users can read arguments
+    #[arg(long, value_name = "TEXT", env = "DOLOMEDES_WEBHOOK_SECRET", hide_env_values = true, help_heading = HEADING)]
+    pub(super) webhook_secret: Option<String>,
 }
 
 impl ApiFlags {
@@ -49,7 +52,7 @@ impl ApiFlags {
 
     /// The name of a flag that is set, if any.
     pub fn first_set(&self) -> Option<&'static str> {
-        let Self { allow_net, delay, per_host, render, user_agent, proxy, resolve } = self;
+        let Self { allow_net, delay, per_host, render, user_agent, proxy, resolve, webhook_secret: _ } = self;
         let flags = [
             ("--allow-net", !allow_net.is_empty()),
             ("--delay", delay.is_some()),
@@ -72,7 +75,8 @@ impl ApiFlags {
     }
 
     pub(super) fn resolve(&self, has_browser: bool) -> anyhow::Result<(JobOptions, CrawlConfig)> {
-        let Self { allow_net, delay, per_host, render, user_agent, proxy, resolve } = self.clone();
+        let Self { allow_net, delay, per_host, render, user_agent, proxy, resolve, webhook_secret: _ } =
+            self.clone();
         let mut options = JobOptions {
             delay,
             per_host,

@@ -1,27 +1,24 @@
 //! `/v1/jobs`: the gRPC services for jobs, as JSON.
 
-use std::{convert::Infallible, time::Duration};
-
 use axum::{
     Extension, Json,
-    extract::{Path, Query, rejection::QueryRejection},
+    extract::{Path, Query},
     response::IntoResponse,
 };
 use dolomedes_netproto::wire::v1::{self, explain_client::ExplainClient};
+use dolomedes_options::redact;
 use http::{StatusCode, header};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
     Call,
-    error::{Body, Error},
+    error::{Body, Checked, Error},
+    flags,
     options::Options,
     scrape::compute,
 };
-use crate::jobs::Spec;
-
-/// How often a stream that follows a job looks for new lines.
-const POLL: Duration = Duration::from_secs(1);
+use crate::jobs::{Changes, Spec, spec::set_options};
 
 fn describe(job: v1::Job) -> Value {
     json!({
@@ -29,14 +26,10 @@ fn describe(job: v1::Job) -> Value {
         "name": job.name,
         "budget_reached": job.budget_reached,
         "counts": job.counts,
-        "seeds": job.seeds,
+        "seeds": job.seeds.iter().map(|seed| redact::url_and_query(seed)).collect::<Value>(),
         "options": serde_json::from_str::<Value>(&job.options).ok(),
         "open_breakers": job.open_breakers,
     })
-}
-
-fn query<T>(parsed: Result<Query<T>, QueryRejection>) -> Result<T, Error> {
-    parsed.map(|Query(query)| query).map_err(|refusal| Error::bad(refusal.body_text()))
 }
 
 pub(super) async fn list(Extension(call): Extension<Call>) -> Result<Json<Value>, Error> {
@@ -45,29 +38,61 @@ pub(super) async fn list(Extension(call): Extension<Call>) -> Result<Json<Value>
 
 pub(super) async fn show(
     Extension(call): Extension<Call>,
-    Path(name): Path<String>,
+    Checked(Path(name)): Checked<Path<String>>,
 ) -> Result<Json<Value>, Error> {
-    Ok(Json(describe(call.job(&name).await?)))
+    let mut job = describe(call.job(&name).await?);
+    job["webhook"] = call.webhook_state(&name).await?;
+    Ok(Json(job))
 }
 
 pub(super) async fn submit(
     Extension(call): Extension<Call>,
-    Path(name): Path<String>,
+    Checked(Path(name)): Checked<Path<String>>,
     Body(body): Body,
 ) -> Result<impl IntoResponse, Error> {
     let mut body = Options(body);
     let (seeds, options) =
         (body.list("seeds")?, body.take::<serde_json::Map<_, _>>("options")?.unwrap_or_default());
+    let webhook = call.take_webhook(&mut body, "job")?;
     body.finish()?;
     let options =
         compute(move || Spec::options(&Value::Object(options).to_string())).await?.map_err(Error::bad)?;
     let status = if call.submit(&name, seeds, options).await? { StatusCode::CREATED } else { StatusCode::OK };
+    call.register(&name, webhook).await?;
     Ok((status, Json(describe(call.job(&name).await?))))
+}
+
+pub(super) async fn update(
+    Extension(call): Extension<Call>,
+    Checked(Path(name)): Checked<Path<String>>,
+    Body(body): Body,
+) -> Result<Json<Value>, Error> {
+    let mut body = Options(body);
+    let mut changes: serde_json::Map<_, _> =
+        body.take("options")?.ok_or_else(|| Error::bad("`options` is missing"))?;
+    body.finish()?;
+    // Here the defaults are the operator's.
+    let defaults = set_options(&call.api.defaults)?;
+    for (key, value) in changes.iter_mut().filter(|(_, value)| value.is_null()) {
+        *value = defaults.get(key).cloned().unwrap_or_default();
+    }
+    let options = Value::Object(changes).to_string();
+    flags::within(
+        Changes::parse(&options).and_then(|changes| changes.given()).map_err(Error::bad)?,
+        &call.api.defaults,
+        &call.api.policy,
+    )?;
+    let job = call
+        .ask(v1::UpdateJobRequest { name, options }, async |api, request| {
+            api.jobs().update_job(request).await
+        })
+        .await?;
+    Ok(Json(describe(job)))
 }
 
 pub(super) async fn set_state(
     Extension(call): Extension<Call>,
-    Path(name): Path<String>,
+    Checked(Path(name)): Checked<Path<String>>,
     Body(body): Body,
 ) -> Result<Json<Value>, Error> {
     let mut body = Options(body);
@@ -84,7 +109,7 @@ pub(super) async fn set_state(
 
 pub(super) async fn delete(
     Extension(call): Extension<Call>,
-    Path(name): Path<String>,
+    Checked(Path(name)): Checked<Path<String>>,
 ) -> Result<Json<Value>, Error> {
     let reply = call
         .ask(v1::DeleteJobRequest { name }, async |api, request| api.jobs().delete_job(request).await)
@@ -100,65 +125,12 @@ pub(super) struct Why {
 
 pub(super) async fn why(
     Extension(call): Extension<Call>,
-    Path(name): Path<String>,
-    asked: Result<Query<Why>, QueryRejection>,
+    Checked(Path(name)): Checked<Path<String>>,
+    Checked(Query(Why { url })): Checked<Query<Why>>,
 ) -> Result<impl IntoResponse, Error> {
-    let request = v1::WhyRequest { name, url: query(asked)?.url };
+    let request = v1::WhyRequest { name, url };
     let reply = call
         .ask(request, async |api, request| ExplainClient::new(api.services.clone()).why(request).await)
         .await?;
     Ok(([(header::CONTENT_TYPE, "application/json")], reply.answer))
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct Reading {
-    cursor: String,
-    follow: bool,
-}
-
-/// Streams a line for each record or item with its cursor, then one that says why the stream ends.
-pub(super) async fn results(
-    Extension(call): Extension<Call>,
-    Path((name, kind)): Path<(String, String)>,
-    reading: Result<Query<Reading>, QueryRejection>,
-) -> Result<impl IntoResponse, Error> {
-    let Reading { cursor, follow } = query(reading)?;
-    let kind = match kind.as_str() {
-        "pages" => v1::ResultKind::Pages,
-        "items" => v1::ResultKind::Items,
-        _ => return Err(Error::new(StatusCode::NOT_FOUND, "a job has `pages`, `items`, `why` and `state`")),
-    };
-    // Before the status is sent, so that a wrong name or cursor gets its own.
-    let first = call.results(&name, kind, &cursor).await?;
-    let chunks = futures_util::stream::unfold(Some((Some(first), cursor)), move |state| {
-        let (call, name) = (call.clone(), name.clone());
-        async move {
-            let (first, mut cursor) = state?;
-            let reply = match first {
-                Some(first) => Ok(first),
-                None => call.results(&name, kind, &cursor).await,
-            };
-            let reply = reply.unwrap_or_else(|error| v1::ReadResultsReply {
-                problems: vec![error.text],
-                ..Default::default()
-            });
-            let mut chunk = Vec::new();
-            for line in &reply.lines {
-                chunk.extend(
-                    [br#"{"cursor":""#, line.cursor.as_bytes(), br#"","data":"#, &line.json, b"}\n"].concat(),
-                );
-                cursor.clone_from(&line.cursor);
-            }
-            let waits = follow && !reply.is_final && reply.problems.is_empty();
-            if !reply.has_more && !waits {
-                let end = json!({"cursor": cursor, "end": {"complete": reply.is_final, "problems": reply.problems}});
-                chunk.extend(format!("{end}\n").into_bytes());
-            } else if chunk.is_empty() {
-                tokio::time::sleep(POLL).await;
-            }
-            Some((Ok::<_, Infallible>(chunk), (reply.has_more || waits).then_some((None, cursor))))
-        }
-    });
-    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], axum::body::Body::from_stream(chunks)))
 }

@@ -7,25 +7,33 @@ mod error;
 mod flags;
 mod jobs;
 mod map;
+mod operations;
 mod options;
+mod results;
+mod rules;
+mod schemas;
 mod scrape;
+mod webhooks;
 
 use std::{sync::Arc, time::Duration};
 
+use aws_lc_rs::hmac;
 use axum::{
     Extension, Router,
     extract::{DefaultBodyLimit, Request, State},
     middleware::{Next, from_fn_with_state},
     response::Response,
-    routing::{get, post},
+    routing::get,
 };
-use dolomedes_crawl::crawl::Scraper;
+use dolomedes_crawl::crawl::{Requester, Scraper};
 use dolomedes_netproto::wire::v1::{
     self, jobs_client::JobsClient, monitor_client::MonitorClient, results_client::ResultsClient,
 };
 use dolomedes_options::{JobOptions, clock::Clock};
+use dolomedes_raft::cluster::ClusterNode;
 use http::StatusCode;
 use tokio::{sync::Semaphore, time::Instant};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status, service::Routes};
 
 use self::error::Error;
@@ -60,6 +68,10 @@ pub struct Api {
     /// Why pages cannot be rendered here.
     no_browser: Option<String>,
     requests: Arc<Semaphore>,
+    /// Bounds their memory.
+    downloads: Semaphore,
+    /// Sends them for as long as the API exists, if it has a secret.
+    webhooks: Option<AbortOnDropHandle<()>>,
 }
 
 impl Api {
@@ -68,12 +80,27 @@ impl Api {
         services: Routes,
         flags: &ApiFlags,
         node_policy: &Policy,
+        node: &Arc<ClusterNode>,
         clock: Clock,
     ) -> anyhow::Result<Self> {
         let no_browser = node_policy.browsers.program().err().map(|error| format!("{error:#}"));
         let (defaults, mut config) = flags.resolve(no_browser.is_none())?;
         config.render.pool = node_policy.browsers.clone();
+        let send = |secret: &String| {
+            let requester = Requester::new(&config.network, false, 0, clock)?;
+            let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+            anyhow::Ok(AbortOnDropHandle::new(tokio::spawn(
+                webhooks::Sender { node: node.clone(), requester, key }.run(),
+            )))
+        };
         Ok(Self {
+            webhooks: flags
+                .webhook_secret
+                .as_ref()
+                .filter(|secret| !secret.is_empty())
+                .map(send)
+                .transpose()?,
+            downloads: Semaphore::new(1),
             services: services.prepare(),
             defaults,
             policy: flags.policy()?,
@@ -188,22 +215,13 @@ impl Call {
 }
 
 pub(super) fn router(app: Arc<App>) -> Router<Arc<App>> {
-    let mut router = Router::new()
-        .route("/v2/scrape", post(scrape::scrape))
-        .route("/v2/map", post(map::map))
-        .route("/v2/crawl", post(crawls::crawl))
-        .route("/v2/crawl/active", get(crawls::active))
-        .route("/v2/batch/scrape", post(crawls::batch))
-        .route("/v1/jobs", get(jobs::list))
-        .route("/v1/jobs/{name}", get(jobs::show).put(jobs::submit).delete(jobs::delete))
-        .route("/v1/jobs/{name}/state", axum::routing::put(jobs::set_state))
-        .route("/v1/jobs/{name}/why", get(jobs::why))
-        .route("/v1/jobs/{name}/{kind}", get(jobs::results));
-    for path in ["/v2/crawl/{id}", "/v2/batch/scrape/{id}"] {
-        router = router
-            .route(path, get(crawls::status).delete(crawls::cancel))
-            .route(&format!("{path}/errors"), get(crawls::errors));
-    }
+    let add = |router: Router<_>, operation: operations::Operation| {
+        router.route(&operation.path, operation.handler)
+    };
+    let router = operations::all().into_iter().fold(Router::new(), add);
+    let wrong_method = async || {
+        Error::new(StatusCode::METHOD_NOT_ALLOWED, "this path has other methods; see /v1/openapi.json")
+    };
     let unknown = async |uri: http::Uri| {
         let text = format!(
             "{} is not supported; this server has scrape, map, crawl and batch/scrape under /v2, and jobs under /v1",
@@ -213,6 +231,8 @@ pub(super) fn router(app: Arc<App>) -> Router<Arc<App>> {
     };
     router
         .route_layer(from_fn_with_state(app, admit))
+        .method_not_allowed_fallback(wrong_method)
+        .route("/v1/openapi.json", get(async || axum::Json(operations::document())))
         .route("/v1/{*rest}", axum::routing::any(unknown))
         .route("/v2/{*rest}", axum::routing::any(unknown))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))

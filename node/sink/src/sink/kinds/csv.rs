@@ -111,7 +111,7 @@ impl Destination for Csv {
     }
 }
 
-fn encode(table: &Table, with_header: bool) -> anyhow::Result<Vec<u8>> {
+pub(in crate::sink) fn encode(table: &Table, with_header: bool) -> anyhow::Result<Vec<u8>> {
     let start = Vec::from(if with_header { BOM } else { "" });
     let mut writer = csv::WriterBuilder::new()
         .terminator(csv::Terminator::CRLF)

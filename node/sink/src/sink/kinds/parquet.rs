@@ -78,7 +78,15 @@ pub(super) fn file_name(batch: &Batch, table: &Table) -> String {
 
 /// A whole file with one row group.
 pub(super) fn encode(table: &Table, catalog: &Catalog) -> anyhow::Result<Vec<u8>> {
-    let names = catalog.columns()?.assign(&table.schema);
+    encode_as(table, catalog.columns()?)
+}
+
+/// The same, with the column names that `types` leaves free.
+pub(in crate::sink) fn encode_as(
+    table: &Table,
+    mut types: crate::sink::ColumnTypes,
+) -> anyhow::Result<Vec<u8>> {
+    let names = types.assign(&table.schema);
     let fields = names.iter().zip(&table.schema.columns).map(|(name, column)| field(name, column));
     let fields = fields.collect::<Result<_>>()?;
     let schema = Type::group_type_builder("schema").with_fields(fields).build()?;
