@@ -13,7 +13,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from unittest import SkipTest
 
 from harness import (
     ALWAYS,
@@ -275,7 +274,7 @@ def webrtc() -> None:
 @case
 def preconnect() -> None:
     if "chromium" not in BROWSERS:
-        raise SkipTest("needs chromium, because the headless shell ignores preconnect hints")
+        raise AssertionError("needs chromium, because the headless shell ignores preconnect hints")
     expect_closed("preconnect", ["chromium"])
 
 

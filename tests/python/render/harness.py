@@ -17,7 +17,6 @@ from email.message import Message
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
-from unittest import SkipTest
 from urllib.parse import urlsplit
 
 Json = dict[str, Any]
@@ -438,9 +437,6 @@ def main() -> int:
         try:
             with cleanup:
                 CASES[name]()
-        except SkipTest as reason:
-            print(f"{name}: {reason}", file=sys.stderr)
-            verdict = "skip"
         except Exception:
             traceback.print_exc()
             verdict = "FAILED"

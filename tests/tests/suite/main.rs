@@ -28,6 +28,7 @@ mod politeness;
 mod python;
 mod queues;
 mod released_api;
+mod rendering;
 mod resume;
 mod security;
 mod sharing;
