@@ -17,15 +17,13 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from dashboard import Browser, card
-from selenium.common.exceptions import (
-    ElementClickInterceptedException,
-    NoSuchElementException,
-    StaleElementReferenceException,
-)
+from selenium.common import exceptions
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
+
+sys.dont_write_bytecode = True
+from dashboard import Browser, card  # noqa: E402
 
 MARKUP = '<img src=/ran onerror="window.ran=1"><script>window.ran=1</script>'
 # More than the 50 rows that the dashboard reads at a time.
@@ -36,6 +34,12 @@ RULES = """rules:
     fields:
       title: {css: h1}
       price: {css: .price, type: number}"""
+NOT_READY = (
+    exceptions.ElementClickInterceptedException,
+    exceptions.ElementNotInteractableException,
+    exceptions.NoSuchElementException,
+    exceptions.StaleElementReferenceException,
+)
 
 
 class Shop(BaseHTTPRequestHandler):
@@ -69,7 +73,7 @@ class User(Browser):
         def attempt() -> bool:
             try:
                 action(self.find_element(*locator))
-            except (ElementClickInterceptedException, NoSuchElementException, StaleElementReferenceException):
+            except NOT_READY:
                 return False
             return True
 
@@ -112,6 +116,7 @@ class User(Browser):
 
     def review(self, state: str) -> None:
         assert not self.find_elements(By.CSS_SELECTOR, "main script, main img"), f"crawled text became markup in {state}"
+        assert not self.execute_script("return window.ran"), f"crawled markup ran in {state}"
         super().review(state)
 
 
@@ -202,8 +207,8 @@ def download_items(user: User, site: str, downloads: Path) -> None:
     user.enter("q", "oak\n")
     user.expect_rows(len(wanted))
     user.review("items")
-    with user.download(downloads, "shop-items.csv").open(newline="") as file:
-        rows = sorted((row["url"], row["title"], float(row["price"])) for row in csv.DictReader(file))
+    with user.download(downloads, "shop-items.csv").open(encoding="utf-8-sig", newline="") as file:
+        rows = sorted((row["_url"], row["title"], float(row["price"])) for row in csv.DictReader(file))
     assert rows == wanted, rows
     assert user.download(downloads, "shop-items.parquet").read_bytes().endswith(b"PAR1")
 
@@ -254,12 +259,10 @@ def main(binary: str) -> None:
         start_job(user, site)
         explain_errors(user, site)
         read_pages(user, site, downloads)
-        assert not user.execute_script("return window.ran"), "crawled markup ran"
         publish_rules(user, site)
         edit_job(user)
         download_items(user, site, downloads)
         delete_job(user)
-        assert not user.execute_script("return window.ran"), "crawled markup ran"
         problems = [entry for entry in user.get_log("browser") if entry["source"] != "network"]
         assert not problems, f"script errors or CSP violations: {problems}"
 

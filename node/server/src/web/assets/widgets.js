@@ -26,7 +26,9 @@ export function bytes(size) {
 
 /** Formats a message of the server, in which backticks quote names and commands. */
 export function sentence(text) {
-  const parts = `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.?]$/.test(text) ? "" : "."}`.split("`");
+  // A URL or a name such as robots.txt keeps its case.
+  const first = /^\S*[./]\S/.test(text) ? text.charAt(0) : text.charAt(0).toUpperCase();
+  const parts = `${first}${text.slice(1)}${/[.?]$/.test(text) ? "" : "."}`.split("`");
   return parts.map((part, at) => (at % 2 ? h("samp", part) : part));
 }
 

@@ -15,7 +15,7 @@ export function downloadButtons(job, kind, filters, output) {
     setTimeout(() => URL.revokeObjectURL(href), BLOB_TTL_MS);
   }
   const buttons = Object.entries(FORMATS).map(([format, label]) =>
-    button(format, label, { onClick: (control) => attempt(control, output, () => download(format)) }),
+    button(format, `↓ ${label}`, { onClick: (control) => attempt(control, output, () => download(format)) }),
   );
-  return h("div.inline", { role: "group", "aria-label": "Download" }, h("small", "Download"), buttons);
+  return h("div.inline", { role: "group", "aria-label": "Download" }, h("small.wide", "Download"), buttons);
 }

@@ -8,8 +8,8 @@ const DEFAULT = "Server default";
 const OPTIONS = {
   "max-pages": number("Page limit", "No limit"),
   "max-depth": number("Depth limit", "No limit", 0),
-  "per-host": number("Requests at once per host", DEFAULT),
-  concurrency: number("Requests at once per node", DEFAULT),
+  "per-host": { ...number("Requests per host", DEFAULT), hint: "At the same time" },
+  concurrency: { ...number("Requests per node", DEFAULT), hint: "At the same time" },
   "max-bytes": { label: "Byte limit", attributes: { placeholder: "No limit" }, hint: "Such as 500MB" },
   delay: {
     label: "Delay per host",

@@ -7,7 +7,7 @@ import { jobLink } from "./route.js";
 
 const block = (title, text) => h("section.stack", { "aria-label": title }, h("h2", title), h("pre", text));
 const json = (value) => JSON.stringify(value, null, 2);
-const address = (url, href, label) => h("p.wrap", h("span.sub", url), " ", h("a", { href }, label));
+const address = (url, href, label) => h("div.wrap", h("p.sub", url), h("a", { href }, label));
 
 export function openPage(parent, job, { content, ...record }) {
   openDialog(

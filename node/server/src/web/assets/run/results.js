@@ -88,6 +88,7 @@ function resultsCard({ job: { name } }, { kind, title, noun, controls, render, p
 
   form.addEventListener("submit", search);
   form.addEventListener("change", ({ target }) => target.matches("select") && search());
+  form.addEventListener("input", ({ target }) => target.name === "q" && !target.value && search());
   load(filters());
   return card(title, [form, list, footer], downloadButtons(name, kind, downloadFilters, failure));
 }
