@@ -5,7 +5,22 @@
   // Later timers are timeouts and tickers, not content.
   const TIMER_HORIZON_MS = 3000;
   const MAX_SCROLL_STEPS = 40;
+  // How far above the end of a page its list may end.
+  const FOOTER_SCREENS = 6;
   const MAX_WATCHED = 5000;
+  const BLOCKS =
+    "address, article, aside, blockquote, center, dd, details, dialog, div, dl, dt, fieldset, figcaption, figure, footer, form, " +
+    "h1, h2, h3, h4, h5, h6, header, hgroup, hr, li, main, menu, nav, ol, p, pre, section, summary, table, ul";
+  const HEADINGS = "h1, h2, h3, h4, h5, h6";
+  const SECTIONS = "thead, tbody, tfoot";
+  // What a script can build, but an HTML parser would take apart.
+  const MISNESTED = [
+    `p :is(${BLOCKS})`,
+    "a a, button button, form form, li > li, :is(dd, dt) > :is(dd, dt)",
+    `:is(${HEADINGS}) > :is(${HEADINGS})`,
+    `:is(table, ${SECTIONS}, tr) > :not(${SECTIONS}, tr, td, th, caption, colgroup, col, script, style)`,
+    `:not(table, ${SECTIONS}) > tr, :not(tr) > :is(td, th), :not(table) > :is(${SECTIONS}, caption)`,
+  ].join();
 
   // A page may replace these.
   const now = performance.now.bind(performance);
@@ -16,6 +31,7 @@
   let changedAt = now();
   let changes = 0;
   let hasSocket = false;
+  let firstError;
   let watched = [];
   let scrolledHeight = -1;
 
@@ -63,6 +79,10 @@
   // Such a navigation makes no request that could be stopped.
   window.navigation?.addEventListener("navigate", (event) => {
     if (!event.destination.sameDocument && !event.destination.url.startsWith("http")) event.preventDefault();
+  });
+
+  window.addEventListener("error", (event) => {
+    firstError ??= String(event.message).slice(0, 200).toWellFormed();
   });
 
   const shadowOf = (element) => shadowRoots.get(element) ?? element.shadowRoot;
@@ -118,23 +138,45 @@
       for (const child of (shadowOf(node) ?? node).childNodes) {
         const isSlot = child instanceof HTMLSlotElement && child.getRootNode() !== document;
         for (const shown of isSlot ? child.assignedNodes({ flatten: true }) : [child]) {
-          const isTemplate = shown instanceof HTMLTemplateElement;
-          const added = copy.appendChild(inert.importNode(shown, isTemplate));
-          if (shown.nodeType === Node.ELEMENT_NODE && !isTemplate) left.push([shown, added]);
+          const added = copy.appendChild(inert.importNode(shown, false));
+          if (shown.nodeType === Node.ELEMENT_NODE) left.push([shown, added]);
         }
       }
     }
     return top;
   }
 
+  // Writes into attributes what the markup alone would not say.
+  function reflect() {
+    for (const element of select("input, option, textarea")) {
+      if (element.matches("option")) element.defaultSelected = element.selected;
+      else if (element.matches("[type=checkbox], [type=radio]")) element.defaultChecked = element.checked;
+      else if (!element.matches("[type=password], [type=file]") && element.value !== element.defaultValue) {
+        element.defaultValue = element.value;
+      }
+    }
+    // A link's query is in the page's encoding, and the DOM is read as UTF-8.
+    for (const link of document.characterSet === "UTF-8" ? [] : select("a[href*='?'], area[href*='?']")) {
+      if (/[^ -~]/.test(link.getAttribute("href"))) link.setAttribute("href", link.href);
+    }
+  }
+
   function serialize(requested) {
     const source = document.documentElement;
     if (!source) return "";
+    reflect();
     // Nothing loads or runs in this document.
     const inert = document.implementation.createHTMLDocument();
     const hasShadow = Array.prototype.some.call(source.querySelectorAll("*"), shadowOf);
     const root = hasShadow ? flatten(source, inert) : inert.importNode(source, true);
-    for (const element of root.querySelectorAll("noscript")) element.remove();
+    for (const element of root.querySelectorAll("noscript, template")) element.remove();
+    // A parser starts afresh inside a template. Ours then removes this one.
+    for (const element of [...root.querySelectorAll(MISNESTED)].reverse()) {
+      const guard = inert.createElement("template");
+      guard.setAttribute("data-dolomedes", "");
+      element.replaceWith(guard);
+      guard.content.append(element);
+    }
     // Relative links follow an address that a script has changed.
     if (location.href.split("#")[0] !== requested.split("#")[0]) {
       const base = inert.createElement("base");
@@ -142,6 +184,24 @@
       (root.querySelector("head") ?? root).prepend(base);
     }
     return (document.doctype ? "<!DOCTYPE html>" : "") + root.outerHTML;
+  }
+
+  const words = (text) => text.toLowerCase().replace(/\s+/g, " ").trim();
+
+  function* shownMatches(selector, text) {
+    for (const element of select(selector)) {
+      const hasText = !text || words(element.textContent).includes(words(text));
+      if (hasText && element.checkVisibility({ visibilityProperty: true })) yield element;
+    }
+  }
+
+  function press(element) {
+    const options = { bubbles: true, cancelable: true, composed: true };
+    for (const type of ["pointerdown", "mousedown", "pointerup", "mouseup"]) {
+      element.dispatchEvent(new PointerEvent(type, { ...options, pointerType: "mouse", isPrimary: true }));
+    }
+    if (element.click) element.click();
+    else element.dispatchEvent(new MouseEvent("click", options));
   }
 
   const agent = {
@@ -158,19 +218,17 @@
 
     has: (selector) => !select(selector).next().done,
 
+    isShown: (selector, text) => !shownMatches(selector, text).next().done,
+
     // Returns whether there is something to click.
     click(mayAct, [selector, text]) {
-      for (const element of select(selector)) {
-        const isEnabled = !element.matches(":disabled, [aria-disabled=true]");
-        const hasText = !text || element.textContent.toLowerCase().includes(text.toLowerCase());
-        if (isEnabled && hasText && element.checkVisibility({ visibilityProperty: true })) {
-          if (mayAct) {
-            watch();
-            if (element.click) element.click();
-            else element.dispatchEvent(new MouseEvent("click", { bubbles: true, composed: true }));
-          }
-          return true;
+      for (const element of shownMatches(selector, text)) {
+        if (element.matches(":disabled, [aria-disabled=true]")) continue;
+        if (mayAct) {
+          watch();
+          press(element);
         }
+        return true;
       }
       return false;
     },
@@ -181,10 +239,14 @@
       const height = all.reduce((sum, element) => sum + element.scrollHeight, 0);
       const hasMore = height !== scrolledHeight || !all.every(isAtEnd);
       if (!hasMore || !mayAct) return hasMore;
+      const growth = scrolledHeight < 0 ? 0 : height - scrolledHeight;
       scrolledHeight = height;
       watch();
       for (const element of all) {
         const end = element.scrollHeight;
+        // The browser keeps a footer in view while the list above it grows.
+        const back = end - growth - FOOTER_SCREENS * element.clientHeight;
+        if (growth > 0 && back < element.scrollTop) element.scrollTo({ top: back, behavior: "instant" });
         for (let step = 0; step < MAX_SCROLL_STEPS && element.scrollTop + element.clientHeight < end - 2; step++) {
           element.scrollBy({ top: element.clientHeight * 0.9, behavior: "instant" });
           await new Promise((resolve) => nextFrame(() => nextFrame(resolve)));
@@ -194,10 +256,10 @@
     },
 
     read(requested, maxChars) {
-      const html = serialize(requested);
+      const whole = serialize(requested);
       const { scrollWidth: width = 1, scrollHeight: height = 1 } = document.documentElement ?? {};
-      const isCut = html.length > maxChars;
-      return { html: html.slice(0, maxChars).toWellFormed(), isCut, url: location.href, hasSocket, width, height };
+      const html = whole.slice(0, maxChars).toWellFormed();
+      return { html, isCut: whole.length > maxChars, url: location.href, hasSocket, firstError, width, height };
     },
   };
   Object.defineProperty(window, Symbol.for("dolomedes"), { value: Object.freeze(agent) });

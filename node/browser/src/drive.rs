@@ -20,6 +20,8 @@ const ANIMATION: Duration = Duration::from_secs(5);
 /// How often a quiet page's timers are waited for, if the last ones have changed it.
 const TIMER_ROUNDS: u32 = 3;
 const POLL: Duration = Duration::from_millis(50);
+/// How long a disabled element is waited for before a click.
+const DISABLED_TIMEOUT: Duration = Duration::from_secs(5);
 /// For reading the DOM, and for the screenshot.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_SCREENSHOT_HEIGHT: u32 = 16_000;
@@ -53,6 +55,7 @@ struct Dom {
     is_cut: bool,
     url: String,
     has_socket: bool,
+    first_error: Option<String>,
     width: u32,
     height: u32,
 }
@@ -91,11 +94,22 @@ impl Driver<'_> {
             self.activity.note("the page opens a WebSocket, which is not connected");
         }
         let screenshot = if self.page.screenshot { self.screenshot(&dom).await? } else { None };
-        let Dom { html, is_cut, .. } = dom;
+        let Dom { html, is_cut, first_error, .. } = dom;
         let (Done { navigation, steps, has_failed_step }, notes) = (done, self.activity.take_notes());
         let (is_partial, took) = (is_late || has_failed_step, started.elapsed());
         Ok((
-            Rendered { html, is_cut, url, navigation, steps, screenshot, notes, is_partial, took },
+            Rendered {
+                html,
+                is_cut,
+                url,
+                navigation,
+                steps,
+                screenshot,
+                notes,
+                is_partial,
+                first_error,
+                took,
+            },
             was_interrupted,
         ))
     }
@@ -205,12 +219,23 @@ impl Driver<'_> {
         };
         let is_click = matches!(step, Step::Click { .. });
         let mut changes = self.insist::<Progress>("progress", json!([])).await?.changes;
+        let (mut disabled_since, mut loses_rows) = (None, false);
         while !self.activity.wants_to_leave() {
             let may_act = *count < max;
             self.activity.restart();
             if !self.ask::<bool>(function, json!([may_act, arguments])).await? {
-                break;
+                if !is_click || !self.ask::<bool>("isShown", arguments.clone()).await? {
+                    break;
+                }
+                if disabled_since.get_or_insert_with(Instant::now).elapsed() > DISABLED_TIMEOUT {
+                    // That is also how many lists end.
+                    self.activity.note(format!("the step `{step}` ends at a disabled element"));
+                    break;
+                }
+                sleep(2 * POLL).await;
+                continue;
             }
+            disabled_since = None;
             if !may_act {
                 return Ok(Some(format!("stops at its `max` of {max}, so content may be missing")));
             }
@@ -221,17 +246,13 @@ impl Driver<'_> {
             if is_click && max == 1 {
                 break;
             }
-            if progress.lost > MAX_LOST_ELEMENTS {
-                self.activity.note(format!(
-                    "in the step `{step}`, the page recycles or replaces its rows, so the DOM has only the last; `reply` reads them all"
-                ));
-            }
+            loses_rows |= progress.lost > MAX_LOST_ELEMENTS && self.page.needs_all_rows;
             if is_click && std::mem::replace(&mut changes, progress.changes) == progress.changes {
                 let is_left = self.ask::<bool>(function, json!([false, arguments])).await?;
                 return Ok(is_left.then(|| "changes nothing, although its element is still there".into()));
             }
         }
-        Ok(None)
+        Ok(loses_rows.then(|| "finds that the page recycles or replaces its rows, so the DOM has only the last; `reply` reads them all".into()))
     }
 
     async fn read(&self) -> Result<Dom, Error> {

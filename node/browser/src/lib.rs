@@ -35,6 +35,8 @@ pub struct Page<'a> {
     pub cookies: Vec<(String, String)>,
     /// What to do once the page is ready.
     pub steps: &'a [Step],
+    /// Whether a step fails if rows disappear from the DOM.
+    pub needs_all_rows: bool,
     /// Counted from when a browser is ready for the page.
     pub timeout: Duration,
     /// The length at which the DOM's HTML is cut.
@@ -62,6 +64,8 @@ pub struct Rendered {
     pub notes: Vec<String>,
     /// Whether that is likely, because the deadline passed or a step did not finish.
     pub is_partial: bool,
+    /// The first exception that no script caught.
+    pub first_error: Option<String>,
     /// The time in the browser.
     pub took: Duration,
 }

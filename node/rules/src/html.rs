@@ -58,8 +58,29 @@ pub(super) fn parse(text: &str, syntax: Syntax) -> (Html, Option<&'static str>) 
     tokenizer.end();
     let limit = guard.limit.get();
     let mut html = tokenizer.sink.builder.sink.finish();
+    if text.contains("<template data-dolomedes=") {
+        unwrap_guards(&mut html);
+    }
     let pruned = prune(&mut html);
     (html, limit.or(pruned.then_some(TOO_DEEP)))
+}
+
+/// A rendered page has a template around each element that the parser would otherwise move, such as a `div` in a `p`.
+fn unwrap_guards(html: &mut Html) {
+    let is_guard = |node: &Node| {
+        node.as_element().is_some_and(|it| it.name() == "template" && it.attr("data-dolomedes").is_some())
+    };
+    let guards: Vec<NodeId> =
+        html.tree.root().descendants().filter(|node| is_guard(node.value())).map(|node| node.id()).collect();
+    for id in guards {
+        let content = html.tree.get(id).and_then(|guard| guard.first_child());
+        let children: Vec<NodeId> =
+            content.into_iter().flat_map(|it| it.children()).map(|child| child.id()).collect();
+        if let Some(mut guard) = html.tree.get_mut(id) {
+            children.into_iter().for_each(|child| _ = guard.insert_id_before(child));
+            guard.detach();
+        }
+    }
 }
 
 /// Removes the nodes below [`MAX_DEPTH`] and returns whether there were any.

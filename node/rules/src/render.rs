@@ -56,7 +56,8 @@ impl fmt::Display for Step {
         match self {
             Self::Wait { css, .. } => write!(f, "wait: {css}"),
             Self::Scroll { .. } => f.write_str("scroll: end"),
-            Self::Click { css, .. } => write!(f, "click: {css}"),
+            Self::Click { css, text: None, .. } => write!(f, "click: {css}"),
+            Self::Click { css, text: Some(text), .. } => write!(f, "click: {css}, text: {text}"),
         }
     }
 }

@@ -203,7 +203,7 @@ def failed_data_request() -> None:
     result = crawl(*(site.url(f"/{name}") for name in [*data, "foreign"]), *ALWAYS, *TWO_BROWSERS)
     for name in ["503", "429", "script", "closed"]:
         result.record(site.url(f"/{name}")).shows("the content").has(attempt=2, error=None)
-    result.record(site.url("/broken")).shows("the frame").has(attempt=3, error=None).has_note(site.url("/api/broken"))
+    result.record(site.url("/broken")).shows("the frame").has(attempt=3, error="resource_failed").has_note("/api/broken")
     result.record(site.url("/foreign")).shows("Paragraph 39").has(attempt=1)
 
 

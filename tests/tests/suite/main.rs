@@ -18,6 +18,7 @@ mod extraction;
 mod hosts;
 mod http2;
 mod http3;
+mod http_api;
 mod job_input;
 mod jobs;
 mod kit;

@@ -38,13 +38,16 @@ pub struct JobSpec {
     /// Key of the fingerprint hash: unpredictable, so that no site can craft URLs that collide with another's.
     #[serde(default)]
     pub hash_seed: u64,
+    /// Whether any run may have rendered, so that routes are pages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub renders: bool,
     /// The last run's values of the options whose change gets a warning.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub last_run: BTreeMap<String, String>,
 }
 
 impl JobSpec {
-    pub(super) fn new(seeds: Vec<String>, options: &JobOptions, out: PathBuf) -> Self {
+    pub(super) fn new(seeds: Vec<String>, options: &JobOptions, renders: bool, out: PathBuf) -> Self {
         Self {
             seeds,
             scope: options.scope.unwrap_or(ScopeKind::Host),
@@ -59,6 +62,7 @@ impl JobSpec {
             out,
             warc: options.warc,
             hash_seed: 0,
+            renders,
             last_run: BTreeMap::new(),
         }
     }

@@ -58,6 +58,10 @@ impl RenderConfig {
                 "{flag} has no effect, because no page is rendered; pass --render auto or --render always"
             );
         }
+        ensure!(
+            options.render_timeout.is_none_or(|ms| ms >= 1_000),
+            "--render-timeout must be at least 1s; write its unit, as in 30s"
+        );
         Ok(Self {
             mode,
             always: patterns("--render-url", &options.render_url)?,

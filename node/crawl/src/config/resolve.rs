@@ -79,20 +79,18 @@ pub fn job(
         (Some(path), _) => Some(RuleVersion::load(path)?),
         (None, text) => text.clone().map(RuleVersion::parse).transpose().context("in --rules-text")?,
     };
+    let render =
+        RenderConfig::resolve(&options.rendering, options.screenshot, version.as_ref().map(|it| &it.rules))?;
     Ok(CrawlConfig {
         data_dir,
         fresh: false,
-        render: RenderConfig::resolve(
-            &options.rendering,
-            options.screenshot,
-            version.as_ref().map(|it| &it.rules),
-        )?,
         extract: extraction(options, version),
         sinks: SinkConfig::parse(options)?,
         retry_failed: false,
         refresh: false,
         seed_file: None,
-        job: JobSpec::new(seeds, options, out),
+        job: JobSpec::new(seeds, options, render.is_enabled, out),
+        render,
         run: RunConfig::resolve(options)?,
         network: network(&options.network)?,
         output: OutputConfig { json: false, quiet: true, hosts: false },

@@ -96,6 +96,7 @@ impl JobSpec {
 
     /// Stores the options of a run, and returns a warning for each that differs from the run before.
     pub(crate) fn begin_run(&mut self, config: &CrawlConfig) -> Vec<String> {
+        self.renders |= config.render.is_enabled;
         let shown = |(flags, class): &(&[&str], OnResume)| match class {
             Warns(show) => Some((flags[0].to_owned(), show(config))).filter(|(_, value)| !value.is_empty()),
             _ => None,

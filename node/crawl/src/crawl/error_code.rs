@@ -19,7 +19,7 @@ pub enum ErrorCode {
     Login,
     /// The browser crashed, froze or did not start.
     Browser,
-    /// A script or data request of a rendered page failed. Only an attempt has this code, never a record.
+    /// A script or data request of a rendered page failed.
     Resource,
     /// A redirect names no target.
     RedirectWithoutLocation,
@@ -40,7 +40,7 @@ pub enum ErrorCode {
 impl ErrorCode {
     /// Whether a later attempt could fix this error in a final response, for example with a renewed login.
     pub(crate) fn may_pass(self) -> bool {
-        matches!(self, Self::Body(_) | Self::Status(401..=403 | 407 | 409 | 421 | 423 | 451 | 500..))
+        matches!(self, Self::Body(_) | Self::Resource | Self::Status(401..=403 | 407 | 409 | 421 | 423 | 451 | 500..))
     }
 
     /// The text form.

@@ -83,7 +83,7 @@ fn propose(page: &Page<'_>) -> Result<(Vec<Rule>, &'static str), String> {
                 rule.follow = next::link(&document);
             }
             let advice = if blocks::is_shell(root) {
-                "the page has scripts but almost no text, so a browser fills it in; pass --render always, or use the URL \
+                "the page has scripts but almost no text, so a browser fills it in; if it was not rendered, pass --render always, or use the URL \
                  of the JSON that it loads"
             } else {
                 "the page has no JSON-LD about its subject and no block that repeats three times; try a page with a \

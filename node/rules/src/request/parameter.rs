@@ -14,8 +14,19 @@ pub(crate) struct Parameter {
 }
 
 impl Parameter {
+    fn is_in(&self, query: Option<&str>) -> bool {
+        form_urlencoded::parse(query.unwrap_or_default().as_bytes()).any(|(name, _)| name == self.name)
+    }
+
+    /// The path and query of the URL's route, if it has one and the URL's own query lacks the parameter.
+    fn route<'u>(&self, url: &'u Url) -> Option<(&'u str, &'u str)> {
+        let route = dolomedes_document::url::route::of(url).filter(|_| !self.is_in(url.query()))?;
+        Some(route.split_once('?').unwrap_or((route, "")))
+    }
+
     fn body<'r>(&self, url: &Url, request: &'r Request) -> Option<&'r str> {
-        let in_query = || url.query_pairs().any(|(name, _)| name == self.name);
+        let in_query =
+            || self.is_in(url.query()) || self.route(url).is_some_and(|(_, query)| self.is_in(Some(query)));
         request.body.as_deref().filter(|_| self.in_body.unwrap_or_else(|| !in_query()))
     }
 
@@ -29,7 +40,9 @@ impl Parameter {
             let pointer = format!("/{}", self.name.replace('.', "/"));
             return serde_json::from_str::<Value>(json).ok()?.pointer(&pointer).cloned();
         }
-        let mut pairs = form_urlencoded::parse(body.or(url.query())?.as_bytes());
+        let mut pairs = form_urlencoded::parse(
+            body.or(self.route(url).map(|(_, query)| query)).or(url.query())?.as_bytes(),
+        );
         pairs.find(|(name, _)| *name == self.name).map(|(_, value)| value.into())
     }
 
@@ -42,7 +55,12 @@ impl Parameter {
             Some(json) if is_json(json) => next.request.body = Some(self.in_json(json, value)?),
             Some(form) => next.request.body = Some(self.in_pairs(form, &text)),
             None if self.in_body == Some(true) => return Err("the request has no body; remove `in`".into()),
-            None => next.url.set_query(Some(&self.in_pairs(url.query().unwrap_or_default(), &text))),
+            None => match self.route(url) {
+                Some((path, query)) => {
+                    next.url.set_fragment(Some(&format!("{path}?{}", self.in_pairs(query, &text))))
+                }
+                None => next.url.set_query(Some(&self.in_pairs(url.query().unwrap_or_default(), &text))),
+            },
         }
         if next.request.body.as_ref().is_some_and(|body| body.len() > MAX_BODY) {
             return Err("the next request's body is larger than 32 KiB".into());

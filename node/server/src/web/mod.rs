@@ -69,6 +69,7 @@ pub fn address(text: &str) -> Result<String, &'static str> {
 /// Serves until dropped.
 pub struct Server {
     app: Arc<App>,
+    origin: String,
     _listener: AbortOnDropHandle<()>,
 }
 
@@ -80,22 +81,21 @@ impl Server {
         let tls = files.map(|(cert, key)| tls::watch_files(cert, key)).transpose().map_err(Usage)?;
         let socket = TcpListener::bind(address).await.with_context(|| {
             format!(
-                "--http-listen {address}: cannot listen; choose a free port on an address of this machine"
+                "--http-listen {address}: cannot listen; choose a free port on an address of this machine (for `serve`, with --listen)"
             )
         })?;
         let local = socket.local_addr().context("--http-listen: cannot read the address")?;
-        dolomedes_telemetry::notice!(
-            "dashboard and metrics at {}://{local}/",
-            if tls.is_some() { "https" } else { "http" }
-        );
+        let origin = format!("{}://{local}", if tls.is_some() { "https" } else { "http" });
+        dolomedes_telemetry::notice!("dashboard and metrics at {origin}/");
         let app = Arc::new(App { backend: OnceLock::new(), api: OnceLock::new() });
         let serving = tokio::spawn(listener::serve(socket, tls, routes::router(app.clone())));
-        Ok(Some(Self { app, _listener: AbortOnDropHandle::new(serving) }))
+        Ok(Some(Self { app, origin, _listener: AbortOnDropHandle::new(serving) }))
     }
 
     /// Connects the API. Call it before [`Self::attach`].
     pub fn attach_api(&self, api: Api) {
         self.app.api.get_or_init(|| Arc::new(api));
+        dolomedes_telemetry::notice!("the HTTP API is ready; try POST {}/v2/scrape", self.origin);
     }
 
     /// Connects the dashboard and `/readyz`, which report "starting" until then.

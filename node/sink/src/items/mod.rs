@@ -395,7 +395,12 @@ pub fn extract(
         rest.notes
             .push(format!("{dropped} items exceed the output limit of one page; narrow the `each` selector"));
     }
-    if rest.notes.is_empty() && !with.is_partial {
+    if with.is_partial
+        && (with.last.gone(&digests).next().is_some() || !with.last.gone_keys(&digests).is_empty())
+    {
+        rest.notes.push("items of the last visit are missing, but are not marked as gone, because the page may be incomplete".into());
+    }
+    if rest.notes.is_empty() {
         lines.extend(with.gone_lines(&digests, input.url.as_str(), &input.fetched_at, version));
         held.extend(with.gone_keys(&digests, input.url.as_str(), &input.fetched_at, version));
     } else {

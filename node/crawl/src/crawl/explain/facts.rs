@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use dolomedes_document::url::{CanonicalRules, OutReason, Verdict, canonicalize, fingerprint, host_key};
+use dolomedes_document::url::{CanonicalRules, OutReason, Verdict, fingerprint, host_key, route::page_url};
 use dolomedes_raft::{
     command::{QueueId, QueueState},
     machine::read::{KeyInfo, Place, State},
@@ -59,12 +59,7 @@ impl Facts {
     /// Reads them from the state of the job `spec`.
     pub fn read(state: &State<'_>, queue: QueueId, spec: &JobSpec, asked: &Url) -> anyhow::Result<Self> {
         let rules = CanonicalRules::for_options(spec.keep_tracking, spec.sort_query);
-        let url = canonicalize(asked.clone(), &rules).context("this URL cannot be crawled")?;
-        // A route is a page of its own if the crawl has made it one.
-        let routed = dolomedes_document::url::route::page_url(asked.clone(), &rules, true)
-            .unwrap_or_else(|_| url.clone());
-        let url =
-            if state.has_seen(queue, fingerprint(routed.as_str(), spec.hash_seed))? { routed } else { url };
+        let url = page_url(asked.clone(), &rules, spec.renders).context("this URL cannot be crawled")?;
         let mut asked = asked.clone();
         // Neither can fail on an http URL.
         let _ = (asked.set_username(""), asked.set_password(None), asked.set_fragment(url.fragment()));

@@ -431,6 +431,7 @@ impl Visitor {
             status.is_success() && matches!(cut, Cut::Framing | Cut::Damaged | Cut::UnknownCoding)
         };
         let error = error.or(response.truncated.filter(undecodable).map(ErrorCode::Body));
+        let error = error.or(record.rendered.as_ref().and_then(|it| it.error));
         let outcome = if is_page { UrlOutcome::Fetched } else { UrlOutcome::Sitemap };
         let mut visited = self.complete(work, record, Ok(response), outcome, error);
         visited.outlinks.splice(..0, outlinks.into_iter().chain(files));

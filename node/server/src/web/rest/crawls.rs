@@ -97,6 +97,7 @@ pub(super) async fn batch(Extension(call): Extension<Call>, Body(body): Body) ->
     let job = JobOptions {
         max_depth: Some(0),
         no_sitemaps: true,
+        keep_tracking: true,
         scope: Some(ScopeKind::Any),
         concurrency,
         ..page.for_job()

@@ -6,7 +6,7 @@ use dolomedes_document::scan::{self, CharsetHints, ContentType, DocumentKind, Sc
 use dolomedes_rules::{Content, ContentFormat, CssSelector};
 use dolomedes_sink::items::{Comparison, Input, Output, RuleVersion, extract};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value, json, value::RawValue};
 use url::Url;
 
 /// The parts of a document that a caller wants. A crawl keeps it in a checkpoint.
@@ -54,9 +54,18 @@ pub(super) struct Document {
     #[serde(skip_serializing_if = "Option::is_none")]
     links: Option<Vec<String>>,
     /// Clients keep the keys in here that they do not know.
-    metadata: Map<String, Value>,
+    metadata: Metadata,
     #[serde(skip_serializing_if = "String::is_empty")]
     warning: String,
+}
+
+#[derive(Default, Serialize)]
+struct Metadata {
+    #[serde(flatten)]
+    members: Map<String, Value>,
+    /// As text, which keeps the order of their fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    items: Option<Vec<Box<RawValue>>>,
 }
 
 /// The keys of a record in pages.jsonl that the API reads.
@@ -71,6 +80,7 @@ pub(super) struct Record {
     pub notes: Vec<String>,
     pub links: dolomedes_sink::record::LinkCounts,
     pub redirect_to: Option<String>,
+    requested_url: Option<String>,
     status: Option<u16>,
     title: Option<String>,
     lang: Option<String>,
@@ -92,6 +102,8 @@ fn url<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Url, D::Error> {
 pub(super) struct Outline {
     pub title: Option<String>,
     lang: Option<String>,
+    /// The target of a meta refresh.
+    refresh: Option<Url>,
     pub links: Vec<String>,
 }
 
@@ -117,7 +129,9 @@ impl Outline {
         };
         let links = page.links.iter().filter(|link| wants_links && !link.kind.is_asset()).filter_map(resolve);
         let links = links.filter(|link| seen.insert(link.clone())).collect();
-        Self { title: page.title.clone(), lang: page.lang.as_deref().map(str::to_owned), links }
+        let refresh =
+            page.refresh.as_ref().and_then(|it| base.join(&it.href).ok()).filter(|url| *url != input.url);
+        Self { refresh, title: page.title.clone(), lang: page.lang.as_deref().map(str::to_owned), links }
     }
 }
 
@@ -132,14 +146,17 @@ impl Document {
         rules: Option<&RuleVersion>,
     ) -> Self {
         let mut document = Self::default();
-        let Outline { title, lang, links } = Outline::of(input, formats.links);
+        let Outline { title, lang, refresh, links } = Outline::of(input, formats.links);
+        refresh
+            .iter()
+            .for_each(|url| document.warn(&format!("the page refreshes to {url}, which was not fetched")));
         let metadata = document.convert(input, formats, true);
         document.links = formats.links.then_some(links);
         if rules.is_some() {
             let mut output = document.extract(input, rules, None, false);
             output.settle_offline(&mut HashSet::new());
-            let items = serde_json::Deserializer::from_slice(&output.lines).into_iter::<Value>().flatten();
-            document.set("items", items.collect::<Value>());
+            let items = serde_json::Deserializer::from_slice(&output.lines).into_iter().flatten();
+            document.metadata.items = Some(items.collect());
         }
         document.describe(&input.url, Some(status), title, lang, &metadata);
         document.set("sourceURL", source);
@@ -168,7 +185,7 @@ impl Document {
             }
         }
         document.describe(&record.url, record.status, record.title, record.lang, &record.metadata);
-        document.set("sourceURL", record.url.as_str());
+        document.set("sourceURL", record.requested_url.as_deref().unwrap_or(record.url.as_str()));
         document.set("contentType", record.content_type);
         document
     }
@@ -182,6 +199,7 @@ impl Document {
 
     pub(super) fn set(&mut self, key: &str, value: impl Into<Value>) {
         self.metadata
+            .members
             .extend(Some(value.into()).filter(|value| !value.is_null()).map(|value| (key.to_owned(), value)));
     }
 
@@ -228,6 +246,9 @@ impl Document {
         self.markdown = output.rest.content;
         if formats.markdown && self.markdown.is_none() {
             self.warn("this type of file has no content in these formats");
+        }
+        if !formats.include.is_empty() && self.markdown.as_ref().is_some_and(|text| text.trim().is_empty()) {
+            self.warn("`includeTags` select no text");
         }
         json!(output.metadata)
     }

@@ -13,6 +13,7 @@ use ipnet::IpNet;
 use super::error::Error;
 use crate::jobs::{Policy, PolicyFlags};
 
+const DEFAULT_MAX_CRAWL_DELAY_MS: u64 = 60_000;
 const HEADING: &str = "HTTP API";
 
 /// The flags of the HTTP API.
@@ -101,13 +102,13 @@ pub(super) fn within(
 ) -> Result<JobOptions, Error> {
     let forbidden = |text: String| Error::new(StatusCode::FORBIDDEN, text);
     let options = options.or_else_from(defaults.clone());
-    for (flag, is_wider) in
-        [("delay", options.delay < defaults.delay), ("per-host", options.per_host > defaults.per_host)]
-    {
+    for (flag, is_wider) in [
+        ("delay", options.delay < defaults.delay),
+        ("per-host", options.per_host > defaults.per_host),
+        ("max-crawl-delay", options.max_crawl_delay.is_some_and(|ms| ms < DEFAULT_MAX_CRAWL_DELAY_MS)),
+    ] {
         if is_wider {
-            return Err(forbidden(format!(
-                "`{flag}` is less polite than this server's --{flag}; leave it out"
-            )));
+            return Err(forbidden(format!("`{flag}` is less polite than this server allows; leave it out")));
         }
     }
     policy.check(&options).map_err(|error| {

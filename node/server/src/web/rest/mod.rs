@@ -31,6 +31,7 @@ use dolomedes_netproto::wire::v1::{
 };
 use dolomedes_options::{JobOptions, clock::Clock};
 use dolomedes_raft::cluster::ClusterNode;
+use futures_util::StreamExt as _;
 use http::StatusCode;
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
@@ -53,6 +54,7 @@ use crate::{
 const MAX_REQUESTS: usize = 96;
 const MAX_BODY_BYTES: usize = 2 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a call is repeated while the cluster is unavailable. Clients give up on the first error.
 const RETRY_TIME: Duration = Duration::from_secs(45);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -245,7 +247,33 @@ async fn admit(
     mut request: Request,
     next: Next,
 ) -> Result<Response, Error> {
-    let (backend, headers) = (app.backend()?, request.headers());
+    match begin(&app, transport, &activity, request.headers()).await {
+        Ok(call) => {
+            request.extensions_mut().insert(call.clone());
+            Ok(next.run(request).await)
+        }
+        Err(error) => {
+            // An unread body would close the connection under a client that is about to try again.
+            let mut body = request.into_body().into_data_stream();
+            let _ =
+                tokio::time::timeout(DRAIN_TIMEOUT, async { while let Some(Ok(_)) = body.next().await {} })
+                    .await;
+            Err(error)
+        }
+    }
+}
+
+async fn begin(
+    app: &App,
+    transport: Transport,
+    activity: &Activity,
+    headers: &http::HeaderMap,
+) -> Result<Call, Error> {
+    let deadline = Instant::now() + RETRY_TIME;
+    while app.backend().is_err() && Instant::now() < deadline {
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    let backend = app.backend()?;
     guard::check_program(transport, headers, backend.needs_token()).map_err(Status::permission_denied)?;
     let api = app
         .api
@@ -268,6 +296,5 @@ async fn admit(
         })
         .await?;
     }
-    request.extensions_mut().insert(call.clone());
-    Ok(next.run(request).await)
+    Ok(call)
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use dolomedes_crawl::config::resolve;
-use dolomedes_document::url::ScopeKind;
+use dolomedes_document::url::{Scope, ScopeKind};
 use dolomedes_options::{JobOptions, redact};
 use dolomedes_rules::{ContentFormat, RenderMode};
 use dolomedes_sink::items::RuleVersion;
@@ -167,7 +167,10 @@ pub(super) fn take_crawl(
 ) -> Result<(), Error> {
     let on_full_url = options.flag("regexOnFullURL")?;
     let mut patterns = |key| -> Result<Vec<String>, Error> {
-        Ok(options.list(key)?.into_iter().map(|it| if on_full_url { it } else { on_path(&it) }).collect())
+        let given = options.list(key)?;
+        Scope::new(ScopeKind::Any, &[], &given, &[])
+            .map_err(|error| Error::bad(format!("in `{key}`: {error}")))?;
+        Ok(given.into_iter().map(|it| if on_full_url { it } else { on_path(&it) }).collect())
     };
     (job.include, job.exclude) = (patterns("includePaths")?, patterns("excludePaths")?);
     job.max_pages = Some(options.take("limit")?.unwrap_or(DEFAULT_LIMIT));
@@ -216,7 +219,6 @@ fn on_path(pattern: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use dolomedes_document::url::Scope;
     use serde_json::json;
 
     use super::*;

@@ -261,7 +261,8 @@ pub(super) async fn download(
                 }
                 anyhow::ensure!(
                     rules.len() < 2,
-                    "a table holds the items of one rule; choose a `rule` of {rules:?}"
+                    "a table holds the items of one rule; choose a `rule`: {}",
+                    rules.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
                 );
                 let versions: Vec<_> = versions
                     .into_iter()

@@ -35,11 +35,6 @@ pub(super) async fn scrape(
     let mut options = Options(body);
     let url = options.url()?;
     let page = call.page_options(options).await?;
-    if let Some(reason) = call.api.no_browser.as_ref().filter(|_| page.needs_browser()) {
-        return Err(Error::bad(format!(
-            "`waitFor`, `render` and rules that render are not available on this node: {reason}"
-        )));
-    }
     let PageOptions { formats, headers, timeout_ms, mode, rules } = page;
     let fetched = call
         .fetch(Scrape { url, headers, rules: rules.clone(), mode, deadline: deadline(timeout_ms)? })
@@ -81,7 +76,13 @@ impl Call {
     pub(super) async fn page_options(&self, mut options: Options) -> Result<PageOptions, Error> {
         let compiles = ["rules", "includeTags", "excludeTags"].iter().any(|key| options.0.contains_key(*key));
         let read = move || PageOptions::take(&mut options).and_then(|page| options.finish().map(|()| page));
-        if compiles { compute(read).await? } else { read() }
+        let page = if compiles { compute(read).await? } else { read() }?;
+        if let Some(reason) = self.api.no_browser.as_ref().filter(|_| page.needs_browser()) {
+            return Err(Error::bad(format!(
+                "`waitFor`, `render` and rules that render are not available on this node: {reason}"
+            )));
+        }
+        Ok(page)
     }
 
     pub(super) async fn fetch(&self, scrape: Scrape) -> Result<SinglePage, Error> {

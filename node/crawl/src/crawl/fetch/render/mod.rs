@@ -6,6 +6,7 @@ mod resources;
 mod verdicts;
 
 use std::{
+    collections::HashSet,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -18,7 +19,7 @@ use dolomedes_document::{
     url::host_key,
 };
 use dolomedes_netproto::fetch::{Cut, Fetched};
-use dolomedes_rules::{Page, RenderMode, Rendering, Request};
+use dolomedes_rules::{Page, RenderMode, Rendering, Request, Step};
 use dolomedes_sink::{
     items::{Comparison, Input, Pending, RuleVersion},
     record::{RenderRecord, millis},
@@ -41,6 +42,7 @@ use crate::{
 
 /// How long scripts and styles are shared at most.
 const CACHE_TIME: Duration = Duration::from_secs(600);
+const MAX_USED_CLICKS: usize = 1_000;
 /// A DOM of this many characters fits into one message of the browser.
 const MAX_DOM_CHARS: u64 = 32 << 20;
 
@@ -56,6 +58,8 @@ pub struct Renderer {
     skips_logout: bool,
     cache: Cache,
     verdicts: Mutex<Verdicts>,
+    /// The click steps that have acted.
+    used_clicks: Mutex<HashSet<String>>,
 }
 
 /// A page that may be rendered.
@@ -100,6 +104,8 @@ pub struct Dom {
     pub(crate) is_partial: bool,
     /// Whether another attempt could give more.
     pub(crate) may_improve: bool,
+    /// The click steps that have found nothing on any page so far.
+    pub(crate) idle_clicks: Vec<String>,
     /// That of the fetched page.
     pub(crate) charset: String,
 }
@@ -127,6 +133,7 @@ impl Renderer {
             skips_logout: false,
             cache: Cache::new(CACHE_TIME),
             verdicts: Mutex::default(),
+            used_clicks: Mutex::default(),
         }
     }
 
@@ -196,6 +203,21 @@ impl Renderer {
         Ok(Some(Rendition { dom: is_kept.then_some(dom), log }))
     }
 
+    fn idle_clicks(&self, steps: &[Step], counts: &[u32]) -> Vec<String> {
+        let mut used = self.used_clicks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = Vec::new();
+        for (step, count) in steps.iter().zip(counts).filter(|(step, _)| matches!(step, Step::Click { .. })) {
+            if used.len() >= MAX_USED_CLICKS {
+                used.clear();
+            }
+            match (count, step.to_string()) {
+                (0, text) => idle.extend((!used.contains(&text)).then_some(text)),
+                (_, text) => _ = used.insert(text),
+            }
+        }
+        idle
+    }
+
     async fn run(
         &self,
         requester: &Requester,
@@ -222,6 +244,7 @@ impl Renderer {
             user_agent: &self.user_agent,
             cookies: requester.cookies.for_scripts(JOB, requested),
             steps: &wanted.steps,
+            needs_all_rows: wanted.replies.is_empty(),
             timeout: self.config.timeout,
             max_chars: self.max_body.min(MAX_DOM_CHARS),
             screenshot: self.config.screenshot,
@@ -240,10 +263,18 @@ impl Renderer {
             screenshot,
             mut notes,
             is_partial,
+            first_error,
             took,
         } = rendered;
         // Another site's script or API matters if the page is empty without it.
-        let failures = if outline::is_bare(&html) { log.all_sites } else { log.own_site };
+        let is_bare = outline::is_bare(&html);
+        let failures = if is_bare { log.all_sites } else { log.own_site };
+        notes.extend(
+            first_error
+                .filter(|_| is_bare)
+                .map(|error| format!("the page has almost no text, and a script failed: {error}")),
+        );
+        let idle_clicks = self.idle_clicks(&wanted.steps, &steps);
         log.replies().for_each(|(url, json)| dolomedes_rules::append_reply(&mut html, url, &json));
         notes.extend(log.notes());
         let mut response = Fetched { body: html.into(), wire: None, ..response.clone() };
@@ -269,6 +300,7 @@ impl Renderer {
                 notes,
                 is_partial,
                 may_improve,
+                idle_clicks,
                 charset: charset.to_owned(),
             },
             log,

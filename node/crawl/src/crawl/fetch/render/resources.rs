@@ -2,14 +2,14 @@
 
 use std::{
     borrow::Cow,
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Instant, SystemTime},
 };
 
 use bytes::Bytes;
 use dolomedes_browser::{MAX_BODY, Network, Purpose, Request, Response};
-use dolomedes_netproto::fetch::{Cut, FetchFailure};
+use dolomedes_netproto::fetch::{Cut, FetchFailure, redirect};
 use dolomedes_options::redact::is_credential;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use tokio::sync::Semaphore;
@@ -53,12 +53,16 @@ pub(crate) struct Log {
     pub failed: u32,
     pub own_site: Failures,
     pub all_sites: Failures,
+    /// Whether a data request to any site has failed or got a whole HTML page, as a login or a maintenance notice is.
+    pub has_doubtful_data: bool,
     pub resources: Vec<Arc<Resource>>,
     /// A response by which the page's host has asked us to slow down.
     pub throttle: Option<FetchResult>,
     bytes: usize,
     /// The JSON that rules want, by the number of its request.
-    replies: BTreeMap<u32, Arc<Resource>>,
+    replies: BTreeMap<u32, (Url, Arc<Resource>)>,
+    /// The URLs of such requests, by the targets of their redirects.
+    moved: HashMap<Url, Url>,
     /// Those about the page's own site come first.
     problems: Vec<String>,
 }
@@ -68,8 +72,8 @@ impl Log {
     pub(super) fn replies(&self) -> impl Iterator<Item = (&Url, Cow<'_, str>)> {
         let mut seen = std::collections::HashSet::new();
         let distinct =
-            self.replies.values().filter(move |it| seen.insert((it.url.path(), &it.response.body[..])));
-        distinct.map(|it| (&it.url, String::from_utf8_lossy(&it.response.body)))
+            self.replies.values().filter(move |(url, it)| seen.insert((url.path(), &it.response.body[..])));
+        distinct.map(|(url, it)| (url, String::from_utf8_lossy(&it.response.body)))
     }
 
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
@@ -166,8 +170,8 @@ impl<'a> Resources<'a> {
         }
         if status >= 400 {
             self.report(&request, Problem { text: format!("status {status}"), may_pass });
-        } else if self.is_wanted(&request, &response.body) {
-            self.log().replies.insert(number, resource.clone());
+        } else if request.purpose == Purpose::Data && request.method != Method::OPTIONS {
+            self.keep_reply(number, &resource);
         }
         Some(Response {
             status: response.status,
@@ -176,11 +180,18 @@ impl<'a> Resources<'a> {
         })
     }
 
-    fn is_wanted(&self, request: &Request, body: &[u8]) -> bool {
-        request.purpose == Purpose::Data
-            && !body.trim_ascii().is_empty()
-            && request.method != Method::OPTIONS
-            && self.wanted_replies.iter().any(|text| request.url.as_str().contains(text))
+    fn keep_reply(&self, number: u32, resource: &Arc<Resource>) {
+        let (Resource { url, response, .. }, mut log) = (&**resource, self.log());
+        let start = response.body.trim_ascii_start().get(..5).unwrap_or_default();
+        log.has_doubtful_data |= start.eq_ignore_ascii_case(b"<!doc") || start.eq_ignore_ascii_case(b"<html");
+        let is_wanted = self.wanted_replies.iter().any(|text| url.as_str().contains(text));
+        let Some(first) = log.moved.remove(url).or_else(|| is_wanted.then(|| url.clone())) else { return };
+        if let Ok(Some(mut target)) = redirect::location(url, response.status, &response.headers) {
+            target.set_fragment(None);
+            log.moved.insert(target, first);
+        } else if !response.body.trim_ascii().is_empty() {
+            log.replies.insert(number, (first, resource.clone()));
+        }
     }
 
     fn report(&self, request: &Request, Problem { text, may_pass }: Problem) {
@@ -192,6 +203,8 @@ impl<'a> Resources<'a> {
         let is_own = same_site(&request.url, self.target.url);
         // A frame is no part of the DOM, and sites are used to files that do not exist.
         if (request.is_from_page || request.purpose != Purpose::Document) && text != "status 404" {
+            log.has_doubtful_data |=
+                request.purpose == Purpose::Data && (may_pass || text.starts_with("status "));
             let Log { own_site, all_sites, .. } = &mut *log;
             for failures in [all_sites].into_iter().chain(is_own.then_some(own_site)) {
                 *failures = Failures { any: true, may_pass: failures.may_pass || may_pass };
@@ -253,7 +266,16 @@ impl<'a> Resources<'a> {
             value.set_sensitive(is_trusted && is_credential(name.as_str()));
         }
         (call.body, call.is_anonymous) = (request.body.clone(), !is_trusted);
-        let mut response = self.requester.send(call, &|| {}).await.result?;
+        let reply = self.requester.send(call, &|| {}).await;
+        if reply.login_failed
+            || reply.was_bounced && !reply.result.as_ref().is_ok_and(|it| it.status.is_success())
+        {
+            // The page holds tokens of the session that has ended, so only a new attempt can use the new one.
+            let failures = Failures { any: true, may_pass: true };
+            let mut log = self.log();
+            (log.own_site, log.all_sites) = (failures, failures);
+        }
+        let mut response = reply.result?;
         // A permit that the cache held would never come back. The limits of the page and the cache bound these bodies.
         response.room = None;
         Ok(Arc::new(Resource {

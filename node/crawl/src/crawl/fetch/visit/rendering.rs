@@ -31,7 +31,10 @@ pub(super) struct Rendered {
     /// The response as it was fetched, if the DOM has taken its place.
     pub fetched: Option<Fetched>,
     pub navigation: Option<Url>,
+    /// Whether items may be missing although the site has them.
     pub is_partial: bool,
+    /// Set if a request has failed at each attempt, so that `--retry-failed` reaches the page.
+    pub error: Option<ErrorCode>,
     pub screenshot: Option<StoredFile>,
     pub archived: Rendering,
     charset: Option<String>,
@@ -112,8 +115,9 @@ impl Visitor {
             screenshot,
             notes,
             is_partial,
+            may_improve,
+            idle_clicks,
             charset,
-            ..
         }) = dom
         {
             if is_partial {
@@ -122,14 +126,20 @@ impl Visitor {
             if let Some(note) = notes.first().filter(|_| is_partial || !render.steps.is_empty()) {
                 warn(format!("{}: {note}", work.url));
             }
+            idle_clicks.iter().for_each(|step| {
+                warn(format!(
+                    "the step `{step}` has found nothing to click so far; check it with `rules try`"
+                ))
+            });
             record.page.notes.extend(notes);
+            rendered.error = may_improve.then_some(ErrorCode::Resource);
             rendered.screenshot = screenshot.map(|png| StoredFile::new(&work.url, Some("image/png"), png));
             render.screenshot = rendered.screenshot.as_ref().map(|file| file.path.clone());
             rendered.archived.dom = response.wire.is_some().then(|| dom.body.clone());
             (record.page.truncated, record.page.cap) =
                 (dom.truncated.is_some(), dom.truncated.map(|cut| cut.as_str().into()));
             (rendered.navigation, rendered.is_partial, rendered.charset) =
-                (navigation, is_partial, Some(charset));
+                (navigation, is_partial || log.has_doubtful_data, Some(charset));
             rendered.fetched = Some(std::mem::replace(response, dom));
             record.optional.render = Some(render.into());
             // The response may stay the same while the page changes.

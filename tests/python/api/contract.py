@@ -1,0 +1,147 @@
+"""Checks the OpenAPI document, webhooks, and the routes that the dashboard builds on.
+
+Usage: contract.py BINARY [CASE...]
+"""
+
+import csv
+import hmac
+import io
+import json
+import subprocess
+import sys
+from contextlib import closing
+
+import pyarrow.parquet
+from harness import (
+    Gate,
+    Handler,
+    Response,
+    Site,
+    case,
+    contains,
+    equal,
+    html,
+    links,
+    main,
+    serve,
+    temporary_directory,
+    wait_for,
+)
+
+SECRET = "a key for signatures"
+RULES = "rules: [{name: product, match: {url: /p}, fields: {name: {css: h1}, price: {css: b, type: number}}}]"
+
+
+class Receiver(Handler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.posts.append((self.headers, body))
+        self.do_GET()
+
+
+def receiver(route, address="127.0.0.1"):
+    site = Site({"/hook": route}, address)
+    site.RequestHandlerClass, site.posts = Receiver, []
+    return site
+
+
+def shop(server, **more):
+    routes = {f"/p{n}": html(f"<h1>=Lamp {n}</h1><b>{n}.50</b><i>new</i>") for n in range(5)}
+    site = Site({"/": html(links(*routes, "/missing")), **routes})
+    job = {"seeds": [site.url("/?token=hunter2")], "options": {"rules-text": RULES, "content": "markdown"}, **more}
+    server.call("PUT", "/v1/jobs/shop", job).ok()
+    assert server.stream("/v1/jobs/shop/pages?follow=true")[1]["end"]["complete"]
+    return site
+
+
+@case
+def openapi():
+    # Every URL that the fuzzer makes up goes to this proxy.
+    proxy = Site({})
+    server = serve("--proxy", proxy.url(""), "--webhook-secret", SECRET)
+    server.call("PUT", "/v1/jobs/shop", {"seeds": ["http://shop.test/"], "options": {"rules-text": RULES}}).ok()
+    crawl = server.call("POST", "/v2/crawl", {"url": "http://shop.test/"}).ok()["id"]
+    directory = temporary_directory()
+    # A stream that follows a paused job would never end.
+    parameters = f'"path.name" = "shop"\n"path.id" = "{crawl}"\n"query.follow" = "false"'
+    (directory / "schemathesis.toml").write_text(f"[parameters]\n{parameters}\n")
+    checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
+    command = [sys.executable, "-m", "schemathesis.cli", "run", f"{server.url}/v1/openapi.json", "--checks", checks]
+    command += ["--phases", "examples,fuzzing", "--max-examples", "12", "--seed", "1", "--suppress-health-check", "all"]
+    for selection in [["--exclude-method", "DELETE"], ["--include-method", "DELETE"]]:
+        result = subprocess.run([*command, *selection], cwd=directory, capture_output=True, text=True, timeout=200)
+        assert result.returncode == 0 and "passed" in result.stdout, result.stdout + result.stderr
+    equal(server.call("GET", "/v1/jobs/shop").status, 404)
+
+
+@case
+def a_webhook_is_signed_and_survives_a_crash():
+    gate = Gate(Response())
+    hook, server = receiver(gate), serve("--webhook-secret", SECRET)
+    shop(server, webhook={"url": hook.url("/hook"), "metadata": {"order": 7}})
+    gate.wait()
+    server.kill()
+    gate.opened.set()
+    server.start()
+    wait_for("the delivery", lambda: server.get("/v1/jobs/shop")["webhook"] is None)
+    assert len(hook.posts) >= 2
+    headers, body = hook.posts[-1]
+    equal(headers["X-Firecrawl-Signature"], "sha256=" + hmac.new(SECRET.encode(), body, "sha256").hexdigest())
+    event = json.loads(body)
+    equal([event[key] for key in ["type", "id", "metadata"]], ["job.completed", "shop", {"order": 7}])
+    equal(event["counts"]["pages"], 7)
+
+
+@case
+def a_webhook_passes_the_address_guard():
+    hook, server = receiver(Response(), "127.0.0.2"), serve("--webhook-secret", SECRET)
+    shop(server, webhook=hook.url("/hook"))
+    contains(wait_for("the error", lambda: server.get("/v1/jobs/shop")["webhook"]["error"]), "127.0.0.2")
+    equal(hook.connections, 0)
+    allowed = serve("--webhook-secret", SECRET, "--allow-net", "127.0.0.2/32")
+    allowed.client.start_crawl(Site({"/": html("Text")}).url(), webhook=hook.url("/hook"))
+    equal(json.loads(wait_for("the control", lambda: hook.posts)[0][1])["type"], "crawl.completed")
+    serve().call("POST", "/v2/crawl", {"url": hook.url(), "webhook": hook.url()}).refused(400, "WEBHOOK_SECRET")
+
+
+@case
+def results_are_filtered_and_downloaded():
+    server = serve()
+    site = shop(server)
+    contains(json.dumps(server.get("/v1/jobs")), "token=REDACTED", but_not=["hunter2"])
+
+    def urls(query):
+        return [line["data"]["url"] for line in server.stream(f"/v1/jobs/shop/{query}")[0]]
+
+    equal(urls("pages?error=status_404"), site.urls("/missing"))
+    equal(urls("pages?q=LAMP+3"), site.urls("/p3"))
+    first, end = server.stream("/v1/jobs/shop/items?limit=2")
+    equal([len(first), end["end"]["more"], len(urls(f"items?cursor={end['cursor']}"))], [2, True, 3])
+    table = server.call("GET", "/v1/jobs/shop/download?kind=items&format=csv").text.removeprefix("\ufeff")
+    rows = sorted((row["name"], row["price"]) for row in csv.DictReader(io.StringIO(table)))
+    equal(rows, [(f"'=Lamp {n}", f"{n}.5") for n in range(5)])
+    for kind, column, expected in [("items", "price", [0.5, 1.5, 2.5, 3.5, 4.5]), ("pages", "status", [200] * 6 + [404])]:
+        with closing(server.open("GET", f"/v1/jobs/shop/download?kind={kind}&format=parquet")) as connection:
+            file = pyarrow.parquet.ParquetFile(io.BytesIO(connection.getresponse().read()))
+        equal(sorted(file.read(use_threads=False)[column].to_pylist()), expected)
+
+
+@case
+def a_job_is_edited_within_the_limits():
+    server = serve(delay="5")
+    shop(server)
+    update = {"options": {"delay": "2s", "max-pages": 99}}
+    equal(server.call("PATCH", "/v1/jobs/shop", update).ok()["options"]["delay"], 2000)
+    equal(server.call("PATCH", "/v1/jobs/shop", {"options": {"delay": None}}).ok()["options"]["delay"], 5)
+    for options, word in [({"delay": 0}, "delay"), ({"allow-net": ["127.0.0.2/32"]}, "--allow-net")]:
+        server.call("PATCH", "/v1/jobs/shop", {"options": options}).refused(403, word)
+    newer = RULES.replace("css: h1", "css: i")
+    published = server.call("PUT", "/v1/jobs/shop/rules", {"text": newer}).ok()
+    equal(server.get("/v1/jobs/shop/rules"), {"version": published["version"], "text": newer, "names": ["product"]})
+    server.call("PUT", "/v1/jobs/shop/rules", {"text": "rules: ["}).refused(400, "line")
+    rendering = RULES.replace("name: product", "name: product, render: always")
+    server.call("PUT", "/v1/jobs/shop/rules", {"text": rendering}).refused(409, "browser")
+
+
+if __name__ == "__main__":
+    sys.exit(main([]))
