@@ -5,6 +5,7 @@ use std::{
     io,
     path::Path,
     process::Stdio,
+    sync::Once,
 };
 
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
@@ -66,6 +67,14 @@ pub(crate) struct Process {
 impl Process {
     /// Returns it with the two ends of its pipe.
     pub(crate) fn spawn(program: &Path) -> io::Result<(Self, ChildStdout, ChildStdin)> {
+        static WARNED: Once = Once::new();
+        if geteuid().is_root() {
+            WARNED.call_once(|| {
+                tracing::warn!(
+                    "as root, the browser has no sandbox; render other people's pages as another user"
+                )
+            });
+        }
         remove_abandoned_profiles();
         let profile = tempfile::Builder::new().prefix(PROFILE_PREFIX).tempdir()?;
         let lock = tempfile::NamedTempFile::new_in(&profile)?;

@@ -137,7 +137,7 @@ async fn fetch(
                 mode: None,
                 round: 0,
             };
-            dom = renderer.dom(&requester, target).await?;
+            dom = renderer.dom(&requester, target, &mut None).await?;
         }
         let next = next.map(|next| next.or_else(|| dom.as_ref()?.navigation.clone()));
         hops.push(Hop { url: url.clone(), robots, exchange, note: None, dom });

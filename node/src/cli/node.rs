@@ -253,7 +253,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
         Err(_) => jobs.abort(),
     }
     working.abort();
-    drop((observers, http));
+    drop(observers);
     for task in saving.into_iter().chain(evicting) {
         task.abort();
     }

@@ -85,8 +85,7 @@ impl<'a> Single<'a> {
                     _ => None,
                 };
                 if let Some(renderer) = renderer.filter(|_| response.status.is_success()) {
-                    // The page's scripts may need that permit.
-                    response.room = None;
+                    let mut room = response.room.take();
                     let target = Target {
                         url: &url,
                         requested: &url,
@@ -97,9 +96,10 @@ impl<'a> Single<'a> {
                         round,
                     };
                     dom = renderer
-                        .dom(requester, target)
+                        .dom(requester, target, &mut room)
                         .await
                         .with_context(|| format!("cannot render {url}"))?;
+                    response.room = room;
                 }
                 if let Some((status, target)) =
                     redirect.or_else(|| Some((303, dom.as_mut()?.navigation.take()?)))

@@ -46,6 +46,9 @@ const MAX_USED_CLICKS: usize = 1_000;
 /// A DOM of this many characters fits into one message of the browser.
 const MAX_DOM_CHARS: u64 = 32 << 20;
 
+/// The memory permit taken from a large page. It is released if the page goes to a browser, whose scripts may need it.
+type Room = Option<Arc<tokio::sync::OwnedSemaphorePermit>>;
+
 /// Renders the pages of one crawl.
 pub struct Renderer {
     config: RenderConfig,
@@ -151,8 +154,11 @@ impl Renderer {
         &'a self,
         requester: &'a Requester,
         target: Target<'a>,
+        room: &'a mut Room,
     ) -> BoxFuture<'a, anyhow::Result<Option<Dom>>> {
-        Box::pin(async move { Ok(self.render(requester, target).await?.and_then(|rendition| rendition.dom)) })
+        Box::pin(async move {
+            Ok(self.render(requester, target, room).await?.and_then(|rendition| rendition.dom))
+        })
     }
 
     /// `None` if the page needs no browser.
@@ -160,6 +166,7 @@ impl Renderer {
         &self,
         requester: &Requester,
         target: Target<'_>,
+        room: &mut Room,
     ) -> Result<Option<Rendition>, browser::Error> {
         let Target { url, response, .. } = target;
         let content_type = ContentType::of(&response.headers);
@@ -179,7 +186,10 @@ impl Renderer {
         let fetched = scan::decode(&response.body, CharsetHints { header, tld, is_xml });
         let charset = fetched.encoding.name().to_ascii_lowercase();
         let media_type = if is_xml { "application/xhtml+xml" } else { "text/html" };
-        let run = self.run(requester, target, &wanted, media_type, &charset);
+        let run = async {
+            *room = None;
+            self.run(requester, target, &wanted, media_type, &charset).await
+        };
         if mode == RenderMode::Always {
             return run.await.map(|(dom, log)| Some(Rendition { dom: Some(dom), log }));
         }

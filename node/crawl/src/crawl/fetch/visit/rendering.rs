@@ -67,8 +67,7 @@ impl Visitor {
         record: &mut Draft,
         response: &mut Fetched,
     ) -> Result<(), (ErrorCode, Option<FetchResult>)> {
-        // Pages that wait for a browser must not hold the permits that its scripts need.
-        response.room = None;
+        let mut room = response.room.take();
         let tracking = &record.tracking;
         let requested = tracking.written().unwrap_or(&work.url);
         let target = Target {
@@ -81,7 +80,9 @@ impl Visitor {
             round: tracking.round(),
         };
         let warn = |text| self.watch.warn("rendering", &self.job, self.clock.now_ms(), text);
-        let Rendition { dom, log } = match renderer.render(&self.requester, target).await {
+        let rendered = renderer.render(&self.requester, target, &mut room).await;
+        response.room = room;
+        let Rendition { dom, log } = match rendered {
             Ok(Some(rendition)) => rendition,
             Ok(None) => return Ok(()),
             Err(error) => {
