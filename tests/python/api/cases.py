@@ -494,7 +494,7 @@ def jobs():
     api.call("PUT", "/v1/jobs/docs", {**job, "seeds": site.urls("/blog")}).refused(409)
     api.call("PUT", "/v1/jobs/typo", {**job, "options": {"max-page": 1}}).refused(400, "max-page")
     lines, last = api.stream("/v1/jobs/docs/pages?follow=true")
-    equal(last["end"], {"complete": True, "problems": []})
+    equal(last["end"], {"complete": True, "more": False, "problems": []})
     each_once([line["data"]["url"] for line in lines], {request.url for request in site.log} - {site.url("/robots.txt")})
     equal((len(site.requests("/docs/a")), len(site.requests("/docs/deep/c"))), (1, 0))
     for index, line in enumerate([*lines, last]):
@@ -518,7 +518,7 @@ def pause_and_follow():
         first = [json.loads(stream.readline()) for _ in range(3)]
     api.call("PUT", "/v1/jobs/chain/state", {"state": "paused"}).ok()
     equal(api.get("/v1/jobs/chain")["state"], "paused")
-    equal(api.stream("/v1/jobs/chain/pages")[1]["end"], {"complete": False, "problems": []})
+    equal(api.stream("/v1/jobs/chain/pages")[1]["end"], {"complete": False, "more": False, "problems": []})
     gate.opened.set()
     api.call("PUT", "/v1/jobs/chain/state", {"state": "running"}).ok()
     rest, last = api.stream(f"/v1/jobs/chain/pages?follow=true&cursor={quote(first[-1]['cursor'])}")
@@ -547,9 +547,11 @@ def failover():
     hosts = ["site.test", *[f"host{n}.site.test" for n in range(23)]]
     site.routes["/0"] = html(f"<p>Home</p>{links(1, *[site.url('/0', host) for host in hosts])}")
     expected = [site.url(path, host) for host in hosts for path in site.routes]
-    job = nodes[0].client.start_crawl(site.url("/0", hosts[0]), allow_subdomains=True, max_concurrency=10).id
+    job = nodes[0].client.start_crawl(site.url("/0", hosts[0]), allow_subdomains=True).id
     gate.wait(len(hosts))
     wait_for("the first pages", lambda: len(nodes[1].client.get_crawl_status(job).data) == 4 * len(hosts))
+    nodes.sort(key=lambda node: -sum(path.stat().st_size for path in node.data.glob("jobs/*/out/pages.jsonl")))
+    killed = nodes[0].announced(r"(node \d+) of cluster")
     before, last = nodes[0].stream(f"/v1/jobs/{job}/pages")
     nodes[0].kill()
     gate.opened.set()
@@ -561,7 +563,7 @@ def failover():
     partial = status()
     assert len(partial["data"]) < len(expected), "the killed node held no records"
     equal(partial["status"], "scraping")
-    contains(partial["warning"], "node 1")
+    contains(partial["warning"], killed)
     end = nodes[2].stream(f"/v1/jobs/{job}/pages")[1]["end"]
     assert end["problems"] and not end["complete"], end
     nodes[0].start()
@@ -587,9 +589,7 @@ def browser():
 def without_browser():
     api, site = serve(), manual()
     api.scrape(site.url("/blog"), waitFor=1).refused(400, "browser")
-    job = api.client.start_crawl(site.url("/blog"), scrape_options=ScrapeOptions(wait_for=1)).id
-    equal(api.finished(job).status, "failed")
-    contains(api.get(f"/v2/crawl/{job}")["warning"], "no node can run the job")
+    api.call("POST", "/v2/crawl", {"url": site.url("/blog"), "scrapeOptions": {"waitFor": 1}}).refused(400, "browser")
 
 
 SITE_TIMEOUT = 900

@@ -19,12 +19,14 @@ from harness import (
     Site,
     case,
     contains,
+    dolomedes,
     equal,
     html,
     links,
     main,
     serve,
     temporary_directory,
+    three_nodes,
     wait_for,
 )
 
@@ -105,6 +107,42 @@ def a_webhook_passes_the_address_guard():
 
 
 @case
+def a_deleted_job_takes_its_webhook_along():
+    hook, server = receiver(Response(status=500)), serve("--webhook-secret", SECRET)
+    shop(server, webhook=hook.url("/hook"))
+    wait_for("the first attempt", lambda: hook.posts)
+    server.call("DELETE", "/v1/jobs/shop").ok()
+    shop(server)
+    equal(server.get("/v1/jobs/shop")["webhook"], None)
+
+
+@case
+def records_of_a_removed_node_are_reported_missing():
+    nodes, site = three_nodes(), Site({"/": html("Text")})
+    first = nodes[0].announced(r"advertised at (\S+)\n")
+    cluster = ["--to", first, "--insecure"]
+    lost = nodes[2].announced(r"node (\d+) of cluster")
+    for number in range(20):
+        name, seeds = f"job{number}", [site.url("/", f"h{n}.test") for n in range(30)]
+        nodes[2].call("PUT", f"/v1/jobs/{name}", {"seeds": seeds}).ok()
+        assert nodes[0].stream(f"/v1/jobs/{name}/pages?follow=true")[1]["end"]["complete"]
+        if any(path.stat().st_size for path in nodes[2].data.glob(f"jobs/{name}.*/out/pages.jsonl")):
+            break
+    else:
+        raise AssertionError("the node never got a host")
+    nodes[2].kill()
+    dolomedes("cluster", "remove", lost, "--exported", *cluster)
+
+    def problems():
+        end = nodes[0].stream(f"/v1/jobs/{name}/pages")[1]["end"]
+        assert not end["complete"], end
+        return [text for text in end["problems"] if "have been removed" in text]
+
+    wait_for("the report", problems)
+    nodes[0].call("GET", f"/v1/jobs/{name}/download").refused(409, "removed")
+
+
+@case
 def results_are_filtered_and_downloaded():
     server = serve()
     site = shop(server)
@@ -138,6 +176,8 @@ def a_job_is_edited_within_the_limits():
     newer = RULES.replace("css: h1", "css: i")
     published = server.call("PUT", "/v1/jobs/shop/rules", {"text": newer}).ok()
     equal(server.get("/v1/jobs/shop/rules"), {"version": published["version"], "text": newer, "names": ["product"]})
+    server.call("PUT", "/v1/jobs/shop/rules", {"text": RULES, "replaces": "older"}).refused(409, published["version"])
+    server.call("GET", "/v1/jobs/shop/items?rule=typo").refused(400, "typo")
     server.call("PUT", "/v1/jobs/shop/rules", {"text": "rules: ["}).refused(400, "line")
     rendering = RULES.replace("name: product", "name: product, render: always")
     server.call("PUT", "/v1/jobs/shop/rules", {"text": rendering}).refused(409, "browser")

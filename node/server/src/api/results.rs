@@ -19,7 +19,7 @@ use super::{
 };
 use crate::jobs::{
     Jobs,
-    cursor::{Cursor, ForeignCursor, read_lines},
+    cursor::{Cursor, ForeignCursor, count_records, read_lines},
 };
 
 const SINCE: u32 = 3;
@@ -55,6 +55,13 @@ impl Results for ResultService {
             self.0.list_handed_over(request).await.map(Response::into_inner)
         };
         let before = holders().await?;
+        let (node, queue) = (&self.0.api.node, queue_name(&read.name));
+        let (info, _) = node
+            .queue(node.group_of(&queue), &queue)
+            .await
+            .map_err(failed)?
+            .ok_or_else(|| no_job(&read.name))?;
+        let mut missing = info.counters.done + info.counters.dead;
         let ask = async |node| {
             let request = Request::new(v1::ReadNodeResultsRequest { read: Some(read.clone()), node });
             let answer = tokio::time::timeout(NODE_TIMEOUT, self.read_node_results(request)).await;
@@ -78,6 +85,7 @@ impl Results for ResultService {
             // During a hand-over, two nodes may send the same part.
             for part in answer.parts.into_iter().filter(|part| origins.insert(part.origin)) {
                 reply.has_more |= part.has_more;
+                missing = missing.saturating_sub(part.records);
                 for line in part.data.split_inclusive(|byte| *byte == b'\n') {
                     if bytes >= REPLY_BYTES {
                         reply.has_more = true;
@@ -95,6 +103,7 @@ impl Results for ResultService {
         }
         // Or neither may.
         reply.is_final = reply.is_final && holders().await? == before;
+        reply.missing_records = if reply.is_final { missing } else { 0 };
         Ok(Response::new(reply))
     }
 
@@ -135,7 +144,7 @@ impl ResultService {
             let (data, has_more) =
                 read_lines(&dir, file, cursor.offsets.get(&origin).copied().unwrap_or(0), left)?;
             left = left.saturating_sub(data.len() as u64);
-            anyhow::Ok(v1::PartLines { origin, data: data.into(), has_more })
+            anyhow::Ok(v1::PartLines { origin, data: data.into(), has_more, records: count_records(&dir)? })
         };
         let parts = tokio::task::spawn_blocking(move || dirs.into_iter().map(read_part).collect()).await;
         let parts = parts.map_err(anyhow::Error::new).flatten().map_err(|error| match error.downcast() {

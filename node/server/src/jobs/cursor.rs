@@ -50,6 +50,12 @@ impl fmt::Display for Cursor {
     }
 }
 
+/// The committed records of the part in `dir`.
+pub(crate) fn count_records(dir: &Path) -> anyhow::Result<u64> {
+    let sinks = dir.join("sinks");
+    Ok(if sinks.exists() { CommittedOffsets::open(&sinks)?.records()? } else { 0 })
+}
+
 /// The committed lines of `file` in the part's directory `dir`, from `offset` until they exceed `bytes`, and whether more follow.
 pub(crate) fn read_lines(dir: &Path, file: &str, offset: u64, bytes: u64) -> anyhow::Result<(Vec<u8>, bool)> {
     let sinks = dir.join("sinks");

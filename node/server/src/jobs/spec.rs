@@ -16,6 +16,8 @@ use serde_json::{Map, Value};
 
 /// The name prefix of job queues.
 pub const PREFIX: &str = "job/";
+/// The name prefix of the checkpoints of pending webhooks. They are not under their jobs' names, so that all can be listed.
+pub(crate) const WEBHOOK_PREFIX: &str = "job-webhook/";
 /// Maximum size of a job's CA certificates.
 const MAX_CA_BYTES: usize = 256 << 10;
 /// The replicated definition of a job.

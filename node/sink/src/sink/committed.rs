@@ -115,6 +115,12 @@ impl CommittedOffsets {
         Ok(lengths)
     }
 
+    /// The committed records in pages.jsonl.
+    #[doc(hidden)]
+    pub fn records(&self) -> Result<u64> {
+        Ok(read(&self.path(super::jsonl::NAME))?.map_or(0, |committed| committed.totals.all()))
+    }
+
     /// Removes the offsets and the files below `out` that match them, for a fresh start. Modified files and files
     /// elsewhere are kept.
     ///

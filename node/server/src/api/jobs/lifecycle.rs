@@ -84,6 +84,13 @@ pub(super) async fn delete(
     let Some((info, _)) = node.queue(group, &name).await.map_err(failed)? else {
         return Ok(v1::DeleteJobReply { deleted: false });
     };
+    let webhook = format!("{}{}", crate::jobs::spec::WEBHOOK_PREFIX, request.name);
+    submit(
+        &meta,
+        Command::SetCheckpoint { name: webhook, expect: None, value: None, keep: 0, guard: None },
+        None,
+    )
+    .await?;
     // Both commands are refused only if a concurrent call has already dropped the queue.
     let cancel = Command::SetQueueState { queue: info.id, state: QueueState::Cancelled };
     node.submit(group, cancel).await.map_err(failed)?;

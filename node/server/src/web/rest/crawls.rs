@@ -179,8 +179,8 @@ pub(super) async fn status(
     if job.budget_reached && counts.ready + counts.delayed > 0 {
         warnings.push("the crawl stopped at its `limit`, and has found more URLs".into());
     }
-    if job.state() == JobState::Failed {
-        warnings.push(format!("no node can run the job; `dolomedes job show {id}` says why"));
+    if let Some(cause) = call.failure(&job).await? {
+        warnings.push(format!("no node can run the job at present: {cause}"));
     } else if counts.dead > 0 || status == "failed" {
         warnings.push(format!("some URLs failed; see {}/errors", uri.path()));
     }

@@ -40,7 +40,9 @@ pub(super) async fn show(
     Extension(call): Extension<Call>,
     Checked(Path(name)): Checked<Path<String>>,
 ) -> Result<Json<Value>, Error> {
-    let mut job = describe(call.job(&name).await?);
+    let job = call.job(&name).await?;
+    let (cause, mut job) = (call.failure(&job).await?, describe(job));
+    job["error"] = cause.into();
     job["webhook"] = call.webhook_state(&name).await?;
     Ok(Json(job))
 }

@@ -62,6 +62,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The state of the API on a node.
 pub struct Api {
     services: Routes,
+    /// The number of this node.
+    node: u64,
     /// What the operator has set for all requests.
     defaults: JobOptions,
     /// Keeps callers within those.
@@ -103,6 +105,7 @@ impl Api {
                 .map(send)
                 .transpose()?,
             downloads: Semaphore::new(1),
+            node: node.number(),
             services: services.prepare(),
             defaults,
             policy: flags.policy()?,
@@ -193,13 +196,30 @@ impl Call {
     ) -> Result<v1::ReadResultsReply, Error> {
         let request =
             v1::ReadResultsRequest { name: name.to_owned(), kind: kind.into(), cursor: cursor.to_owned() };
-        self.ask(request, async |api, request| {
-            ResultsClient::new(api.services.clone())
-                .max_decoding_message_size(MAX_RESULT_BYTES)
-                .read_results(request)
-                .await
-        })
-        .await
+        let mut reply = self
+            .ask(request, async |api, request| {
+                ResultsClient::new(api.services.clone())
+                    .max_decoding_message_size(MAX_RESULT_BYTES)
+                    .read_results(request)
+                    .await
+            })
+            .await?;
+        if reply.missing_records > 0 {
+            reply.problems.push(format!(
+                "at least {} records were on nodes that have been removed",
+                reply.missing_records
+            ));
+        }
+        Ok(reply)
+    }
+
+    /// Why this node cannot run a job that has failed.
+    async fn failure(&self, job: &v1::Job) -> Result<Option<String>, Error> {
+        if job.state() != v1::JobState::Failed {
+            return Ok(None);
+        }
+        let request = v1::JobOnNodeRequest { name: job.name.clone(), node: self.api.node, lines: 0 };
+        Ok(Some(self.ask(request, async |api, request| api.jobs().job_on_node(request).await).await?.trouble))
     }
 
     /// For work that no gRPC service checks.

@@ -51,7 +51,7 @@ pub(super) fn all() -> Vec<Operation> {
         operation!(delete "/v1/jobs/{name}" => jobs::delete, "Delete a job and its results", None, with(json!({"deleted": flag()}))),
         operation!(put "/v1/jobs/{name}/state" => jobs::set_state, "Pause, resume or cancel a job", Some(request(json!({"state": one_of(&["running", "paused", "cancelled"])}), &["state"])), of("Job")),
         operation!(get "/v1/jobs/{name}/rules" => rules::show, "Show the current rules", None, with(json!({"version": text(), "text": text(), "names": list(text())}))),
-        operation!(put "/v1/jobs/{name}/rules" => rules::publish, "Publish rules", Some(request(json!({"text": text()}), &["text"])), with(json!({"version": text(), "changed": flag()}))),
+        operation!(put "/v1/jobs/{name}/rules" => rules::publish, "Publish rules", Some(request(json!({"text": text(), "replaces": text()}), &["text"])), with(json!({"version": text(), "changed": flag()}))),
         operation!(get "/v1/jobs/{name}/why" => jobs::why, "Explain why a URL was fetched or not", Some(request(json!({"url": text()}), &["url"])), with(json!({}))),
         operation!(get "/v1/jobs/{name}/pages" => results::pages, "Stream the records", Some(stream_query()), lines()),
         operation!(get "/v1/jobs/{name}/items" => results::items, "Stream the items", Some(stream_query()), lines()),

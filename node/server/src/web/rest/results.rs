@@ -119,6 +119,20 @@ fn contains(value: &Value, text: &str) -> bool {
 }
 
 impl Call {
+    /// Refuses a name that no version of the job's rules has.
+    async fn check_rule(&self, job: &str, rule: &str) -> Result<(), Error> {
+        if rule.is_empty() {
+            return Ok(());
+        }
+        let (_, versions) = self.rules(self.job(job).await?).await?;
+        match versions.iter().any(|version| version.rules.names().any(|name| name == rule)) {
+            true => Ok(()),
+            false => {
+                Err(Error::bad(format!("the job has no rule `{}`", dolomedes_options::redact::excerpt(rule))))
+            }
+        }
+    }
+
     /// The wanted lines of the batch after `cursor`, which moves past all of its lines.
     async fn read(
         &self,
@@ -161,6 +175,7 @@ pub(super) async fn items(
 async fn stream(call: Call, name: String, kind: Kind, query: Streaming) -> Result<Response, Error> {
     let Streaming { q, error, rule, mut cursor, follow, limit } = query;
     let filter = Filter::new(kind, &q, error, rule)?;
+    call.check_rule(&name, &filter.rule).await?;
     // Before the status is sent, so that a wrong name or cursor gets its own.
     let first = call.read(&name, &filter, &mut cursor).await?;
     let chunks = futures_util::stream::unfold(
@@ -190,7 +205,7 @@ async fn stream(call: Call, name: String, kind: Kind, query: Streaming) -> Resul
                 let waits = follow && !reply.is_final && reply.problems.is_empty();
                 let goes_on = left > 0 && (reply.has_more || waits);
                 if !goes_on {
-                    let end = json!({"complete": reply.is_final && !reply.has_more, "more": reply.has_more, "problems": reply.problems});
+                    let end = json!({"complete": reply.is_final && !reply.has_more && reply.problems.is_empty(), "more": reply.has_more, "problems": reply.problems});
                     chunk.extend(format!("{}\n", json!({"cursor": cursor, "end": end})).into_bytes());
                 } else if !reply.has_more && chunk.is_empty() {
                     tokio::time::sleep(POLL).await;
@@ -209,10 +224,17 @@ pub(super) async fn download(
     Checked(Query(Download { q, error, rule, kind, format })): Checked<Query<Download>>,
 ) -> Result<Response, Error> {
     let filter = Filter::new(kind, &q, error, rule)?;
+    call.check_rule(&name, &filter.rule).await?;
     let _turn = call.api.downloads.acquire().await;
     let (mut lines, mut bytes, mut cursor) = (Vec::new(), 0, String::new());
     loop {
         let reply = call.read(&name, &filter, &mut cursor).await?;
+        if reply.missing_records > 0 {
+            return Err(Error::new(
+                StatusCode::CONFLICT,
+                format!("{}; the stream has the rest", reply.problems.join("; ")),
+            ));
+        }
         if !reply.problems.is_empty() {
             return Err(Error::new(
                 StatusCode::SERVICE_UNAVAILABLE,

@@ -88,9 +88,17 @@ pub(super) async fn publish(
     call.require_write().await?;
     let mut body = Options(body);
     let text: String = body.take("text")?.ok_or_else(|| Error::bad("`text` is missing"))?;
+    let replaces: Option<String> = body.take("replaces")?;
     body.finish()?;
     let new = compute(move || RuleVersion::parse(text)).await?.map_err(Error::bad)?;
     let (versions, earlier) = call.rules(call.job(&name).await?).await?;
+    if let Some(current) =
+        earlier.first().filter(|it| it.id != new.id && replaces.as_ref().is_some_and(|id| *id != it.id))
+    {
+        let text =
+            format!("version {} was published meanwhile; load it and make your change again", current.id);
+        return Err(Error::new(StatusCode::CONFLICT, text));
+    }
     let changed = versions.publish(&call, &new, &earlier).await?;
     Ok(Json(json!({"version": new.id, "changed": changed})))
 }

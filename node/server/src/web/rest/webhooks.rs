@@ -17,10 +17,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{Call, error::Error, options::Options};
-use crate::jobs::{PREFIX as JOB_PREFIX, rules::Checkpoints as _};
+use crate::jobs::{PREFIX as JOB_PREFIX, rules::Checkpoints as _, spec::WEBHOOK_PREFIX as PREFIX};
 
-/// Not under the job's name, so that all can be listed.
-const PREFIX: &str = "job-webhook/";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Webhooks that one pass looks at, and that it sends at once.
 const BATCH: usize = 256;
@@ -180,6 +178,7 @@ impl Sender {
             "id": job,
             "data": [],
             "metadata": webhook.metadata,
+            "budget_reached": info.state == QueueState::BudgetReached,
             "counts": crate::api::describe_job(0, info, None).counts,
         });
         let Err(error) = self.send(&webhook.url, body.to_string()).await else {

@@ -33,14 +33,20 @@ function interrupted() {
   throw new Error("the response was interrupted; try again");
 }
 
-export const request = async (method, path, body) => (await send(method, path, { body })).json().catch(interrupted);
+/** Keeps the digits of an integer that is too large for a JavaScript number. */
+const parse = (text) =>
+  JSON.parse(text, (_, value, context) =>
+    Number.isInteger(value) && !Number.isSafeInteger(value) && context?.source ? JSON.rawJSON(context.source) : value,
+  );
+
+export const request = async (method, path, body) => (await send(method, path, { body })).text().then(parse).catch(interrupted);
 
 export const readBlob = async (path) => (await send("GET", path)).blob().catch(interrupted);
 
 /** Reads an NDJSON stream to its end: {rows, cursor, more, complete, problems}. */
 export async function readStream(path, signal) {
   const text = await (await send("GET", path, { signal })).text().catch(interrupted);
-  const lines = text.split("\n").filter(Boolean).map((line) => JSON.parse(line));
+  const lines = text.split("\n").filter(Boolean).map(parse);
   const last = lines.pop();
   if (!last?.end) interrupted();
   return { rows: lines.map((line) => line.data), cursor: last.cursor, ...last.end };

@@ -44,7 +44,7 @@ export async function rulesView({ job: { name }, locked }) {
   form.addEventListener("submit", () =>
     attempt(publish, output, async () => {
       const text = form.elements.rules.value;
-      const { version, changed } = await request("PUT", jobPath(name, "/rules"), { text });
+      const { version, changed } = await request("PUT", jobPath(name, "/rules"), { text, replaces: published.version });
       Object.assign(published, { version, text });
       compare();
       return notice("good", changed ? "published. The rules apply to pages fetched from now on" : "the job already has these rules");
