@@ -124,7 +124,11 @@ async fn a_lagging_node_gets_a_snapshot_that_resumes_after_an_interruption() {
         leader.submit(count(format!("big{number}"), 200_000)).await.unwrap();
     }
     leave_behind(&cluster).await;
-    // A longer log would lead to a newer snapshot, whose transfer starts from the beginning.
+    // A longer log would lead to a newer snapshot, whose transfer starts from the beginning. A large entry stays in the log
+    // until enough small ones follow it.
+    for _ in 0..30 {
+        leader.submit(count("small".to_owned(), 1_000)).await.unwrap();
+    }
     let limit = short_log().snapshot_log_bytes + short_log().keep_log_bytes;
     cluster.until("the log is short", || (leader.metrics().log_bytes <= limit).then_some(())).await;
     // Allows the offer and two chunks, then the receiver crashes.
