@@ -19,10 +19,12 @@ const ITEM_OVERHEAD: usize = 128;
 
 /// Extracts items, links and content from a page. Problems are reported in the result, on an item or as a note.
 pub fn extract(page: &Page<'_>, rules: Option<&RuleSet>, content: Option<Content>) -> Extraction {
-    extract_response(page, &Request::default(), rules, content, false).extraction
+    let mut extraction = extract_response(page, &Request::default(), rules, content, false).extraction;
+    extraction.drop_routes();
+    extraction
 }
 
-/// As [`extract`], for the response to `request`. Reads the page's metadata if `wants_metadata`.
+/// As [`extract`], for the response to `request`. Its links keep their routes. Reads the page's metadata if `wants_metadata`.
 pub fn extract_response(
     page: &Page<'_>,
     request: &Request,

@@ -1,11 +1,11 @@
 //! What rules ask of a browser: whether to render, the steps, and the JSON replies to keep.
 
-use std::{fmt, time::Duration};
+use std::{collections::HashMap, fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 use super::document::{Format, Page};
-use super::{Request, RuleSet};
+use super::{Extraction, Follow, Request, RuleSet};
 
 /// The attribute of the `script` elements that hold replies. Its value is the reply's URL.
 const REPLY_ATTRIBUTE: &str = "data-dolomedes-reply";
@@ -97,6 +97,22 @@ impl RuleSet {
     }
 }
 
+impl Extraction {
+    /// Without a browser, the routes of a URL are one page. It gets their highest priority.
+    #[doc(hidden)]
+    pub fn drop_routes(&mut self) {
+        let mut positions = HashMap::new();
+        for Follow { mut url, priority } in std::mem::take(&mut self.follow) {
+            url.set_fragment(None);
+            let at = *positions.entry(url.clone()).or_insert(self.follow.len());
+            match self.follow.get_mut(at) {
+                Some(known) => known.priority = known.priority.max(priority),
+                None => self.follow.push(Follow { url, priority }),
+            }
+        }
+    }
+}
+
 /// The CSS selector of the replies whose URL contains `text`.
 pub(super) fn reply_selector(text: &str) -> String {
     let mut quoted = String::new();
@@ -136,6 +152,19 @@ mod tests {
         assert_eq!(values, [json!({"v": "</script><!--"}), json!({"v": 2})]);
         assert_eq!(rules.rendering(&page, &Request::default()).mode, Some(RenderMode::Always));
         assert_eq!(RuleSet::parse(text).unwrap().cluster_version(), 3);
+    }
+
+    #[test]
+    fn without_a_browser_the_routes_of_a_url_are_one_link() {
+        let rules =
+            RuleSet::parse("rules: [{name: a, follow: [{css: a}, {css: a.b, priority: 7}]}]").unwrap();
+        let body = b"<html><a href=/x#/a></a><a class=b href=/x#!b></a>";
+        let page = Page { url: &"http://a.test/".parse().unwrap(), content_type: None, body };
+        let links = crate::extract(&page, Some(&rules), None).follow;
+        assert_eq!(
+            links.iter().map(|it| (it.url.as_str(), it.priority)).collect::<Vec<_>>(),
+            [("http://a.test/x", Some(7))]
+        );
     }
 
     #[test]

@@ -74,6 +74,10 @@ impl Pages {
         Ok(Self { renderer: Renderer::start(render, network).await?, rules, ..self })
     }
 
+    pub(super) fn renders(&self) -> bool {
+        self.renderer.is_some()
+    }
+
     /// The URL that a command's argument names, unless it is a file.
     pub(super) fn url_of(document: &str) -> anyhow::Result<Option<Url>> {
         Ok(document.contains("://").then(|| resolve::seed(document)).transpose().map_err(Usage)?)

@@ -92,6 +92,7 @@ fn request_text(Planned { url, request, .. }: &Planned) -> String {
 /// What the pages so far have given.
 #[derive(Default)]
 struct Trial {
+    keeps_routes: bool,
     health: Health,
     keys: HashSet<u128>,
     text: String,
@@ -114,7 +115,10 @@ impl Trial {
         }
         let host = input.url.host_str().map(|host| host.trim_start_matches("www.").to_owned());
         self.known.insert((input.url.clone(), input.request.identity()));
-        let output = apply(input, version, &mut self.keys).await;
+        let mut output = apply(input, version, &mut self.keys).await;
+        if !self.keeps_routes {
+            output.rest.drop_routes();
+        }
         self.health.count(&output.rest.counts);
         self.health.count_duplicates(&output.duplicates);
         self.text += std::str::from_utf8(&output.lines)?;
@@ -191,7 +195,7 @@ pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
     if version.rules.downloads().next().is_some() {
         eprintln!("warning: only a crawl fetches files, so fields with `download` keep their URLs here");
     }
-    let mut trial = Trial::default();
+    let mut trial = Trial { keeps_routes: pages.renders() || version.rules.renders(), ..Trial::default() };
     // A rule that a request names gets its turn only on a further page.
     let waits = |name: &str| version.rules.is_named(name) && !input.request.rules.iter().any(|it| it == name);
     trial.health.set_rules(version.rules.names().filter(|name| args.follow > 0 || !waits(name)));
