@@ -101,7 +101,7 @@ pub(super) fn fetch<'a>(
             Some(original) if cdxj::status(&exchange.response_head) == "304" => {
                 not_modified(&about, &request_id, original)
             }
-            _ => response(&about, response_id, &request_id, capture.is_some(), seen),
+            _ => response(&about, response_id, &request_id, capture, seen),
         };
         records.extend([response, request(&about, &request_id), metadata(&about, &urn(&id_of("metadata")))]);
         if let Some(html) = rendering.dom.as_ref().filter(|_| is_page) {
@@ -207,20 +207,21 @@ fn not_modified<'a>(about: &CommonHeaders<'a, '_>, request_id: &str, original: &
     WarcRecord { header, block: Block::Own(Vec::new()), entry: Some(entry) }
 }
 
-/// `is_referred_to`: a later 304 may name this capture. Replay tools then look for the payload under this URL only.
+/// With its own `capture`, a later 304 may name this response. Replay tools then look for the payload under this URL only.
 fn response<'a>(
     about: &CommonHeaders<'a, '_>,
     id: [u8; 16],
     request_id: &str,
-    is_referred_to: bool,
+    capture: Option<&Capture>,
     seen: &mut SeenPayloads,
 ) -> WarcRecord<'a> {
     let exchange = about.exchange;
-    let payload = sha1(&[&exchange.body]);
+    let own = capture.filter(|it| it.fetched_at_ms == exchange.fetched_at_ms && it.url == exchange.url);
+    let payload = own.and_then(|it| it.digest[..].try_into().ok()).unwrap_or_else(|| sha1(&[&exchange.body]));
     // Truncated payloads may differ in their missing part, and deduplicating an empty one saves nothing.
     let comparable = exchange.truncated.is_none() && !exchange.body.is_empty();
     let original =
-        seen.get(&payload).filter(|it| comparable && (!is_referred_to || *it.url == about.url)).cloned();
+        seen.get(&payload).filter(|it| comparable && (capture.is_none() || *it.url == about.url)).cloned();
     let mut header = about.begin(if original.is_some() { "revisit" } else { "response" }, &about.response);
     about.protocols(&mut header);
     push(&mut header, "WARC-Concurrent-To", request_id);

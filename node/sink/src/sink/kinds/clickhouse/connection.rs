@@ -1,11 +1,10 @@
-//! A connection over ClickHouse's native protocol. klickhouse only encodes the rows: its client reads no codec but LZ4,
+//! A connection over ClickHouse's native protocol. klickhouse's client is not used, because it reads no codec but LZ4
 //! and does not report why a connection failed.
 
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail};
 use dolomedes_options::document::read_text;
-use klickhouse::block::Block;
 use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, ReadHalf, WriteHalf},
@@ -98,19 +97,19 @@ impl Connection {
     pub(super) async fn insert(
         &mut self,
         sql: &str,
-        blocks: impl Iterator<Item = Block>,
+        blocks: impl Iterator<Item = Vec<u8>>,
     ) -> anyhow::Result<()> {
         self.start(sql).await?;
         self.receive().await?.context("the server ended an insert without taking its rows")?;
         for block in blocks {
-            self.send(&request::data(block).await?).await?;
+            self.send(&request::data(&block)?).await?;
         }
-        self.send(&request::end_of_data().await?).await?;
+        self.send(&request::end_of_data()?).await?;
         self.finish().await.map(drop)
     }
 
     async fn start(&mut self, sql: &str) -> anyhow::Result<()> {
-        let packets = [request::query(sql, self.replies.revision), request::end_of_data().await?];
+        let packets = [request::query(sql, self.replies.revision), request::end_of_data()?];
         self.send(&packets.concat()).await
     }
 

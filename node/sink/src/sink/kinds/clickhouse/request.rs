@@ -1,9 +1,8 @@
 //! The packets that a client sends in ClickHouse's native protocol. A core.
 
-use klickhouse::block::{Block, BlockInfo};
 use prost::encoding::encode_varint;
 
-use super::frame;
+use super::{block, frame};
 
 /// The protocol revision that this client speaks. Both sides use the lower of their revisions.
 pub(super) const REVISION: u64 = 54_448;
@@ -34,6 +33,8 @@ const INITIAL_QUERY: u64 = 1;
 const TCP_INTERFACE: u64 = 1;
 const STAGE_COMPLETE: u64 = 2;
 const COMPRESSED: u64 = 1;
+/// Precedes a block on the wire: it holds no overflow rows, and belongs to no bucket.
+const BLOCK_INFO: &[u8] = &[1, 0, 2, 0xff, 0xff, 0xff, 0xff, 0];
 
 #[derive(Default)]
 struct Packet(Vec<u8>);
@@ -90,16 +91,13 @@ pub(super) fn query(sql: &str, revision: u64) -> Vec<u8> {
     packet.0
 }
 
-/// Rows for the running insert. Never waits; only klickhouse's encoder is async.
-pub(super) async fn data(block: Block) -> anyhow::Result<Vec<u8>> {
-    let (mut packet, mut encoded) = (Packet::default(), Vec::new());
-    block.write(&mut encoded, REVISION).await?;
-    frame::compress(&encoded, &mut packet.numbers(&[DATA]).texts(&[""]).0)?;
+/// A block of rows for the running insert.
+pub(super) fn data(block: &[u8]) -> anyhow::Result<Vec<u8>> {
+    let mut packet = Packet::default();
+    frame::compress(&[BLOCK_INFO, block].concat(), &mut packet.numbers(&[DATA]).texts(&[""]).0)?;
     Ok(packet.0)
 }
 
-/// An empty block.
-pub(super) async fn end_of_data() -> anyhow::Result<Vec<u8>> {
-    let (column_types, column_data) = Default::default();
-    data(Block { info: BlockInfo::default(), rows: 0, column_types, column_data }).await
+pub(super) fn end_of_data() -> anyhow::Result<Vec<u8>> {
+    data(block::EMPTY)
 }

@@ -32,7 +32,7 @@ impl Engine {
     }
 
     /// Delivers one line as a session would. Returns the keys that the table then has for it, and the `selected` values.
-    async fn deliver(&self, schema: Schema, sequence: i64, line: &[u8], selected: &str) -> String {
+    fn deliver(&self, schema: Schema, sequence: i64, line: &[u8], selected: &str) -> String {
         let (host, user, prefix) = Default::default();
         let server =
             Server { host, port: 0, tls: false, user, password: None, database: "it's".into(), prefix };
@@ -54,8 +54,7 @@ impl Engine {
             .map(|(name, kind)| (name.into(), kind.into()))
             .collect();
         let layout = sql.layout(&existing, Dialect::Current).unwrap();
-        let mut native = Vec::new();
-        block::block(&table, &[0], &layout).write(&mut native, 0).await.unwrap();
+        let native = block::block(&table, &[0], &layout);
         std::fs::write(self.0.path().join("block"), native).unwrap();
         let mut statements = Vec::from_iter(sql.add_columns(&layout, &existing));
         statements.extend([
@@ -73,30 +72,25 @@ fn items(fields: &str) -> Schema {
     Schema::items("a-b", "", &rules.item_types()["a-b"])
 }
 
-#[tokio::test]
-async fn a_current_clickhouse_accepts_statements_and_blocks_needs_python() {
+#[test]
+fn a_current_clickhouse_accepts_statements_and_blocks_needs_python() {
     let engine = Engine(tempfile::tempdir().unwrap());
     let page = PageRecord {
         fetched_at: "2026-01-02T03:04:05.678Z".into(),
         status: Some(200),
         ..PageRecord::default()
     };
-    let found = engine
-        .deliver(Schema::pages(), 1, &page.to_line().unwrap(), "fetched_at, status, isNull(change)")
-        .await;
+    let found =
+        engine.deliver(Schema::pages(), 1, &page.to_line().unwrap(), "fetched_at, status, isNull(change)");
     assert_eq!(found, "1\t0\n2026-01-02 03:04:05.678\t200\t1\n");
 
     let first = items(r"'a`\ b': {css: a}, born: {css: a, type: date}");
     let line = br#"{"data": {"a`\\ b": "x", "born": "1950-06-01"}}"#;
-    assert_eq!(
-        engine.deliver(first, 1, line, r"`a\`\\ b`, born").await,
-        "1\t3\nx\t1950-06-01 00:00:00.000\n"
-    );
+    assert_eq!(engine.deliver(first, 1, line, r"`a\`\\ b`, born"), "1\t3\nx\t1950-06-01 00:00:00.000\n");
 
     let retyped = items("born: {css: a, type: number, all: true}");
-    let found = engine
-        .deliver(retyped, 2, br#"{"data": {"born": [1.5, 2]}}"#, "born__number_list, isNull(born)")
-        .await;
+    let found =
+        engine.deliver(retyped, 2, br#"{"data": {"born": [1.5, 2]}}"#, "born__number_list, isNull(born)");
     assert_eq!(found, "2\t3\n[1.5,2]\t1\n");
 }
 
@@ -115,7 +109,9 @@ async fn queries_for_current_servers_match_those_of_another_client() {
     let options = klickhouse::ClientOptions { settings, ..Default::default() };
     let (read, write) = tokio::io::split(near);
     tokio::spawn(klickhouse::Client::connect_stream(read, write, options));
-    let (mut theirs, end) = (Vec::new(), request::end_of_data().await.unwrap());
+    // Its empty block differs from ours, in a flag that servers ignore there.
+    let (mut theirs, mut end) = (Vec::new(), vec![2, 0]);
+    frame::compress(&[1, 2, 2, 0xff, 0xff, 0xff, 0xff, 0, 0, 0], &mut end).unwrap();
     while !theirs.ends_with(&end) {
         let read = tokio::time::timeout(Duration::from_secs(60), far.read_buf(&mut theirs)).await;
         assert!(read.unwrap().unwrap() > 0);
