@@ -135,6 +135,14 @@ pub trait Engine: Reader + 'static {
     /// Applies `batch` atomically.
     fn write(&self, batch: Batch, durability: Durability) -> Result<()>;
 
+    /// Applies `batch` atomically, but may bypass the write-ahead log. For rows that the caller can derive again.
+    ///
+    /// [`sync`](Engine::sync) does not cover such a write, and a [`checkpoint`](Engine::checkpoint) does. A crash may lose it,
+    /// together with all later unlogged writes, while later logged ones survive. If it survives, so does every earlier write.
+    fn write_unlogged(&self, batch: Batch) -> Result<()> {
+        self.write(batch, Durability::Buffered)
+    }
+
     /// Returns when everything written before the call is on stable storage.
     fn sync(&self) -> Result<()>;
 

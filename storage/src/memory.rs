@@ -1,5 +1,6 @@
 //! An in-memory engine for simulators and tests. It tracks written and synced state separately. As with a single
-//! write-ahead log, a crash loses any suffix of the unsynced writes, never one from the middle.
+//! write-ahead log, a crash loses any suffix of the unsynced writes, never one from the middle. Unlogged writes
+//! survive only through a flush, which happens at each checkpoint and when enough of them have accumulated.
 //!
 //! Not modelled: time, torn bytes inside a record (a checksum turns those into a lost suffix), and files.
 
@@ -14,6 +15,9 @@ use crate::{
     engine::{Batch, Change, Durability, Engine, Family, Reader, Visit},
     error::{Error, Result},
 };
+
+/// The unlogged writes that cause a flush, as a full memtable would.
+const FLUSH_AFTER: usize = 200;
 
 type Table = BTreeMap<Vec<u8>, Vec<u8>>;
 type KeyRange<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
@@ -131,6 +135,8 @@ struct Store {
     synced: Rows,
     /// The writes that lie between the two, in order; the last may be one that was reported as failed.
     unsynced: Vec<Batch>,
+    /// The number of unlogged writes since the last flush.
+    unflushed: usize,
     checkpoints: Checkpoints,
     faults: Vec<Fault>,
     /// The error after which nothing is written any more.
@@ -151,6 +157,7 @@ impl Store {
             written: rows.clone(),
             synced: rows,
             unsynced: Vec::new(),
+            unflushed: 0,
             checkpoints: self.checkpoints.clone(),
             faults: Vec::new(),
             failed: None,
@@ -167,6 +174,26 @@ impl Store {
         self.written.apply(&batch);
         self.unsynced.push(batch);
         Ok(())
+    }
+
+    fn write_unlogged(&mut self, batch: &Batch) -> Result<()> {
+        if let Some(error) = self.failure_of_write(batch.changes().iter().map(payload_bytes).sum()) {
+            return Err(self.failed.insert(error).clone());
+        }
+        self.written.apply(batch);
+        self.unflushed += 1;
+        if self.unflushed >= FLUSH_AFTER {
+            self.flush();
+        }
+        Ok(())
+    }
+
+    /// Makes the unlogged writes durable, and with them all others.
+    fn flush(&mut self) {
+        if self.unflushed > 0 && !self.faults.iter().any(|fault| matches!(fault, Fault::Lie)) {
+            (self.synced, self.unflushed) = (self.written.clone(), 0);
+            self.unsynced.clear();
+        }
     }
 
     fn failure_of_write(&mut self, size: u64) -> Option<Error> {
@@ -291,6 +318,10 @@ impl Engine for MemoryEngine {
         }
     }
 
+    fn write_unlogged(&self, batch: Batch) -> Result<()> {
+        self.usable()?.write_unlogged(&batch)
+    }
+
     fn sync(&self) -> Result<()> {
         self.usable()?.sync()
     }
@@ -300,7 +331,8 @@ impl Engine for MemoryEngine {
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<()> {
-        let store = self.usable()?;
+        let mut store = self.usable()?;
+        store.flush();
         // The directory represents the checkpoint, whose rows are dropped with it.
         std::fs::create_dir(dir).map_err(|error| Error::io("create directory", dir, error))?;
         let mut checkpoints = store.checkpoints();

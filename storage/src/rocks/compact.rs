@@ -1,6 +1,6 @@
 //! Manual compaction, which frees the space of deleted rows at once.
 
-use rocksdb::{BottommostLevelCompaction, CompactOptions};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, FlushOptions};
 
 use super::RocksEngine;
 use crate::{engine::Family, error::Result};
@@ -27,9 +27,11 @@ impl RocksEngine {
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         let view = self.view();
-        for family in Family::ALL {
-            let handle = view.handle(family)?;
-            self.db.flush_cf(handle).map_err(|error| self.translate(error))?;
+        let handles =
+            Family::ALL.into_iter().map(|family| view.handle(family)).collect::<Result<Vec<_>>>()?;
+        // Flushing one family alone would split unlogged batches.
+        self.db.flush_cfs_opt(&handles, &FlushOptions::default()).map_err(|error| self.translate(error))?;
+        for handle in handles {
             self.db.compact_range_cf_opt(handle, None::<&[u8]>, None::<&[u8]>, &options);
         }
         Ok(())

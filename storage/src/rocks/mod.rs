@@ -3,6 +3,7 @@
 //! The caller decides when to sync, compact or checkpoint, and interprets the rows.
 
 mod compact;
+mod cpu;
 mod host_memory;
 mod options;
 mod write_stats;
@@ -48,6 +49,7 @@ pub struct RocksEngine {
     cache: Cache,
     buffered: WriteOptions,
     synced: WriteOptions,
+    unlogged: WriteOptions,
     work: Arc<WriteStats>,
     on_sync: OnceLock<SyncObserver>,
 }
@@ -59,7 +61,18 @@ impl RocksEngine {
     /// [`Error::InUse`] if it is open elsewhere, [`Error::Corrupt`] if the write-ahead log is damaged before its end or
     /// a file is missing. Damage inside a table file shows only when the block is read.
     pub fn open(dir: impl Into<PathBuf>, bounds: RocksOptions) -> Result<Self> {
-        let dir = dir.into();
+        Self::open_as(dir.into(), bounds, false)
+    }
+
+    /// As [`Self::open`], but [`Engine::write_unlogged`] bypasses the write-ahead log. [`Self::inspect`] does not see those
+    /// writes until they are flushed.
+    #[doc(hidden)]
+    pub fn open_with_unlogged_writes(dir: PathBuf, bounds: RocksOptions) -> Result<Self> {
+        Self::open_as(dir, bounds, true)
+    }
+
+    fn open_as(dir: PathBuf, bounds: RocksOptions, allows_unlogged: bool) -> Result<Self> {
+        cpu::check()?;
         fs::create_dir_all(&dir).map_err(|error| Error::io("create", &dir, error))?;
         let ingest = dir.join(INGEST_DIR);
         if ingest.exists() {
@@ -72,9 +85,10 @@ impl RocksEngine {
             if bounds.niceness != 0 {
                 let _ = rustix::process::setpriority_process(None, bounds.niceness);
             }
-            let (database, families) =
-                (options::database(&bounds, Some(&memtables)), options::families(&bounds, &cache));
-            DB::open_cf_descriptors(&database, &dir, families)
+            let mut database = options::database(&bounds, Some(&memtables));
+            // Without the log, a batch stays whole only if all families are flushed together.
+            database.set_atomic_flush(allows_unlogged);
+            DB::open_cf_descriptors(&database, &dir, options::families(&bounds, &cache))
         };
         let opened =
             thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, open).map(|it| it.join()));
@@ -84,6 +98,8 @@ impl RocksEngine {
             .map_err(|error| translate(&dir, error))?;
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
+        let mut unlogged = WriteOptions::default();
+        unlogged.disable_wal(allows_unlogged);
         Ok(Self {
             db,
             dir,
@@ -91,6 +107,7 @@ impl RocksEngine {
             cache,
             buffered: WriteOptions::default(),
             synced,
+            unlogged,
             work: Arc::default(),
             on_sync: OnceLock::new(),
         })
@@ -102,6 +119,7 @@ impl RocksEngine {
     /// Opening and reading can also fail because a process that has it open deletes a file. Trying again helps then.
     #[doc(hidden)]
     pub fn inspect(dir: &Path) -> Result<Box<dyn Reader>> {
+        cpu::check()?;
         let bounds = RocksOptions::default();
         open_read_only(dir, &bounds, &Cache::new_lru_cache(bounds.cache_bytes))
     }
@@ -117,6 +135,25 @@ impl RocksEngine {
 
     fn translate(&self, error: rocksdb::Error) -> Error {
         translate(&self.dir, error)
+    }
+
+    fn write_with(&self, batch: &Batch, options: &WriteOptions) -> Result<()> {
+        let view = self.view();
+        let size = batch.changes().iter().map(|change| 32 + payload_bytes(change)).sum();
+        let mut native = WriteBatch::with_capacity_bytes(size);
+        for change in batch.changes() {
+            match change {
+                Change::Put(family, key, value) => native.put_cf(view.handle(*family)?, key, value),
+                Change::Delete(family, key) => native.delete_cf(view.handle(*family)?, key),
+                // RocksDB calls an inverted range an error.
+                Change::DeleteRange(family, from, to) if from < to => {
+                    native.delete_range_cf(view.handle(*family)?, from, to);
+                }
+                Change::DeleteRange(..) => {}
+            }
+        }
+        let written = self.work.during(|| self.db.write_opt(native, options));
+        written.map_err(|error| self.translate(error))
     }
 
     /// Writes `rows` into files of bounded size, and returns them.
@@ -187,26 +224,14 @@ impl Reader for RocksEngine {
 
 impl Engine for RocksEngine {
     fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
-        let view = self.view();
-        let size = batch.changes().iter().map(|change| 32 + payload_bytes(change)).sum();
-        let mut native = WriteBatch::with_capacity_bytes(size);
-        for change in batch.changes() {
-            match change {
-                Change::Put(family, key, value) => native.put_cf(view.handle(*family)?, key, value),
-                Change::Delete(family, key) => native.delete_cf(view.handle(*family)?, key),
-                // RocksDB calls an inverted range an error.
-                Change::DeleteRange(family, from, to) if from < to => {
-                    native.delete_range_cf(view.handle(*family)?, from, to);
-                }
-                Change::DeleteRange(..) => {}
-            }
+        match durability {
+            Durability::Buffered => self.write_with(&batch, &self.buffered),
+            Durability::Synced => self.write_with(&batch, &self.synced),
         }
-        let options = match durability {
-            Durability::Buffered => &self.buffered,
-            Durability::Synced => &self.synced,
-        };
-        let written = self.work.during(|| self.db.write_opt(native, options));
-        written.map_err(|error| self.translate(error))
+    }
+
+    fn write_unlogged(&self, batch: Batch) -> Result<()> {
+        self.write_with(&batch, &self.unlogged)
     }
 
     fn sync(&self) -> Result<()> {
@@ -308,9 +333,11 @@ impl View<'_> {
         })
     }
 
-    fn options(&self) -> ReadOptions {
+    fn options(&self, family: Family) -> ReadOptions {
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
+        // A block of random fingerprints is rarely read twice, and would only evict others.
+        options.fill_cache(family != Family::Seen);
         if let Some(snapshot) = &self.snapshot {
             options.set_snapshot(snapshot);
         }
@@ -321,7 +348,7 @@ impl View<'_> {
         if from >= to {
             return Ok(());
         }
-        let mut options = self.options();
+        let mut options = self.options(family);
         options.set_iterate_range(from..to);
         let mut rows = self.db.raw_iterator_cf_opt(self.handle(family)?, options);
         if ascending {
@@ -342,14 +369,19 @@ impl View<'_> {
 impl Reader for View<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>> {
         self.db
-            .get_cf_opt(self.handle(family)?, key, &self.options())
+            .get_cf_opt(self.handle(family)?, key, &self.options(family))
             .map_err(|error| translate(self.dir, error))
     }
 
     fn get_many(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>> {
         let sorted = keys.is_sorted();
         self.db
-            .batched_multi_get_cf_opt(self.handle(family)?, keys.iter().copied(), sorted, &self.options())
+            .batched_multi_get_cf_opt(
+                self.handle(family)?,
+                keys.iter().copied(),
+                sorted,
+                &self.options(family),
+            )
             .into_iter()
             .map(|value| match value {
                 Ok(value) => Ok(value.map(|bytes| bytes.to_vec())),

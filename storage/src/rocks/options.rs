@@ -11,7 +11,7 @@ use crate::engine::Family;
 /// Bounds of a [`RocksEngine`](super::RocksEngine).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RocksOptions {
-    /// Bytes of the one block cache. Index and filter blocks live in it.
+    /// Bytes of the one block cache. Index and filter blocks live in it, except those of the seen set.
     pub cache_bytes: usize,
     /// Bytes of all memtables together. A soft bound: what exceeds it is flushed early, writers are not stalled.
     pub memtable_bytes: usize,
@@ -60,8 +60,8 @@ fn open_files(limit: Option<u64>) -> i32 {
 
 /// Options of the whole database.
 ///
-/// `atomic_flush` stays off. It exists for families without a write-ahead log; ours all have it. A recovery is then
-/// always a prefix of the writes over all families: with more than one family RocksDB syncs every closed log file before
+/// Also without `atomic_flush`, a recovery is
+/// a prefix of the logged writes over all families: with more than one family RocksDB syncs every closed log file before
 /// it flushes a memtable (`DBImpl::FlushMemTableToOutputFile`, `needs_to_sync_closed_wals`), so no table file can hold
 /// a batch whose log record a power cut may still take away from another family.
 pub(super) fn database(bounds: &RocksOptions, memtables: Option<&WriteBufferManager>) -> Options {
@@ -145,6 +145,10 @@ pub(super) fn family(family: Family, bounds: &RocksOptions, cache: Option<&Cache
             options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
             options.set_target_file_size_base(32 << 20);
             options.set_max_bytes_for_level_base(128 << 20);
+            // Every flush spans all hosts, so each compaction of level 0 rewrites the whole next level.
+            options.set_level_zero_file_num_compaction_trigger(8);
+            options.set_memtable_prefix_bloom_ratio(0.02);
+            options.set_memtable_whole_key_filtering(true);
             // A queue is consumed at its front: without this, scans wade through the tombstones of what was taken.
             // Only the ratio over a whole file counts. Nearly every flush contains some run of tombstones, so a sliding
             // window would rewrite the next level after each one.
@@ -161,7 +165,11 @@ pub(super) fn family(family: Family, bounds: &RocksOptions, cache: Option<&Cache
             options.set_memtable_whole_key_filtering(true);
             blocks.set_block_size(4 << 10);
             blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
-            filters(&mut blocks);
+            // Lookups are uniformly random, so each open file keeps its whole index in memory. The Bloom filter of the state
+            // machine answers for most absent keys, so the last level needs no filters.
+            blocks.set_cache_index_and_filter_blocks(false);
+            blocks.set_bloom_filter(10.0, false);
+            options.set_optimize_filters_for_hits(true);
         }
     }
     options.set_block_based_table_factory(&blocks);

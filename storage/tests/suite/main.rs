@@ -9,6 +9,7 @@ mod directory;
 mod kill;
 mod log;
 mod memory;
+mod unlogged;
 mod watermark;
 
 use std::{fs, path::Path};

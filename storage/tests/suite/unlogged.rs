@@ -1,0 +1,92 @@
+//! Writes that bypass the write-ahead log survive a crash whole and in order, and always behind a checkpoint.
+
+use std::{fs, ops::ControlFlow, path::Path};
+
+use dolomedes_storage::{
+    engine::{Batch, Durability, Engine, Family, Reader},
+    memory::MemoryEngine,
+    rocks::RocksEngine,
+};
+
+use crate::small;
+
+const DERIVED: [Family; 3] = [Family::Meta, Family::State, Family::Seen];
+
+/// Logs each number, then derives a row in every other family from it. One of those fills its memtable first.
+fn write(engine: &dyn Engine, numbers: std::ops::Range<u64>) {
+    for number in numbers {
+        let (mut entry, mut rows) = (Batch::new(), Batch::new());
+        entry.put(Family::Log, number.to_be_bytes(), []);
+        engine.write(entry, Durability::Buffered).unwrap();
+        for (family, bytes) in DERIVED.into_iter().zip([1, 2_000, 0]) {
+            rows.put(family, number.to_be_bytes(), vec![7; bytes]);
+        }
+        engine.write_unlogged(rows).unwrap();
+    }
+    engine.sync().unwrap();
+}
+
+/// How many rows a family has, which must be the first ones.
+fn count(reader: &dyn Reader, family: Family) -> u64 {
+    let mut count = 0u64;
+    let mut visit = |key: &[u8], _: &[u8]| {
+        assert_eq!(key, count.to_be_bytes());
+        count += 1;
+        ControlFlow::Continue(())
+    };
+    reader.scan(family, b"", &[0xff; 9], &mut visit).unwrap();
+    count
+}
+
+fn check(engine: &dyn Engine, dir: &Path, crash: impl Fn(&Path) -> Box<dyn Reader>) {
+    let derived = |name: &str, logged| {
+        let recovered = crash(&dir.join(name));
+        assert_eq!(count(&*recovered, Family::Log), logged);
+        let [first, others @ ..] = DERIVED.map(|family| count(&*recovered, family));
+        assert_eq!(others, [first; 2], "a batch was split");
+        first
+    };
+    write(engine, 0..10);
+    assert_eq!(derived("unflushed", 10), 0);
+    write(engine, 10..1_010);
+    assert!((1..=1_010).contains(&derived("flushed", 1_010)));
+    engine.checkpoint(&dir.join("checkpoint")).unwrap();
+    write(engine, 1_010..1_020);
+    assert_eq!(derived("checkpointed", 1_020), 1_010);
+}
+
+#[test]
+fn in_memory() {
+    let (engine, dir) = (MemoryEngine::new(), tempfile::tempdir().unwrap());
+    check(&engine, dir.path(), |_| Box::new(engine.crash_images().next().unwrap()));
+}
+
+#[test]
+fn on_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = dir.path().join("db");
+    let engine = RocksEngine::open_with_unlogged_writes(db.clone(), small()).unwrap();
+    // A copy of the files is what a kill would leave, unless a flush or compaction changes them meanwhile.
+    check(&engine, dir.path(), |copy| {
+        let listing = || {
+            let files = fs::read_dir(&db).unwrap().flatten();
+            let mut files: Vec<_> =
+                files.map(|it| (it.file_name(), it.metadata().map(|it| it.len()).ok())).collect();
+            files.sort();
+            files
+        };
+        loop {
+            fs::create_dir(copy).unwrap();
+            let before = listing();
+            if before.iter().all(|(name, _)| fs::copy(db.join(name), copy.join(name)).is_ok())
+                && listing() == before
+            {
+                return Box::new(RocksEngine::open(copy, small()).unwrap());
+            }
+            fs::remove_dir_all(copy).unwrap();
+        }
+    });
+    engine.stop_compacting();
+    drop(engine);
+    assert_eq!(count(&RocksEngine::open(db, small()).unwrap(), Family::State), 1_020, "closing flushes");
+}
