@@ -289,7 +289,7 @@ impl World {
             snapshots,
             floor: None,
             clock: clock.clone(),
-            transport: Some(self.net.transport(number)),
+            transport: Some(dolomedes_raft::group::batch_heartbeats(self.net.transport(number))),
             bootstrap: first,
             options: self.options.clone(),
         };

@@ -202,6 +202,10 @@ impl Transport for PeerClient {
         Box::pin(async move { inner.call(PROTOCOL_VERSION, to, lane, request, deadline).await })
     }
 
+    fn cluster_version(&self) -> u32 {
+        Self::cluster_version(self)
+    }
+
     fn is_gone(&self, node: NodeNumber) -> Pending<bool> {
         let address = self.inner.book().get(&node).map(|entry| entry.address.clone());
         let looking = async move {

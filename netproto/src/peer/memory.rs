@@ -225,6 +225,10 @@ impl fmt::Debug for NodeTransport {
 }
 
 impl Transport for NodeTransport {
+    fn cluster_version(&self) -> u32 {
+        super::MAX_CLUSTER_VERSION
+    }
+
     fn call(
         &self,
         to: NodeNumber,

@@ -117,6 +117,21 @@ pub trait Transport: Send + Sync + fmt::Debug + 'static {
         deadline: Duration,
     ) -> Pending<Result<Bytes, PeerError>>;
 
+    /// A control call for a periodic heartbeat, which may wait briefly to share a request with others.
+    fn call_batched(
+        &self,
+        to: NodeNumber,
+        request: Bytes,
+        deadline: Duration,
+    ) -> Pending<Result<Bytes, PeerError>> {
+        self.call(to, Lane::Control, request, deadline)
+    }
+
+    /// A cluster version that all peers support.
+    fn cluster_version(&self) -> u32 {
+        PROTOCOL_VERSION
+    }
+
     /// Whether the process of `node` has exited, as shown by a refused connection. `false` if unknown.
     fn is_gone(&self, node: NodeNumber) -> Pending<bool>;
 

@@ -11,8 +11,10 @@ impl Client {
     /// # Errors
     /// See [`with_members`](Self::with_members).
     pub async fn ca_status(&self) -> Result<CaStatus, ClientError> {
-        self.with_meta(|channel| async move { AuthorityClient::new(channel).get_ca(GetCaRequest {}).await })
-            .await
+        self.with_meta(super::client::OnSilence::Wait, |channel| async move {
+            AuthorityClient::new(channel).get_ca(GetCaRequest {}).await
+        })
+        .await
     }
 
     /// Starts a rotation of the CA, or continues a prepared one, without waiting for its end.
@@ -21,9 +23,9 @@ impl Client {
     /// See [`with_members`](Self::with_members).
     pub async fn rotate_ca(&self, request: RotateCaRequest) -> Result<CaStatus, ClientError> {
         let request = &request;
-        self.with_meta(
-            |channel| async move { AuthorityClient::new(channel).rotate_ca(request.clone()).await },
-        )
+        self.with_meta(super::client::OnSilence::Wait, |channel| async move {
+            AuthorityClient::new(channel).rotate_ca(request.clone()).await
+        })
         .await
     }
 }

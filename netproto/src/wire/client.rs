@@ -17,6 +17,7 @@ use tonic::{Code, Response, Status, service::interceptor::InterceptedService, tr
 use super::{
     access::{Access, Credentials},
     dial::{self, DialError},
+    liveness,
     members::{Cause, Failures, Member, Members, POLL_INTERVAL},
     operations::{Operation, Operations},
     v1::{self, queues_client::QueuesClient},
@@ -42,6 +43,15 @@ pub const LEADER: &str = "dolomedes-leader";
 const MESSAGE_BYTES: usize = 8 << 20;
 /// Maximum number of queues in the leader cache.
 const MAX_CACHED_LEADERS: usize = 10_000;
+
+/// What a call does when its member is [silent](liveness).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OnSilence {
+    /// Tries the next member. The abandoned request may still be executed later, so that must be harmless.
+    MoveOn,
+    /// Waits until the connection times out.
+    Wait,
+}
 
 /// Client configuration.
 #[derive(Clone, Debug)]
@@ -162,27 +172,32 @@ impl Client {
     where
         F: Future<Output = Result<T, Status>>,
     {
-        self.with_members_from(&self.shared.favourite, call).await
+        self.with_members_from(&self.shared.favourite, OnSilence::Wait, call).await
     }
 
     /// As [`Self::with_leader`], for group 0.
-    pub(super) async fn with_meta<T, F>(&self, call: impl Fn(Connection) -> F) -> Result<T, ClientError>
+    pub(super) async fn with_meta<T, F>(
+        &self,
+        on_silence: OnSilence,
+        call: impl Fn(Connection) -> F,
+    ) -> Result<T, ClientError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.with_leader(&self.shared.meta, call).await
+        self.with_leader(&self.shared.meta, on_silence, call).await
     }
 
     /// As [`Self::with_members`], but starts with a group's leader, which is learnt from responses to forwarded calls.
     async fn with_leader<T, F>(
         &self,
         leader: &AtomicUsize,
+        on_silence: OnSilence,
         call: impl Fn(Connection) -> F,
     ) -> Result<T, ClientError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let answer = self.with_members_from(leader, call).await?;
+        let answer = self.with_members_from(leader, on_silence, call).await?;
         let told = answer.metadata().get(LEADER).and_then(|told| told.to_str().ok());
         if let Some(told) = told.and_then(|told| self.shared.members.given(told)) {
             leader.store(told, Ordering::Relaxed);
@@ -207,6 +222,7 @@ impl Client {
     async fn with_members_from<T, F>(
         &self,
         favourite: &AtomicUsize,
+        on_silence: OnSilence,
         call: impl Fn(Connection) -> F,
     ) -> Result<T, ClientError>
     where
@@ -222,12 +238,14 @@ impl Client {
         let held = favourite.load(Ordering::Relaxed);
         let first = held % all.len();
         let mut failed = false;
+        // Each is abandoned only once, because it may just be slow.
+        let mut abandoned = Vec::new();
         loop {
             let electing = begun.elapsed() < ELECTION;
             // The reasons why members failed verification.
             let mut distrusted = Vec::new();
             for at in members.order(first, all.len()) {
-                let Member { address, connection, timed_out } = &all[at];
+                let Member { address, connection, timed_out, .. } = &all[at];
                 let mut asked = CurrentMember {
                     favourite,
                     held,
@@ -241,7 +259,20 @@ impl Client {
                     continue;
                 }
                 // Boxed: the future has kilobytes, which every enclosing future would copy.
-                match timeout_at(end, Box::pin(call(connection.clone()))).await {
+                let answer = timeout_at(end, Box::pin(call(connection.clone())));
+                let may_move_on = on_silence == OnSilence::MoveOn && !abandoned.contains(&at);
+                let answer = tokio::select! {
+                    biased;
+                    answer = answer => answer,
+                    () = liveness::silence(&all, at), if may_move_on => {
+                        timed_out.store(true, Ordering::Relaxed);
+                        failures.record(at, Cause::Silent, format!("{address}: no answer"));
+                        abandoned.push(at);
+                        failed = true;
+                        continue;
+                    }
+                };
+                match answer {
                     Ok(Ok(answer)) => {
                         timed_out.store(false, Ordering::Relaxed);
                         asked.answered = true;
@@ -343,7 +374,10 @@ impl Client {
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let leader = self.leader_of(request.queue());
-        self.with_leader(&leader, |connection| call(queues_client(connection), request.clone())).await
+        self.with_leader(&leader, Q::ON_SILENCE, |connection| {
+            call(queues_client(connection), request.clone())
+        })
+        .await
     }
 }
 
@@ -384,13 +418,17 @@ pub(super) fn is_broken(status: &Status) -> bool {
 
 /// A request that should go to the leader of one queue's group.
 pub(super) trait QueueScoped: Clone {
+    const ON_SILENCE: OnSilence = OnSilence::MoveOn;
+
     /// The queue's name; empty if the request covers all queues.
     fn queue(&self) -> &str;
 }
 
 macro_rules! of_queue {
-    ($($request:ident: $field:ident),* $(,)?) => {
+    ($($request:ident: $field:ident $(=> $on_silence:ident)?),* $(,)?) => {
         $(impl QueueScoped for v1::$request {
+            $(const ON_SILENCE: OnSilence = OnSilence::$on_silence;)?
+
             fn queue(&self) -> &str {
                 &self.$field
             }
@@ -405,8 +443,8 @@ of_queue! {
     SetQueueStateRequest: queue,
     DropQueueRequest: queue,
     PutRequest: queue,
-    AttachRequest: queue,
-    ClaimRequest: queue,
+    AttachRequest: queue => Wait,
+    ClaimRequest: queue => Wait,
     RenewRequest: queue,
     CompleteRequest: queue,
     PendingRequest: queue,

@@ -13,6 +13,7 @@ use super::{
     access::{Access, Credentials},
     client::{ClientError, Connection},
     dial,
+    liveness::LastProbe,
     v1::{StatusReply, StatusRequest, cluster_client::ClusterClient},
 };
 use crate::peer::pinned::Renewal;
@@ -31,8 +32,9 @@ const MAX_MEMBERS: usize = 64;
 pub(super) struct Member {
     pub(super) address: String,
     pub(super) connection: Connection,
-    /// Whether the last connection attempt timed out.
+    /// Whether the last connection attempt timed out, or the member was silent.
     pub(super) timed_out: Arc<AtomicBool>,
+    pub(super) last_probe: Arc<LastProbe>,
 }
 
 /// The configured and discovered members. Cheap to clone.
@@ -142,7 +144,12 @@ impl Shared {
         let channel = dial::channel(address, self.access.tls(&self.renewal)?, self.connect)
             .ok_or_else(|| ClientError::Address(address.to_owned()))?;
         let connection = InterceptedService::new(channel, self.credentials.clone());
-        Ok(Member { address: address.to_owned(), connection, timed_out: Arc::default() })
+        Ok(Member {
+            address: address.to_owned(),
+            connection,
+            timed_out: Arc::default(),
+            last_probe: Arc::default(),
+        })
     }
 }
 

@@ -8,6 +8,7 @@ mod cluster;
 mod deliveries;
 mod dial;
 mod jobs;
+mod liveness;
 mod members;
 mod operations;
 mod producer;

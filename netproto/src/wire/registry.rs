@@ -118,7 +118,7 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.with_meta(|channel| {
+        self.with_meta(super::client::OnSilence::MoveOn, |channel| {
             call(RegistryClient::new(channel).max_decoding_message_size(MESSAGE_BYTES), request.clone())
         })
         .await
@@ -132,7 +132,7 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.with_meta(|channel| {
+        self.with_meta(super::client::OnSilence::MoveOn, |channel| {
             call(CheckpointsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES), request.clone())
         })
         .await

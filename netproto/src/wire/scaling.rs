@@ -11,9 +11,9 @@ impl Client {
     /// # Errors
     /// See [`with_members`](Self::with_members).
     pub async fn demand(&self) -> Result<Demand, ClientError> {
-        self.with_meta(
-            |channel| async move { ScalingClient::new(channel).get_demand(GetDemandRequest {}).await },
-        )
+        self.with_meta(super::client::OnSilence::Wait, |channel| async move {
+            ScalingClient::new(channel).get_demand(GetDemandRequest {}).await
+        })
         .await
     }
 }

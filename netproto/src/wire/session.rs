@@ -150,7 +150,11 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.with_meta(|channel| call(LocksClient::new(channel), request.clone())).await
+        // An acquire that is executed late would take the lock again.
+        self.with_meta(super::client::OnSilence::Wait, |channel| {
+            call(LocksClient::new(channel), request.clone())
+        })
+        .await
     }
 
     /// Opens a session and keeps it alive on the current tokio runtime.

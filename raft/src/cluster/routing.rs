@@ -19,9 +19,7 @@ use crate::{
 
 /// Timeout of a forwarded request.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Remaining timeout after a leader change. A live former leader responds at once.
-const DEPOSED_TIMEOUT: Duration = Duration::from_secs(1);
-/// Poll interval for leader changes.
+/// Poll interval for leader hints, which a node outside the group depends on.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl ClusterNode {
@@ -103,12 +101,20 @@ impl ClusterNode {
         }
     }
 
-    /// Returns a second after another node has replaced `leader`, when a response from it is no longer expected.
+    /// Returns when another node has replaced `leader` and a response from it is no longer expected. That is at once if it
+    /// was replaced for its silence, and a little more than one lease after a handover.
     pub async fn leader_replaced(&self, group: u32, leader: u64) {
-        while self.shared().leader(group).is_none_or(|now| now == leader) {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+        let shared = self.shared();
+        let Some(replica) = shared.groups.get(&group) else { return std::future::pending().await };
+        let mut changes = replica.watch_leader();
+        while shared.leader(group).is_none_or(|now| now == leader) {
+            if let Ok(Err(_)) = tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await {
+                // The replica has stopped.
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
         }
-        tokio::time::sleep(DEPOSED_TIMEOUT).await;
+        let patience = shared.options.group.times.election_max * 5 / 4;
+        tokio::time::sleep(patience.saturating_sub(replica.leader_silence(leader).unwrap_or_default())).await;
     }
 
     async fn ask_leader(

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::{Command, Refusal, item_keys, rounds};
+use super::{Command, Refusal, filtered_put, item_keys, rounds};
 
 /// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
 /// [`Reply`](super::Reply).
@@ -25,6 +25,8 @@ pub enum Extension {
     Adopt(rounds::Adopt),
     #[doc(hidden)]
     ClaimKeys(item_keys::ClaimKeys),
+    #[doc(hidden)]
+    FilteredPut(filtered_put::FilteredPut),
     /// Writes the checkpoint with this name.
     #[cfg(test)]
     Example(String),
@@ -52,6 +54,7 @@ impl Extension {
     pub fn since(&self) -> u32 {
         match *self {
             Self::SetAuthority(_) => 3,
+            Self::FilteredPut(_) => filtered_put::SINCE,
             Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) | Self::ClaimKeys(_) => {
                 rounds::SINCE
             }
@@ -92,6 +95,7 @@ impl Extension {
             Self::CompleteVisits(complete) => (3, complete.encode_to_vec()),
             Self::Adopt(adopt) => (4, adopt.encode_to_vec()),
             Self::ClaimKeys(claim) => (5, claim.encode_to_vec()),
+            Self::FilteredPut(put) => (6, put.encode_to_vec()),
         };
         EncodedExtension { number, body: body.into() }
     }
@@ -145,6 +149,7 @@ impl EncodedExtension {
             3 => prost::Message::decode(self.body.clone()).ok().map(Extension::CompleteVisits),
             4 => prost::Message::decode(self.body.clone()).ok().map(Extension::Adopt),
             5 => prost::Message::decode(self.body.clone()).ok().map(Extension::ClaimKeys),
+            6 => prost::Message::decode(self.body.clone()).ok().map(Extension::FilteredPut),
             _ => None,
         };
         // prost skips unknown fields, which would let replicas of different releases apply different commands.

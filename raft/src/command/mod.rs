@@ -7,6 +7,8 @@ mod cluster;
 mod coordination;
 mod extension;
 #[doc(hidden)]
+pub mod filtered_put;
+#[doc(hidden)]
 pub mod item_keys;
 mod queue;
 #[doc(hidden)]

@@ -124,6 +124,19 @@ impl RaftLogStorage<Types> for GroupLog {
         self.store.save_vote(&format::encode_vote(vote)).map_err(fatal)
     }
 
+    /// With this, openraft applies again at startup what the state machine has lost in a crash, even if there is no leader.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        committed.map_or(Ok(()), |id| self.store.save_committed(&format::encode_log_id(&id)).map_err(fatal))
+    }
+
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        let Some(mark) = self.store.read_committed().map_err(fatal)? else { return Ok(None) };
+        let committed = format::decode_log_id(&mark).map_err(damaged)?;
+        // The mark may be that of a snapshot whose installation was interrupted.
+        let held = self.read(committed.index..committed.index.saturating_add(1), READ_BYTES)?;
+        Ok(held.first().map(|entry| entry.log_id).filter(|id| *id == committed))
+    }
+
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = LogEntry> + OptionalSend,

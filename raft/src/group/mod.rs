@@ -6,6 +6,7 @@
 
 mod barrier;
 pub mod chunks;
+mod duplicates;
 pub mod format;
 mod generation;
 mod idle;
@@ -66,7 +67,7 @@ pub use self::{
     members::ChangeError,
     names::NamedQueue,
     queue::{MAX_COMMAND_BYTES, SubmitError},
-    rpc::{GroupHandler, Outdated},
+    rpc::{GroupHandler, Outdated, batch_heartbeats},
     settings::GroupTimeouts,
     status::{FollowerMetrics, GroupMetrics, GroupStatus, MembershipId},
 };
@@ -83,9 +84,6 @@ pub(crate) type Consensus = openraft::Raft<Types, GroupState>;
 
 /// Timeout for a sole voter's election at startup.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A leader without quorum contact for this many lease periods fails its pending commands.
-const QUORUM_TIMEOUT: u32 = 2;
 
 /// Limits of a group.
 #[derive(Clone, Debug)]
@@ -173,6 +171,9 @@ struct Inner {
     proposer: Mutex<Option<JoinHandle<()>>>,
     background: [JoinHandle<()>; 4],
     status: watch::Receiver<GroupStatus>,
+    /// Changes less often than `status`.
+    leader: watch::Receiver<Option<u64>>,
+    transport: Arc<dyn Transport>,
     endpoint: Arc<Endpoint>,
     outdated: watch::Sender<Outdated>,
     mark: GroupWatermark,
@@ -205,7 +206,9 @@ impl Group {
         let transport = transport.unwrap_or_else(|| Arc::new(network::NoPeers));
         let outdated = watch::Sender::new(Outdated::default());
         let stamper = Arc::new(Stamper::new(clock));
+        let contact = Arc::new(idle::Contact::new(times));
         let peers = Peers {
+            contact: contact.clone(),
             group,
             transport: transport.clone(),
             engine,
@@ -235,13 +238,15 @@ impl Group {
         let (stopping, stopped) = watch::channel(false);
         let (failed, failure) = watch::channel(None);
         let (telling, status) = watch::channel(GroupStatus::default());
+        let (telling_leader, leader) = watch::channel(None);
         let reporting = report_failure(raft.clone(), stopped.clone(), failed);
         let following = MetricsWatcher {
             raft: raft.clone(),
             shared: shared.clone(),
             stamper: stamper.clone(),
             status: telling,
-            timeout: times.election_max * QUORUM_TIMEOUT,
+            leader: telling_leader,
+            timeout: times.election_max,
             begun,
         };
         // One task, because both wake on every heartbeat, and a second task would wake a second thread.
@@ -259,17 +264,18 @@ impl Group {
             let mut stopped = stopped;
             let _ = stopped.wait_for(|stopping| *stopping).await;
         }));
-        let contact = Arc::new(idle::Contact::new(times));
         let idling = tokio::spawn(idle::run(raft.clone(), contact.clone(), leadership_switch.clone()));
         let inner = Inner {
             endpoint: Arc::new(Endpoint::new(
                 group,
                 raft.clone(),
-                transport,
+                transport.clone(),
                 snapshots,
                 stamper.clone(),
                 contact,
             )),
+            transport,
+            leader,
             outdated,
             raft,
             shared,
@@ -297,7 +303,11 @@ impl Group {
     /// # Errors
     /// See [`SubmitError`]; after [`SubmitError::Unknown`] the command may be applied or not.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
-        self.inner.queue.submit(command).await
+        queue::weight(&command)?;
+        match self.duplicate_candidates(&command) {
+            Some(candidates) => self.inner.queue.submit(self.without_duplicates(command, candidates)).await,
+            None => self.inner.queue.submit(std::future::ready(Ok(command))).await,
+        }
     }
 
     /// Like [`submit`](Self::submit), but fails if the queue is full. The command is queued on return, and the future
@@ -391,6 +401,11 @@ impl Group {
     /// Subscribes to changes of the leader and the applied index.
     pub fn watch(&self) -> watch::Receiver<GroupStatus> {
         self.inner.status.clone()
+    }
+
+    /// Subscribes to changes of the leader alone.
+    pub(crate) fn watch_leader(&self) -> watch::Receiver<Option<u64>> {
+        self.inner.leader.clone()
     }
 
     /// Subscribes to the applied index. It updates earlier than [`watch`](Self::watch), which goes through openraft's

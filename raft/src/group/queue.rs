@@ -92,18 +92,19 @@ pub(super) struct Queue {
 
 impl Queue {
     /// Submits `command`; waits while the queue is full. Once the future was polled and is dropped, the command may be
-    /// applied or not.
-    pub(super) async fn submit(&self, command: Command) -> Answer {
-        let bytes = weight(&command)?;
-        let wakes = !is_small_put(&command, bytes);
-        let receiver = {
+    /// applied or not. Its place in the log is taken before it is ready.
+    pub(super) async fn submit(&self, command: impl Future<Output = Result<Command, SubmitError>>) -> Answer {
+        let (receiver, wakes) = {
             let _turn = self.gate.lock().await;
+            let command = command.await?;
+            let bytes = weight(&command)?;
+            let wakes = !is_small_put(&command, bytes);
             let room = self.room.clone().acquire_many_owned(bytes as u32).await;
             let _room = room.map_err(|_| SubmitError::Closed)?;
             let (reply, receiver) = oneshot::channel();
             let queued = Queued { command, bytes, reply, _room };
             self.sender.send(queued).await.map_err(|_| SubmitError::Closed)?;
-            receiver
+            (receiver, wakes)
         };
         if wakes {
             self.wake.notify_one();
@@ -315,7 +316,7 @@ impl Proposer {
 }
 
 /// The command inside an idempotent request, or `command` itself.
-fn inner(command: &Command) -> &Command {
+pub(super) fn inner(command: &Command) -> &Command {
     match command {
         Command::Once { command, .. } => command,
         command => command,
@@ -333,7 +334,7 @@ fn refuse(replies: Vec<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>, why: Su
 }
 
 /// The approximate encoded size of a command.
-fn weight(command: &Command) -> Result<usize, SubmitError> {
+pub(super) fn weight(command: &Command) -> Result<usize, SubmitError> {
     let bytes = command_weight(command);
     if bytes > MAX_COMMAND_BYTES { Err(SubmitError::TooLarge { bytes }) } else { Ok(bytes) }
 }

@@ -32,6 +32,15 @@ impl Default for GroupTimeouts {
 }
 
 impl GroupTimeouts {
+    /// The default timeouts, scaled to this `election_max`.
+    pub fn scaled_to(election_max: Duration) -> Self {
+        let default = Self::default();
+        let factor = election_max.div_duration_f64(default.election_max);
+        let (heartbeat, election_min) =
+            (default.heartbeat.mul_f64(factor), default.election_min.mul_f64(factor));
+        Self { heartbeat, election_min, election_max }
+    }
+
     /// Long timeouts for a standalone node, where they only determine how often a thread wakes.
     pub(super) fn alone() -> Self {
         Self {

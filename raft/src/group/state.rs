@@ -3,7 +3,7 @@
 
 use std::{
     io, mem,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use dolomedes_storage::{
@@ -28,8 +28,9 @@ use super::{
     types::{LogEntry, LogId, Replies, Snapshot, SnapshotMeta, StoredMembership, Types},
 };
 use crate::{
+    cluster::META,
     codec,
-    machine::{Machine, Overlay, Records},
+    machine::{Machine, Overlay, Records, SeenFilter},
 };
 
 /// Maximum entries per chunk.
@@ -61,6 +62,14 @@ pub(super) struct Shared {
     pub(super) names: Names,
     /// An error from the background filter rebuild. It fails the next apply.
     damage: OnceLock<Error>,
+    /// That of the current generation.
+    seen_filter: Mutex<Arc<SeenFilter>>,
+}
+
+impl Shared {
+    pub(super) fn seen_filter(&self) -> Arc<SeenFilter> {
+        self.seen_filter.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
 }
 
 /// The machine of one group over its rows.
@@ -84,7 +93,8 @@ impl GroupState {
         let machine = Machine::new(group, position.generation);
         let applied = watch::Sender::new(position.applied.map_or(0, |id| id.index));
         let (names, damage) = (Names::default(), OnceLock::new());
-        let shared = Arc::new(Shared { engine, group, snapshots, applied, names, damage });
+        let seen_filter = Mutex::new(machine.seen_filter());
+        let shared = Arc::new(Shared { engine, group, snapshots, applied, names, damage, seen_filter });
         fill_filter(&shared, &machine)?;
         Ok(Self { shared, machine, records: Records::default(), position })
     }
@@ -160,8 +170,13 @@ impl GroupState {
         let queues_changed = overlay.queues_changed();
         let (mut batch, records) = overlay.finish();
         batch.put(Family::Meta, position_key(shared.group), self.position.encode());
-        // No sync: the log is synced and precedes this batch in the shared write-ahead log, so the entries can be reapplied.
-        shared.engine.write(batch, Durability::Buffered).map_err(fatal)?;
+        // After a crash the entries are applied again. They are purged only behind a snapshot, which makes these rows durable.
+        // Group 0 writes little, and a release that does not apply at startup needs its members after a rollback.
+        let written = match shared.group {
+            META => shared.engine.write(batch, Durability::Buffered),
+            _ => shared.engine.write_unlogged(batch),
+        };
+        written.map_err(fatal)?;
         self.records = records;
         if queues_changed {
             shared.names.changed();
@@ -233,6 +248,7 @@ impl RaftStateMachine<Types> for GroupState {
             "installed a snapshot from the leader"
         );
         self.machine = Machine::new(self.shared.group, self.position.generation);
+        *self.shared.seen_filter.lock().unwrap_or_else(PoisonError::into_inner) = self.machine.seen_filter();
         self.records = Records::default();
         self.shared.names.changed();
         self.publish_applied();

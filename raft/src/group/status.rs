@@ -137,6 +137,7 @@ pub(super) struct MetricsWatcher {
     pub(super) shared: Arc<Shared>,
     pub(super) stamper: Arc<Stamper>,
     pub(super) status: watch::Sender<GroupStatus>,
+    pub(super) leader: watch::Sender<Option<u64>>,
     /// Time without a quorum acknowledgement after which contact counts as lost.
     pub(super) timeout: Duration,
     pub(super) begun: Option<LeaderReadiness>,
@@ -159,6 +160,8 @@ impl MetricsWatcher {
                 self.prepare(begun, others).await;
             }
             self.status.send_if_modified(|present| std::mem::replace(present, status) != status);
+            self.leader
+                .send_if_modified(|present| std::mem::replace(present, status.leader) != status.leader);
             let changed = if status.leads {
                 let remaining = self.timeout.saturating_sub(silence).max(MIN_CHECK_INTERVAL);
                 tokio::select! {

@@ -51,13 +51,12 @@ impl GroupWatermark {
     pub(super) fn raise(&self) -> Result<()> {
         let Some(watermark) = &self.watermark else { return Ok(()) };
         let position = self.position()?;
-        self.log.sync().wait()?;
-        let mut watermark = watermark.lock().unwrap_or_else(PoisonError::into_inner);
-        if watermark.get(self.group) == Some(position) {
-            Ok(())
-        } else {
-            watermark.record([(self.group, position)])
+        let lock = || watermark.lock().unwrap_or_else(PoisonError::into_inner);
+        if lock().get(self.group) == Some(position) {
+            return Ok(());
         }
+        self.log.sync().wait()?;
+        lock().record([(self.group, position)])
     }
 
     /// Advances the watermark periodically.
@@ -70,7 +69,7 @@ impl GroupWatermark {
                 Ok(Err(error)) => tracing::warn!(%error, "cannot advance the durable watermark"),
                 Err(_) => return,
             }
-            tokio::time::sleep(INTERVAL).await;
+            crate::timer::next_tick(INTERVAL).await;
         }
     }
 }

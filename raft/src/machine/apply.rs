@@ -118,6 +118,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Extension::SetRounds(ref set) => self.set_rounds(set),
             Extension::Adopt(ref adopt) => self.adopt(adopt),
             Extension::ClaimKeys(ref claim) => self.claim_keys(claim),
+            Extension::FilteredPut(ref put) => self.put_filtered(put),
             Extension::CompleteVisits(ref with) => match with.complete() {
                 Some(Command::Complete { queue, consumer, completions, released_upto }) => {
                     self.complete(queue, consumer, &completions, released_upto, &with.visits)

@@ -9,6 +9,7 @@ mod checkpoint;
 mod claim;
 mod cluster;
 mod complete;
+mod duplicates;
 mod feed;
 mod forget;
 mod idempotent;

@@ -10,7 +10,7 @@ use super::{
     tables::Table,
 };
 use crate::{
-    command::{MessageId, NewMessage, PutStatus, QueueId, Refusal, Reply},
+    command::{MessageId, NewMessage, PutStatus, QueueId, Refusal, Reply, filtered_put::FilteredPut},
     machine::overlay::Overlay,
 };
 
@@ -19,12 +19,28 @@ use crate::{
 pub(super) struct SeenLookup {
     row: Vec<u8>,
     known: bool,
+    /// What the row gets if the message is accepted.
+    pub(super) value: &'static [u8],
+}
+
+/// Whether a message is within the limits.
+pub(super) fn is_valid(message: &NewMessage) -> bool {
+    (1..=limits::KEY_BYTES).contains(&message.key.len())
+        && message.priority <= limits::TOP_PRIORITY
+        && message.payload.len() <= limits::PAYLOAD_BYTES
 }
 
 impl ApplyContext<'_, '_> {
     pub(super) fn put(&mut self, id: QueueId, messages: &[NewMessage]) -> Result<Reply> {
+        self.put_remaining(id, messages, &vec![false; messages.len()])
+    }
+
+    /// The `removed` messages only use up their ids.
+    fn put_remaining(&mut self, id: QueueId, messages: &[NewMessage], removed: &[bool]) -> Result<Reply> {
         let first = self.ordinal;
-        self.ordinal = first.saturating_add(u32::try_from(messages.len()).unwrap_or(u32::MAX));
+        self.ordinal = first.saturating_add(u32::try_from(removed.len()).unwrap_or(u32::MAX));
+        let ordinals =
+            removed.iter().zip(first..).filter(|(removed, _)| !**removed).map(|(_, ordinal)| ordinal);
         if messages.len() > limits::PUT_MESSAGES {
             return Ok(Reply::Refused(Refusal::Invalid(format!(
                 "{} messages are put at once, at most {} are allowed",
@@ -36,7 +52,7 @@ impl ApplyContext<'_, '_> {
         let has_rounds = queue.rounds.is_some();
         let lookups = self.look_up(id, messages)?;
         let mut statuses = Vec::with_capacity(messages.len());
-        for ((message, lookup), ordinal) in messages.iter().zip(lookups).zip(first..) {
+        for ((message, lookup), ordinal) in messages.iter().zip(lookups).zip(ordinals) {
             let id_of = MessageId { index: self.index, ordinal };
             statuses.push(match message.fingerprint.filter(|_| has_rounds) {
                 Some(fingerprint) => self.put_recurring(id, id_of, fingerprint, message, lookup)?,
@@ -45,6 +61,19 @@ impl ApplyContext<'_, '_> {
         }
         self.update_state(id)?;
         Ok(Reply::Put(statuses))
+    }
+
+    pub(super) fn put_filtered(&mut self, put: &FilteredPut) -> Result<Reply> {
+        let Some((id, messages)) = put.remaining() else {
+            return Ok(Reply::Refused(Refusal::Invalid("the flags do not match the put".to_owned())));
+        };
+        let statuses = match self.put_remaining(id, &messages, &put.removed)? {
+            Reply::Put(statuses) => statuses,
+            refused => return Ok(refused),
+        };
+        let duplicates = &mut self.existing(id)?.counters.duplicates;
+        *duplicates = duplicates.saturating_add((put.removed.len() - messages.len()) as u64);
+        Ok(Reply::Put(put.statuses(statuses)))
     }
 
     /// Looks up all fingerprints in one read, skipping those that the Bloom filter rules out.
@@ -59,7 +88,7 @@ impl ApplyContext<'_, '_> {
                 rows.push(row.clone());
                 asked.push(at);
             }
-            lookups[at] = Some(SeenLookup { row, known: false });
+            lookups[at] = Some(SeenLookup { row, known: false, value: &[] });
         }
         let found = self.store.rows.get_many(Family::Seen, &rows)?;
         for (at, value) in asked.into_iter().zip(found) {
@@ -77,10 +106,7 @@ impl ApplyContext<'_, '_> {
         message: &NewMessage,
         lookup: Option<SeenLookup>,
     ) -> Result<PutStatus> {
-        let valid = (1..=limits::KEY_BYTES).contains(&message.key.len())
-            && message.priority <= limits::TOP_PRIORITY
-            && message.payload.len() <= limits::PAYLOAD_BYTES;
-        if !valid {
+        if !is_valid(message) {
             return Ok(PutStatus::Invalid);
         }
         let (tables, now) = (self.tables, self.now);
@@ -107,7 +133,7 @@ impl ApplyContext<'_, '_> {
             },
         )?;
         if let (Some(lookup), Some(fingerprint)) = (lookup, message.fingerprint) {
-            rows.put(Family::Seen, lookup.row, Vec::new());
+            rows.put(Family::Seen, lookup.row, lookup.value.to_vec());
             self.seen.insert(id, fingerprint);
         }
         let mut context = KeyContext { rows, tables, now, id, queue, name: &message.key, key, leased };

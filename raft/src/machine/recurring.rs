@@ -5,6 +5,7 @@ use dolomedes_storage::{Result, engine::Family};
 
 use super::{
     apply::ApplyContext,
+    duplicates::{FINAL, PLAIN_RANK},
     key_context::KeyContext,
     limits,
     put::SeenLookup,
@@ -100,7 +101,7 @@ impl ApplyContext<'_, '_> {
         message_id: MessageId,
         fingerprint: u128,
         message: &NewMessage,
-        lookup: Option<SeenLookup>,
+        mut lookup: Option<SeenLookup>,
     ) -> Result<PutStatus> {
         let hints = Recurring::of(&message.payload);
         let stored = |hints: &Recurring| {
@@ -109,6 +110,8 @@ impl ApplyContext<'_, '_> {
         };
         let named =
             hints.as_ref().map(|hints| NewMessage { payload: stored(hints).to_payload(), ..message.clone() });
+        let is_final = hints.as_ref().is_none_or(|hints| !hints.dependent && hints.rank <= PLAIN_RANK);
+        lookup.iter_mut().filter(|_| is_final).for_each(|lookup| lookup.value = FINAL);
         let status = self.put_one(id, message_id, named.as_ref().unwrap_or(message), lookup)?;
         let round = self.existing(id)?.round();
         if let (PutStatus::Accepted, Some(hints)) = (status, &hints) {
@@ -120,7 +123,7 @@ impl ApplyContext<'_, '_> {
             return Ok(status);
         }
         let Some(before) = self.tracked(id, fingerprint)? else { return Ok(status) };
-        let rank = hints.as_ref().map_or(before.rank.min(1), |hints| hints.rank);
+        let rank = hints.as_ref().map_or(before.rank.min(PLAIN_RANK), |hints| hints.rank);
         let (hints, mut row) = (hints.unwrap_or_else(|| Recurring::wrap(&message.payload)), before.clone());
         let of_put = if hints.dependent { hints.round } else { round };
         let is_better = rank > 0 && rank < row.rank;
@@ -219,7 +222,12 @@ impl ApplyContext<'_, '_> {
                     self.add_links_only(id, &key, limits::TOP_PRIORITY, payload)?;
                 }
             }
-            None => row.rank = rank,
+            None => {
+                if row.rank <= PLAIN_RANK && rank > PLAIN_RANK {
+                    self.clear_final(id, fingerprint)?;
+                }
+                row.rank = rank;
+            }
         }
         self.track(id, fingerprint, &row);
         if row.leads_to != led_to {
@@ -236,6 +244,14 @@ impl ApplyContext<'_, '_> {
             && self.forget(id, fingerprint, &row)?
         {
             self.release_target(id, row.leads_to)?;
+        }
+        Ok(())
+    }
+
+    fn clear_final(&mut self, id: QueueId, fingerprint: u128) -> Result<()> {
+        let (rows, row) = (&mut self.store.rows, self.tables.seen(id, fingerprint));
+        if rows.get(Family::Seen, &row)?.is_some_and(|value| value == FINAL) {
+            rows.put(Family::Seen, row, Vec::new());
         }
         Ok(())
     }

@@ -35,7 +35,7 @@ const SEED: u128 = 0x646f_6c6f_6d65_6465_7320_7365_656e_0001;
 
 /// A Bloom filter of fingerprints, shared by the state machine and the task that runs [`rebuild`](Self::rebuild).
 pub struct SeenFilter {
-    tables: Tables,
+    pub(super) tables: Tables,
     parts: [OnceLock<Part>; PARTS],
     /// Whether every row of the exact set is in the filter.
     complete: AtomicBool,

@@ -179,3 +179,18 @@ async fn a_new_leader_is_elected_soon_after_a_crash() {
     eprintln!("{kills} kills: p50 {:?}, p90 {:?}, p99 {:?}, most {:?}", at(50), at(90), at(99), at(100));
     cluster.agree().await;
 }
+
+/// A backup from the last surviving node depends on this.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crashed_node_has_its_applied_rows_again_without_a_quorum() {
+    let mut cluster = Cluster::new(3, GroupOptions::default()).await;
+    for _ in 0..5 {
+        cluster.count_somehow("n", &[1, 2, 3]).await;
+    }
+    cluster.agree().await;
+    let group = cluster.group(2).number();
+    let rows = cluster.rows(2, group);
+    let [left, ..] = [2, 1, 3].map(|node| cluster.crash(node, |unsynced| unsynced));
+    cluster.restart(2, left).await;
+    assert!(cluster.rows(2, group) == rows);
+}

@@ -45,3 +45,15 @@ async fn an_idle_leader_is_replaced_after_a_partition_or_a_disk_stall() {
         assert_eq!(cluster.count_somehow("n", &[leader]).await, (1, 1));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_that_share_a_heartbeat_fail_separately() {
+    let cluster = Cluster::of_groups(3, vec![1, 2, 3], GroupOptions::default()).await;
+    let lease = GroupTimeouts::default().election_max;
+    idle_for(&cluster, lease).await;
+    let term = cluster.metrics(1).term;
+    cluster.group_of(3, 2).shutdown().await.unwrap();
+    idle_for(&cluster, lease * 2).await;
+    assert_eq!(cluster.metrics(1).term, term);
+    assert_eq!(cluster.group_of(1, 2).idle_index(), None);
+}

@@ -9,7 +9,7 @@ use std::{
 
 use dolomedes_netproto::peer::memory::Net;
 use dolomedes_raft::group::{
-    Clock, Group, GroupHandler, GroupMetrics, GroupOptions, GroupStart, SubmitError,
+    Clock, Group, GroupHandler, GroupMetrics, GroupOptions, GroupStart, SubmitError, batch_heartbeats,
 };
 use dolomedes_storage::{
     engine::{Engine, Family},
@@ -78,6 +78,7 @@ impl Cluster {
         let shared: Arc<dyn Engine> = Arc::new(engine.clone());
         let sync = LogSync::start(shared.clone()).unwrap();
         let handler = Arc::new(GroupHandler::new());
+        let transport = batch_heartbeats(self.net.transport(node));
         let mut groups = BTreeMap::new();
         for number in &self.numbers {
             let start = GroupStart {
@@ -88,7 +89,7 @@ impl Cluster {
                 snapshots: dir.path().join("snapshots"),
                 floor: None,
                 clock: clock.clone(),
-                transport: Some(self.net.transport(node)),
+                transport: Some(transport.clone()),
                 bootstrap,
                 options: self.options.clone(),
             };

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use dolomedes_raft::{
-    command::{Command, Entry, QueueConfig, QueueId, Reply},
+    command::{Command, Entry, NewMessage, QueueConfig, QueueId, Reply, filtered_put::FilteredPut},
     machine::{
         Machine, Overlay, Records,
         read::{KeyInfo, PendingMessage, QueueInfo, State},
@@ -23,7 +23,7 @@ pub(super) const GROUP: u32 = 1;
 pub(super) const GENERATION: u64 = 0;
 
 /// Rules without any limit that matters.
-pub(super) fn config() -> QueueConfig {
+pub(crate) fn config() -> QueueConfig {
     QueueConfig {
         max_attempts: 3,
         max_lost: 3,
@@ -73,6 +73,7 @@ impl Node {
     pub(super) fn apply(&mut self, stamp: u64, commands: Vec<Command>) -> Vec<Reply> {
         self.index += 1;
         let entry = Entry { stamp, commands };
+        self.check_filtering(&entry);
         let mut overlay = Overlay::resume(&self.engine, std::mem::take(&mut self.records));
         let replies = self.machine.apply(&mut overlay, self.index, &entry).unwrap();
         let (batch, records) = overlay.finish();
@@ -81,6 +82,29 @@ impl Node {
         assert_eq!(replies.len(), entry.commands.len());
         check(&self.engine);
         replies
+    }
+
+    /// A put has the same reply and writes without the duplicates that a leader would remove.
+    fn check_filtering(&self, entry: &Entry) {
+        let [Command::Put { queue, messages }] = &entry.commands[..] else { return };
+        let filtered = FilteredPut::command(*queue, messages.clone(), self.duplicates(*queue, messages));
+        let outcome = |entry: &Entry| {
+            let mut overlay = Overlay::new(&self.engine);
+            (
+                Machine::new(GROUP, GENERATION).apply(&mut overlay, self.index, entry).unwrap(),
+                overlay.into_batch(),
+            )
+        };
+        assert_eq!(
+            outcome(&Entry { stamp: entry.stamp, commands: vec![filtered] }),
+            outcome(entry),
+            "{entry:?}"
+        );
+    }
+
+    pub(super) fn duplicates(&self, queue: QueueId, messages: &[NewMessage]) -> Vec<bool> {
+        let filter = self.machine.seen_filter();
+        filter.duplicates(&self.engine, queue, messages, &filter.candidates(queue, messages)).unwrap()
     }
 
     /// Applies one command.

@@ -2,7 +2,7 @@
 
 mod coordination;
 mod determinism;
-mod harness;
+pub(crate) mod harness;
 mod line;
 mod model;
 mod ops;

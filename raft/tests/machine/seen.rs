@@ -7,7 +7,10 @@ use dolomedes_raft::{
 };
 use dolomedes_storage::engine::{Durability, Engine};
 
-use super::harness::{GENERATION, GROUP, Node, config};
+use super::{
+    harness::{GENERATION, GROUP, Node, config},
+    transcripts::{Scenario, message},
+};
 
 fn put(queue: u64, fingerprints: impl Iterator<Item = u128>) -> Command {
     let messages = fingerprints.map(|fingerprint| NewMessage {
@@ -72,4 +75,39 @@ fn the_exact_set_decides_at_every_stage_of_the_filter() {
         [PutStatus::Accepted, PutStatus::Duplicate],
         "twice in one command"
     );
+}
+
+/// The harness also checks that removing them changes nothing.
+#[test]
+fn only_puts_that_change_nothing_are_removed_as_duplicates() {
+    let mut story = Scenario::new();
+    for line in [
+        "create q",
+        "attach 1",
+        "rounds q",
+        "put q a/visited#1",
+        "claim q w1 1x9",
+        "complete q w1 release a@5 4.0=done~1?of:1,memory:m,rank:3,links:1",
+        "put q a/plain#2 a/ranked#3?rank:3 a/dependent#4?round:0 a/dated#5?modified:7",
+    ] {
+        story.apply(line);
+    }
+    for (text, removed) in [
+        ("a/again#2", true),
+        ("a/new#9", false),
+        ("/invalid#2", false),
+        ("a/deeper#1?rank:4", true),
+        ("a/seed#1", false),
+        ("a/seed#1", true),
+        ("a/same#3?rank:3", true),
+        ("a/nearer#3?rank:2", false),
+        ("a/redirected#4?round:0", false),
+        ("a/linked#4", false),
+        ("a/linked#4", true),
+        ("a/dated#5?modified:7", true),
+        ("a/newer#5?modified:8", false),
+    ] {
+        assert_eq!(story.node.duplicates(1, &[message(text)]), [removed], "{text}");
+        story.apply(&format!("put q {text}"));
+    }
 }

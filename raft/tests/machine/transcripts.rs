@@ -11,6 +11,7 @@ use dolomedes_raft::command::{
     Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, Extension, LeaseRef,
     LeaseRefill, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId,
     QueueState, Reply, RequeueFrom, SetAuthority,
+    filtered_put::FilteredPut,
     item_keys::{ClaimKeys, KeyClaim},
     rounds::{Adopt, Adopted, CompleteVisits, Recurring, Schedule, SetRounds, Visit},
 };
@@ -86,7 +87,7 @@ pub(super) fn id(text: &str) -> MessageId {
 }
 
 /// `key/payload`, then any of `#fingerprint`, `+delay`, `!priority`.
-fn message(mut text: &str) -> NewMessage {
+pub(super) fn message(mut text: &str) -> NewMessage {
     if let Some(hints) = cut(&mut text, '?') {
         let plain = message(text);
         return NewMessage { payload: recurring(&plain.payload, hints).to_payload(), ..plain };
@@ -270,6 +271,12 @@ impl Scenario {
                 queue: self.queue(words.next()),
                 messages: words.rest().into_iter().map(message).collect(),
             },
+            "filtered" => {
+                let queue = self.queue(words.next());
+                let messages: Vec<_> = words.rest().into_iter().map(message).collect();
+                let duplicates = self.node.duplicates(queue, &messages);
+                FilteredPut::command(queue, messages, duplicates)
+            }
             "claim" => {
                 let (queue, consumer) = (self.queue(words.next()), self.consumer(words.next()));
                 let (keys, per_key) = {

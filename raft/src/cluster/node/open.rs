@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     command::{Bootstrapped, Command, FirstNode, Incarnation, Reply},
-    group::{Group, GroupStart, SubmitError},
+    group::{Group, GroupStart, SubmitError, batch_heartbeats},
     version::{self, MAX_CLUSTER_VERSION},
 };
 
@@ -53,7 +53,7 @@ pub(super) async fn open(
     let (watermark_path, db) = (dir.floor(), dir.db());
     let storage = tokio::task::spawn_blocking(move || {
         let floor = Watermark::open(watermark_path, identity.node_id)?;
-        Ok::<_, Error>((floor, RocksEngine::open(db, bounds)?))
+        Ok::<_, Error>((floor, RocksEngine::open_with_unlogged_writes(db, bounds)?))
     });
     let (floor, engine) = storage
         .await
@@ -71,6 +71,7 @@ pub(super) async fn open(
     let directory = Directory::open(identity.node_id, &config, dir.path(), peers.clone());
     let welcome = heartbeat::check_incarnation(&peers, identity.node_id, &config, &options.version, life);
     welcome.await.map_err(ClusterError::Start)?;
+    let transport = batch_heartbeats(Arc::new(peers.clone()));
     let mut groups = BTreeMap::new();
     for group in META..=config.groups {
         let start = GroupStart {
@@ -81,7 +82,7 @@ pub(super) async fn open(
             snapshots: dir.snapshots(),
             floor: Some(floor.clone()),
             clock: options.clock.clone(),
-            transport: Some(Arc::new(peers.clone())),
+            transport: Some(transport.clone()),
             bootstrap: identity.node_id == FIRST_NODE,
             options: options.group.clone(),
         };

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use dolomedes_netproto::peer::{Handler, Lane, NodeNumber, PeerStream, Pending, Transport};
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, future::join_all, stream};
 use openraft::raft::{StreamAppendResult, VoteResponse};
 use tokio::{
     runtime::Handle,
@@ -72,18 +72,34 @@ impl GroupHandler {
     fn find(&self, group: u32) -> Result<Arc<Endpoint>, String> {
         self.lock().get(&group).cloned().ok_or_else(|| format!("group {group} is not on this node"))
     }
-}
 
-impl Handler for GroupHandler {
-    fn call(&self, from: NodeNumber, _lane: Lane, request: Bytes) -> Pending<Result<Bytes, String>> {
-        let found = wire::decode_request(&request)
+    fn answer(&self, from: NodeNumber, request: &Bytes) -> Pending<Result<Bytes, String>> {
+        let found = wire::decode_request(request)
             .map_err(|error| error.to_string())
             .and_then(|(group, request)| Ok((self.find(group)?, request)));
         Box::pin(async move {
             let (endpoint, request) = found?;
-            // The transport may run on another runtime than consensus.
-            let runtime = endpoint.runtime.clone();
-            let answering = runtime.spawn(async move { endpoint.answer(from, request).await });
+            endpoint.answer(from, request).await
+        })
+    }
+}
+
+impl Handler for GroupHandler {
+    fn call(&self, from: NodeNumber, _lane: Lane, request: Bytes) -> Pending<Result<Bytes, String>> {
+        let answer: Pending<_> = match wire::decode_batch(&request) {
+            None => self.answer(from, &request),
+            Some(Ok(requests)) => {
+                let answers = join_all(requests.iter().map(|request| self.answer(from, request)));
+                Box::pin(async { Ok(wire::encode_answers(&answers.await)) })
+            }
+            Some(Err(error)) => return Box::pin(std::future::ready(Err(error.to_string()))),
+        };
+        // The transport may run on another runtime than consensus, which all groups of a node share.
+        let Some(runtime) = self.lock().values().next().map(|endpoint| endpoint.runtime.clone()) else {
+            return answer;
+        };
+        Box::pin(async move {
+            let answering = runtime.spawn(answer);
             answering.await.unwrap_or_else(|error| Err(format!("the request handler failed: {error}")))
         })
     }
@@ -185,6 +201,7 @@ impl Endpoint {
                 if answer.is_ok() {
                     self.stamper.hear(log_time);
                     self.contact.on_heartbeat(committed);
+                    self.contact.on_append(from);
                 }
                 Ok(wire::encode_appended(&answer))
             }
@@ -287,9 +304,10 @@ impl Endpoint {
 
     fn accept(&self, from: NodeNumber, stream: PeerStream) {
         let (raft, gate) = (self.raft.clone(), self.gate.clone());
-        let (failover, stamper) = (self.failover.clone(), self.stamper.clone());
+        let (failover, stamper, contact) =
+            (self.failover.clone(), self.stamper.clone(), self.contact.clone());
         let serving = self.runtime.spawn(async move {
-            take_appends(raft, gate, &stamper, from, stream).await;
+            take_appends(raft, gate, &stamper, &contact, from, stream).await;
             failover.on_stream_closed(from).await;
         });
         if let Some(before) = self.streams().insert(from, serving.abort_handle()) {
@@ -319,6 +337,7 @@ async fn take_appends(
     raft: Consensus,
     gate: Arc<RwLock<()>>,
     stamper: &Stamper,
+    contact: &Contact,
     from: NodeNumber,
     stream: PeerStream,
 ) {
@@ -349,6 +368,7 @@ async fn take_appends(
         let answer: StreamAppendResult<Types> = answer;
         if let (Ok(_), Some((_, log_time))) = (&answer, &pass) {
             stamper.hear(*log_time);
+            contact.on_append(from);
         }
         let sent = sender.send(wire::encode_appended(&answer)).await;
         drop(pass);

@@ -3,6 +3,7 @@
 //! their own lane.
 
 mod appends;
+mod batch;
 mod failover;
 mod handler;
 mod peer;
@@ -10,5 +11,5 @@ mod receive;
 mod send;
 pub mod wire;
 
-pub use self::{appends::Outdated, handler::GroupHandler};
+pub use self::{appends::Outdated, batch::batch_heartbeats, handler::GroupHandler};
 pub(super) use self::{handler::Endpoint, peer::Peers, receive::read_chunk};

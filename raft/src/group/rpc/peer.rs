@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use super::{
     super::{
+        idle::Contact,
         snapshot::SnapshotData,
         stamper::Stamper,
         types::{Snapshot, Types, Vote},
@@ -39,6 +40,7 @@ pub(in crate::group) struct Peers {
     /// Reports followers that have lost acknowledged entries.
     pub(in crate::group) outdated: watch::Sender<Outdated>,
     pub(in crate::group) stamper: Arc<Stamper>,
+    pub(in crate::group) contact: Arc<Contact>,
 }
 
 impl Peers {
@@ -50,7 +52,7 @@ impl Peers {
             self.outdated.clone(),
             self.stamper.clone(),
         );
-        Peer { appends, engine: self.engine.clone(), heartbeats }
+        Peer { appends, engine: self.engine.clone(), contact: self.contact.clone(), heartbeats }
     }
 }
 
@@ -70,6 +72,7 @@ impl RaftNetworkFactory<Types> for Peers {
 pub(in crate::group) struct Peer {
     appends: Appends,
     engine: Arc<dyn Engine>,
+    contact: Arc<Contact>,
     /// Whether this connection carries only heartbeats, which must not wait behind entries.
     heartbeats: bool,
 }
@@ -83,8 +86,12 @@ impl Peer {
     ) -> Result<T, RPCError<Types>> {
         let Appends { group, target, transport, .. } = &self.appends;
         let request = wire::encode_request(*group, request);
-        let answer: Bytes =
-            transport.call(*target, Lane::Control, request, deadline).await.map_err(failed)?;
+        let call = if self.heartbeats && self.contact.is_idle_heartbeat() {
+            transport.call_batched(*target, request, deadline)
+        } else {
+            transport.call(*target, Lane::Control, request, deadline)
+        };
+        let answer: Bytes = call.await.map_err(failed)?;
         read(&answer).map_err(|error| NetworkError::from_string(format!("node {target}: {error}")).into())
     }
 }

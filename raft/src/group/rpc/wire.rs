@@ -26,6 +26,7 @@ const OFFER: u8 = 5;
 const CHUNK: u8 = 6;
 const INSTALL: u8 = 7;
 const APPEND_STREAM: u8 = 8;
+const BATCH: u8 = 9;
 
 /// A Raft RPC.
 #[derive(Clone, Debug)]
@@ -239,6 +240,40 @@ pub fn decode_request(bytes: &Bytes) -> Result<(u32, Request), DecodeError> {
     };
     decoder.finish()?;
     Ok((group, request))
+}
+
+/// Encodes several outputs of [`encode_request`] as one request.
+pub(super) fn encode_batch(requests: &[Bytes]) -> Bytes {
+    let mut encoder = start(BATCH);
+    encoder.list(requests, |encoder, request| _ = encoder.bytes(request));
+    encoder.finish().into()
+}
+
+/// Decodes the output of [`encode_batch`]; `None` for any other request.
+pub(super) fn decode_batch(bytes: &Bytes) -> Option<Result<Vec<Bytes>, DecodeError>> {
+    let mut decoder = Decoder::new("a batch of Raft requests", bytes.strip_prefix(&[VERSION, BATCH])?);
+    let requests = decoder.list(|decoder| Ok(share(bytes, decoder.bytes()?)));
+    Some(requests.and_then(|requests| decoder.finish().map(|()| requests)))
+}
+
+/// Encodes the answer or refusal of each request in a batch.
+pub(super) fn encode_answers(answers: &[Result<Bytes, String>]) -> Bytes {
+    let mut encoder = Encoder::versioned(VERSION);
+    encoder.list(answers, |encoder, answer| match answer {
+        Ok(answer) => _ = encoder.bool(true).bytes(answer),
+        Err(reason) => _ = encoder.bool(false).str(reason),
+    });
+    encoder.finish().into()
+}
+
+/// Decodes the output of [`encode_answers`].
+pub(super) fn decode_answers(bytes: &Bytes) -> Result<Vec<Result<Bytes, String>>, DecodeError> {
+    let mut decoder = versioned("the answers to a batch", bytes)?;
+    let answers = decoder.list(|decoder| {
+        Ok(if decoder.bool()? { Ok(share(bytes, decoder.bytes()?)) } else { Err(decoder.str()?.to_owned()) })
+    })?;
+    decoder.finish()?;
+    Ok(answers)
 }
 
 /// Encodes the first frame of an append stream for `group`.

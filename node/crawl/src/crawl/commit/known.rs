@@ -1,4 +1,4 @@
-//! A node-local cache of the frontier's seen set. Most links are duplicates, and the cache keeps them out of the Raft log.
+//! A node-local cache of the frontier's seen set. Most links are duplicates, and the cache saves parsing them and looking them up.
 //! It stores whole fingerprints, so it has false negatives after an eviction but no false positives. The seen set in the
 //! state machine remains authoritative.
 

@@ -1,0 +1,67 @@
+//! Removes known duplicates from puts before they enter the log. The leader alone looks them up then, on a thread that does
+//! not apply entries.
+
+use std::future::Future;
+
+use tokio::runtime::Handle;
+
+use super::{Group, SubmitError, runtime::blocking_on};
+use crate::command::{
+    Command, NewMessage, QueueId,
+    filtered_put::{FilteredPut, SINCE},
+};
+
+/// Fewer possible duplicates do not pay for a thread switch.
+const MIN_CANDIDATES: usize = 16;
+
+impl Group {
+    /// The positions of the possible duplicates in `command`, if it is worth filtering.
+    pub(super) fn duplicate_candidates(&self, command: &Command) -> Option<Vec<usize>> {
+        let (queue, messages) = put_in(command).filter(|(_, messages)| messages.len() >= MIN_CANDIDATES)?;
+        if !self.inner.status.borrow().settled || self.inner.transport.cluster_version() < SINCE {
+            return None;
+        }
+        let candidates = self.inner.shared.seen_filter().candidates(queue, messages);
+        (candidates.len() >= MIN_CANDIDATES).then_some(candidates)
+    }
+
+    /// Starts the lookups at once, and yields a command with the same effect and reply.
+    pub(super) fn without_duplicates(
+        &self,
+        command: Command,
+        candidates: Vec<usize>,
+    ) -> impl Future<Output = Result<Command, SubmitError>> + use<> {
+        let shared = self.inner.shared.clone();
+        // The caller's threads have a lower priority than those of consensus.
+        let runtime = Handle::try_current().unwrap_or_else(|_| self.inner.runtime.clone());
+        let filtering = blocking_on(&runtime, move || {
+            let found = put_in(&command).map(|(queue, messages)| {
+                shared.seen_filter().duplicates(&*shared.engine, queue, messages, &candidates)
+            });
+            match found {
+                Some(Ok(duplicates)) if duplicates.contains(&true) => remove(command, duplicates),
+                // After a storage error, apply repeats the read and stops the group.
+                _ => command,
+            }
+        });
+        async { filtering.await.map_err(|_| SubmitError::Closed) }
+    }
+}
+
+/// The put that `command` is, alone or inside an idempotent request.
+fn put_in(command: &Command) -> Option<(QueueId, &[NewMessage])> {
+    match super::queue::inner(command) {
+        Command::Put { queue, messages } => Some((*queue, messages)),
+        _ => None,
+    }
+}
+
+fn remove(command: Command, duplicates: Vec<bool>) -> Command {
+    match command {
+        Command::Put { queue, messages } => FilteredPut::command(queue, messages, duplicates),
+        Command::Once { client, sequence, command } => {
+            Command::Once { client, sequence, command: Box::new(remove(*command, duplicates)) }
+        }
+        other => other,
+    }
+}
