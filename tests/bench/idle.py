@@ -18,6 +18,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 NODES = 3
+GROUPS = 4
 TIMEOUT_SECONDS = 120
 # Leaders are still being balanced, and sinks closed, when a command returns.
 SETTLE_SECONDS = 5
@@ -32,11 +33,11 @@ class Site(BaseHTTPRequestHandler):
 
 
 class Cluster:
-    def __init__(self, binary: str, cleanup: ExitStack) -> None:
+    def __init__(self, binary: str, cleanup: ExitStack, groups: int = GROUPS) -> None:
         self.binary, self.cleanup = binary, cleanup
         self.root = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="dolomedes-bench-")))
         self.nodes: list[subprocess.Popen[bytes]] = []
-        self.start_node()
+        self.start_node("--groups", str(groups))
         self.wait_until(lambda: self.has_voters(1))
         token = self.run("cluster", "token", "create", "--join").strip()
         address = json.loads(self.run("cluster", "status", "--json"))["nodes"][0]["address"]
@@ -105,13 +106,14 @@ def main() -> None:
     parser.add_argument("--binary", default="dolomedes")
     parser.add_argument("--seconds", type=float, default=60, help="length of each measurement (default: 60)")
     parser.add_argument("--jobs", type=int, default=20, help="jobs to finish in between (default: 20)")
+    parser.add_argument("--groups", type=int, default=GROUPS, help=f"Raft groups for queues (default: {GROUPS})")
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
     args = parser.parse_args()
     if not (1 <= args.seconds <= 86_400 and args.jobs >= 1):
         parser.error("--seconds must be between 1 and 86400, and --jobs at least 1")
     try:
         with ExitStack() as cleanup:
-            cluster = Cluster(args.binary, cleanup)
+            cluster = Cluster(args.binary, cleanup, args.groups)
             new = cluster.measure(args.seconds)
             cluster.finish_jobs(args.jobs)
             after_jobs = cluster.measure(args.seconds)

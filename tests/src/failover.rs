@@ -1,4 +1,4 @@
-//! Repeatedly kills or stops the leader of a queue's group, and measures how long writes are unavailable.
+//! Repeatedly kills, stops or freezes the leader of a queue's group, and measures how long writes are unavailable.
 
 use std::{
     sync::{
@@ -49,6 +49,25 @@ pub struct Failover {
 /// # Panics
 /// If the cluster does not recover.
 pub fn measure(cluster: &mut Cluster, times: u32, how: End) -> anyhow::Result<Failover> {
+    measure_fault(cluster, times, Fault::Ended(how))
+}
+
+/// As [`measure`], but suspends the leader with SIGSTOP until a write succeeds. The client is connected to the leader if
+/// `at_leader`, and otherwise knows only the followers at first.
+///
+/// # Errors
+/// As [`measure`].
+pub fn measure_frozen(cluster: &mut Cluster, times: u32, at_leader: bool) -> anyhow::Result<Failover> {
+    measure_fault(cluster, times, Fault::Frozen { at_leader })
+}
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Ended(End),
+    Frozen { at_leader: bool },
+}
+
+fn measure_fault(cluster: &mut Cluster, times: u32, fault: Fault) -> anyhow::Result<Failover> {
     let runtime = Runtime::new()?;
     // The client spawns its connection tasks on this runtime.
     let _inside = runtime.enter();
@@ -68,14 +87,24 @@ pub fn measure(cluster: &mut Cluster, times: u32, how: End) -> anyhow::Result<Fa
             }
             victim = leader;
         }
-        let gap = match how {
-            End::Killed => {
+        let gap = match fault {
+            Fault::Frozen { at_leader } => {
+                let client = if at_leader { client.clone() } else { without(cluster, &client, victim)? };
+                put += runtime.block_on(put_one(&client, put));
+                cluster.process(victim).halt();
+                let frozen = Instant::now();
+                put += runtime.block_on(put_one(&client, put));
+                let gap = frozen.elapsed();
+                cluster.kill(victim);
+                gap
+            }
+            Fault::Ended(End::Killed) => {
                 let died = Instant::now();
                 cluster.kill(victim);
                 put += runtime.block_on(put_one(&client, put));
                 died.elapsed()
             }
-            End::Stopped => {
+            Fault::Ended(End::Stopped) => {
                 let over = Arc::new(AtomicBool::new(false));
                 let writing = runtime.spawn(write_until(client.clone(), over.clone(), put));
                 cluster.stop(victim);
@@ -93,6 +122,12 @@ pub fn measure(cluster: &mut Cluster, times: u32, how: End) -> anyhow::Result<Fa
     let counts = runtime.block_on(client.describe_queue(QUEUE))?.counts.unwrap_or_default();
     gaps.sort();
     Ok(Failover { gaps, put, accepted: counts.accepted })
+}
+
+/// A client whose configured members are all but the node at `place`.
+fn without(cluster: &Cluster, client: &Client, place: usize) -> anyhow::Result<Client> {
+    let others = cluster.nodes.iter().enumerate().filter(|(at, _)| *at != place);
+    Ok(client.with_other_members(&others.map(|(_, node)| node.address.clone()).collect::<Vec<_>>())?)
 }
 
 /// Waits for a stable leader. Leadership is rebalanced after each kill, and killing a node that has just transferred it

@@ -11,7 +11,7 @@ use dolomedes_netproto::peer;
 use dolomedes_options::clock::Clock;
 use dolomedes_raft::{
     cluster::{ClusterNode, ClusterOptions, SecretStore, plan::PlanRules},
-    group::GroupOptions,
+    group::{GroupOptions, GroupTimeouts},
 };
 use dolomedes_server::{
     api,
@@ -79,6 +79,12 @@ pub(super) struct NodeArgs {
     /// Threads that replicate and apply log entries [default: half the cores, from 2 to 16]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     raft_threads: Option<u16>,
+    /// How long a silent leader keeps its lease, from 200ms to 10s; use the same on every node
+    ///
+    /// When a leader freezes or is cut off, writes pause for about 1.6 times this long. A short timeout also deposes leaders that
+    /// are only busy.
+    #[arg(long, value_name = "TIME", value_parser = election_timeout, default_value = "800ms")]
+    election_timeout: Duration,
     /// Save periodic cluster snapshots here; set it on every node, because the leader of group 0 takes them
     #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
     snapshots: Option<String>,
@@ -109,6 +115,13 @@ pub(super) struct NodeArgs {
 fn cache_size(text: &str) -> Result<usize, String> {
     let bytes = usize::try_from(dolomedes_options::units::bytes(text)?).unwrap_or(usize::MAX);
     if bytes < 1 << 20 { Err("expected at least 1MiB".to_owned()) } else { Ok(bytes) }
+}
+
+fn election_timeout(text: &str) -> Result<Duration, String> {
+    match dolomedes_options::units::millis(text)? {
+        ms @ 200..=10_000 => Ok(Duration::from_millis(ms)),
+        _ => Err("expected 200ms to 10s".to_owned()),
+    }
 }
 
 /// Runs the command.
@@ -178,7 +191,10 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let engine = RocksOptions::for_server();
     let options = ClusterOptions {
         clock: Arc::new(move || clock.now_ms()),
-        group: GroupOptions::default(),
+        group: GroupOptions {
+            times: GroupTimeouts::scaled_to(args.election_timeout),
+            ..GroupOptions::default()
+        },
         engine: RocksOptions {
             niceness: NICENESS,
             cache_bytes: args.cache_size.unwrap_or(engine.cache_bytes),

@@ -19,6 +19,8 @@ use self::web::Web;
 
 /// Hosts of the crawls without a politeness delay.
 const FAST_HOSTS: u32 = 200;
+/// Pages of the crawl that larger ones are compared with.
+const BASELINE_PAGES: u32 = 100_000;
 
 /// Benchmark `dolomedes crawl` on a synthetic web. DOLOMEDES_BIN selects another binary
 #[derive(Parser)]
@@ -35,6 +37,9 @@ enum Benchmark {
         /// Pages of the large crawl
         #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..))]
         pages: u32,
+        /// Add hosts of 500 pages each, instead of adding pages to the 200 hosts
+        #[arg(long)]
+        by_hosts: bool,
     },
 }
 
@@ -43,7 +48,16 @@ struct Measurement {
     seconds: f64,
     cpu_seconds: f64,
     server_cpu_seconds: f64,
+    usage: Usage,
+}
+
+/// The last sample of the crawler's process.
+#[derive(Default)]
+struct Usage {
     peak_kib: u64,
+    written_bytes: u64,
+    /// Calls that read a file, most of them for one block of RocksDB.
+    reads: u64,
 }
 
 impl Measurement {
@@ -57,7 +71,9 @@ impl Measurement {
             "seconds": rounded(self.seconds),
             "pages_per_second": (self.pages as f64 / self.seconds).round(),
             "cpu_us_per_page": (self.cpu_per_page() * 1e6).round(),
-            "peak_mib": self.peak_kib >> 10,
+            "peak_mib": self.usage.peak_kib >> 10,
+            "written_bytes_per_page": self.usage.written_bytes / self.pages,
+            "reads_per_page": rounded(self.usage.reads as f64 / self.pages as f64),
         })
     }
 }
@@ -67,7 +83,7 @@ async fn main() -> Result<()> {
     let report = match Benchmark::parse() {
         Benchmark::Broad { hosts } => {
             let web = Web { hosts, pages_per_host: 10 };
-            let (baseline, broad) = (fast_crawl(hosts * 10).await?, crawl(web, &[]).await?);
+            let (baseline, broad) = (fast_crawl(hosts * 10, FAST_HOSTS).await?, crawl(web, &[]).await?);
             let cores = std::thread::available_parallelism()?.get() as f64;
             // The default delay is one second.
             let politeness = f64::from(web.ideal_delays());
@@ -81,8 +97,10 @@ async fn main() -> Result<()> {
                 "share_of_allowed_rate": rounded(politeness.max(cpu) / broad.seconds),
             })
         }
-        Benchmark::Large { pages } => {
-            let (baseline, large) = (fast_crawl(100_000).await?, fast_crawl(pages).await?);
+        Benchmark::Large { pages, by_hosts } => {
+            let hosts = if by_hosts { pages.div_ceil(BASELINE_PAGES / FAST_HOSTS) } else { FAST_HOSTS };
+            let (baseline, large) =
+                (fast_crawl(BASELINE_PAGES, FAST_HOSTS).await?, fast_crawl(pages, hosts).await?);
             let ratio = rounded(large.cpu_per_page() / baseline.cpu_per_page());
             json!({"baseline": baseline.json(), "large": large.json(), "cpu_per_page_ratio": ratio})
         }
@@ -91,8 +109,8 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-async fn fast_crawl(pages: u32) -> Result<Measurement> {
-    crawl(Web { hosts: FAST_HOSTS, pages_per_host: pages.div_ceil(FAST_HOSTS) }, &["--delay", "0"]).await
+async fn fast_crawl(pages: u32, hosts: u32) -> Result<Measurement> {
+    crawl(Web { hosts, pages_per_host: pages.div_ceil(hosts) }, &["--delay", "0"]).await
 }
 
 /// Crawls all of `web`. The crawler's progress goes to stderr.
@@ -107,11 +125,11 @@ async fn crawl(web: Web, options: &[&str]) -> Result<Measurement> {
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
-    let (pid, mut peak_kib) = (child.id().context("the crawler did not start")?, 0);
+    let (pid, mut usage) = (child.id().context("the crawler did not start")?, Usage::default());
     let output = tokio::select! {
         output = child.wait_with_output() => output?,
         failed = server::serve(listener, web) => match failed.context("the server failed; raise `ulimit -n`")? {},
-        never = sample_memory(pid, &mut peak_kib) => match never {},
+        never = sample(pid, &mut usage) => match never {},
     };
     let (seconds, (own, children)) = (started.elapsed().as_secs_f64(), cpu_seconds()?);
     ensure!(output.status.success(), "the crawl failed: {}", output.status);
@@ -122,17 +140,22 @@ async fn crawl(web: Web, options: &[&str]) -> Result<Measurement> {
         seconds,
         cpu_seconds: children - children_before,
         server_cpu_seconds: own - own_before,
-        peak_kib,
+        usage,
     })
 }
 
-async fn sample_memory(pid: u32, peak_kib: &mut u64) -> std::convert::Infallible {
+async fn sample(pid: u32, usage: &mut Usage) -> std::convert::Infallible {
     let mut interval = tokio::time::interval(Duration::from_millis(100));
     loop {
         interval.tick().await;
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-        let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
-        *peak_kib = kib.and_then(|kib| kib.parse().ok()).unwrap_or(*peak_kib);
+        let text = ["status", "io"]
+            .map(|file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default());
+        let Usage { peak_kib, written_bytes, reads } = usage;
+        for (name, value) in [("VmHWM:", peak_kib), ("wchar:", written_bytes), ("syscr:", reads)] {
+            let words = text.iter().flat_map(|text| text.split_whitespace());
+            let found = words.skip_while(|word| *word != name).nth(1);
+            *value = found.and_then(|number| number.parse().ok()).unwrap_or(*value);
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! `dolomedes-failover`: measures how long writes are unavailable after a leader is killed or stopped.
+//! `dolomedes-failover`: measures how long writes are unavailable after a leader is killed, stopped or frozen.
 #![allow(clippy::print_stdout, reason = "the report goes to stdout")]
 
 use std::{process::ExitCode, time::Duration};
@@ -23,6 +23,12 @@ struct Options {
     /// Stop the leader gracefully with SIGTERM instead, and measure the slowest write during its shutdown
     #[arg(long)]
     stop: bool,
+    /// Freeze the leader with SIGSTOP instead, while the client talks to this node
+    #[arg(long, value_parser = ["leader", "follower"], conflicts_with = "stop")]
+    freeze: Option<String>,
+    /// Start the nodes with `--election-timeout 300ms`
+    #[arg(long)]
+    short_timeout: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -31,8 +37,16 @@ struct Options {
 fn main() -> anyhow::Result<ExitCode> {
     let options = Options::parse();
     let how = if options.stop { End::Stopped } else { End::Killed };
-    let failover::Failover { gaps, put, accepted } =
-        failover::measure(&mut Cluster::start(3), options.kills, how)?;
+    let mut cluster = Cluster::empty(false);
+    if options.short_timeout {
+        cluster.prepare = |node, _| _ = node.args(["--election-timeout", "300ms"]);
+    }
+    (0..3).for_each(|_| _ = cluster.join());
+    cluster.wait_for_voters(3);
+    let failover::Failover { gaps, put, accepted } = match &options.freeze {
+        Some(node) => failover::measure_frozen(&mut cluster, options.kills, node == "leader")?,
+        None => failover::measure(&mut cluster, options.kills, how)?,
+    };
     let at = |share: f64| -> u128 {
         let place = ((gaps.len() as f64 * share).ceil() as usize).clamp(1, gaps.len().max(1)) - 1;
         gaps.get(place).map_or(0, Duration::as_millis)
@@ -47,7 +61,13 @@ fn main() -> anyhow::Result<ExitCode> {
         println!(
             "{} leaders {}: writes unavailable for p50 {p50} ms, p99 {p99} ms, worst {worst} ms; {put} messages acknowledged, {accepted} stored",
             options.kills,
-            if options.stop { "stopped" } else { "killed" },
+            if options.freeze.is_some() {
+                "frozen"
+            } else if options.stop {
+                "stopped"
+            } else {
+                "killed"
+            },
         );
     }
     Ok(if accepted == put { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -35,6 +35,7 @@ fn benches_measure_and_leave_nothing() {
     let client = runtime.block_on(async { client(&cluster) });
     for bench in [
         ["queue", "--producers=4", "--consumers=2", "--queues=2"].as_slice(),
+        &["queue", "--producers=4", "--consumers=2", "--rate=100"],
         &["frontier", "--clients=2", "--hosts=50", "--seeds=300", "--links=2", "--duplicates=3"],
         &["lock", "--clients=4", "--locks=2"],
         &["watch", "--writers=3", "--watchers=2"],
@@ -53,7 +54,10 @@ fn benches_measure_and_leave_nothing() {
             "{result}"
         );
         match bench[0] {
-            "queue" => assert_eq!(number("completed"), number("messages"), "{result}"),
+            "queue" => {
+                assert_eq!(number("completed"), number("messages"), "{result}");
+                assert!(!bench.contains(&"--rate=100") || number("messages") <= 104.0, "{result}");
+            }
             "frontier" => {
                 assert_eq!(number("urls"), 300.0 + 2.0 * number("pages"), "{result}");
                 assert_eq!(number("duplicates"), 3.0 * number("pages"), "{result}");

@@ -191,6 +191,26 @@ fn any_member_answers_and_a_repeated_put_happens_once() {
 }
 
 #[test]
+fn a_write_to_a_frozen_leader_is_applied_once_by_the_next() {
+    let measured = dolomedes_tests::failover::measure_frozen(&mut Cluster::start(3), 1, true).unwrap();
+    assert!(measured.put >= 22 && measured.accepted == measured.put, "{measured:?}");
+}
+
+/// The deadline ends before the connection to the silent member would time out.
+#[test]
+fn a_client_moves_on_from_a_silent_member() {
+    let (cluster, silent) = (Cluster::insecure(1), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let members = [silent.local_addr().unwrap().to_string(), cluster.addresses()];
+    let options =
+        ClientOptions { deadline: Duration::from_secs(5), access: Access::Insecure, ..Default::default() };
+    runtime().block_on(async {
+        let client = Client::new(&members, options).unwrap();
+        client.create_queue("q", v1::QueueRules::default()).await.unwrap();
+        assert_eq!(client.put("q", vec![message(1)]).await.unwrap(), [v1::PutStatus::Accepted]);
+    });
+}
+
+#[test]
 fn a_stopped_node_transfers_leadership_and_restarts_from_its_directory() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader(0);
@@ -290,6 +310,7 @@ fn invalid_operations_are_rejected_with_a_reason() {
         Process::start(command).wait(TIMEOUT)
     };
     start("a", &[]).expect_code(2).says(&["--listen"]);
+    start("a", &["--election-timeout", "10ms"]).expect_code(2).says(&["200ms to 10s"]);
     start("a", &["--listen", "nonsense"]).expect_code(2).says(&["nonsense"]);
     start("a", &["--listen", "0.0.0.0:0", "--insecure"]).expect_code(2).says(&["loopback"]);
     start("a", &["--listen", "0.0.0.0:0"]).expect_code(2).says(&["--advertise"]);

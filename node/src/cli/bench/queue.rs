@@ -44,6 +44,9 @@ pub(super) struct QueueBench {
     /// Maximum unacknowledged messages per producer
     #[arg(long, value_name = "N", default_value_t = 24)]
     window: u32,
+    /// Publish this many messages per second, and count each latency from when its message was due [default: as fast as possible]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
     /// Number of queues to spread the load over; at most --consumers, if there are any
     #[arg(long, value_name = "N", default_value_t = 4)]
     queues: u32,
@@ -152,14 +155,23 @@ async fn produce(
     let mut flights = FuturesUnordered::new();
     let payload = Bytes::from(vec![b'x'; bench.size as usize]);
     let mut sent = u64::from(number);
+    // The producers take turns.
+    let turn = bench.rate.map(|rate| Duration::from_secs(1) / rate);
+    let mut due = turn.map(|turn| Instant::now() + turn * number);
     loop {
-        while flights.len() < bench.window.max(1) as usize && Instant::now() < end {
+        let has_room = |flying: usize| flying < bench.window.max(1) as usize;
+        while has_room(flights.len())
+            && let now = Instant::now()
+            && now < end
+            && due.is_none_or(|due| due <= now)
+        {
+            let since = due.unwrap_or(now);
+            due = turn.map(|turn| since + turn * bench.producers);
             let key = format!("key-{}", sent % bench.keys.max(1));
             sent = sent.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(7);
             let message =
                 v1::NewMessage { key: key.into(), payload: payload.clone(), ..v1::NewMessage::default() };
             flights.push(async move {
-                let since = Instant::now();
                 let status = if bench.no_batching {
                     let statuses =
                         Box::pin(client.put(queue, vec![message])).await.map_err(|error| error.to_string());
@@ -170,7 +182,13 @@ async fn produce(
                 (since, status)
             });
         }
-        let Some((since, status)) = flights.next().await else { return Ok(samples) };
+        let next = due.filter(|due| has_room(flights.len()) && Instant::now().max(*due) < end);
+        let (since, status) = tokio::select! {
+            biased;
+            Some(answered) = flights.next() => answered,
+            () = async { tokio::time::sleep_until(next.unwrap_or(end).into()).await }, if next.is_some() => continue,
+            else => return Ok(samples),
+        };
         match status {
             Ok(v1::PutStatus::Accepted) => {}
             Ok(status) => bail!("a message was not accepted: {}", status.as_str_name()),
@@ -268,6 +286,9 @@ fn result(bench: &QueueBench, puts: &Samples, publishing: f64, done: &Samples, c
         "queues": bench.queues,
         "batching": !bench.no_batching,
     });
+    if let Some(rate) = bench.rate {
+        result["wanted_rate"] = rate.into();
+    }
     if bench.consumers > 0 {
         result["completed"] = done.count.into();
         result["cycle_rate"] = (done.count as f64 / cycling.max(1e-9)).into();
