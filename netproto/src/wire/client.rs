@@ -441,7 +441,7 @@ of_queue! {
     ConfigureQueueRequest: queue,
     DescribeQueueRequest: queue,
     SetQueueStateRequest: queue,
-    DropQueueRequest: queue,
+    DropQueueRequest: queue => Wait,
     PutRequest: queue,
     AttachRequest: queue => Wait,
     ClaimRequest: queue => Wait,

@@ -1,11 +1,12 @@
 //! Removes known duplicates from puts before they enter the log. The leader alone looks them up then, on a thread that does
 //! not apply entries.
 
-use std::future::Future;
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    task::JoinHandle,
+};
 
-use tokio::runtime::Handle;
-
-use super::{Group, SubmitError, runtime::blocking_on};
+use super::{Group, runtime::blocking_on};
 use crate::command::{
     Command, NewMessage, QueueId,
     filtered_put::{FilteredPut, SINCE},
@@ -26,15 +27,12 @@ impl Group {
     }
 
     /// Starts the lookups at once, and yields a command with the same effect and reply.
-    pub(super) fn without_duplicates(
-        &self,
-        command: Command,
-        candidates: Vec<usize>,
-    ) -> impl Future<Output = Result<Command, SubmitError>> + use<> {
+    pub(super) fn without_duplicates(&self, command: Command, candidates: Vec<usize>) -> JoinHandle<Command> {
         let shared = self.inner.shared.clone();
         // The caller's threads have a lower priority than those of consensus.
-        let runtime = Handle::try_current().unwrap_or_else(|_| self.inner.runtime.clone());
-        let filtering = blocking_on(&runtime, move || {
+        let callers =
+            Handle::try_current().ok().filter(|it| it.runtime_flavor() == RuntimeFlavor::MultiThread);
+        blocking_on(callers.as_ref().unwrap_or(&self.inner.runtime), move || {
             let found = put_in(&command).map(|(queue, messages)| {
                 shared.seen_filter().duplicates(&*shared.engine, queue, messages, &candidates)
             });
@@ -43,8 +41,7 @@ impl Group {
                 // After a storage error, apply repeats the read and stops the group.
                 _ => command,
             }
-        });
-        async { filtering.await.map_err(|_| SubmitError::Closed) }
+        })
     }
 }
 

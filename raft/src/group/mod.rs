@@ -52,7 +52,7 @@ use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 
 use self::{
     barrier::ActiveBarrier,
-    queue::Queue,
+    queue::{Prepared, Queue},
     rpc::{Endpoint, Peers},
     snapshot::Snapshots,
     stamper::Stamper,
@@ -303,11 +303,12 @@ impl Group {
     /// # Errors
     /// See [`SubmitError`]; after [`SubmitError::Unknown`] the command may be applied or not.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
-        queue::weight(&command)?;
-        match self.duplicate_candidates(&command) {
-            Some(candidates) => self.inner.queue.submit(self.without_duplicates(command, candidates)).await,
-            None => self.inner.queue.submit(std::future::ready(Ok(command))).await,
-        }
+        let candidates = self.duplicate_candidates(&command);
+        let prepare = |command| match candidates {
+            Some(candidates) => Prepared::Running(self.without_duplicates(command, candidates)),
+            None => Prepared::Ready(command),
+        };
+        self.inner.queue.submit(command, prepare).await
     }
 
     /// Like [`submit`](Self::submit), but fails if the queue is full. The command is queued on return, and the future

@@ -11,6 +11,7 @@ use futures_util::{StreamExt, stream::FuturesOrdered};
 use openraft::{errors::ClientWriteError, impls::ProgressResponder, raft::ClientWriteResult};
 use tokio::{
     sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
+    task::JoinHandle,
     time::{Instant, sleep, sleep_until},
 };
 
@@ -71,8 +72,14 @@ pub enum SubmitError {
 
 type Answer = Result<Reply, SubmitError>;
 
-struct Queued {
-    command: Command,
+/// A command in the queue. The proposer waits for a running one, so that no caller can hold up the others.
+pub(super) enum Prepared {
+    Ready(Command),
+    Running(JoinHandle<Command>),
+}
+
+struct Queued<C = Prepared> {
+    command: C,
     bytes: usize,
     reply: oneshot::Sender<Answer>,
     /// Queue capacity, released with the reply.
@@ -92,19 +99,18 @@ pub(super) struct Queue {
 
 impl Queue {
     /// Submits `command`; waits while the queue is full. Once the future was polled and is dropped, the command may be
-    /// applied or not. Its place in the log is taken before it is ready.
-    pub(super) async fn submit(&self, command: impl Future<Output = Result<Command, SubmitError>>) -> Answer {
-        let (receiver, wakes) = {
+    /// applied or not. `prepare` runs when the command has room in the queue.
+    pub(super) async fn submit(&self, command: Command, prepare: impl FnOnce(Command) -> Prepared) -> Answer {
+        let bytes = weight(&command)?;
+        let wakes = !is_small_put(&command, bytes);
+        let receiver = {
             let _turn = self.gate.lock().await;
-            let command = command.await?;
-            let bytes = weight(&command)?;
-            let wakes = !is_small_put(&command, bytes);
             let room = self.room.clone().acquire_many_owned(bytes as u32).await;
             let _room = room.map_err(|_| SubmitError::Closed)?;
             let (reply, receiver) = oneshot::channel();
-            let queued = Queued { command, bytes, reply, _room };
+            let queued = Queued { command: prepare(command), bytes, reply, _room };
             self.sender.send(queued).await.map_err(|_| SubmitError::Closed)?;
-            (receiver, wakes)
+            receiver
         };
         if wakes {
             self.wake.notify_one();
@@ -124,10 +130,12 @@ impl Queue {
             let room = self.room.clone().try_acquire_many_owned(bytes as u32);
             let _room = room.map_err(|_| SubmitError::Overloaded)?;
             let (reply, receiver) = oneshot::channel();
-            self.sender.try_send(Queued { command, bytes, reply, _room }).map_err(|error| match error {
-                mpsc::error::TrySendError::Full(_) => SubmitError::Overloaded,
-                mpsc::error::TrySendError::Closed(_) => SubmitError::Closed,
-            })?;
+            self.sender.try_send(Queued { command: Prepared::Ready(command), bytes, reply, _room }).map_err(
+                |error| match error {
+                    mpsc::error::TrySendError::Full(_) => SubmitError::Overloaded,
+                    mpsc::error::TrySendError::Closed(_) => SubmitError::Closed,
+                },
+            )?;
             receiver
         };
         if wakes {
@@ -196,7 +204,19 @@ impl EntryBatch {
         }
     }
 
-    fn push(&mut self, queued: Queued) {
+    /// Adds a command, or returns it if it is not ready.
+    fn offer(
+        &mut self,
+        Queued { command, bytes, reply, _room }: Queued,
+    ) -> Option<Queued<JoinHandle<Command>>> {
+        match command {
+            Prepared::Ready(command) => self.push(Queued { command, bytes, reply, _room }),
+            Prepared::Running(command) => return Some(Queued { command, bytes, reply, _room }),
+        }
+        None
+    }
+
+    fn push(&mut self, queued: Queued<Command>) {
         if self.commands.is_empty() {
             self.since = Instant::now();
         }
@@ -223,11 +243,14 @@ impl Proposer {
         let mut open = true;
         let mut flights = FuturesOrdered::new();
         let mut batch = EntryBatch::new();
+        // The next command in order, while it is being prepared.
+        let mut next = None;
         loop {
-            while !batch.is_full()
+            while next.is_none()
+                && !batch.is_full()
                 && let Ok(queued) = self.receiver.try_recv()
             {
-                batch.push(queued);
+                next = batch.offer(queued);
             }
             let waiting = !batch.commands.is_empty();
             let worthwhile = flights.is_empty()
@@ -247,7 +270,7 @@ impl Proposer {
                 }
                 held = true;
             }
-            if !open && !waiting && flights.is_empty() {
+            if !open && !waiting && next.is_none() && flights.is_empty() {
                 return;
             }
             tokio::select! {
@@ -258,8 +281,9 @@ impl Proposer {
                 }
                 Some(()) = flights.next(), if !flights.is_empty() => {}
                 () = self.wake.notified(), if waiting && !batch.is_full() => {}
-                queued = self.receiver.recv(), if open && !waiting => match queued {
-                    Some(queued) => batch.push(queued),
+                ready = prepared(&mut next), if next.is_some() => ready.into_iter().for_each(|it| batch.push(it)),
+                queued = self.receiver.recv(), if open && !waiting && next.is_none() => match queued {
+                    Some(queued) => next = batch.offer(queued),
                     None => open = false,
                 },
                 _ = self.barrier.read(), if held => {}
@@ -315,6 +339,19 @@ impl Proposer {
     }
 }
 
+/// Takes the command out of `next` once it is ready, or refuses it if its task has failed. Safe to cancel.
+async fn prepared(next: &mut Option<Queued<JoinHandle<Command>>>) -> Option<Queued<Command>> {
+    let ended = (&mut next.as_mut()?.command).await;
+    let Queued { reply, _room, .. } = next.take()?;
+    match ended {
+        Ok(command) => Some(Queued { bytes: command_weight(&command), command, reply, _room }),
+        Err(_) => {
+            let _ = reply.send(Err(SubmitError::Closed));
+            None
+        }
+    }
+}
+
 /// The command inside an idempotent request, or `command` itself.
 pub(super) fn inner(command: &Command) -> &Command {
     match command {
@@ -334,7 +371,7 @@ fn refuse(replies: Vec<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>, why: Su
 }
 
 /// The approximate encoded size of a command.
-pub(super) fn weight(command: &Command) -> Result<usize, SubmitError> {
+fn weight(command: &Command) -> Result<usize, SubmitError> {
     let bytes = command_weight(command);
     if bytes > MAX_COMMAND_BYTES { Err(SubmitError::TooLarge { bytes }) } else { Ok(bytes) }
 }

@@ -1,7 +1,7 @@
 //! Finds the messages of a put that would only be counted as duplicates, so that they need not enter the log.
 //!
-//! A fingerprint leaves the seen set only while its message is [dependent](Recurring::dependent), so for any other the
-//! answer stays true until the put is applied.
+//! A fingerprint leaves the seen set only while its message is [dependent](Recurring::dependent), so any other is
+//! still a duplicate when the put is applied. If a visit raises its rank in between, the put counts as made before that visit.
 
 use dolomedes_storage::{
     Result,

@@ -44,5 +44,11 @@ async fn duplicates_are_counted_and_answered_but_not_logged() {
     let info = group.view(|reader, generation| State::new(reader, GROUP, generation).queue(queue)).unwrap();
     let counters = info.unwrap().counters;
     assert_eq!((counters.accepted, counters.duplicates), (101, 99));
+
+    // A caller that stops polling, like a stream whose client has frozen, holds up no later command.
+    let mut stalled = Box::pin(group.submit(put(0..102)));
+    let _ = futures_util::FutureExt::now_or_never(&mut stalled);
+    let later = tokio::time::timeout(std::time::Duration::from_secs(60), group.submit(put(101..102)));
+    assert_eq!(later.await.unwrap().unwrap(), Reply::Put(vec![PutStatus::Duplicate]));
     cluster.agree().await;
 }
