@@ -4,7 +4,6 @@ Usage: python cases.py BINARY [CASE...] [--site URL]
 """
 
 import json
-import select
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -390,7 +389,7 @@ def request_limit():
 
 @case
 def keep_alive_after_refusal():
-    """A reply that is sent before the body arrives must keep the connection usable, or say that it closes it."""
+    """A refusal keeps the connection usable. If the body does not arrive, it says that the connection closes."""
     api, gate = serve(), Gate(html("Held"))
     site = Site({"/": gate})
     for n in range(96):
@@ -398,10 +397,11 @@ def keep_alive_after_refusal():
     gate.wait(96)
     body = json.dumps({"url": site.url()}).encode()
     with closing(api.open("POST", "/v2/scrape", b"", {"Content-Length": len(body)})) as connection:
-        select.select([connection.sock], [], [], 1)
-        connection.send(body)
         response = connection.getresponse()
-        equal((response.status, json.load(response)["success"]), (429, False))
+        equal((response.status, response.headers["Connection"]), (429, "close"))
+    with closing(api.open("POST", "/v2/scrape", body)) as connection:
+        response = connection.getresponse()
+        equal((response.status, response.headers["Connection"], json.load(response)["success"]), (429, None, False))
         connection.request("GET", "/readyz")
         equal(connection.getresponse().status, 200)
 

@@ -2,11 +2,23 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::Poll,
     time::Duration,
 };
 
-use axum::{Extension, Router};
+use axum::{
+    Extension, Router,
+    body::{Body, HttpBody as _},
+    extract::Request,
+    middleware::{Next, from_fn},
+    response::Response,
+};
+use futures_util::{StreamExt as _, stream};
+use http::{HeaderValue, header::CONNECTION};
 use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -46,6 +58,7 @@ impl Activity {
 }
 
 pub(super) async fn serve(socket: TcpListener, tls: Option<watch::Receiver<TlsAcceptor>>, router: Router) {
+    let router = router.layer(from_fn(announce_close));
     let local_listener = socket.local_addr().is_ok_and(|address| address.ip().is_loopback());
     let mut connections: VecDeque<(AbortOnDropHandle<()>, Arc<()>)> = VecDeque::new();
     loop {
@@ -73,6 +86,25 @@ pub(super) async fn serve(socket: TcpListener, tls: Option<watch::Receiver<TlsAc
         });
         connections.push_front((AbortOnDropHandle::new(connection), users));
     }
+}
+
+/// hyper closes a connection whose request body was not read. Unless the reply says so, the client's next request is lost.
+async fn announce_close(request: Request, next: Next) -> Response {
+    if request.body().is_end_stream() {
+        return next.run(request).await;
+    }
+    let was_read = Arc::new(AtomicBool::new(false));
+    let at_end = was_read.clone();
+    let end = stream::poll_fn(move |_| {
+        at_end.store(true, Ordering::Relaxed);
+        Poll::Ready(None)
+    });
+    let mut response =
+        next.run(request.map(|body| Body::from_stream(body.into_data_stream().chain(end)))).await;
+    if !was_read.load(Ordering::Relaxed) {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 async fn respond(

@@ -86,7 +86,7 @@ fn a_job_takes_new_limits_and_seeds_and_reports_its_state() {
 
 #[test]
 fn deleted_jobs_and_drained_queues_give_their_disk_back() {
-    let usage = disk::run(&disk::Options { nodes: 1, jobs: 2, messages: 40_000 });
+    let usage = disk::run(&disk::Options { nodes: 1, jobs: 2, messages: 200_000 });
     assert!(usage.peak > 2 * usage.end, "{usage:?}");
 }
 
