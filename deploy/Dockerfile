@@ -3,8 +3,8 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN .ci/setup build \
-    && cargo build --release --locked --bin dolomedes \
-    && install --strip target/release/dolomedes /dolomedes
+    && cargo build --profile lto --locked --bin dolomedes \
+    && install --strip target/lto/dolomedes /dolomedes
 
 FROM debian:bookworm-slim
 RUN apt-get update \

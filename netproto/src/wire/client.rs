@@ -31,6 +31,8 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(20);
 /// An election normally ends within this time. Until then retries are quick, to reach the new leader promptly.
 const ELECTION: Duration = Duration::from_secs(2);
+/// Until then, a silent member is left on every attempt, so that it does not hold up a call that outlasts a slow election.
+const ABANDON_TIME: Duration = Duration::from_secs(6);
 /// The retry delay during an election.
 const ELECTION_PAUSE: Duration = Duration::from_millis(40);
 /// A member that is silent for longer is not tried first by the next call.
@@ -238,7 +240,7 @@ impl Client {
         let held = favourite.load(Ordering::Relaxed);
         let first = held % all.len();
         let mut failed = false;
-        // Each is abandoned only once, because it may just be slow.
+        // After `ABANDON_TIME` each is abandoned only once, because it may just be slow.
         let mut abandoned = Vec::new();
         loop {
             let electing = begun.elapsed() < ELECTION;
@@ -260,7 +262,8 @@ impl Client {
                 }
                 // Boxed: the future has kilobytes, which every enclosing future would copy.
                 let answer = timeout_at(end, Box::pin(call(connection.clone())));
-                let may_move_on = on_silence == OnSilence::MoveOn && !abandoned.contains(&at);
+                let may_move_on = on_silence == OnSilence::MoveOn
+                    && (begun.elapsed() < ABANDON_TIME || !abandoned.contains(&at));
                 let answer = tokio::select! {
                     biased;
                     answer = answer => answer,

@@ -79,7 +79,7 @@ pub(super) struct NodeArgs {
     /// Threads that replicate and apply log entries [default: half the cores, from 2 to 16]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     raft_threads: Option<u16>,
-    /// How long a silent leader keeps its lease, from 200ms to 10s; use the same on every node
+    /// How long a silent leader keeps its lease, from 200ms to 5s; use the same on every node
     ///
     /// When a leader freezes or is cut off, writes pause for about 1.6 times this long. A short timeout also deposes leaders that
     /// are only busy.
@@ -119,8 +119,9 @@ fn cache_size(text: &str) -> Result<usize, String> {
 
 fn election_timeout(text: &str) -> Result<Duration, String> {
     match dolomedes_options::units::millis(text)? {
-        ms @ 200..=10_000 => Ok(Duration::from_millis(ms)),
-        _ => Err("expected 200ms to 10s".to_owned()),
+        // An election must end before a client gives up.
+        ms @ 200..=5_000 => Ok(Duration::from_millis(ms)),
+        _ => Err("expected 200ms to 5s".to_owned()),
     }
 }
 

@@ -28,7 +28,7 @@ const ALIVE: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// This node does not lead the group; nothing was changed.
-    #[error("this node does not lead the group; the leader is {leader:?}")]
+    #[error("this node does not lead the group; {}", super::status::name_leader(*leader))]
     NotLeader {
         /// The leader, if known.
         leader: Option<u64>,

@@ -51,7 +51,7 @@ pub enum SubmitError {
     #[error("the group is closed")]
     Closed,
     /// This node does not lead the group, or cannot reach enough others; the command was not applied and never will be.
-    #[error("this node does not lead the group; the leader is {leader:?}")]
+    #[error("this node does not lead the group; {}", super::status::name_leader(*leader))]
     NotLeader {
         /// The leader, if known.
         leader: Option<u64>,

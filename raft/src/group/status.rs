@@ -86,6 +86,11 @@ pub struct GroupStatus {
     pub applied: Option<u64>,
 }
 
+/// For an error message.
+pub(super) fn name_leader(leader: Option<u64>) -> String {
+    leader.map_or_else(|| "no leader is known".to_owned(), |leader| format!("node {leader} does"))
+}
+
 pub(super) fn metrics(metrics: &RaftMetrics<Types>) -> GroupMetrics {
     let membership = metrics.membership_config.membership();
     let answered = |id: &u64| {

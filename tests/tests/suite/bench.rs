@@ -57,6 +57,7 @@ fn benches_measure_and_leave_nothing() {
             "queue" => {
                 assert_eq!(number("completed"), number("messages"), "{result}");
                 assert!(!bench.contains(&"--rate=100") || number("messages") <= 104.0, "{result}");
+                assert!(number("seconds") >= 1.0, "{result}");
             }
             "frontier" => {
                 assert_eq!(number("urls"), 300.0 + 2.0 * number("pages"), "{result}");

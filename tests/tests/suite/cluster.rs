@@ -310,7 +310,7 @@ fn invalid_operations_are_rejected_with_a_reason() {
         Process::start(command).wait(TIMEOUT)
     };
     start("a", &[]).expect_code(2).says(&["--listen"]);
-    start("a", &["--election-timeout", "10ms"]).expect_code(2).says(&["200ms to 10s"]);
+    start("a", &["--election-timeout", "10ms"]).expect_code(2).says(&["200ms to 5s"]);
     start("a", &["--listen", "nonsense"]).expect_code(2).says(&["nonsense"]);
     start("a", &["--listen", "0.0.0.0:0", "--insecure"]).expect_code(2).says(&["loopback"]);
     start("a", &["--listen", "0.0.0.0:0"]).expect_code(2).says(&["--advertise"]);

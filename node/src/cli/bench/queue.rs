@@ -117,7 +117,8 @@ async fn measure(
     while let Some(samples) = producing.join_next().await {
         puts.add(&samples.context("a producer failed")??)?;
     }
-    let publishing = begun.elapsed().as_secs_f64();
+    // At a low rate, the last message is due well before the end.
+    let publishing = (Instant::now().max(end) - begun).as_secs_f64();
     let mut done = Samples::new()?;
     if bench.consumers > 0 {
         tokio::select! {
@@ -129,7 +130,7 @@ async fn measure(
             }
         }
     }
-    let cycling = begun.elapsed().as_secs_f64();
+    let cycling = begun.elapsed().as_secs_f64().max(publishing);
     stop.store(true, Relaxed);
     while let Some(samples) = consuming.join_next().await {
         done.add(&samples.context("a consumer failed")??)?;
@@ -297,6 +298,9 @@ fn result(bench: &QueueBench, puts: &Samples, publishing: f64, done: &Samples, c
     result
 }
 
+/// The share of `--rate` that counts as reaching it.
+const REACHED_SHARE: f64 = 0.95;
+
 fn summary(result: &Value) -> String {
     let mut text = format!(
         "{:.0} messages/s published ({} in {:.1} s); {}",
@@ -305,6 +309,9 @@ fn summary(result: &Value) -> String {
         number(result, "seconds"),
         latencies(result),
     );
+    if number(result, "rate") < REACHED_SHARE * number(result, "wanted_rate") {
+        text.push_str(&format!("\nthe wanted rate of {} messages/s was not reached", result["wanted_rate"]));
+    }
     if result["cycle_rate"].is_number() {
         text.push_str(&format!(
             "\n{:.0} messages/s published, leased and acknowledged ({} in {:.1} s)",
