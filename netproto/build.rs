@@ -5,9 +5,10 @@ use std::{env, error::Error, fs, path::PathBuf};
 /// The node-to-node protocol, relative to `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The public API.
-const API: [&str; 15] = [
+const API: [&str; 16] = [
     "dolomedes/v1/queue.proto",
     "dolomedes/v1/cluster.proto",
+    "dolomedes/v1/placement.proto",
     "dolomedes/v1/authority.proto",
     "dolomedes/v1/jobs.proto",
     "dolomedes/v1/records.proto",
@@ -23,7 +24,9 @@ const API: [&str; 15] = [
     "dolomedes/v1/monitor.proto",
 ];
 /// Messages that the dashboard and `cluster health` show as JSON.
-const AS_JSON: [&str; 15] = [
+const AS_JSON: [&str; 17] = [
+    "NodePlacement",
+    "GroupMove",
     "HealthReply",
     "NodeHealth",
     "GroupHealth",

@@ -30,7 +30,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Mode {
-    /// Simulate one crawl and one cluster per seed, and stop at the first violation.
+    /// Simulate one crawl and two clusters per seed, and stop at the first violation.
     ///
     /// Exit code: 0 if every promise was kept, 1 if one was broken, 2 for a usage error.
     Sim(SimArgs),

@@ -8,7 +8,7 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use dolomedes_chaos::{
-    cluster,
+    cluster::{self, Layout},
     invariant::{Violation, text_of_panic},
     shrink::{Faults, shrink},
     sim,
@@ -49,13 +49,25 @@ enum Kind {
     Crawl,
     /// A cluster with a crawl, queue, locks and registry, under process, disk, clock and network faults.
     Cluster,
+    /// The same in four groups, which move between nodes as they join, drain and fail.
+    Placement,
+}
+
+impl Kind {
+    fn plural(self) -> &'static str {
+        match self {
+            Self::Crawl => "crawls",
+            Self::Cluster => "clusters",
+            Self::Placement => "clusters with moving groups",
+        }
+    }
 }
 
 /// Whether all promises were kept.
 pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io::Result<bool> {
     let kinds: &[Kind] = match &args.only {
         Some(kind) => std::slice::from_ref(kind),
-        None => &[Kind::Crawl, Kind::Cluster],
+        None => &[Kind::Crawl, Kind::Cluster, Kind::Placement],
     };
     let faults = args.faults.as_ref().map_or_else(Faults::default, |some| Faults::only(some.iter().copied()));
     for &kind in kinds {
@@ -104,7 +116,7 @@ pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io
         drop(progress);
         match kind {
             Kind::Crawl => writeln!(out, "{passed} crawls kept every promise:\n{crawls}")?,
-            Kind::Cluster => writeln!(out, "{passed} clusters kept every promise:\n{clusters}")?,
+            _ => writeln!(out, "{passed} {} kept every promise:\n{clusters}", kind.plural())?,
         }
     }
     Ok(true)
@@ -151,9 +163,10 @@ impl Run {
                     sim::run_with(seed, sim::Sabotage::None, faults);
                 Self { trace, violation, faults, covered: SimCoverage::Crawl(coverage) }
             }
-            Kind::Cluster => {
+            Kind::Cluster | Kind::Placement => {
+                let layout = if matches!(kind, Kind::Cluster) { Layout::OneGroup } else { Layout::Spread };
                 let cluster::SimResult { story: trace, coverage, faults, violation } =
-                    cluster::run_with(seed, cluster::Sabotage::None, faults)?;
+                    cluster::run_layout(layout, seed, cluster::Sabotage::None, faults)?;
                 Self { trace, violation, faults, covered: SimCoverage::Cluster(coverage) }
             }
         })
@@ -204,10 +217,7 @@ struct Progress {
 
 impl Progress {
     fn new(kind: Kind, seeds: u64) -> Self {
-        let what = match kind {
-            Kind::Crawl => "crawls",
-            Kind::Cluster => "clusters",
-        };
+        let what = kind.plural();
         let style = ProgressStyle::with_template("{pos} of {len} {msg} {wide_bar} {eta}");
         let bar = ProgressBar::new(seeds).with_message(what);
         Self { bar: style.map_or(bar.clone(), |style| bar.with_style(style)), what, printed: Instant::now() }

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use dolomedes_chaos::{
-    cluster::{self, Coverage, Sabotage},
+    cluster::{self, Coverage, Layout, Sabotage},
     shrink::{Faults, shrink},
 };
 
@@ -47,6 +47,29 @@ fn the_promises_are_kept() {
         coverage.add(&ended.coverage);
     }
     for what in REQUIRED_COVERAGE {
+        assert!(coverage.0.contains_key(what), "there were no {what}: {coverage}");
+    }
+}
+
+#[test]
+fn groups_that_move_keep_the_promises() {
+    let run = |seed| cluster::run_layout(Layout::Spread, seed, Sabotage::None, &Faults::default()).unwrap();
+    let mut coverage = Coverage::default();
+    for seed in 1..=25 {
+        let ended = run(seed);
+        let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
+        assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");
+        coverage.add(&ended.coverage);
+        assert!(seed > 1 || ended.story == run(seed).story, "the trace is not deterministic");
+    }
+    for what in [
+        "added nodes",
+        "drains",
+        "changes of voters",
+        "deleted replicas",
+        "refilled replicas",
+        "replaced nodes",
+    ] {
         assert!(coverage.0.contains_key(what), "there were no {what}: {coverage}");
     }
 }

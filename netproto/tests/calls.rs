@@ -1,6 +1,12 @@
 //! Client retries: transport failures are retried, and a member's rejections are not.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use dolomedes_netproto::wire::{Client, ClientError, ClientOptions};
@@ -34,18 +40,22 @@ fn say(mut respond: SendResponse<Bytes>, code: Code) {
 /// A member that ends the first queue call with `end`, and answers all others.
 async fn serve(listener: TcpListener, end: End) {
     let mut first = Some(end);
+    serve_with(listener, |is_queue_call| first.take_if(|_| is_queue_call).unwrap_or(End::Said(Code::Ok)))
+        .await;
+}
+
+/// A member that asks `end` about each call, with whether it is a queue call.
+async fn serve_with(listener: TcpListener, mut end: impl FnMut(bool) -> End) {
     let mut unanswered = Vec::new();
     loop {
         let (tcp, _) = listener.accept().await.unwrap();
         let mut connection = h2::server::handshake(tcp).await.unwrap();
         while let Some(Ok((request, mut respond))) = connection.accept().await {
-            let end = if request.uri().path().ends_with("/DescribeQueue") { first.take() } else { None };
-            match end {
-                Some(End::Reset(reason)) => respond.send_reset(reason),
-                Some(End::GoAway(reason)) => connection.abrupt_shutdown(reason),
-                Some(End::Said(code)) => say(respond, code),
-                Some(End::Silence) => unanswered.push(respond),
-                None => say(respond, Code::Ok),
+            match end(request.uri().path().ends_with("/DescribeQueue")) {
+                End::Reset(reason) => respond.send_reset(reason),
+                End::GoAway(reason) => connection.abrupt_shutdown(reason),
+                End::Said(code) => say(respond, code),
+                End::Silence => unanswered.push(respond),
             }
         }
     }
@@ -93,6 +103,24 @@ async fn an_unresponsive_member_is_not_tried_first_again() {
     // Whether the client gives up, or its caller.
     wait_in_vain(short, long).await;
     wait_in_vain(long, short).await;
+}
+
+#[tokio::test]
+async fn a_frozen_member_is_left_again_while_an_election_goes_on() {
+    let (frozen, electing) =
+        (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let members = [&frozen, &electing].map(|listener| listener.local_addr().unwrap().to_string());
+    let attempts = Arc::new(AtomicU32::new(0));
+    let counted = attempts.clone();
+    tokio::spawn(serve_with(frozen, move |is_queue_call| {
+        counted.fetch_add(is_queue_call.into(), Relaxed);
+        End::Silence
+    }));
+    // The election ends only after the client has returned to the frozen member.
+    tokio::spawn(serve_with(electing, move |is_queue_call| {
+        End::Said(if is_queue_call && attempts.load(Relaxed) < 2 { Code::Unavailable } else { Code::Ok })
+    }));
+    Client::new(&members, ClientOptions::default()).unwrap().describe_queue("q").await.unwrap();
 }
 
 #[tokio::test]

@@ -13,4 +13,5 @@ mod group_queue;
 mod group_snapshot;
 mod group_suite;
 mod machine;
+mod placement;
 mod upgrade;

@@ -1,7 +1,7 @@
 //! The data directory: its lock, identity and layout.
 //!
 //! It contains `LOCK` (with the running process's pid), `IDENTITY`, `FLOOR` ([`crate::watermark`]), `db`, `snapshots`,
-//! `spool` and `sinks`, and `UNFINISHED` during a restore.
+//! `spool` and `sinks`, `UNFINISHED` during a restore, and `PART` until a restored part has joined its cluster.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -19,6 +19,7 @@ const MAGIC: &[u8; 8] = b"DOLOMEID";
 /// The format version of the directory, its rows and the identity file. Format 1 predates the first release and is not
 /// supported.
 const FORMAT: u32 = 2;
+const PART: &str = "PART";
 /// A larger identity file is garbage, not worth reading.
 const MAX_IDENTITY_BYTES: u64 = 4096;
 
@@ -143,8 +144,26 @@ impl DataDir {
     /// Finishes [`begin`](Self::begin) by assigning the identity. Durable on return. The contents must already be durable.
     pub fn complete(mut self, identity: Identity) -> Result<()> {
         self.set_identity(identity)?;
-        let path = unfinished_file(&self.path);
-        fs::remove_file(&path).map_err(|error| Error::io("remove", &path, error))?;
+        remove_file(&unfinished_file(&self.path))?;
+        file::sync_dir(&self.path)
+    }
+
+    /// As [`complete`](Self::complete), for data that gets its identity by joining a cluster. `description` is stored in
+    /// [`part_file`](Self::part_file).
+    pub fn complete_part(self, description: &[u8]) -> Result<()> {
+        file::replace(&self.part_file(), description)?;
+        remove_file(&unfinished_file(&self.path))?;
+        file::sync_dir(&self.path)
+    }
+
+    /// The file that exists while the directory holds a part of a snapshot that no cluster has accepted yet.
+    pub fn part_file(&self) -> PathBuf {
+        self.path.join(PART)
+    }
+
+    /// Removes the [`part_file`](Self::part_file). Durable on return.
+    pub fn accept_part(&self) -> Result<()> {
+        remove_file(&self.part_file())?;
         file::sync_dir(&self.path)
     }
 
@@ -178,6 +197,7 @@ impl DataDir {
                 _ => {}
             }
         }
+        remove_file(&self.part_file())?;
         remove_file(&self.floor())?;
         remove_file(&self.identity_file())?;
         file::sync_dir(&self.path)
@@ -284,7 +304,7 @@ fn read_identity(dir: &Path) -> Result<Option<Identity>> {
     match File::open(&path).and_then(|file| file.take(MAX_IDENTITY_BYTES).read_to_end(&mut bytes)) {
         Ok(_) => Identity::decode(&path, &bytes).map(Some),
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            if holds_files(&dir.join("db"))? {
+            if holds_files(&dir.join("db"))? && !dir.join(PART).exists() {
                 return Err(Error::corrupt(
                     format!("`{}`", dir.display()),
                     "it holds data, but its IDENTITY file is missing",

@@ -11,7 +11,7 @@ use dolomedes_raft::{
 use fastrand::Rng;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Sabotage, world::World};
+use super::{CRAWL_GROUP, Layout, Sabotage, world::World};
 use crate::history::{Micros, Span};
 
 /// How long an answer may take.
@@ -25,6 +25,7 @@ const MAX_ATTEMPTS: u32 = 30;
 pub(super) struct Client {
     pub(super) world: Arc<World>,
     pub(super) rng: Rng,
+    pub(super) group: u32,
     /// The node it currently sends to.
     at: u64,
     /// The node it runs in, if any, and that node's incarnation.
@@ -35,13 +36,13 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(world: &Arc<World>) -> Self {
-        Self { world: world.clone(), rng: world.fork_rng(), at: 1, home: None, id: 0, sequence: 0 }
+    pub(super) fn new(world: &Arc<World>, group: u32) -> Self {
+        Self { world: world.clone(), rng: world.fork_rng(), group, at: 1, home: None, id: 0, sequence: 0 }
     }
 
-    /// A client that runs inside one incarnation of a node.
+    /// A client of the crawl that runs inside one incarnation of a node.
     pub(super) fn of(world: &Arc<World>, node: u64, incarnation: u64) -> Self {
-        Self { at: node, home: Some((node, incarnation)), ..Self::new(world) }
+        Self { at: node, home: Some((node, incarnation)), ..Self::new(world, CRAWL_GROUP) }
     }
 
     /// Whether its home node has stopped.
@@ -91,7 +92,7 @@ impl Client {
 
     async fn submit_until(&mut self, command: &Command, until: Option<Instant>) -> Option<Reply> {
         while !self.has_ended() && until.is_none_or(|until| Instant::now() < until) {
-            let Some((group, _)) = self.world.group(self.at) else {
+            let Some((group, _)) = self.world.group(self.at, self.group) else {
                 self.switch_node(None);
                 sleep(PAUSE).await;
                 continue;
@@ -100,7 +101,11 @@ impl Client {
             match self.round_trip(deadline, group.submit(command.clone())).await {
                 // A stopped node receives no replies.
                 Some(Ok(reply)) if !self.has_ended() => return Some(reply),
-                Some(Err(SubmitError::NotLeader { leader })) => self.switch_node(leader),
+                // A removed replica names its last leader for ever, which may name it in turn.
+                Some(Err(SubmitError::NotLeader { leader })) => {
+                    let doubts = self.world.layout == Layout::Spread && self.rng.u8(..4) == 0;
+                    self.switch_node(leader.filter(|_| !doubts));
+                }
                 Some(Err(SubmitError::Closed | SubmitError::Overloaded)) => self.switch_node(None),
                 Some(Ok(_) | Err(SubmitError::Unknown | SubmitError::TooLarge { .. })) | None => {
                     self.world.count("unknown outcomes", 1);
@@ -159,7 +164,7 @@ impl Client {
     ) -> Option<T> {
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline && !self.has_ended() {
-            if let Some((group, incarnation)) = self.world.group(self.at) {
+            if let Some((group, incarnation)) = self.world.group(self.at, self.group) {
                 let may_answer = match self.world.sabotage {
                     Sabotage::StaleReads => group.metrics().leads,
                     _ => matches!(self.round_trip(deadline, group.linearizable()).await, Some(Ok(()))),

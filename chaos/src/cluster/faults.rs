@@ -10,7 +10,7 @@ use fastrand::Rng;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    Sabotage,
+    CRAWL_GROUP, Layout, Sabotage, placement,
     world::{DiskContents, LINK_LATENCY, SYNC_LATENCY, TIMEOUT, World, stuck},
 };
 use crate::invariant::Violation;
@@ -43,7 +43,10 @@ pub(super) async fn inject(world: &Arc<World>, until: Instant) -> Result<(), Vio
             replacing = Some(tokio::spawn(replace(world.clone(), lost)));
             continue;
         }
-        inject_one(world, &mut rng).await?;
+        match &world.controller {
+            Some(controller) if rng.u8(..3) == 0 => controller.disturb(world, &mut rng).await?,
+            _ => inject_one(world, &mut rng).await?,
+        }
     }
     if let Some(replacing) = replacing {
         heal_all(world).await?;
@@ -137,10 +140,11 @@ async fn inject_one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> 
             world.set_clock(node, by_ms);
         }
         _ => {
-            if let Some((leader, group)) = world.leader()
+            let groups = world.layout.groups();
+            if let Some((leader, group)) = world.leader(groups[node as usize % groups.len()])
                 && leader != node
             {
-                world.trace(format!("node {leader} transfers leadership to {node}"));
+                world.trace(format!("node {leader} transfers group {} to {node}", group.number()));
                 let world = world.clone();
                 tokio::spawn(async move {
                     let transfer = timeout(CHANGE, group.transfer_leadership(node)).await;
@@ -208,9 +212,12 @@ async fn replace(world: Arc<World>, lost: u64) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Makes the next membership change of a replacement. Returns whether it is complete.
+/// Makes the next membership change of a replacement, unless the controller does. Returns whether it is complete.
 async fn has_taken_over(world: &World, lost: u64, fresh: u64) -> bool {
-    let Some((number, leader)) = world.leader() else { return false };
+    if world.layout == Layout::Spread {
+        return placement::has_left_all_groups(world, lost);
+    }
+    let Some((number, leader)) = world.leader(CRAWL_GROUP) else { return false };
     let metrics = leader.metrics();
     let is_member = |node| metrics.voters.contains(&node) || metrics.learners.contains(&node);
     let step = async {
@@ -238,7 +245,9 @@ async fn has_taken_over(world: &World, lost: u64, fresh: u64) -> bool {
 /// Heals all faults and waits for a leader.
 pub(super) async fn heal(world: &Arc<World>) -> Result<(), Violation> {
     heal_all(world).await?;
-    world.wait_for("a leader is elected", |world| world.leader().map(drop)).await
+    let all_are_led =
+        |world: &World| world.layout.groups().iter().try_for_each(|group| world.leader(*group).map(drop));
+    world.wait_for("a leader is elected", all_are_led).await
 }
 
 async fn heal_all(world: &Arc<World>) -> Result<(), Violation> {
@@ -246,6 +255,9 @@ async fn heal_all(world: &Arc<World>) -> Result<(), Violation> {
     world.net.heal();
     world.net.delay(LINK_LATENCY);
     world.net.lose(0);
+    if let Some(controller) = &world.controller {
+        controller.end_drains();
+    }
     // A restart clears a pending disk fault and keeps the data.
     for node in world.with_disk_faults() {
         world.crash(node, |unsynced| unsynced);

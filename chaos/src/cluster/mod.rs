@@ -2,12 +2,14 @@
 //! clients that record histories, all in one thread. Clocks, network, disks, websites and randomness are simulated, so the
 //! seed determines the trace and half an hour takes seconds.
 //!
-//! Sockets, RocksDB, the API, the membership controller, HTML and the real spool and sink files are left to the
+//! Sockets, RocksDB, the API, the shell of the membership controller, HTML and the real spool and sink files are left to the
 //! [drills](crate::drill). Votes are durable immediately, however slow the disk is.
 
+mod checks;
 mod client;
 mod faults;
 mod load;
+mod placement;
 mod world;
 
 use std::{collections::BTreeMap, fmt, io, sync::Arc, time::Duration};
@@ -21,6 +23,36 @@ use crate::{invariant::Violation, shrink::Faults};
 
 /// How long faults are injected, in simulated time.
 const FAULT_PERIOD: Duration = Duration::from_secs(30);
+
+/// The group of the crawl.
+const CRAWL_GROUP: u32 = 1;
+
+/// The groups of a simulated cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Layout {
+    /// One group, in which every node votes.
+    OneGroup,
+    /// Four groups, which the planner moves between nodes as they join, drain, fail and change zones.
+    Spread,
+}
+
+impl Layout {
+    fn groups(self) -> &'static [u32] {
+        match self {
+            Self::OneGroup => &[CRAWL_GROUP],
+            Self::Spread => &[0, CRAWL_GROUP, 2, 3],
+        }
+    }
+
+    /// The groups of the locks, the queue and the registers.
+    fn other_workloads(self) -> [u32; 3] {
+        match self {
+            Self::OneGroup => [CRAWL_GROUP; 3],
+            Self::Spread => [0, 2, 3],
+        }
+    }
+}
 
 /// A bug planted in the simulated disks or clients, to test the checkers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -111,6 +143,14 @@ pub fn run(seed: u64, sabotage: Sabotage) -> io::Result<SimResult> {
 /// # Errors
 /// Those of [`run`].
 pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<SimResult> {
+    run_layout(Layout::OneGroup, seed, sabotage, faults)
+}
+
+/// Like [`run_with`], for any layout.
+///
+/// # Errors
+/// Those of [`run`].
+pub fn run_layout(layout: Layout, seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<SimResult> {
     // Received snapshots are real files. A tmpfs makes syncing them cheap.
     let dir = tempfile::Builder::new().prefix("dolomedes-sim-").tempdir_in(
         match std::fs::metadata("/dev/shm") {
@@ -126,8 +166,13 @@ pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<Si
     // Elections take their random numbers from this thread.
     fastrand::seed(seed);
     let world = runtime.block_on(async {
-        let world =
-            Arc::new(World::new(Rng::with_seed(seed), dir.path().to_owned(), sabotage, faults.clone()));
+        let world = Arc::new(World::new(
+            Rng::with_seed(seed),
+            dir.path().to_owned(),
+            layout,
+            sabotage,
+            faults.clone(),
+        ));
         if let Err(violation) = simulate(&world).await {
             world.broke(violation);
         }
@@ -145,5 +190,8 @@ async fn simulate(world: &Arc<World>) -> Result<(), Violation> {
     faults::inject(world, until).await?;
     faults::heal(world).await?;
     load.finish(world).await?;
-    world.check_convergence().await
+    if let Some(controller) = &world.controller {
+        controller.settle(world).await?;
+    }
+    checks::convergence(world).await
 }

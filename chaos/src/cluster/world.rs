@@ -1,8 +1,7 @@
-//! The nodes of a simulated cluster with their disks and clocks, and the operations that start, crash and compare them.
+//! The nodes of a simulated cluster with their disks and clocks, and the operations that start and crash them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::ControlFlow,
     path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -14,7 +13,7 @@ use std::{
 use dolomedes_netproto::peer::memory::Net;
 use dolomedes_raft::group::{Group, GroupHandler, GroupMetrics, GroupOptions, GroupStart};
 use dolomedes_storage::{
-    engine::{Engine, Family},
+    engine::Engine,
     log::LogSync,
     memory::{Fault, MemoryEngine},
 };
@@ -24,7 +23,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Coverage, Sabotage, SimResult};
+use super::{
+    CRAWL_GROUP, Coverage, Layout, Sabotage, SimResult, checks,
+    placement::{self, Controller},
+};
 use crate::{
     crawler::Files,
     history::Micros,
@@ -32,7 +34,6 @@ use crate::{
     shrink::Faults,
 };
 
-const GROUP: u32 = 1;
 /// The sync latency of a healthy disk.
 pub(super) const SYNC_LATENCY: Duration = Duration::from_millis(2);
 /// The one-way latency of a healthy link.
@@ -40,7 +41,7 @@ pub(super) const LINK_LATENCY: Duration = Duration::from_millis(1);
 /// Time allowed for recovery once all faults are healed.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 /// How often node metrics are polled.
-const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum clock drift in parts per million, which is NTP's maximum correction.
 const DRIFT: i64 = 500;
 /// The true time at the start, in Unix milliseconds.
@@ -73,12 +74,12 @@ impl Disk {
 pub(super) type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 struct Node {
-    group: Group,
+    groups: BTreeMap<u32, Group>,
     clock: Clock,
     engine: MemoryEngine,
     files: Arc<Mutex<Files>>,
     disk: Arc<Disk>,
-    tasks: [AbortHandle; 2],
+    tasks: Vec<AbortHandle>,
     /// The incarnation number, unique across nodes.
     incarnation: u64,
     /// Whether a disk fault is pending, which allows the node to exit.
@@ -104,8 +105,6 @@ struct State {
     incarnations: u64,
     /// Faults generated so far, including omitted ones.
     faults: u32,
-    /// The leader of each term.
-    leaders: BTreeMap<u64, u64>,
     /// What happened, and when.
     trace: Vec<(Micros, String)>,
     coverage: Coverage,
@@ -116,12 +115,15 @@ struct State {
 pub(super) struct World {
     pub(super) net: Net,
     pub(super) sabotage: Sabotage,
+    pub(super) layout: Layout,
+    /// Present with [`Layout::Spread`].
+    pub(super) controller: Option<Controller>,
     faults: Faults,
     begun: Instant,
     dir: PathBuf,
     options: GroupOptions,
-    /// The initial number of nodes, all voters.
-    nodes: u64,
+    /// The number of voters per group.
+    voters: u64,
     /// Whether clocks have offsets and drift.
     clocks_differ: bool,
     rng: Mutex<Rng>,
@@ -131,7 +133,13 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(mut rng: Rng, dir: PathBuf, sabotage: Sabotage, faults: Faults) -> Self {
+    pub(super) fn new(
+        mut rng: Rng,
+        dir: PathBuf,
+        layout: Layout,
+        sabotage: Sabotage,
+        faults: Faults,
+    ) -> Self {
         // In half of the simulations snapshots follow each other closely.
         let options = match rng.bool() {
             true => GroupOptions::default(),
@@ -141,11 +149,26 @@ impl World {
         };
         let net = Net::new(rng.u64(..));
         net.delay(LINK_LATENCY);
-        let nodes = if rng.u8(..4) == 0 { 5 } else { 3 };
+        let voters = if rng.u8(..4) == 0 { 5 } else { 3 };
         let clocks_differ = rng.bool();
+        let controller = (layout == Layout::Spread).then(|| Controller::new(voters as usize));
         let (clocks, rng, state) = (Mutex::new(rng.fork()), Mutex::new(rng), Mutex::default());
         let begun = Instant::now();
-        Self { net, sabotage, faults, begun, dir, options, nodes, clocks_differ, rng, clocks, state }
+        Self {
+            net,
+            sabotage,
+            layout,
+            controller,
+            faults,
+            begun,
+            dir,
+            options,
+            voters,
+            clocks_differ,
+            rng,
+            clocks,
+            state,
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -211,21 +234,25 @@ impl World {
 
     /// Bootstraps the cluster on one node and adds the others.
     pub(super) async fn bootstrap(self: &Arc<Self>) -> Result<(), Violation> {
-        tokio::spawn(check_leaders(self.clone()));
-        for _ in 0..self.nodes {
+        tokio::spawn(checks::leaders(self.clone()));
+        for _ in 0..self.voters {
             let number = self.new_number();
             self.start(number, DiskContents::default(), number == 1).await?;
         }
-        let first =
-            self.wait_for("a leader is elected", |world| world.leader().map(|(_, group)| group)).await?;
-        for number in 2..=self.nodes {
+        if self.layout == Layout::Spread {
+            return placement::bootstrap(self).await;
+        }
+        let first = self
+            .wait_for("a leader is elected", |world| world.leader(CRAWL_GROUP).map(|(_, group)| group))
+            .await?;
+        for number in 2..=self.voters {
             first
                 .add_learner(number)
                 .await
                 .map_err(|error| stuck(format!("node {number} cannot join: {error}")))?;
         }
-        self.wait_for("the new nodes have caught up", World::caught_up).await?;
-        let voters = (1..=self.nodes).collect();
+        self.wait_for("the new nodes have caught up", |world| checks::caught_up(world, CRAWL_GROUP)).await?;
+        let voters = (1..=self.voters).collect();
         let changed = first.change_voters(voters, first.metrics().membership).await;
         changed.map_err(|error| stuck(format!("cannot promote the learners: {error}")))
     }
@@ -268,7 +295,7 @@ impl World {
         };
         let snapshots = self.dir.join(number.to_string());
         // What a crash may leave behind.
-        let left = snapshots.join(format!("g{GROUP}-{incarnation}"));
+        let left = snapshots.join(format!("g{CRAWL_GROUP}-{incarnation}"));
         std::fs::create_dir_all(left)
             .map_err(|error| stuck(format!("no directory for snapshots: {error}")))?;
         // Like a real node, read the system clock only at startup.
@@ -281,40 +308,51 @@ impl World {
             let passed = i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX);
             u64::try_from(DATE + passed + passed * drift / 1_000_000 + skew).unwrap_or_default()
         });
-        let start = GroupStart {
-            group: GROUP,
-            node: number,
-            engine: shared,
-            sync,
-            snapshots,
-            floor: None,
-            clock: clock.clone(),
-            transport: Some(dolomedes_raft::group::batch_heartbeats(self.net.transport(number))),
-            bootstrap: first,
-            options: self.options.clone(),
-        };
-        let group = Group::open(start).await.map_err(|error| {
-            violation("11: damage is found, and only damage", format!("node {number} cannot start: {error}"))
-        })?;
-        let handler = Arc::new(GroupHandler::new());
-        handler.add(&group);
+        let transport = dolomedes_raft::group::batch_heartbeats(self.net.transport(number));
+        let (handler, mut groups) = (Arc::new(GroupHandler::new()), BTreeMap::new());
+        for &group in self.layout.groups() {
+            let start = GroupStart {
+                group,
+                node: number,
+                engine: shared.clone(),
+                sync: sync.clone(),
+                snapshots: snapshots.clone(),
+                floor: None,
+                clock: clock.clone(),
+                transport: Some(transport.clone()),
+                bootstrap: first,
+                options: self.options.clone(),
+            };
+            let opened = Group::open(start).await.map_err(|error| {
+                violation(
+                    "11: damage is found, and only damage",
+                    format!("node {number} cannot start: {error}"),
+                )
+            })?;
+            handler.add(&opened);
+            groups.insert(group, opened);
+        }
         self.net.join(number, handler);
-        let failed = group.failed();
-        let world = self.clone();
-        let failing = tokio::spawn(async move {
-            let reason = failed.await;
-            world.died(number, incarnation, &reason);
-        });
-        let tasks = [turning, failing.abort_handle()];
+        let mut tasks = vec![turning];
+        for group in groups.values() {
+            let (world, failed) = (self.clone(), group.failed());
+            let failing = tokio::spawn(async move { world.died(number, incarnation, &failed.await) });
+            tasks.push(failing.abort_handle());
+            if self.layout == Layout::Spread {
+                let discarding =
+                    placement::discard_when_moved(self.clone(), group.clone(), number, incarnation);
+                tasks.push(tokio::spawn(discarding).abort_handle());
+            }
+        }
         let files = Arc::new(Mutex::new(files));
-        let node = Node { group, clock, engine, files, disk, tasks, incarnation, failing: false };
+        let node = Node { groups, clock, engine, files, disk, tasks, incarnation, failing: false };
         self.state().up.insert(number, node);
         self.trace(format!("node {number} is up"));
         Ok(())
     }
 
     /// Handles a fatal error in a node.
-    fn died(&self, number: u64, incarnation: u64, reason: &str) {
+    pub(super) fn died(&self, number: u64, incarnation: u64, reason: &str) {
         let expected = match self.state().up.get(&number) {
             Some(node) if node.incarnation == incarnation => node.failing,
             _ => return,
@@ -346,8 +384,8 @@ impl World {
         let (spooled, _) = files.crash(keep);
         self.count("lost records", spooled);
         self.state().down.insert(number, DiskContents { engine, files });
-        // Other tasks may still hold the group, but it can no longer reach its disk or the network.
-        drop(node.group);
+        // Other tasks may still hold the groups, but they can no longer reach the disk or the network.
+        drop(node.groups);
     }
 
     /// Restarts a node. Returns whether it was down.
@@ -387,9 +425,12 @@ impl World {
         self.state().replaced.iter().copied().collect()
     }
 
-    /// A node's group and incarnation.
-    pub(super) fn group(&self, number: u64) -> Option<(Group, u64)> {
-        self.state().up.get(&number).map(|node| (node.group.clone(), node.incarnation))
+    /// A node's replica of a group, and its incarnation.
+    pub(super) fn group(&self, number: u64, group: u32) -> Option<(Group, u64)> {
+        self.state()
+            .up
+            .get(&number)
+            .and_then(|node| Some((node.groups.get(&group)?.clone(), node.incarnation)))
     }
 
     /// A node's crawler files and incarnation.
@@ -440,22 +481,17 @@ impl World {
         state.set.insert(number);
     }
 
-    fn metrics(&self) -> Vec<(u64, GroupMetrics)> {
-        self.state().up.iter().map(|(number, node)| (*number, node.group.metrics())).collect()
+    /// The metrics of a group on every node that is up.
+    pub(super) fn metrics(&self, group: u32) -> Vec<(u64, GroupMetrics)> {
+        let of = |(number, node): (&u64, &Node)| Some((*number, node.groups.get(&group)?.metrics()));
+        self.state().up.iter().filter_map(of).collect()
     }
 
-    /// The leader of the newest term.
-    pub(super) fn leader(&self) -> Option<(u64, Group)> {
-        let leads = self.metrics().into_iter().filter(|(_, metrics)| metrics.leads);
+    /// The leader of a group's newest term.
+    pub(super) fn leader(&self, group: u32) -> Option<(u64, Group)> {
+        let leads = self.metrics(group).into_iter().filter(|(_, metrics)| metrics.leads);
         let (number, _) = leads.max_by_key(|(_, metrics)| metrics.term)?;
-        Some((number, self.group(number)?.0))
-    }
-
-    /// Whether every node has applied the longest log.
-    fn caught_up(&self) -> Option<()> {
-        let metrics = self.metrics();
-        let last = metrics.iter().map(|(_, metrics)| metrics.last).max()?;
-        metrics.iter().all(|(_, metrics)| metrics.applied == last).then_some(())
+        Some((number, self.group(number, group)?.0))
     }
 
     /// Waits until `found` finds something.
@@ -470,80 +506,18 @@ impl World {
                 return Ok(found);
             }
             if Instant::now() > deadline {
-                for (number, metrics) in self.metrics() {
-                    self.trace(format!("node {number}: {metrics:?}"));
+                for &group in self.layout.groups() {
+                    for (number, metrics) in self.metrics(group) {
+                        self.trace(format!("group {group} on node {number}: {metrics:?}"));
+                    }
                 }
                 return Err(stuck(format!("timed out after {} s waiting until {what}", TIMEOUT.as_secs())));
             }
             sleep(CHECK_INTERVAL).await;
         }
     }
-
-    /// Waits until all nodes have caught up, then compares their state.
-    pub(super) async fn check_convergence(&self) -> Result<(), Violation> {
-        self.wait_for("all nodes have applied everything", World::caught_up).await?;
-        let mut first: Option<(u64, Vec<Row>)> = None;
-        for number in self.up() {
-            let Some((group, _)) = self.group(number) else { continue };
-            let rows = rows(&group).map_err(|error| violation(SAME, format!("node {number}: {error}")))?;
-            let Some((other, theirs)) = &first else {
-                first = Some((number, rows));
-                continue;
-            };
-            if let Some(place) = rows.iter().zip(theirs).position(|(one, another)| one != another) {
-                let text =
-                    format!("nodes {other} and {number} differ: {:?} and {:?}", theirs[place], rows[place]);
-                return Err(violation(SAME, text));
-            }
-            if rows.len() != theirs.len() {
-                let text = format!("node {other} has {} rows and node {number} {}", theirs.len(), rows.len());
-                return Err(violation(SAME, text));
-            }
-        }
-        Ok(())
-    }
-}
-
-const SAME: &str = "10: all nodes come to the same";
-
-type Row = (Family, Vec<u8>, Vec<u8>);
-
-/// A node's rows without their generation prefix, which changes when a snapshot is installed.
-fn rows(group: &Group) -> dolomedes_storage::Result<Vec<Row>> {
-    group.view(|reader, generation| {
-        let prefix = |generation: u64| [&GROUP.to_be_bytes()[..], &generation.to_be_bytes()].concat();
-        let (from, to) = (prefix(generation), prefix(generation + 1));
-        let mut rows = Vec::new();
-        for family in [Family::State, Family::Seen] {
-            reader.scan(family, &from, &to, &mut |key, value| {
-                rows.push((family, key[from.len()..].to_vec(), value.to_vec()));
-                ControlFlow::Continue(())
-            })?;
-        }
-        Ok(rows)
-    })
 }
 
 pub(super) fn stuck(text: String) -> Violation {
     violation("14: all comes to its end", text)
-}
-
-/// Checks continuously that no term has two leaders.
-async fn check_leaders(world: Arc<World>) {
-    let mut led = None;
-    loop {
-        for (number, metrics) in world.metrics().into_iter().filter(|(_, metrics)| metrics.leads) {
-            let first = *world.state().leaders.entry(metrics.term).or_insert(number);
-            if first != number {
-                let text = format!("nodes {first} and {number} both lead in term {}", metrics.term);
-                world.broke(violation("1: one leader in each term", text));
-            }
-            if led.is_none_or(|led| metrics.term > led) {
-                led = Some(metrics.term);
-                world.trace(format!("node {number} leads in term {}", metrics.term));
-                world.count("leaders", 1);
-            }
-        }
-        sleep(CHECK_INTERVAL).await;
-    }
 }

@@ -11,6 +11,7 @@ mod jobs;
 mod liveness;
 mod members;
 mod operations;
+mod placement;
 mod producer;
 mod put_stream;
 mod queues;

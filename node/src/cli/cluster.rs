@@ -2,6 +2,7 @@
 
 pub(super) mod health;
 mod node_ref;
+mod placement;
 mod remove;
 mod rotate_ca;
 mod status;
@@ -15,6 +16,7 @@ use dolomedes_netproto::wire::v1;
 use self::{
     health::HealthArgs,
     node_ref::NodeRef,
+    placement::PlacementArgs,
     remove::RemoveArgs,
     rotate_ca::RotateCaArgs,
     status::{Report, node_as_json, node_as_text},
@@ -54,6 +56,8 @@ enum ClusterCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Show which nodes hold which groups, or choose how groups are placed
+    Placement(PlacementArgs),
     /// Remove a node permanently; it stops, and its ID is never reused
     Remove(RemoveArgs),
     /// Move a node's leaderships and hosts to other nodes, and its votes if there is a spare node
@@ -103,6 +107,7 @@ async fn execute(command: ClusterCommand) -> anyhow::Result<Exit> {
             let line = |node| if json { node_as_json(node).to_string() } else { node_as_text(node) };
             status.nodes.iter().map(line).collect::<Vec<_>>().join("\n")
         }
+        ClusterCommand::Placement(args) => placement::run(args).await?,
         ClusterCommand::Remove(args) => remove::run(args).await?,
         ClusterCommand::Drain { to, node, undo } => {
             let client = to.client()?;

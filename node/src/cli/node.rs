@@ -10,7 +10,8 @@ use clap::Args;
 use dolomedes_netproto::peer;
 use dolomedes_options::clock::Clock;
 use dolomedes_raft::{
-    cluster::{ClusterNode, ClusterOptions, SecretStore, plan::PlanRules},
+    cluster::{ClusterNode, ClusterOptions, SecretStore, VersionError, plan::PlanRules},
+    command::placement::{self, MAX_ZONE_BYTES},
     group::{GroupOptions, GroupTimeouts},
 };
 use dolomedes_server::{
@@ -73,6 +74,9 @@ pub(super) struct NodeArgs {
     /// Voters per group: 1, 3 or 5; remembered across restarts [default: 3, or the joined cluster's setting]
     #[arg(long, value_name = "N")]
     voters: Option<usize>,
+    /// The rack or availability zone of this node, for spread placement; the cluster remembers it, and '' clears it
+    #[arg(long, value_name = "NAME", value_parser = zone, conflicts_with = "worker")]
+    zone: Option<String>,
     /// RocksDB block cache size [default: an eighth of the memory, at least 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = cache_size)]
     cache_size: Option<usize>,
@@ -115,6 +119,32 @@ pub(super) struct NodeArgs {
 fn cache_size(text: &str) -> Result<usize, String> {
     let bytes = usize::try_from(dolomedes_options::units::bytes(text)?).unwrap_or(usize::MAX);
     if bytes < 1 << 20 { Err("expected at least 1MiB".to_owned()) } else { Ok(bytes) }
+}
+
+fn zone(text: &str) -> Result<String, String> {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
+    let fits = text.len() <= MAX_ZONE_BYTES && text.bytes().all(allowed);
+    fits.then(|| text.to_owned())
+        .ok_or_else(|| format!("expected up to {MAX_ZONE_BYTES} letters, digits and the characters - _ . /"))
+}
+
+/// Records the node's zone, and says so if that has no effect yet.
+async fn register_zone(node: Arc<ClusterNode>, zone: String) {
+    if let Err(error @ VersionError::NotUpgraded { .. }) =
+        node.require_version(placement::SINCE, "--zone").await
+    {
+        tracing::warn!("{error}");
+    }
+    let is_named = !zone.is_empty();
+    match node.set_zone(zone).await {
+        Ok(false) if is_named => {
+            dolomedes_telemetry::notice!(
+                "--zone has no effect until you run `dolomedes cluster placement spread`"
+            );
+        }
+        Ok(_) => {}
+        Err(reason) => tracing::error!(reason, "cannot record --zone"),
+    }
 }
 
 fn election_timeout(text: &str) -> Result<Duration, String> {
@@ -182,6 +212,11 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     let mut startup =
         startup::Options { data_dir, listen, advertise, join, token, worker, insecure, groups, voters };
     let dir = worker::open_directory(&mut startup).await?;
+    if startup.worker && args.zone.is_some() {
+        return Err(
+            Usage(anyhow::anyhow!("this node is a worker, which holds no groups; omit --zone")).into()
+        );
+    }
     let StartupConfig { config, listener, start, security, authority, first_access } =
         prepare(&startup, &dir).await?;
     let clock = Clock::start();
@@ -237,6 +272,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
         node.number(),
         node.cluster()
     );
+    let registering = args.zone.map(|zone| tokio::spawn(register_zone(node.clone(), zone)));
     let working = tokio::spawn(jobs.clone().run());
     let every = Duration::from_millis(args.snapshot_every);
     let saving =
@@ -271,7 +307,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
     }
     working.abort();
     drop(observers);
-    for task in saving.into_iter().chain(evicting) {
+    for task in saving.into_iter().chain(evicting).chain(registering) {
         task.abort();
     }
     // The server stops last, because leadership transfers need it.

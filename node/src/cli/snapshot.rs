@@ -1,11 +1,14 @@
 //! `dolomedes snapshot …`: backs up and restores a cluster.
 
-use std::{io::Write as _, path::PathBuf};
+use std::{
+    io::Write as _,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use dolomedes_options::clock::rfc3339_ms;
-use dolomedes_server::snapshot::{Manifest, RestoreOptions, SnapshotStore, restore, save};
+use dolomedes_server::snapshot::{Manifest, RestoreOptions, Restored, SnapshotStore, restore, save};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
@@ -29,14 +32,14 @@ enum SnapshotCommand {
         /// After saving, keep only this cluster's newest N snapshots
         #[arg(long, value_name = "N", value_parser = keep)]
         keep: Option<usize>,
-        /// Copy the answering node's own replica, which works without a quorum but may lack recent writes
+        /// Copy the replicas that the answering node has or can reach, which works without a quorum but may lack recent writes
         #[arg(long, conflicts_with = "keep")]
         local: bool,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
-    /// Restore a snapshot as the first node of a new cluster; start it with `dolomedes node`
+    /// Restore a snapshot as a node of a new cluster; start it with `dolomedes node`
     Restore {
         /// The snapshot's name, or `latest`
         name: String,
@@ -109,37 +112,52 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
             let store = SnapshotStore::open(&from, false)?;
             let (name, manifest) = store.choose(&name).await?;
             let restored = restore(&store, name.clone(), manifest, &data_dir, options).await?;
-            let (cluster, node) = (format!("{:032x}", restored.cluster), restored.node);
             let output = if json {
-                let token = &restored.token;
-                json!({"snapshot": name, "cluster": cluster, "node": node, "recalled": restored.recalled, "paused": restored.paused, "token_file": token})
+                let Restored { founded, groups, recalled, paused, token } = restored;
+                let (cluster, node) =
+                    founded.map(|(cluster, node)| (format!("{cluster:032x}"), node)).unzip();
+                json!({"snapshot": name, "cluster": cluster, "node": node, "groups": groups, "recalled": recalled, "paused": paused, "token_file": token})
                     .to_string()
             } else {
-                let dir = data_dir.display();
-                let mut output =
-                    format!("`{dir}` is node {node} of the new cluster {cluster}, restored from {name}");
-                if restored.recalled > 0 {
-                    output += &format!(
-                        "; {} URLs are requeued, because snapshots do not contain records",
-                        restored.recalled
-                    );
-                }
-                if restored.paused > 0 {
-                    output += &format!(
-                        "\n{} jobs are paused; continue each with `dolomedes job resume`",
-                        restored.paused
-                    );
-                }
-                if let Some(token) = restored.token {
-                    output += &format!("\nits access token is in `{}`", token.display());
-                }
-                let flag = if options.insecure { " --insecure" } else { "" };
-                output + &format!("\nstart it with: dolomedes node --data-dir {dir} --listen HOST:PORT{flag}")
+                describe_restored(&restored, &name, &data_dir, options)
             };
             (output, Exit::Done)
         }
         SnapshotCommand::List { from, json } => list(&SnapshotStore::open(&from, false)?, json).await?,
     })
+}
+
+fn describe_restored(restored: &Restored, name: &str, dir: &Path, options: RestoreOptions) -> String {
+    let dir = dir.display();
+    let mut output = match restored.founded {
+        Some((cluster, node)) => {
+            format!("`{dir}` is node {node} of the new cluster {cluster:032x}, restored from {name}")
+        }
+        None => format!("`{dir}` is restored from {name}"),
+    };
+    if restored.recalled > 0 {
+        output +=
+            &format!("; {} URLs are requeued, because snapshots do not contain records", restored.recalled);
+    }
+    if let Some(part) = options.part {
+        let groups: Vec<String> = restored.groups.iter().map(u32::to_string).collect();
+        output +=
+            &format!("\nit has part {} of {}: queue groups {}", part.number, part.count, groups.join(", "));
+    }
+    if restored.paused > 0 {
+        output +=
+            &format!("\n{} jobs are paused; continue each with `dolomedes job resume`", restored.paused);
+    }
+    if let Some(token) = &restored.token {
+        output += &format!("\nits access token is in `{}`", token.display());
+    }
+    let flags = match (restored.founded.is_some(), options.insecure) {
+        (true, false) => "",
+        (true, true) => " --insecure",
+        (false, false) => " --join FIRST_NODE --token JOIN_TOKEN",
+        (false, true) => " --join FIRST_NODE --insecure",
+    };
+    output + &format!("\nstart it with: dolomedes node --data-dir {dir} --listen HOST:PORT{flags}")
 }
 
 async fn list(store: &SnapshotStore, json: bool) -> anyhow::Result<(String, Exit)> {

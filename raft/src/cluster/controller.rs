@@ -8,13 +8,17 @@ use std::{
 };
 
 use super::{
-    heartbeat,
-    node::{META, Shared},
-    plan::{self, GroupState, NodeState, Step},
+    heartbeat, idle_keys,
+    node::{ClusterNode, META, Shared},
+    plan::{self, GroupState, NodeState, Plan, Step},
     wire::{NodeRequest, NodeResponse},
     worker::is_worker,
 };
-use crate::{command::DesiredState, group::Group, machine::read::NodeInfo};
+use crate::{
+    command::{DesiredState, placement::Placement},
+    group::{ChangeError, Group, GroupMetrics},
+    machine::read::NodeInfo,
+};
 
 /// Time between two rounds.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -24,6 +28,12 @@ const IDLE_ROUNDS: u32 = 4;
 const MAX_STABLE_SILENCE_MS: u64 = 1_000;
 /// Timeout of the liveness check before a leadership transfer.
 const LIVENESS_TIMEOUT: Duration = Duration::from_millis(500);
+/// A step waits for ever if its group loses the quorum. This is longer than a leadership transfer can take.
+const STEP_TIMEOUT: Duration = Duration::from_secs(6);
+/// openraft keeps a leader that has lost its quorum. After this long, the group counts as having none.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a round waits for a node whose heartbeats have stopped. Other nodes learn new leaders only after the round.
+const SILENT_NODE_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(super) async fn run(shared: Arc<Shared>) {
     let mut every = crate::timer::interval(INTERVAL);
@@ -67,7 +77,11 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let groups = picture(&shared, &nodes).await;
         let states = states(&shared, &nodes, &groups);
         *shared.picture.lock().unwrap_or_else(PoisonError::into_inner) = groups.clone();
-        if let Some(step) = plan::next_step(&states, &groups, &shared.options.plan) {
+        let own_outside = outside(&shared, shared.number);
+        *shared.outside.lock().unwrap_or_else(PoisonError::into_inner) = own_outside;
+        let Some(meta) = shared.meta() else { return };
+        let Some(placement) = idle_keys::read(meta, |state| state.placement()).await else { continue };
+        if let Some(step) = plan::plan(&states, &groups, &shared.options.plan, &placement).step {
             tracing::info!(?step, "changing a membership");
             if let Err(reason) = execute(&shared, step.clone()).await {
                 // The next round plans again.
@@ -76,6 +90,20 @@ pub(super) async fn run(shared: Arc<Shared>) {
         } else if is_stable(&states, &groups) {
             skippable = IDLE_ROUNDS;
         }
+    }
+}
+
+impl ClusterNode {
+    /// On the leader of group 0: what the controller does with these [groups](Self::group_states), nodes and settings.
+    #[doc(hidden)]
+    pub fn plan(
+        &self,
+        groups: &BTreeMap<u32, GroupState>,
+        nodes: &[NodeInfo],
+        placement: &Placement,
+    ) -> Plan {
+        let shared = self.shared();
+        plan::plan(&states(shared, nodes, groups), groups, &shared.options.plan, placement)
     }
 }
 
@@ -105,23 +133,37 @@ pub(super) fn own_groups(shared: &Shared) -> BTreeMap<u32, GroupState> {
 
 /// The local view of all groups. Only a leader knows the replication lag.
 pub(super) fn local_group_states(shared: &Shared) -> BTreeMap<u32, GroupState> {
-    let mut seen = BTreeMap::new();
-    for (&number, group) in &shared.groups {
-        let metrics = group.metrics();
+    // The membership that a discarded replica remembers is outdated.
+    let metrics =
+        |group: &Group| if group.is_discarded() { GroupMetrics::default() } else { group.metrics() };
+    shared
+        .groups
+        .iter()
+        .map(|(number, group)| (*number, GroupState::of(metrics(group), shared.number)))
+        .collect()
+}
+
+impl GroupState {
+    /// The group as the replica on node `own` sees it.
+    pub fn of(metrics: GroupMetrics, own: u64) -> Self {
         let last = metrics.last.unwrap_or(0);
-        let mut state = GroupState {
+        let has_quorum =
+            metrics.voters.len() == 1 || metrics.quorum_answered.is_none_or(|age| age < QUORUM_TIMEOUT);
+        let mut state = Self {
             joint: metrics.joint,
             changing: metrics.joint || !metrics.membership_committed,
             // A node that no longer leads must not report itself as the leader.
-            leader: if metrics.leads {
-                Some(shared.number)
+            leader: if metrics.leads && has_quorum {
+                Some(own)
             } else {
-                metrics.leader.filter(|leader| *leader != shared.number)
+                metrics.leader.filter(|leader| *leader != own)
             },
             term: metrics.term,
             last,
             applied: metrics.applied.unwrap_or(0),
-            ..GroupState::default()
+            voters: metrics.voters,
+            learners: metrics.learners,
+            ..Self::default()
         };
         for (&node, follower) in &metrics.followers {
             if let Some(matched) = follower.matched {
@@ -131,13 +173,10 @@ pub(super) fn local_group_states(shared: &Shared) -> BTreeMap<u32, GroupState> {
                 state.silent_ms.insert(node, millis(answered));
             }
         }
-        state.behind.insert(shared.number, 0);
-        state.silent_ms.insert(shared.number, 0);
-        state.voters = metrics.voters;
-        state.learners = metrics.learners;
-        seen.insert(number, state);
+        state.behind.insert(own, 0);
+        state.silent_ms.insert(own, 0);
+        state
     }
-    seen
 }
 
 /// Collects each group's state from its leader. A group without one gets an empty state.
@@ -145,8 +184,11 @@ async fn picture(shared: &Arc<Shared>, nodes: &[NodeInfo]) -> BTreeMap<u32, Grou
     let mut groups = own_groups(shared);
     if groups.len() < shared.groups.len() {
         let others = nodes.iter().filter(|node| node.node != shared.number && !is_worker(&node.version));
-        let asked = others
-            .map(|node| async move { heartbeat::ask(shared, node.node, NodeRequest::GroupStates).await });
+        let asked = others.map(|node| async move {
+            let is_silent = millis(shared.silent(node.node)) > MAX_STABLE_SILENCE_MS;
+            let timeout = if is_silent { SILENT_NODE_TIMEOUT } else { heartbeat::TIMEOUT };
+            heartbeat::ask_within(shared, node.node, NodeRequest::GroupStates, timeout).await
+        });
         for answer in futures_util::future::join_all(asked).await {
             let Ok(NodeResponse::GroupStates(theirs)) = answer else { continue };
             for (number, state) in theirs {
@@ -198,7 +240,7 @@ fn states(
 
 /// Sends a step to the leader of its group.
 pub(super) async fn execute(shared: &Arc<Shared>, step: Step) -> Result<(), String> {
-    let group = group_of(&step);
+    let group = step.group();
     match shared.leader(group) {
         Some(leader) if leader == shared.number => execute_locally(shared, step).await,
         Some(leader) => match heartbeat::ask(shared, leader, NodeRequest::Execute(step)).await {
@@ -211,7 +253,7 @@ pub(super) async fn execute(shared: &Arc<Shared>, step: Step) -> Result<(), Stri
 
 /// Executes a step as the leader of its group.
 pub(super) async fn execute_locally(shared: &Shared, step: Step) -> Result<(), String> {
-    let number = group_of(&step);
+    let number = step.group();
     let group = shared.groups.get(&number).ok_or_else(|| format!("there is no group {number} here"))?;
     if let Step::MoveLeader { to, .. } = step
         && to != shared.number
@@ -221,23 +263,40 @@ pub(super) async fn execute_locally(shared: &Shared, step: Step) -> Result<(), S
         let answer = heartbeat::ask_within(shared, to, NodeRequest::GroupStates, LIVENESS_TIMEOUT).await;
         answer.map_err(|error| format!("node {to} cannot lead now: {error}"))?;
     }
-    let done = match step {
-        Step::FinishChange { .. } => group.finish_joint().await,
-        Step::AddLearner { node, .. } => group.add_learner(node).await,
-        Step::ChangeVoters { voters, .. } => group.change_voters(voters, None).await,
-        Step::RemoveLearner { node, .. } => group.remove(node).await,
-        Step::MoveLeader { to, .. } => group.transfer_leadership(to).await,
-    };
-    done.map_err(|error| error.to_string())
+    let executed = tokio::time::timeout(STEP_TIMEOUT, step.execute(group)).await;
+    executed
+        .map_err(|_| format!("group {number} did not commit the step in time"))?
+        .map_err(|error| error.to_string())
 }
 
-fn group_of(step: &Step) -> u32 {
-    match step {
-        Step::FinishChange { group }
-        | Step::AddLearner { group, .. }
-        | Step::ChangeVoters { group, .. }
-        | Step::RemoveLearner { group, .. }
-        | Step::MoveLeader { group, .. } => *group,
+impl Step {
+    /// Executes the step on the leader of its group.
+    ///
+    /// # Errors
+    /// See [`ChangeError`].
+    pub async fn execute(self, group: &Group) -> Result<(), ChangeError> {
+        match self {
+            Self::FinishChange { .. } => group.finish_joint().await,
+            Self::AddLearner { node, .. } => group.add_learner(node).await,
+            Self::ChangeVoters { voters, .. } => {
+                // A node that has the entry that added it can no longer discard its replica.
+                let metrics = group.metrics();
+                let added = metrics.membership.map(|id| id.index);
+                let lacks_it = |node: &&u64| metrics.followers.get(node).is_some_and(|it| it.matched < added);
+                match voters.difference(&metrics.voters).find(lacks_it) {
+                    Some(node) => {
+                        Err(ChangeError::Refused { detail: format!("node {node} has not caught up") })
+                    }
+                    None => group.change_voters(voters, None).await,
+                }
+            }
+            // The plan may be older than a promotion, and removing a voter would shrink the group.
+            Self::RemoveLearner { node, .. } if group.metrics().voters.contains(&node) => {
+                Err(ChangeError::Changed { detail: format!("node {node} is a voter") })
+            }
+            Self::RemoveLearner { node, .. } => group.remove(node).await,
+            Self::MoveLeader { to, .. } => group.transfer_leadership(to).await,
+        }
     }
 }
 

@@ -1,25 +1,28 @@
-//! A causally consistent cut across all groups. It sets a [`crate::group::WriteBarrier`] in each group and opens a read
-//! view of the local engine. The view is valid if every barrier held until then. Rows are read from it after writes
-//! have resumed.
+//! A causally consistent cut across all groups. It sets a [`crate::group::WriteBarrier`] in each group and opens a
+//! [`View`] of this node, and of the leaders of the groups that it lacks. The views are valid if every barrier held until
+//! then. Rows are read from them after writes have resumed.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
-use dolomedes_storage::{Result, engine::Engine};
-use futures_util::future::join_all;
+use dolomedes_storage::{Error, Result};
+use futures_util::future::{join_all, try_join_all};
 use tokio::{
-    sync::{mpsc, oneshot},
+    sync::mpsc,
     time::{sleep, timeout},
 };
 
 use super::{
     node::{ClusterNode, META},
     upgrade,
+    view::View,
 };
-use crate::group::{
-    MAX_BARRIER_DURATION, WriteBarrier,
-    chunks::{self, ChunkCursor},
-    snapshot,
+use crate::{
+    command::placement,
+    group::{Group, MAX_BARRIER_DURATION, WriteBarrier},
 };
 
 /// Attempts at a cut. A leader change invalidates one.
@@ -68,9 +71,39 @@ pub struct Cut {
     pub pieces: mpsc::Receiver<Result<Option<(u32, Bytes)>>>,
 }
 
+/// The views of a cut by node, and the node that each group is read from.
+struct Sources {
+    views: BTreeMap<u64, View>,
+    groups: Vec<(GroupCut, u64)>,
+}
+
+impl Sources {
+    /// Starts reading.
+    fn into_cut(self) -> Cut {
+        let Self { mut views, groups } = self;
+        views.retain(|node, _| groups.iter().any(|(_, source)| source == node));
+        let (sender, pieces) = mpsc::channel(AHEAD);
+        let cut = Cut { groups: groups.iter().map(|(cut, _)| *cut).collect(), pieces };
+        tokio::spawn(async move {
+            for (GroupCut { group, .. }, node) in groups {
+                let Some(view) = views.get_mut(&node) else { return };
+                while let Some(chunk) = view.next_chunk(group).await.transpose() {
+                    let failed = chunk.is_err();
+                    let piece = chunk.map(|chunk| Some((group, chunk))).map_err(Error::Engine);
+                    if sender.send(piece).await.is_err() || failed {
+                        return;
+                    }
+                }
+            }
+            let _ = sender.send(Ok(None)).await;
+        });
+        cut
+    }
+}
+
 impl ClusterNode {
-    /// Takes a cut, which delays writes for a few milliseconds. This node must be a member of all groups. Afterwards,
-    /// [`cluster_version`](Self::cluster_version) is at least that of the data in the cut.
+    /// Takes a cut, which delays writes for a few milliseconds. Below cluster version 3, this node must be a member of all
+    /// groups. Afterwards, [`cluster_version`](Self::cluster_version) is at least that of the data in the cut.
     ///
     /// # Errors
     /// The reason for the failure. Retry later or on another node.
@@ -79,7 +112,7 @@ impl ClusterNode {
         for tried in 0..TRIES {
             sleep(PAUSE * tried).await;
             match self.try_cut().await {
-                Ok(cut) => return upgrade::sync_local(self.shared()).await.map(|_| cut),
+                Ok(sources) => return upgrade::sync_local(self.shared()).await.map(|_| sources.into_cut()),
                 Err(CutError::Moved(why)) => reason = why,
                 // No retry, because each attempt would block writers again.
                 Err(CutError::Behind(why)) => return Err(why),
@@ -89,32 +122,65 @@ impl ClusterNode {
         Err(format!("cannot take a consistent cut of all groups: {reason}"))
     }
 
-    /// Copies this node's replica without a quorum. It may lack recent writes, and the groups are not cut at one moment.
+    /// Copies replicas without a quorum: this node's if it has all groups, otherwise the newest among the nodes that
+    /// answer. They may lack recent writes, and the groups are not cut at one moment.
     ///
     /// # Errors
-    /// If the node holds no replica of some group.
+    /// If there is no replica of some group.
     pub async fn cut_replica(&self) -> std::result::Result<Cut, String> {
-        let viewed = self.view(self.shared().groups.keys().copied().collect()).await;
-        let (cut, good) = viewed.map_err(|(CutError::Moved(why) | CutError::Behind(why))| why)?;
-        if let Some(empty) = cut.groups.iter().find(|group| group.index == 0) {
+        let (shared, own) = (self.shared(), self.number());
+        let mut views = BTreeMap::from([(own, View::open(shared, own).await?)]);
+        if self.cluster_version() >= placement::SINCE
+            && !shared.groups.values().all(|group| self.holds(group))
+        {
+            let others = self.members().into_keys().filter(|node| *node != own);
+            let opening =
+                others.map(|node| async move { Some((node, View::open(shared, node).await.ok()?)) });
+            views.extend(join_all(opening).await.into_iter().flatten());
+        }
+        let newest = |group: &u32| {
+            let replicas = views.iter().filter_map(|(node, view)| Some((view.position(*group)?, *node)));
+            replicas.max_by_key(|(cut, node)| (cut.index, *node == own)).ok_or_else(|| {
+                format!("node {own} finds no replica of group {group}; start a node that had it, or restore a backup")
+            })
+        };
+        // A node's number is the index of its enrolment. A restore requeues only the pages of the nodes that it knows.
+        let last_node = self.members().into_keys().max().unwrap_or(own);
+        if views.len() > 1 && newest(&META)?.0.index < last_node {
             return Err(format!(
-                "node {} has no replica of group {}; ask a voter or learner",
-                self.number(),
-                empty.group
+                "every copy of group 0 within reach is older than node {last_node}; start one of its voters, or restore a backup"
             ));
         }
-        good.send(()).map_err(|()| "cannot read the database")?;
-        upgrade::sync_local(self.shared()).await.map(|_| cut)
+        let groups = shared.groups.keys().map(newest).collect::<std::result::Result<_, _>>()?;
+        upgrade::sync_local(shared).await.map(|_| Sources { views, groups }.into_cut())
     }
 
-    async fn try_cut(&self) -> std::result::Result<Cut, CutError> {
-        let groups = &self.shared().groups;
-        for (number, group) in groups {
-            let metrics = group.metrics();
-            if !metrics.voters.contains(&self.number()) && !metrics.learners.contains(&self.number()) {
-                return Err(format!("node {} is not a member of group {number}", self.number()).into());
-            }
+    fn holds(&self, group: &Group) -> bool {
+        let (metrics, own) = (group.metrics(), self.number());
+        !self.shared().is_outside(group.number())
+            && (metrics.voters.contains(&own) || metrics.learners.contains(&own))
+    }
+
+    /// The node to read a group from.
+    fn source(&self, group: &Group) -> std::result::Result<u64, String> {
+        let (number, own) = (group.number(), self.number());
+        if self.cluster_version() < placement::SINCE {
+            return self
+                .holds(group)
+                .then_some(own)
+                .ok_or_else(|| format!("node {own} is not a member of group {number}"));
         }
+        // A learner may be far behind.
+        if self.holds(group) && group.metrics().voters.contains(&own) {
+            return Ok(own);
+        }
+        self.shared().leader(number).ok_or_else(|| format!("group {number} has no leader"))
+    }
+
+    async fn try_cut(&self) -> std::result::Result<Sources, CutError> {
+        let groups = &self.shared().groups;
+        let sources = groups.values().map(|group| self.source(group));
+        let sources = sources.collect::<std::result::Result<Vec<u64>, _>>()?;
         // Group 0 goes first and acts as a lock, so that two cuts cannot deadlock.
         let mut held = vec![(META, self.set_barrier(META).await?)];
         let others = groups.keys().copied().filter(|group| *group != META);
@@ -129,24 +195,24 @@ impl ClusterNode {
         }
         let taken = match trouble {
             Some(why) => Err(CutError::Moved(why)),
-            None => self.take(&held).await,
+            None => self.open_views(&held, &sources).await,
         };
         let stood = join_all(held.iter().map(|(group, hold)| self.lift_barrier(*group, *hold))).await;
-        let (cut, good) = taken?;
+        let taken = taken?;
         if let Some(((group, _), _)) = held.iter().zip(stood).find(|(_, stood)| !matches!(stood, Ok(true))) {
             return Err(format!("the write barrier of group {group} did not hold").into());
         }
-        good.send(()).map_err(|()| "cannot read the database")?;
-        Ok(cut)
+        Ok(taken)
     }
 
-    /// Waits until the local replicas reach the barriers, then opens a view. Reading starts when the returned sender
-    /// confirms it.
-    async fn take(
+    /// Waits until the local replicas reach the barriers, then opens a view of each source.
+    async fn open_views(
         &self,
         held: &[(u32, WriteBarrier)],
-    ) -> std::result::Result<(Cut, oneshot::Sender<()>), CutError> {
-        for (number, hold) in held {
+        sources: &[u64],
+    ) -> std::result::Result<Sources, CutError> {
+        let held = || held.iter().zip(sources.iter().copied());
+        for ((number, hold), _) in held().filter(|(_, source)| *source == self.number()) {
             let group = self.group(*number).ok_or("the node is stopping")?;
             let mut status = group.watch();
             let applied = status.wait_for(|status| status.applied >= Some(hold.applied));
@@ -158,55 +224,17 @@ impl ClusterNode {
                 )));
             }
         }
-        self.view(held.iter().map(|(group, _)| *group).collect()).await
-    }
-
-    async fn view(&self, numbers: Vec<u32>) -> std::result::Result<(Cut, oneshot::Sender<()>), CutError> {
-        let meta = self.group(META).ok_or("the node is stopping")?;
-        let engine = meta.engine().clone();
-        let (seen, groups) = oneshot::channel();
-        let (good, judged) = oneshot::channel();
-        let (sender, pieces) = mpsc::channel(AHEAD);
-        tokio::task::spawn_blocking(move || {
-            if let Err(error) = read(&*engine, &numbers, seen, judged, &sender) {
-                let _ = sender.blocking_send(Err(error));
-            }
-        });
-        let groups: Vec<GroupCut> = groups.await.map_err(|_| "cannot read the database")?;
-        Ok((Cut { groups, pieces }, good))
-    }
-}
-
-/// Opens the view, reports its positions, and streams its rows once confirmed.
-fn read(
-    engine: &dyn Engine,
-    groups: &[u32],
-    seen: oneshot::Sender<Vec<GroupCut>>,
-    judged: oneshot::Receiver<()>,
-    to: &mpsc::Sender<Result<Option<(u32, Bytes)>>>,
-) -> Result<()> {
-    let view = engine.snapshot();
-    let mut cuts = Vec::with_capacity(groups.len());
-    let mut prefixes = Vec::with_capacity(groups.len());
-    for &group in groups {
-        let position = snapshot::read_position(&*view, group)?;
-        let (term, index) =
-            position.applied.map_or((0, 0), |applied| (applied.leader_id.term, applied.index));
-        cuts.push(GroupCut { group, term, index });
-        prefixes.push((group, chunks::prefix(group, position.generation)));
-    }
-    if seen.send(cuts).is_err() || judged.blocking_recv().is_err() {
-        return Ok(());
-    }
-    for (group, prefix) in prefixes {
-        let mut after: Option<ChunkCursor> = None;
-        while let Some((chunk, place)) = chunks::next_chunk(&*view, &prefix, after.as_ref())? {
-            if to.blocking_send(Ok(Some((group, chunk)))).is_err() {
-                return Ok(());
-            }
-            after = Some(place);
+        let nodes: BTreeSet<u64> = sources.iter().copied().collect();
+        let opened = try_join_all(nodes.iter().map(|node| View::open(self.shared(), *node))).await?;
+        let views: BTreeMap<u64, View> = nodes.into_iter().zip(opened).collect();
+        let mut groups = Vec::new();
+        for ((group, hold), node) in held() {
+            let cut = views
+                .get(&node)
+                .and_then(|view| view.position(*group))
+                .filter(|cut| cut.index >= hold.applied);
+            groups.push((cut.ok_or_else(|| format!("node {node} no longer leads group {group}"))?, node));
         }
+        Ok(Sources { views, groups })
     }
-    let _ = to.blocking_send(Ok(None));
-    Ok(())
 }

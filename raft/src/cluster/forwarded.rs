@@ -3,13 +3,14 @@
 use bytes::Bytes;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 use futures_util::FutureExt as _;
+use prost::Message as _;
 
 use crate::{
     codec::{
         decode_config, decode_entry, decode_kind, decode_reply, decode_state, encode_config, encode_entry,
         encode_kind, encode_reply, encode_state,
     },
-    command::{Command, Consumer, Counters, Entry, Reply, TokenHash},
+    command::{Command, Consumer, Counters, Entry, Reply, TokenHash, placement::Placement},
     group::{Group, SubmitError, WriteBarrier},
     machine::read::{ConsumerInfo, QueueInfo, State, TokenInfo},
 };
@@ -36,6 +37,12 @@ pub(super) enum ForwardedRequest {
     LiftBarrier(WriteBarrier),
     /// The value of a checkpoint. Needs cluster version 2.
     Checkpoint(String),
+    /// The placement settings. Needs cluster version 3, like the following.
+    Placement,
+    /// See [`Group::excluded_at`].
+    ExcludedAt(u64),
+    /// See [`State::delivered_upto`].
+    Delivered(u64),
 }
 
 /// The leader's response.
@@ -57,6 +64,12 @@ pub(super) enum ForwardedResponse {
     LiftBarrier(bool),
     /// To [`ForwardedRequest::Checkpoint`].
     Checkpoint(Option<Bytes>),
+    /// To [`ForwardedRequest::Placement`].
+    Placement(Box<Placement>),
+    /// To [`ForwardedRequest::ExcludedAt`].
+    ExcludedAt(Option<u64>),
+    /// To [`ForwardedRequest::Delivered`].
+    Delivered(u64),
 }
 
 impl ForwardedRequest {
@@ -71,6 +84,9 @@ impl ForwardedRequest {
             Self::LiftBarrier(hold) => {
                 return group.lift_barrier(hold).boxed().await.map(ForwardedResponse::LiftBarrier);
             }
+            Self::ExcludedAt(node) => {
+                return group.excluded_at(node).boxed().await.map(ForwardedResponse::ExcludedAt);
+            }
             _ => {}
         }
         group.linearizable().await?;
@@ -79,7 +95,11 @@ impl ForwardedRequest {
             reading.view(|reader, generation| {
                 let state = State::new(reader, number, generation);
                 Ok(match &self {
-                    Self::Submit(_) | Self::WriteBarrier | Self::LiftBarrier(_) => None,
+                    Self::Submit(_) | Self::WriteBarrier | Self::LiftBarrier(_) | Self::ExcludedAt(_) => None,
+                    Self::Placement => Some(ForwardedResponse::Placement(Box::new(state.placement()?))),
+                    Self::Delivered(worker) => {
+                        Some(ForwardedResponse::Delivered(state.delivered_upto(*worker)?))
+                    }
                     Self::Queues(prefix) => {
                         Some(ForwardedResponse::Queues(state.queues_named(prefix, MAX_QUEUES)?))
                     }
@@ -126,6 +146,9 @@ pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
         ForwardedRequest::WriteBarrier => to.u8(6),
         ForwardedRequest::LiftBarrier(hold) => put_barrier(to.u8(7), hold),
         ForwardedRequest::Checkpoint(name) => to.u8(8).str(name),
+        ForwardedRequest::Placement => to.u8(9),
+        ForwardedRequest::ExcludedAt(node) => to.u8(10).uint(*node),
+        ForwardedRequest::Delivered(worker) => to.u8(11).uint(*worker),
     };
 }
 
@@ -146,6 +169,9 @@ pub(super) fn request(from: &mut Decoder<'_>) -> Result<ForwardedRequest, Decode
         6 => ForwardedRequest::WriteBarrier,
         7 => ForwardedRequest::LiftBarrier(hold(from)?),
         8 => ForwardedRequest::Checkpoint(from.str()?.to_owned()),
+        9 => ForwardedRequest::Placement,
+        10 => ForwardedRequest::ExcludedAt(from.uint()?),
+        11 => ForwardedRequest::Delivered(from.uint()?),
         _ => return Err(from.error("unknown forwarded request type")),
     })
 }
@@ -187,6 +213,11 @@ pub(super) fn put_response(to: &mut Encoder, response: &Result<ForwardedResponse
         Ok(ForwardedResponse::Checkpoint(value)) => {
             _ = to.u8(8).option(value.as_ref(), |to, value| _ = to.bytes(value))
         }
+        Ok(ForwardedResponse::Placement(placement)) => _ = to.u8(15).bytes(&placement.encode_to_vec()),
+        Ok(ForwardedResponse::ExcludedAt(index)) => {
+            _ = to.u8(16).option(*index, |to, index| _ = to.uint(index))
+        }
+        Ok(ForwardedResponse::Delivered(upto)) => _ = to.u8(17).uint(*upto),
         Err(SubmitError::Closed) => _ = to.u8(10),
         Err(SubmitError::NotLeader { leader }) => {
             to.u8(11).option(*leader, |to, leader| _ = to.uint(leader));
@@ -236,6 +267,13 @@ pub(super) fn response(
             let bytes = usize::try_from(from.uint()?).unwrap_or(usize::MAX);
             return Ok(Err(SubmitError::TooLarge { bytes }));
         }
+        15 => {
+            let placement =
+                Placement::decode(from.bytes()?).map_err(|_| from.error("malformed placement"))?;
+            ForwardedResponse::Placement(Box::new(placement))
+        }
+        16 => ForwardedResponse::ExcludedAt(from.option(Decoder::uint)?),
+        17 => ForwardedResponse::Delivered(from.uint()?),
         _ => return Err(from.error("unknown forwarded response type")),
     }))
 }
@@ -362,6 +400,9 @@ mod tests {
                 ForwardedRequest::Token([worker.to_be_bytes()[7]; 32]),
                 ForwardedRequest::WriteBarrier,
                 ForwardedRequest::LiftBarrier(held),
+                ForwardedRequest::Placement,
+                ForwardedRequest::ExcludedAt(worker),
+                ForwardedRequest::Delivered(worker),
             ] {
                 let mut to = Encoder::with_capacity(0);
                 put_request(&mut to, &one);
@@ -393,6 +434,9 @@ mod tests {
                 Ok(ForwardedResponse::Token(None)),
                 Ok(ForwardedResponse::Held(held)),
                 Ok(ForwardedResponse::LiftBarrier(true)),
+                Ok(ForwardedResponse::Placement(Box::new(Placement { spread: true, ..Placement::default() }))),
+                Ok(ForwardedResponse::ExcludedAt(leader)),
+                Ok(ForwardedResponse::Delivered(upto)),
                 Err(SubmitError::Closed),
                 Err(SubmitError::NotLeader { leader }),
                 Err(SubmitError::Unknown),

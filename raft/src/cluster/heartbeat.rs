@@ -27,7 +27,7 @@ use crate::{
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Default timeout of a request.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 /// Total and per-request timeouts of the incarnation check at startup.
 const STARTUP_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const STARTUP_REQUEST_TIMEOUT: Duration = Duration::from_millis(300);
@@ -99,7 +99,6 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if leader == Some(shared.number) {
             shared.directory.note_contact();
             shared.draining.store(shared.is_to_drain(shared.number), Relaxed);
-            shared.outside.lock().unwrap_or_else(PoisonError::into_inner).clear();
             continue;
         }
         let members: Vec<u64> =

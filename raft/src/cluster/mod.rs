@@ -12,6 +12,8 @@ mod heartbeat;
 mod idle_keys;
 mod node;
 mod node_config;
+mod part;
+mod placement;
 pub mod plan;
 mod reclaim;
 mod rejection;
@@ -20,6 +22,7 @@ mod routing;
 mod secret;
 mod ticker;
 mod upgrade;
+mod view;
 mod wire;
 pub mod worker;
 

@@ -25,7 +25,7 @@ use dolomedes_storage::{
 };
 use tokio::{
     runtime::{Builder, Runtime},
-    sync::watch,
+    sync::{Semaphore, watch},
     task::JoinHandle,
 };
 
@@ -38,7 +38,7 @@ use super::{
     plan::{GroupState, PlanRules},
     rejection::Rejection,
     secret::SecretStore,
-    wire,
+    view, wire,
 };
 use crate::{
     command::{DesiredState, Incarnation, TokenHash},
@@ -153,6 +153,12 @@ pub(super) struct Shared {
     /// The groups that do not include this node, according to the leader of group 0. The local replica may disagree,
     /// because a node does not receive the entry that removes it.
     pub(super) outside: Mutex<BTreeSet<u32>>,
+    /// Whether placement was spread a few seconds ago.
+    pub(super) spread: AtomicBool,
+    /// A replica was discarded since the database was last compacted.
+    pub(super) has_discarded: AtomicBool,
+    /// Limits the views that other nodes hold open here.
+    pub(super) views: Arc<Semaphore>,
     /// Whether its disk is stalled.
     pub(super) disk_hangs: watch::Receiver<bool>,
     /// Why this node has to stop.
@@ -407,8 +413,7 @@ impl Shared {
         if status.leads {
             return Some(self.number);
         }
-        let outside = self.outside.lock().unwrap_or_else(PoisonError::into_inner).contains(&group);
-        if !outside {
+        if !self.is_outside(group) {
             let votes =
                 || self.groups.get(&group).is_some_and(|group| group.metrics().voters.contains(&self.number));
             // A voter learns of the next leader directly, so it ignores hints.
@@ -417,6 +422,12 @@ impl Shared {
             }
         }
         self.leaders.lock().unwrap_or_else(PoisonError::into_inner).get(&group).copied()
+    }
+
+    /// Whether this node is known not to be a member of the group, or to have none of its data.
+    pub(super) fn is_outside(&self, group: u32) -> bool {
+        self.outside.lock().unwrap_or_else(PoisonError::into_inner).contains(&group)
+            || self.groups.get(&group).is_none_or(Group::is_discarded)
     }
 
     pub(super) fn silent(&self, node: u64) -> Duration {
@@ -522,6 +533,9 @@ impl Handler for PeerHandler {
         opening: Bytes,
         stream: PeerStream,
     ) -> std::result::Result<(), String> {
+        if opening == view::OPENING {
+            return view::serve(&self.shared, stream);
+        }
         self.groups.accept(from, opening, stream)
     }
 }

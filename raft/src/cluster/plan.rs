@@ -1,12 +1,18 @@
 //! Plans membership changes. Pure: it takes the nodes, their desired states and the groups, and returns at most one
 //! step, which [`super::controller`] executes.
 //!
-//! All groups have the same voters. Their number is odd and at most [`MAX_VOTERS`]: a fourth voter would enlarge the
-//! quorum without tolerating another failure. A sole voter gets a learner, which holds a second copy.
+//! With fixed placement all groups get the voters of group 0, and with spread placement each gets its own. Their number
+//! is odd and at most [`MAX_VOTERS`]: a fourth voter would enlarge the quorum without tolerating another failure. A sole
+//! voter gets a learner, which holds a second copy.
+
+mod leaders;
+mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::DesiredState;
+pub use self::spread::majority_zone;
+use super::META;
+use crate::command::{DesiredState, placement::Placement};
 pub use crate::compat::plan::*;
 
 /// Maximum number of voters per group.
@@ -103,21 +109,104 @@ pub enum Step {
     },
 }
 
-/// The next step, if any. The plan is deterministic and converges, so any leader can call this repeatedly.
+impl Step {
+    /// The group that it changes.
+    pub fn group(&self) -> u32 {
+        match self {
+            Self::FinishChange { group }
+            | Self::AddLearner { group, .. }
+            | Self::ChangeVoters { group, .. }
+            | Self::RemoveLearner { group, .. }
+            | Self::MoveLeader { group, .. } => *group,
+        }
+    }
+}
+
+/// What the controller is doing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The next step. There is none while a learner catches up.
+    pub step: Option<Step>,
+    /// The group whose voters are changing, and its future voters.
+    pub moving: Option<(u32, BTreeSet<u64>)>,
+}
+
+/// The nodes and the rules, which every part of the plan consults.
+#[derive(Clone, Copy)]
+struct Nodes<'a> {
+    states: &'a BTreeMap<u64, NodeState>,
+    rules: &'a PlanRules,
+}
+
+impl Nodes<'_> {
+    fn is_healthy(self, node: u64) -> bool {
+        self.states.get(&node).is_some_and(|state| state.silent_ms <= self.rules.healthy_ms)
+    }
+
+    /// Whether the node is eligible, or has been silent only briefly.
+    fn may_return(self, node: u64) -> bool {
+        let state = self.states.get(&node);
+        state.is_some_and(|state| {
+            state.wish == DesiredState::Any && state.silent_ms < self.rules.replace_after_ms
+        })
+    }
+
+    /// Whether the node may take on replicas and leaderships.
+    fn is_eligible(self, node: u64) -> bool {
+        self.is_healthy(node) && self.states.get(&node).is_some_and(|state| state.wish == DesiredState::Any)
+    }
+}
+
+impl GroupState {
+    fn has_caught_up(&self, node: u64) -> bool {
+        self.behind.get(&node).is_some_and(|behind| *behind <= CLOSE)
+    }
+}
+
+/// The next step with fixed placement, if any. The plan is deterministic and converges, so any leader can call this
+/// repeatedly.
 pub fn next_step(
     nodes: &BTreeMap<u64, NodeState>,
     groups: &BTreeMap<u32, GroupState>,
     rules: &PlanRules,
 ) -> Option<Step> {
-    if let Some((&group, _)) = groups.iter().find(|(_, state)| state.joint && state.leader.is_some()) {
-        return Some(Step::FinishChange { group });
+    plan(nodes, groups, rules, &Placement::default()).step
+}
+
+/// As [`next_step`], for any placement.
+#[doc(hidden)]
+pub fn plan(
+    nodes: &BTreeMap<u64, NodeState>,
+    groups: &BTreeMap<u32, GroupState>,
+    rules: &PlanRules,
+    placement: &Placement,
+) -> Plan {
+    let nodes = Nodes { states: nodes, rules };
+    let mut plan =
+        if placement.spread { spread::plan(nodes, groups, &placement.zones) } else { fixed(nodes, groups) };
+    if let Some((group, _)) = with_leaders(groups).find(|(_, state)| state.joint) {
+        plan.step = Some(Step::FinishChange { group });
     }
-    // One change at a time across all groups, starting with the first group that needs it.
-    let membership = groups.iter().filter(|(_, state)| state.leader.is_some()).find_map(|(&group, state)| {
-        let wanted = wanted_voters(nodes, &state.voters, rules);
-        step_towards(group, state, &wanted, nodes, rules)
+    plan
+}
+
+fn with_leaders(groups: &BTreeMap<u32, GroupState>) -> impl Iterator<Item = (u32, &GroupState)> + Clone {
+    groups.iter().filter(|(_, state)| state.leader.is_some()).map(|(group, state)| (*group, state))
+}
+
+fn fixed(nodes: Nodes<'_>, groups: &BTreeMap<u32, GroupState>) -> Plan {
+    let meta = groups.get(&META).filter(|meta| meta.leader.is_some());
+    let targets = with_leaders(groups).map(|(group, state)| {
+        (group, state, wanted_voters(nodes, &meta.unwrap_or(state).voters, |_, _, _| ()))
     });
-    membership.or_else(|| balance(nodes, groups, rules))
+    // One change at a time across all groups, starting with the first group that needs it.
+    let step = targets.clone().find_map(|(group, state, wanted)| step_towards(group, state, &wanted, nodes));
+    let mut moves = targets.filter(|(_, state, wanted)| !wanted.is_empty() && *wanted != state.voters);
+    Plan {
+        step: step.or_else(|| leaders::balance(nodes, with_leaders(groups))),
+        moving: moves.next().map(|(group, _, wanted)| (group, wanted)),
+    }
 }
 
 /// Counts a silent node as lost at once if a healthy node with a higher number has its address. That is how a node returns
@@ -138,11 +227,12 @@ pub(super) fn give_up_displaced<'a>(
     }
 }
 
-/// The desired voters: the `present` ones that are up or may return, then the nodes with the lowest numbers.
-fn wanted_voters(
-    nodes: &BTreeMap<u64, NodeState>,
+/// The desired voters: the `present` ones that are up or may return, then the spares with the lowest `cost`. That gets the
+/// voters chosen so far, their final number and a spare.
+fn wanted_voters<C: Ord>(
+    Nodes { states: nodes, rules }: Nodes<'_>,
     present: &BTreeSet<u64>,
-    rules: &PlanRules,
+    cost: impl Fn(&[u64], usize, u64) -> C,
 ) -> BTreeSet<u64> {
     let usable = |node: &u64| nodes.get(node).is_some_and(|state| state.wish == DesiredState::Any);
     let silent = |node: &u64| nodes.get(node).map_or(u64::MAX, |state| state.silent_ms);
@@ -151,7 +241,7 @@ fn wanted_voters(
         .copied()
         .filter(|node| usable(node) && silent(node) < rules.replace_after_ms)
         .collect();
-    let spares: Vec<u64> = nodes
+    let mut spares: BTreeSet<u64> = nodes
         .keys()
         .copied()
         .filter(|node| usable(node) && !present.contains(node) && silent(node) <= rules.healthy_ms)
@@ -166,10 +256,15 @@ fn wanted_voters(
     let enough = odd(rules.voters.min(well));
     let short = if enough < present.len() { odd(rules.voters.min(well + others.len())) } else { enough };
     staying.sort_by_key(|node| (silent(node) > rules.healthy_ms, *node));
-    let mut wanted: Vec<u64> = staying;
-    wanted.extend(spares);
+    let (mut wanted, size) = (staying, short.max(1));
+    while wanted.len() < size
+        && let Some(spare) = spares.iter().copied().min_by_key(|spare| cost(&wanted, size, *spare))
+    {
+        spares.remove(&spare);
+        wanted.push(spare);
+    }
     wanted.extend(others);
-    wanted.truncate(short.max(1));
+    wanted.truncate(size);
     wanted.into_iter().collect()
 }
 
@@ -178,36 +273,34 @@ fn odd(number: usize) -> usize {
     if number.is_multiple_of(2) { number.saturating_sub(1) } else { number }
 }
 
-fn step_towards(
-    group: u32,
-    state: &GroupState,
-    wanted: &BTreeSet<u64>,
-    nodes: &BTreeMap<u64, NodeState>,
-    rules: &PlanRules,
-) -> Option<Step> {
+fn step_towards(group: u32, state: &GroupState, wanted: &BTreeSet<u64>, nodes: Nodes<'_>) -> Option<Step> {
+    // A leader transfers its leadership before it is removed.
+    let hand_over = || {
+        let leader = state.leader.filter(|leader| !wanted.contains(leader))?;
+        let mut heirs = state.voters.intersection(wanted).copied();
+        let to =
+            heirs.find(|node| *node != leader && state.has_caught_up(*node) && nodes.is_healthy(*node))?;
+        Some(Step::MoveLeader { group, to })
+    };
     // One voter must stay even if all are leaving.
     if *wanted != state.voters && !wanted.is_empty() {
-        let coming = || wanted.iter().copied().filter(|node| !state.voters.contains(node));
+        let coming = || wanted.difference(&state.voters).copied();
+        // One at a time, because adding a learner can purge the log that another still needs.
+        if coming().any(|node| state.learners.contains(&node) && !state.has_caught_up(node)) {
+            return None;
+        }
         if let Some(node) = coming().find(|node| !state.learners.contains(node)) {
             return Some(Step::AddLearner { group, node });
         }
-        let close = |node: &u64| state.behind.get(node).is_some_and(|behind| *behind <= CLOSE);
-        // All remaining voters must be healthy, or the change itself could lose the quorum.
-        let healthy = |node: &u64| nodes.get(node).is_some_and(|node| node.silent_ms <= rules.healthy_ms);
-        let staying_are_well = state.voters.intersection(wanted).all(healthy);
-        if coming().all(|node| close(&node)) && staying_are_well {
-            // A leader transfers its leadership before it is removed.
-            if let Some(leader) = state.leader.filter(|leader| !wanted.contains(leader)) {
-                let heir = state.voters.intersection(wanted).copied().find(|node| close(node));
-                if let Some(to) = heir.filter(|heir| *heir != leader) {
-                    return Some(Step::MoveLeader { group, to });
-                }
-            }
-            return Some(Step::ChangeVoters { group, voters: wanted.clone() });
-        }
-        return None;
+        // All future voters must be healthy, or the change itself could lose the quorum.
+        let ready = wanted.iter().all(|node| nodes.is_healthy(*node));
+        return ready
+            .then(|| hand_over().unwrap_or_else(|| Step::ChangeVoters { group, voters: wanted.clone() }));
     }
-    let standby = standby(state, nodes, rules);
+    if let Some(step) = hand_over() {
+        return Some(step);
+    }
+    let standby = standby(state, nodes.states, nodes.rules);
     if let Some(node) = standby.filter(|node| !state.learners.contains(node)) {
         return Some(Step::AddLearner { group, node });
     }
@@ -227,42 +320,6 @@ fn standby(state: &GroupState, nodes: &BTreeMap<u64, NodeState>, rules: &PlanRul
         eligible.then_some((node.silent_ms >= rules.replace_after_ms, !learns, *id))
     });
     candidates.min().map(|(.., id)| id)
-}
-
-/// Balances leaders: the counts of healthy voters differ by at most one, and other nodes lead nothing.
-fn balance(
-    nodes: &BTreeMap<u64, NodeState>,
-    groups: &BTreeMap<u32, GroupState>,
-    rules: &PlanRules,
-) -> Option<Step> {
-    let able = |node: u64| {
-        nodes
-            .get(&node)
-            .is_some_and(|state| state.wish == DesiredState::Any && state.silent_ms <= rules.healthy_ms)
-    };
-    let mut leads: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
-    for (&group, state) in groups {
-        for &voter in &state.voters {
-            if able(voter) {
-                leads.entry(voter).or_default();
-            }
-        }
-        if let Some(leader) = state.leader {
-            leads.entry(leader).or_default().push(group);
-        }
-    }
-    let (&busiest, most) = leads.iter().max_by_key(|(node, groups)| (!able(**node), groups.len(), **node))?;
-    let (&idlest, least) =
-        leads.iter().filter(|(node, _)| able(**node)).min_by_key(|(node, groups)| (groups.len(), **node))?;
-    if most.len() < least.len() + 2 && able(busiest) {
-        return None;
-    }
-    let group = *most.iter().rev().find(|group| {
-        groups.get(group).is_some_and(|state| {
-            state.voters.contains(&idlest) && state.behind.get(&idlest).is_some_and(|behind| *behind <= CLOSE)
-        })
-    })?;
-    (busiest != idlest).then_some(Step::MoveLeader { group, to: idlest })
 }
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! Returns the disk space of deleted rows. RocksDB and the Raft log free space only as new writes arrive, so a node that
-//! goes quiet after a queue is drained or a job is deleted would keep it.
+//! goes quiet after a queue is drained, a job is deleted or a group has moved away would keep it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 
@@ -38,11 +41,13 @@ pub(super) async fn run(shared: Arc<Shared>) {
         tokio::time::sleep(INTERVAL).await;
         let Some(now) = usage(&shared).await else { continue };
         peak_rows = peak_rows.max(now.rows);
-        if log_bytes().abs_diff(before) > QUIET_BYTES || !now.is_worth_compacting(peak_rows, compacted_bytes)
-        {
+        if log_bytes().abs_diff(before) > QUIET_BYTES {
             continue;
         }
-        if let Some(bytes) = reclaim(&shared).await {
+        let has_discarded = now.bytes >= MIN_BYTES && shared.has_discarded.swap(false, Relaxed);
+        if (has_discarded || now.is_worth_compacting(peak_rows, compacted_bytes))
+            && let Some(bytes) = reclaim(&shared).await
+        {
             tracing::info!(before = now.bytes, after = bytes, "compacted the database");
             (peak_rows, compacted_bytes) = (now.rows, bytes);
         }

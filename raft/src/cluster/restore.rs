@@ -1,4 +1,4 @@
-//! Builds the data directory of a new cluster's first node from a cut, offline. It drops the old cluster's nodes,
+//! Builds a data directory for a new cluster from a cut, offline. It drops the old cluster's nodes,
 //! tokens, leases, and sessions with their locks and ephemeral keys. An unfinished directory cannot start, but can be
 //! restored again.
 
@@ -22,11 +22,15 @@ use super::{
     cut::GroupCut,
     node::{FIRST_NODE, META},
     node_config::NodeConfig,
+    part,
     plan::PlanRules,
 };
 use crate::{
-    command::{Command, FirstNode, Reply, TokenHash},
-    group::restored::RestoredGroup,
+    command::{
+        Command, Extension, FirstNode, Reply, TokenHash,
+        placement::{RestorePart, SetPlacement},
+    },
+    group::restored::{self, RestoredGroup},
     machine::read::State,
     version::{MAX_CLUSTER_VERSION, label},
 };
@@ -145,7 +149,24 @@ impl Restore {
     }
 
     /// Assigns the directory to `node`, the new cluster's first node. Durable on return.
-    pub fn finish(mut self, node: u64, new: NewCluster) -> Result<()> {
+    pub fn finish(self, node: u64, new: NewCluster) -> Result<()> {
+        self.finish_first_part(node, new, RestorePart { source: String::new(), number: 1, count: 1 })
+    }
+
+    /// Leaves the queue groups to the node that joins with this directory. Durable on return.
+    #[doc(hidden)]
+    pub fn finish_later_part(mut self, part: &RestorePart) -> Result<()> {
+        // Without a position, its rows are removed as leftovers at the first start.
+        self.groups.remove(&META);
+        self.groups.into_values().try_for_each(RestoredGroup::finish)?;
+        self.engine.sync()?;
+        self.dir.complete_part(&part::encode(part))
+    }
+
+    /// As [`Self::finish`]. If there are more parts, the cluster gets spread placement, and waits for their groups.
+    #[doc(hidden)]
+    pub fn finish_first_part(mut self, node: u64, new: NewCluster, part: RestorePart) -> Result<()> {
+        let is_whole = part.count == 1;
         let NewCluster { cluster, uuid, version, access, now_ms } = new;
         let version = label(&version, MAX_CLUSTER_VERSION);
         let first = FirstNode { node, uuid, address: NO_ADDRESS.to_owned(), version };
@@ -156,15 +177,22 @@ impl Restore {
         let Reply::Bootstrapped(founded) = founded else {
             return Err(Error::corrupt("the snapshot", format!("it holds no cluster: {founded:?}")));
         };
-        if self.groups.keys().copied().ne(META..=founded.groups) {
+        if is_whole && self.groups.keys().copied().ne(META..=founded.groups) {
             return Err(Error::corrupt(
                 "the snapshot",
                 format!("some of its {} groups are missing", founded.groups),
             ));
         }
+        let set = SetPlacement { spread: (!is_whole).then_some(true), node, zone: None, part: Some(part) };
+        let refused = |refusal| Error::Engine(format!("cannot record the restore: {refusal}"));
+        let set = Extension::SetPlacement(set).to_command(MAX_CLUSTER_VERSION).map_err(refused)?;
+        if let Reply::Refused(refusal) = self.apply(META, set)? {
+            return Err(refused(refusal));
+        }
         let sync = LogSync::start(self.engine.clone())?;
-        for group in self.groups.into_values() {
-            group.finish(&sync, node)?;
+        for (number, group) in self.groups {
+            group.finish()?;
+            restored::assign(&*self.engine, &sync, number, node)?;
         }
         self.engine.sync()?;
         let config = NodeConfig {

@@ -8,11 +8,11 @@ use dolomedes_netproto::peer::PeerError;
 use super::{
     forwarded::{ForwardedRequest, ForwardedResponse},
     heartbeat,
-    node::{ClusterNode, META},
+    node::{ClusterNode, META, Shared},
     wire::{NodeRequest, NodeResponse},
 };
 use crate::{
-    command::{Command, Reply, TokenHash},
+    command::{Command, Reply, TokenHash, placement},
     group::{SubmitError, WriteBarrier},
     machine::read::{ConsumerInfo, QueueInfo, TokenInfo},
 };
@@ -32,7 +32,7 @@ impl ClusterNode {
         if *self.shared().disk_hangs.borrow() {
             return Err(SubmitError::NotLeader { leader: None });
         }
-        match self.ask_leader(group, ForwardedRequest::Submit(Box::new(command))).await? {
+        match self.shared().ask_leader(group, ForwardedRequest::Submit(Box::new(command))).await? {
             ForwardedResponse::Reply(reply) => Ok(*reply),
             _ => Err(SubmitError::Unknown),
         }
@@ -43,7 +43,7 @@ impl ClusterNode {
     /// # Errors
     /// If the leader is unavailable, as for the other reads.
     pub async fn queues(&self, group: u32, prefix: &str) -> Result<Vec<QueueInfo>, SubmitError> {
-        match self.ask_leader(group, ForwardedRequest::Queues(prefix.to_owned())).await? {
+        match self.shared().ask_leader(group, ForwardedRequest::Queues(prefix.to_owned())).await? {
             ForwardedResponse::Queues(queues) => Ok(queues),
             _ => Err(SubmitError::Unknown),
         }
@@ -51,7 +51,7 @@ impl ClusterNode {
 
     /// A queue of `group`, with its spec.
     pub async fn queue(&self, group: u32, name: &str) -> Result<Option<(QueueInfo, Bytes)>, SubmitError> {
-        match self.ask_leader(group, ForwardedRequest::Queue(name.to_owned())).await? {
+        match self.shared().ask_leader(group, ForwardedRequest::Queue(name.to_owned())).await? {
             ForwardedResponse::Queue(found) => Ok(found.map(|found| *found)),
             _ => Err(SubmitError::Unknown),
         }
@@ -59,15 +59,30 @@ impl ClusterNode {
 
     /// A consumer's epoch and receipt in `group`.
     pub async fn consumer(&self, group: u32, worker: u64) -> Result<Option<ConsumerInfo>, SubmitError> {
-        match self.ask_leader(group, ForwardedRequest::Consumer(worker)).await? {
+        match self.shared().ask_leader(group, ForwardedRequest::Consumer(worker)).await? {
             ForwardedResponse::Consumer(found) => Ok(found),
+            _ => Err(SubmitError::Unknown),
+        }
+    }
+
+    /// The last sequence number of a consumer that remote sinks have. Below cluster version 3 this reads the local replica,
+    /// whose answer may be too low.
+    #[doc(hidden)]
+    pub async fn delivered_upto(&self, group: u32, worker: u64) -> Result<u64, SubmitError> {
+        if self.cluster_version() < placement::SINCE {
+            let replica = self.group(group).ok_or(SubmitError::Closed)?;
+            let read = super::idle_keys::read(&replica, move |state| state.delivered_upto(worker));
+            return read.await.ok_or(SubmitError::Closed);
+        }
+        match self.shared().ask_leader(group, ForwardedRequest::Delivered(worker)).await? {
+            ForwardedResponse::Delivered(upto) => Ok(upto),
             _ => Err(SubmitError::Unknown),
         }
     }
 
     /// The current value of a checkpoint. Call it only at cluster version 2 or later.
     pub async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
-        match self.ask_leader(META, ForwardedRequest::Checkpoint(name.to_owned())).await? {
+        match self.shared().ask_leader(META, ForwardedRequest::Checkpoint(name.to_owned())).await? {
             ForwardedResponse::Checkpoint(value) => Ok(value),
             _ => Err(SubmitError::Unknown),
         }
@@ -75,7 +90,7 @@ impl ClusterNode {
 
     /// The token with this hash, unless it has expired. The leader decides, because a node outside the group lacks its log time.
     pub async fn token(&self, hash: TokenHash) -> Result<Option<TokenInfo>, SubmitError> {
-        match self.ask_leader(META, ForwardedRequest::Token(hash)).await? {
+        match self.shared().ask_leader(META, ForwardedRequest::Token(hash)).await? {
             ForwardedResponse::Token(found) => Ok(found),
             _ => Err(SubmitError::Unknown),
         }
@@ -83,7 +98,7 @@ impl ClusterNode {
 
     /// Sets a [`WriteBarrier`] on a group's leader.
     pub(super) async fn set_barrier(&self, group: u32) -> Result<WriteBarrier, String> {
-        match self.ask_leader(group, ForwardedRequest::WriteBarrier).await {
+        match self.shared().ask_leader(group, ForwardedRequest::WriteBarrier).await {
             Ok(ForwardedResponse::Held(hold)) => Ok(hold),
             Ok(_) => Err(format!("unexpected response from group {group}")),
             Err(SubmitError::Overloaded) => {
@@ -95,7 +110,7 @@ impl ClusterNode {
 
     /// Lifts a barrier and returns whether it held until now.
     pub(super) async fn lift_barrier(&self, group: u32, hold: WriteBarrier) -> Result<bool, SubmitError> {
-        match self.ask_leader(group, ForwardedRequest::LiftBarrier(hold)).await? {
+        match self.shared().ask_leader(group, ForwardedRequest::LiftBarrier(hold)).await? {
             ForwardedResponse::LiftBarrier(stood) => Ok(stood),
             _ => Err(SubmitError::Unknown),
         }
@@ -104,32 +119,35 @@ impl ClusterNode {
     /// Returns when another node has replaced `leader` and a response from it is no longer expected. That is at once if it
     /// was replaced for its silence, and a little more than one lease after a handover.
     pub async fn leader_replaced(&self, group: u32, leader: u64) {
-        let shared = self.shared();
-        let Some(replica) = shared.groups.get(&group) else { return std::future::pending().await };
+        self.shared().leader_replaced(group, leader).await;
+    }
+}
+
+impl Shared {
+    async fn leader_replaced(&self, group: u32, leader: u64) {
+        let Some(replica) = self.groups.get(&group) else { return std::future::pending().await };
         let mut changes = replica.watch_leader();
-        while shared.leader(group).is_none_or(|now| now == leader) {
+        while self.leader(group).is_none_or(|now| now == leader) {
             if let Ok(Err(_)) = tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await {
                 // The replica has stopped.
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         }
-        let patience = shared.options.group.times.election_max * 5 / 4;
+        let patience = self.options.group.times.election_max * 5 / 4;
         tokio::time::sleep(patience.saturating_sub(replica.leader_silence(leader).unwrap_or_default())).await;
     }
 
-    async fn ask_leader(
+    pub(super) async fn ask_leader(
         &self,
         number: u32,
         request: ForwardedRequest,
     ) -> Result<ForwardedResponse, SubmitError> {
-        let shared = self.shared();
-        let leader = shared.leader(number).ok_or(SubmitError::NotLeader { leader: None })?;
-        if leader == shared.number {
-            let group = shared.groups.get(&number).ok_or(SubmitError::Closed)?;
+        let leader = self.leader(number).ok_or(SubmitError::NotLeader { leader: None })?;
+        if leader == self.number {
+            let group = self.groups.get(&number).ok_or(SubmitError::Closed)?;
             return request.answer(group).await;
         }
-        let ask =
-            heartbeat::ask_within(shared, leader, NodeRequest::Group { group: number, request }, TIMEOUT);
+        let ask = heartbeat::ask_within(self, leader, NodeRequest::Group { group: number, request }, TIMEOUT);
         let asked = tokio::select! {
             asked = ask => asked,
             () = self.leader_replaced(number, leader) => return Err(SubmitError::Unknown),
@@ -138,7 +156,7 @@ impl ClusterNode {
             Ok(NodeResponse::Group(response)) => {
                 if let Err(SubmitError::NotLeader { leader }) = response {
                     // Corrects the stale leader hint.
-                    let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut leaders = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
                     match leader {
                         Some(leader) => leaders.insert(number, leader),
                         None => leaders.remove(&number),

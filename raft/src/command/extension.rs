@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::{Command, Refusal, filtered_put, item_keys, rounds};
+use super::{Command, Refusal, filtered_put, item_keys, placement, rounds};
 
 /// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
 /// [`Reply`](super::Reply).
@@ -27,6 +27,8 @@ pub enum Extension {
     ClaimKeys(item_keys::ClaimKeys),
     #[doc(hidden)]
     FilteredPut(filtered_put::FilteredPut),
+    #[doc(hidden)]
+    SetPlacement(placement::SetPlacement),
     /// Writes the checkpoint with this name.
     #[cfg(test)]
     Example(String),
@@ -55,6 +57,7 @@ impl Extension {
         match *self {
             Self::SetAuthority(_) => 3,
             Self::FilteredPut(_) => filtered_put::SINCE,
+            Self::SetPlacement(_) => placement::SINCE,
             Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) | Self::ClaimKeys(_) => {
                 rounds::SINCE
             }
@@ -96,6 +99,7 @@ impl Extension {
             Self::Adopt(adopt) => (4, adopt.encode_to_vec()),
             Self::ClaimKeys(claim) => (5, claim.encode_to_vec()),
             Self::FilteredPut(put) => (6, put.encode_to_vec()),
+            Self::SetPlacement(set) => (7, set.encode_to_vec()),
         };
         EncodedExtension { number, body: body.into() }
     }
@@ -150,6 +154,7 @@ impl EncodedExtension {
             4 => prost::Message::decode(self.body.clone()).ok().map(Extension::Adopt),
             5 => prost::Message::decode(self.body.clone()).ok().map(Extension::ClaimKeys),
             6 => prost::Message::decode(self.body.clone()).ok().map(Extension::FilteredPut),
+            7 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetPlacement),
             _ => None,
         };
         // prost skips unknown fields, which would let replicas of different releases apply different commands.

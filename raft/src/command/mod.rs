@@ -10,6 +10,8 @@ mod extension;
 pub mod filtered_put;
 #[doc(hidden)]
 pub mod item_keys;
+#[doc(hidden)]
+pub mod placement;
 mod queue;
 #[doc(hidden)]
 pub mod rounds;

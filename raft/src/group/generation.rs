@@ -111,6 +111,13 @@ pub(super) fn remove_leftovers(engine: &dyn Engine, group: u32, keep: u64) -> Re
     Ok(())
 }
 
+/// Adds the deletion of a whole generation to `batch`.
+pub(super) fn delete(batch: &mut Batch, group: u32, generation: u64) {
+    for family in FAMILIES {
+        batch.delete_range(family, prefix(group, generation), prefix(group, generation + 1));
+    }
+}
+
 fn remove(engine: &dyn Engine, family: Family, prefix: &[u8]) -> Result<()> {
     match successor(prefix) {
         Some(end) => remove_range(engine, family, prefix.to_vec(), end),

@@ -6,6 +6,7 @@
 
 mod barrier;
 pub mod chunks;
+pub(crate) mod discard;
 mod duplicates;
 pub mod format;
 mod generation;
@@ -169,7 +170,7 @@ struct Inner {
     stopping: watch::Sender<bool>,
     failure: watch::Receiver<Option<String>>,
     proposer: Mutex<Option<JoinHandle<()>>>,
-    background: [JoinHandle<()>; 4],
+    background: [JoinHandle<()>; 5],
     status: watch::Receiver<GroupStatus>,
     /// Changes less often than `status`.
     leader: watch::Receiver<Option<u64>>,
@@ -207,7 +208,10 @@ impl Group {
         let outdated = watch::Sender::new(Outdated::default());
         let stamper = Arc::new(Stamper::new(clock));
         let contact = Arc::new(idle::Contact::new(times));
+        let (refusals, refused_entries) = watch::channel(());
         let peers = Peers {
+            discarded: shared.discarded.clone(),
+            refusals,
             contact: contact.clone(),
             group,
             transport: transport.clone(),
@@ -265,6 +269,7 @@ impl Group {
             let _ = stopped.wait_for(|stopping| *stopping).await;
         }));
         let idling = tokio::spawn(idle::run(raft.clone(), contact.clone(), leadership_switch.clone()));
+        let purging = tokio::spawn(discard::purge_on_refusal(raft.clone(), refused_entries));
         let inner = Inner {
             endpoint: Arc::new(Endpoint::new(
                 group,
@@ -273,6 +278,7 @@ impl Group {
                 snapshots,
                 stamper.clone(),
                 contact,
+                shared.discarded.clone(),
             )),
             transport,
             leader,
@@ -286,7 +292,7 @@ impl Group {
             stopping,
             failure,
             proposer: Mutex::new(Some(proposer)),
-            background: [retention, raising, following, idling],
+            background: [retention, raising, following, idling, purging],
             status,
             mark,
             stamper,

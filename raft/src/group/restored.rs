@@ -17,6 +17,7 @@ use openraft::EmptyNode;
 use super::{
     format::{self, Position},
     generation,
+    snapshot::read_position,
     state::position_key,
     types::{LeaderTerm, LogId, Membership, StoredMembership, Vote},
 };
@@ -71,23 +72,37 @@ impl RestoredGroup {
         read(&State::new(&*self.engine, self.group, GENERATION))
     }
 
-    /// Makes `node` the sole voter, with a log that continues after the applied index. Durable on return.
-    pub(crate) fn finish(self, sync: &Arc<LogSync>, node: u64) -> Result<()> {
-        let last = LogId::new(LeaderTerm::new(self.term), self.applied);
-        let members =
-            Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, EmptyNode::new())]))
-                .map_err(|error| dolomedes_storage::Error::Engine(error.to_string()))?;
-        let position = Position {
-            generation: GENERATION,
-            applied: Some(last),
-            membership: StoredMembership::new(Some(last), members),
-        };
-        let mut batch = Batch::new();
-        batch.put(Family::Meta, position_key(self.group), position.encode());
-        self.engine.write(batch, Durability::Buffered)?;
-        let log = LogStore::open(sync, self.group, LogOptions::default())?;
-        log.purge(self.applied, &format::encode_log_id(&last))?;
-        // Terms of the log never fall, so the first election has to be for a later one.
-        log.save_vote(&format::encode_vote(&Vote::new(self.term + 1, node)))
+    /// Records the applied position, which leaves the group without members until [`assign`].
+    pub(crate) fn finish(self) -> Result<()> {
+        let applied = Some(LogId::new(LeaderTerm::new(self.term), self.applied));
+        write_position(
+            &*self.engine,
+            self.group,
+            &Position { generation: GENERATION, applied, ..Position::default() },
+        )
     }
+}
+
+/// Makes `node` the sole voter of a restored group, with a log that continues after the applied index. Does nothing if
+/// the engine lacks the group. Durable on return, and idempotent until the group is opened.
+pub(crate) fn assign(engine: &dyn Engine, sync: &Arc<LogSync>, group: u32, node: u64) -> Result<()> {
+    let position = read_position(engine, group)?;
+    let Some(last) = position.applied else { return Ok(()) };
+    let members = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, EmptyNode::new())]))
+        .map_err(|error| dolomedes_storage::Error::Engine(error.to_string()))?;
+    write_position(
+        engine,
+        group,
+        &Position { membership: StoredMembership::new(Some(last), members), ..position },
+    )?;
+    let log = LogStore::open(sync, group, LogOptions::default())?;
+    log.purge(last.index, &format::encode_log_id(&last))?;
+    // Terms of the log never fall, so the first election has to be for a later one.
+    log.save_vote(&format::encode_vote(&Vote::new(last.leader_id.term + 1, node)))
+}
+
+fn write_position(engine: &dyn Engine, group: u32, position: &Position) -> Result<()> {
+    let mut batch = Batch::new();
+    batch.put(Family::Meta, position_key(group), position.encode());
+    engine.write(batch, Durability::Buffered)
 }

@@ -6,7 +6,7 @@ use dolomedes_storage::log::LogStore;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
-use super::{Consensus, GroupMetrics, GroupOptions, status};
+use super::{Consensus, FollowerMetrics, GroupMetrics, GroupOptions, status};
 
 /// Interval between checks of the log size.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -22,9 +22,14 @@ const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The lowest match index among responsive followers. One that installs a snapshot needs the entries after it, or it would
 /// need snapshots indefinitely.
 pub(super) fn least_matched(metrics: &GroupMetrics) -> Option<u64> {
-    let there =
-        metrics.followers.values().filter(|f| f.answered.is_some_and(|answered| answered < FOLLOWER_TIMEOUT));
-    there.map(|follower| follower.matched.unwrap_or(0)).min()
+    let responsive = metrics.followers.values().filter(|follower| follower.responds());
+    responsive.map(|follower| follower.matched.unwrap_or(0)).min()
+}
+
+impl FollowerMetrics {
+    pub(super) fn responds(&self) -> bool {
+        self.answered.is_some_and(|answered| answered < FOLLOWER_TIMEOUT)
+    }
 }
 
 /// Keeps the log within its bounds until the group stops.

@@ -19,6 +19,7 @@ use dolomedes_storage::{
 };
 
 use super::{
+    discard::is_discarded,
     format::Position,
     state::position_key,
     types::{Snapshot, SnapshotMeta},
@@ -51,6 +52,7 @@ impl Drop for Guard {
     fn drop(&mut self) {
         if self.superseded.load(Ordering::Acquire)
             && let Err(error) = fs::remove_dir_all(&self.dir)
+            && error.kind() != io::ErrorKind::NotFound
         {
             // Not fatal: the next start removes the leftovers.
             tracing::warn!(dir = %self.dir.display(), %error, "cannot remove a superseded snapshot");
@@ -153,6 +155,12 @@ impl Snapshots {
     pub fn build(&self, engine: &dyn Engine) -> Result<Snapshot> {
         let _one_at_a_time = self.building.lock().unwrap_or_else(PoisonError::into_inner);
         let dir = self.root.join(format!("g{}-{}", self.group, self.next.fetch_add(1, Ordering::Relaxed)));
+        let position = read_position(engine, self.group)?;
+        if is_discarded(engine, self.group, position.generation)? {
+            // It is never sent, so it needs no files. A checkpoint would pin those of the other groups.
+            engine.sync()?;
+            return Ok(publish(&mut self.lock(), Current { position, data: handle(dir, &self.alive) }));
+        }
         fs::create_dir(&dir).map_err(|error| Error::io("create directory", &dir, error))?;
         let data = handle(dir.clone(), &self.alive);
         // An unpublished snapshot is removed with its handle.
@@ -168,18 +176,22 @@ impl Snapshots {
         if let Some(newer) = current.as_ref().filter(|newer| newer.position.applied >= position.applied) {
             return Ok(described(newer));
         }
-        data.guard.superseded.store(false, Ordering::Release);
-        let published = Current { position, data };
-        let snapshot = described(&published);
-        if let Some(before) = current.replace(published) {
-            before.data.guard.superseded.store(true, Ordering::Release);
-        }
-        Ok(snapshot)
+        Ok(publish(&mut current, Current { position, data }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Current>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Makes `newest` the current snapshot. The previous one is removed with its last handle.
+fn publish(current: &mut Option<Current>, newest: Current) -> Snapshot {
+    newest.data.guard.superseded.store(false, Ordering::Release);
+    let snapshot = described(&newest);
+    if let Some(before) = current.replace(newest) {
+        before.data.guard.superseded.store(true, Ordering::Release);
+    }
+    snapshot
 }
 
 fn handle(dir: PathBuf, alive: &Arc<()>) -> SnapshotData {

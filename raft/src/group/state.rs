@@ -3,7 +3,7 @@
 
 use std::{
     io, mem,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use dolomedes_storage::{
@@ -19,6 +19,7 @@ use openraft::{
 use tokio::sync::watch;
 
 use super::{
+    discard::{Discarded, is_discarded},
     format::Position,
     generation::{self, Source},
     log::{damaged, fatal},
@@ -64,20 +65,38 @@ pub(super) struct Shared {
     damage: OnceLock<Error>,
     /// That of the current generation.
     seen_filter: Mutex<Arc<SeenFilter>>,
+    /// Held while the rows change.
+    applier: Mutex<Applier>,
+    pub(super) discarded: Discarded,
+}
+
+/// The state machine and what it caches about the rows.
+pub(super) struct Applier {
+    machine: Machine,
+    /// The record cache from the previous chunk.
+    records: Records,
 }
 
 impl Shared {
     pub(super) fn seen_filter(&self) -> Arc<SeenFilter> {
         self.seen_filter.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
+
+    pub(super) fn applier(&self) -> MutexGuard<'_, Applier> {
+        self.applier.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Drops all caches after the rows were replaced or deleted.
+    pub(super) fn forget_rows(&self, applier: &mut Applier, generation: u64) {
+        *applier = Applier { machine: Machine::new(self.group, generation), records: Records::default() };
+        *self.seen_filter.lock().unwrap_or_else(PoisonError::into_inner) = applier.machine.seen_filter();
+        self.names.changed();
+    }
 }
 
 /// The machine of one group over its rows.
 pub struct GroupState {
     shared: Arc<Shared>,
-    machine: Machine,
-    /// The record cache from the previous chunk.
-    records: Records,
     position: Position,
 }
 
@@ -94,9 +113,25 @@ impl GroupState {
         let applied = watch::Sender::new(position.applied.map_or(0, |id| id.index));
         let (names, damage) = (Names::default(), OnceLock::new());
         let seen_filter = Mutex::new(machine.seen_filter());
-        let shared = Arc::new(Shared { engine, group, snapshots, applied, names, damage, seen_filter });
-        fill_filter(&shared, &machine)?;
-        Ok(Self { shared, machine, records: Records::default(), position })
+        let applier = Mutex::new(Applier { machine, records: Records::default() });
+        let discarded = Discarded::new(is_discarded(&*engine, group, position.generation)?);
+        if discarded.get() {
+            // Removes a snapshot that has survived a crash.
+            snapshots.build(&*engine)?;
+        }
+        let shared = Arc::new(Shared {
+            engine,
+            group,
+            snapshots,
+            applied,
+            names,
+            damage,
+            seen_filter,
+            applier,
+            discarded,
+        });
+        fill_filter(&shared)?;
+        Ok(Self { shared, position })
     }
 
     pub(super) fn shared(&self) -> Arc<Shared> {
@@ -144,7 +179,9 @@ impl GroupState {
             return Err(fatal(error.clone()));
         }
         let shared = self.shared.clone();
-        let mut overlay = Overlay::resume(&*shared.engine, mem::take(&mut self.records));
+        let mut applier = shared.applier();
+        let discarded = shared.discarded.get();
+        let mut overlay = Overlay::resume(&*shared.engine, mem::take(&mut applier.records));
         let mut answers = Vec::new();
         while overlay.written() < BATCH_BYTES
             && let Some((entry, responder)) = entries.next()
@@ -157,9 +194,10 @@ impl GroupState {
                     self.position.membership = StoredMembership::new(Some(entry.log_id), membership);
                     Vec::new()
                 }
+                EntryPayload::Normal(_) if discarded => Vec::new(),
                 EntryPayload::Normal(proposal) => {
                     let commands = codec::decode_entry(proposal.0).map_err(damaged)?;
-                    self.machine.apply(&mut overlay, index, &commands).map_err(fatal)?
+                    applier.machine.apply(&mut overlay, index, &commands).map_err(fatal)?
                 }
             };
             self.position.applied = Some(entry.log_id);
@@ -172,12 +210,13 @@ impl GroupState {
         batch.put(Family::Meta, position_key(shared.group), self.position.encode());
         // After a crash the entries are applied again. They are purged only behind a snapshot, which makes these rows durable.
         // Group 0 writes little, and a release that does not apply at startup needs its members after a rollback.
-        let written = match shared.group {
-            META => shared.engine.write(batch, Durability::Buffered),
-            _ => shared.engine.write_unlogged(batch),
+        // The snapshots of a discarded replica flush nothing.
+        let written = match shared.group == META || discarded {
+            true => shared.engine.write(batch, Durability::Buffered),
+            false => shared.engine.write_unlogged(batch),
         };
         written.map_err(fatal)?;
-        self.records = records;
+        applier.records = records;
         if queues_changed {
             shared.names.changed();
         }
@@ -236,7 +275,10 @@ impl RaftStateMachine<Types> for GroupState {
                 Some((dir, count)) => Source::Pieces(dir, count),
                 None => Source::Checkpoint(shared.engine.open_checkpoint(&snapshot.rows())?),
             };
+            let mut applier = shared.applier();
             let position = generation::install(&*shared.engine, shared.group, &present, &whole, &source)?;
+            shared.forget_rows(&mut applier, position.generation);
+            shared.discarded.set(false);
             // The received files may have another owner, so build a local snapshot from the installed rows.
             shared.snapshots.build(&*shared.engine)?;
             Result::Ok(position)
@@ -247,12 +289,8 @@ impl RaftStateMachine<Types> for GroupState {
             upto = meta.last_log_id.map(|id| id.index),
             "installed a snapshot from the leader"
         );
-        self.machine = Machine::new(self.shared.group, self.position.generation);
-        *self.shared.seen_filter.lock().unwrap_or_else(PoisonError::into_inner) = self.machine.seen_filter();
-        self.records = Records::default();
-        self.shared.names.changed();
         self.publish_applied();
-        fill_filter(&self.shared, &self.machine).map_err(fatal)
+        fill_filter(&self.shared).map_err(fatal)
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
@@ -262,8 +300,8 @@ impl RaftStateMachine<Types> for GroupState {
 
 /// Rebuilds the Bloom filter of fingerprints. The first step runs here and covers a small set. The rest runs on the blocking
 /// pool until it completes or the group is dropped.
-fn fill_filter(shared: &Arc<Shared>, machine: &Machine) -> Result<()> {
-    let filter = machine.seen_filter();
+fn fill_filter(shared: &Arc<Shared>) -> Result<()> {
+    let filter = shared.seen_filter();
     let Some(mut cursor) = filter.rebuild(&*shared.engine, &[], FILTER_ROWS)? else {
         return Ok(());
     };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 
-use super::{Group, retention::least_matched};
+use super::{Consensus, Group, retention::least_matched};
 use crate::command::Command;
 
 /// Log that is kept for followers.
@@ -20,7 +20,9 @@ impl Group {
         let metrics = self.metrics();
         let upto =
             purgeable.min(metrics.applied.unwrap_or(0)).min(least_matched(&metrics).unwrap_or(u64::MAX));
-        if upto > 0 && self.snapshot_at(upto).await.is_some() && raft.trigger().purge_log(upto).await.is_ok()
+        if upto > 0
+            && snapshot_at(raft, upto, TIMEOUT).await.is_some()
+            && raft.trigger().purge_log(upto).await.is_ok()
         {
             let wait = raft.wait(Some(TIMEOUT));
             let _ = wait.metrics(|now| now.purged.is_some_and(|id| id.index >= upto), "the purge").await;
@@ -29,29 +31,25 @@ impl Group {
 
     /// Replaces the snapshot, if there is one. That takes a newer log entry, for which a follower has to wait.
     pub(crate) async fn renew_snapshot(&self) {
-        let Some(current) = self.snapshot_index() else { return };
+        let Some(current) = snapshot_index(&self.inner.raft).filter(|_| !self.is_discarded()) else { return };
         if self.metrics().leads {
             let _ = self.submit(Command::Tick).await;
         }
-        self.snapshot_at(current + 1).await;
+        snapshot_at(&self.inner.raft, current + 1, TIMEOUT).await;
     }
+}
 
-    fn snapshot_index(&self) -> Option<u64> {
-        self.inner.raft.metrics().borrow_watched().snapshot.map(|id| id.index)
-    }
+fn snapshot_index(raft: &Consensus) -> Option<u64> {
+    raft.metrics().borrow_watched().snapshot.map(|id| id.index)
+}
 
-    /// Returns once a snapshot covers `index`, or `None` after a timeout.
-    async fn snapshot_at(&self, index: u64) -> Option<()> {
-        if self.snapshot_index() >= Some(index) {
-            return Some(());
-        }
-        let raft = &self.inner.raft;
-        let wait = raft.wait(Some(TIMEOUT));
-        wait.metrics(|now| now.last_applied.is_some_and(|id| id.index >= index), "the entry").await.ok()?;
-        raft.trigger().snapshot().await.ok()?;
-        wait.metrics(|now| now.snapshot.is_some_and(|id| id.index >= index), "the snapshot")
-            .await
-            .ok()
-            .map(drop)
+/// Returns once a snapshot covers `index`, or `None` after a timeout.
+pub(super) async fn snapshot_at(raft: &Consensus, index: u64, timeout: Duration) -> Option<()> {
+    if snapshot_index(raft) >= Some(index) {
+        return Some(());
     }
+    let wait = raft.wait(Some(timeout));
+    wait.metrics(|now| now.last_applied.is_some_and(|id| id.index >= index), "the entry").await.ok()?;
+    raft.trigger().snapshot().await.ok()?;
+    wait.metrics(|now| now.snapshot.is_some_and(|id| id.index >= index), "the snapshot").await.ok().map(drop)
 }

@@ -119,6 +119,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Extension::Adopt(ref adopt) => self.adopt(adopt),
             Extension::ClaimKeys(ref claim) => self.claim_keys(claim),
             Extension::FilteredPut(ref put) => self.put_filtered(put),
+            Extension::SetPlacement(ref set) => self.set_placement(set),
             Extension::CompleteVisits(ref with) => match with.complete() {
                 Some(Command::Complete { queue, consumer, completions, released_upto }) => {
                     self.complete(queue, consumer, &completions, released_upto, &with.visits)

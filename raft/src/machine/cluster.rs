@@ -370,7 +370,7 @@ impl ApplyContext<'_, '_> {
         found.map(|bytes| Cluster::decode(&bytes)).transpose()
     }
 
-    fn node(&self, id: NodeId) -> Result<Option<Node>> {
+    pub(super) fn node(&self, id: NodeId) -> Result<Option<Node>> {
         let found = self.store.rows.get(Family::State, &self.tables.numbered(Table::Node, id))?;
         found.map(|bytes| Node::decode(&bytes)).transpose()
     }
@@ -390,7 +390,7 @@ impl ApplyContext<'_, '_> {
     }
 
     /// Why there is no such node.
-    fn missing(&self, id: NodeId) -> Result<Refusal> {
+    pub(super) fn missing(&self, id: NodeId) -> Result<Refusal> {
         let removed = self.store.rows.get(Family::State, &self.tables.numbered(Table::RemovedNode, id))?;
         Ok(if removed.is_some() { Refusal::NodeRemoved(id) } else { Refusal::NoNode(id) })
     }

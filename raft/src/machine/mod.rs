@@ -19,6 +19,7 @@ mod lease;
 pub mod limits;
 mod lock;
 mod overlay;
+mod placement;
 mod put;
 mod queue;
 mod rank;

@@ -97,6 +97,8 @@ pub(super) enum Table {
     Due = 38,
     /// queue, hash of an item's key → the message that has claimed it.
     ItemKey = 39,
+    /// () → placement mode, zones, and the parts of a restore.
+    Placement = 40,
 }
 
 impl Table {

@@ -1,6 +1,7 @@
 //! Multi-node groups in one process, with in-memory engines and a network that can be partitioned.
 
 mod changes;
+mod discard;
 mod duplicates;
 mod elections;
 mod idle;

@@ -13,6 +13,7 @@ use dolomedes_raft::command::{
     QueueState, Reply, RequeueFrom, SetAuthority,
     filtered_put::FilteredPut,
     item_keys::{ClaimKeys, KeyClaim},
+    placement::{RestorePart, SetPlacement},
     rounds::{Adopt, Adopted, CompleteVisits, Recurring, Schedule, SetRounds, Visit},
 };
 
@@ -317,6 +318,21 @@ impl Scenario {
             "authority" => {
                 let set = SetAuthority::new(words.number(), owned(words.next()));
                 Extension::SetAuthority(set).to_command(3).unwrap()
+            }
+            "place" => {
+                let set = SetPlacement {
+                    spread: words.option("spread").map(number),
+                    node: words.option("node").map_or(0, number),
+                    zone: words.option("zone").map(|zone| String::from_utf8(owned(zone).into()).unwrap()),
+                    part: words.option("part").and_then(|part| part.split_once('/')).map(|(part, count)| {
+                        RestorePart {
+                            source: words.next().to_owned(),
+                            number: number(part),
+                            count: number(count),
+                        }
+                    }),
+                };
+                Extension::SetPlacement(set).to_command(3).unwrap()
             }
             "rounds" => {
                 let set = SetRounds {

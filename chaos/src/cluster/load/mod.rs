@@ -20,6 +20,7 @@ use tokio::{
 };
 
 use super::{
+    CRAWL_GROUP,
     client::Client,
     world::{TIMEOUT, World, stuck},
 };
@@ -69,42 +70,46 @@ pub(super) struct Load {
 
 impl Load {
     pub(super) async fn start(world: &Arc<World>) -> Result<Self, Violation> {
-        let queue = queue::create(&mut Client::new(world))
+        let [locks_group, queue_group, registers_group] = world.layout.other_workloads();
+        let queue = queue::create(&mut Client::new(world, queue_group))
             .await
             .ok_or_else(|| stuck("cannot create the queue".into()))?;
-        registers::limit_retention(&mut Client::new(world)).await;
+        registers::limit_retention(&mut Client::new(world, registers_group)).await;
         let shutdown = Arc::new(Shutdown::default());
         let (mut workers, mut consumers, mut watchers) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
         for number in 0..PRODUCERS {
-            workers.spawn(queue::produce(Client::new(world), shutdown.clone(), queue, number));
+            workers.spawn(queue::produce(Client::new(world, queue_group), shutdown.clone(), queue, number));
         }
         for number in 1..=CONSUMERS {
-            consumers.spawn(queue::consume(Client::new(world), shutdown.clone(), queue, number));
+            consumers.spawn(queue::consume(Client::new(world, queue_group), shutdown.clone(), queue, number));
         }
         for number in 0..LOCKERS {
-            workers.spawn(locks::hold(Client::new(world), shutdown.clone(), number));
+            workers.spawn(locks::hold(Client::new(world, locks_group), shutdown.clone(), number));
         }
         for number in 0..WRITERS {
-            workers.spawn(registers::write(Client::new(world), shutdown.clone(), number));
+            workers.spawn(registers::write(Client::new(world, registers_group), shutdown.clone(), number));
         }
         for _ in 0..WATCHERS {
-            watchers.spawn(registers::watch(Client::new(world), shutdown.clone()));
+            watchers.spawn(registers::watch(Client::new(world, registers_group), shutdown.clone()));
         }
-        let crawling = tokio::spawn(crawl::crawl(Client::new(world), shutdown.clone()));
+        let crawling = tokio::spawn(crawl::crawl(Client::new(world, CRAWL_GROUP), shutdown.clone()));
         let mut ticking = JoinSet::new();
-        let mut ticker = Client::new(world);
-        ticking.spawn(async move {
-            loop {
-                ticker.submit(&Command::Tick).await;
-                sleep(TICK).await;
-            }
-        });
+        for &group in world.layout.groups() {
+            let mut ticker = Client::new(world, group);
+            ticking.spawn(async move {
+                loop {
+                    ticker.submit(&Command::Tick).await;
+                    sleep(TICK).await;
+                }
+            });
+        }
         Ok(Self { shutdown, queue, workers, consumers, watchers, crawling, ticking })
     }
 
     /// Drains the workload and checks its histories.
     pub(super) async fn finish(mut self, world: &Arc<World>) -> Result<(), Violation> {
-        let mut client = Client::new(world);
+        let [_, queue_group, registers_group] = world.layout.other_workloads();
+        let mut client = Client::new(world, queue_group);
         let mut seen = Histories { ops: vec![Vec::new(); registers::KEYS], ..Histories::default() };
         self.shutdown.stop.store(true, Relaxed);
         seen.add_all(&mut self.workers, "a client ends").await?;
@@ -116,6 +121,7 @@ impl Load {
         self.shutdown.drained.store(true, Relaxed);
         seen.add_all(&mut self.consumers, "a consumer ends").await?;
         self.ticking.shutdown().await;
+        client.group = registers_group;
         let last = client.read(|state| state.revision()).await;
         let last = last.ok_or_else(|| stuck("the registry cannot be read".into()))?;
         self.shutdown.last_change.store(last, Relaxed);

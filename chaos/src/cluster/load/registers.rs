@@ -135,7 +135,7 @@ pub(super) async fn watch(mut client: Client, shutdown: Arc<Shutdown>) -> Any {
             return Any::Watch(watched);
         }
         if let Some((group, incarnation)) =
-            client.rng.choice(client.world.up()).and_then(|node| client.world.group(node))
+            client.rng.choice(client.world.up()).and_then(|node| client.world.group(node, client.group))
         {
             let found = group.view(|reader, generation| {
                 let state = State::new(reader, group.number(), generation);

@@ -11,6 +11,7 @@ mod jobs;
 mod locks;
 mod monitor;
 mod page;
+mod placement;
 mod problems;
 mod queues;
 mod records;
@@ -127,6 +128,7 @@ pub fn services(
         let snapshots =
             v1::snapshots_server::SnapshotsServer::new(snapshots).max_encoding_message_size(MESSAGE_BYTES);
         let (authority, certificates) = authority::services(api.clone());
+        let placement = placement::service(api.clone());
         let rounds = jobs::rounds::service(api.clone());
         let explain = jobs::explain::service(api.clone(), jobs.clone());
         let results = results::service(api.clone(), jobs.clone());
@@ -152,6 +154,7 @@ pub fn services(
         let (reflection, first_reflection) = (described().build_v1()?, described().build_v1alpha()?);
         let routes = Routes::new(queues)
             .add_service(cluster)
+            .add_service(placement)
             .add_service(authority)
             .add_service(certificates)
             .add_service(jobs)

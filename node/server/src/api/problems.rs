@@ -7,19 +7,17 @@ use dolomedes_netproto::wire::v1::{
     self,
     problems_client::ProblemsClient,
     problems_server::{Problems, ProblemsServer},
+    queues_server::Queues as _,
 };
 use dolomedes_options::redact;
-use dolomedes_raft::{
-    command::QueueState,
-    machine::read::{QueueInfo, State},
-};
+use dolomedes_raft::{command::QueueState, machine::read::QueueInfo};
 use dolomedes_telemetry::metrics::sampler::{Sampler, Samples};
 use futures_util::future::join_all;
 use opentelemetry::KeyValue;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use super::Api;
+use super::{Api, queues::QueueService};
 use crate::{
     health::problems::{MAX_PROBLEMS, SINK, SNAPSHOT, merge},
     jobs::{Jobs, PREFIX},
@@ -94,20 +92,20 @@ impl ProblemService {
         jobs.retain(|job| {
             job.state == QueueState::Finished && job.counters.units == 0 && job.counters.accepted > 0
         });
-        let replica = self.api.node.group(group);
-        let describe = move |job: QueueInfo| {
-            let failure = replica.as_ref().and_then(|replica| {
-                let first =
-                    replica.view(|reader, at| State::new(reader, group, at).dead_letters(job.id, None, 1));
-                let letter = first.ok()?.pop()?;
-                Some(format!("{}: {}", redact::url(&Task::decode(&letter.payload).ok()?.url), letter.reason))
-            });
+        let describe = |(place, job): (usize, QueueInfo)| async move {
+            let failure = if place < MAX_PROBLEMS { self.first_failure(&job.name).await } else { None };
             let cause = failure.unwrap_or_else(|| "the records of `job export` have the cause".to_owned());
             (job.name.trim_start_matches(PREFIX).to_owned(), cause)
         };
-        tokio::task::spawn_blocking(move || jobs.into_iter().map(describe).collect())
-            .await
-            .unwrap_or_default()
+        join_all(jobs.into_iter().enumerate().map(describe)).await
+    }
+
+    /// Asks the group's leader, because this node may have no replica.
+    async fn first_failure(&self, queue: &str) -> Option<String> {
+        let request = Request::new(v1::DeadRequest { queue: queue.to_owned(), limit: 1, after: None });
+        let reply = timeout(TIMEOUT / 2, QueueService(self.api.clone()).dead(request)).await.ok()?.ok()?;
+        let letter = reply.into_inner().letters.pop()?;
+        Some(format!("{}: {}", redact::url(&Task::decode(&letter.payload).ok()?.url), letter.reason))
     }
 }
 

@@ -163,11 +163,7 @@ impl RecordService {
             let worker = worker(origin, (group, info.id));
             let consumer = self.api.node.consumer(group, worker).await?;
             let Some(records @ 1..) = consumer.map(|consumer| consumer.judged_upto) else { continue };
-            // The leader of group 0 votes in every group. A replica that lags only makes the estimate more careful.
-            let replica = self.api.node.group(group).context("this node is stopping")?;
-            let read =
-                move || replica.view(|reader, at| State::new(reader, group, at).delivered_upto(worker));
-            let delivered = tokio::task::spawn_blocking(read).await??.min(records);
+            let delivered = self.api.node.delivered_upto(group, worker).await?.min(records);
             let cancelled = info.state == QueueState::Cancelled;
             parts.push(v1::JobPart { job: job.to_owned(), origin, holder, records, delivered, cancelled });
         }

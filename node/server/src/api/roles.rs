@@ -18,6 +18,7 @@ const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Read, "Jobs", &["ListJobs", "ShowJob", "JobOnNode", "Export"]),
     (Role::Read, "Locks", &["DescribeLock"]),
     (Role::Read, "Monitor", &["Health", "JobActivity"]),
+    (Role::Read, "Placement", &["GetPlacement"]),
     (Role::Read, "Problems", &["ListProblems", "NodeProblems"]),
     (Role::Read, "Records", &["ListHeld", "ListHandedOver", "ExportStored"]),
     (Role::Read, "Queues", &["DescribeQueue", "ListQueues", "ListQueuesPage", "Pending", "Dead"]),

@@ -1,5 +1,4 @@
-//! The gRPC service that streams a cluster snapshot. It runs on the leader of group 0, which votes in all
-//! groups.
+//! The gRPC service that streams a cluster snapshot. It runs on the leader of group 0.
 
 use dolomedes_netproto::wire::v1::{self, snapshots_client::SnapshotsClient, snapshots_server::Snapshots};
 use dolomedes_raft::{cluster::META, group::Group};

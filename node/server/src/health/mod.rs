@@ -44,7 +44,10 @@ const READ_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A handle to the latest result. Probing ends when the last handle is dropped.
 #[derive(Clone)]
-pub struct Monitor(watch::Receiver<Arc<v1::HealthReply>>);
+pub struct Monitor {
+    latest: watch::Receiver<Arc<v1::HealthReply>>,
+    node: Arc<ClusterNode>,
+}
 
 impl Monitor {
     /// Starts checking `node` and its peers.
@@ -54,7 +57,7 @@ impl Monitor {
         let (publish, latest) = watch::channel(Arc::new(starting));
         let mut assessor = Assessor::new(node.number());
         let mut prober = Prober {
-            node,
+            node: node.clone(),
             security,
             channels: BTreeMap::new(),
             stalls: BTreeMap::new(),
@@ -65,11 +68,15 @@ impl Monitor {
                 dolomedes_raft::timer::next_tick(INTERVAL).await;
             }
         });
-        Self(latest)
+        Self { latest, node }
     }
 
     pub(crate) fn current(&self) -> Arc<v1::HealthReply> {
-        self.0.borrow().clone()
+        self.latest.borrow().clone()
+    }
+
+    pub(crate) fn is_spread(&self) -> bool {
+        self.node.is_spread()
     }
 }
 

@@ -59,6 +59,20 @@ fn health_gauges(samples: &mut Samples, health: &HealthReply) {
     for node in &health.nodes {
         samples.gauge("crawler_peer_up", "1 if a member answers this node", &[peer(node.id)], node.up.into());
     }
+    // Not from the local replica, which is not told of its removal.
+    for group in &health.groups {
+        let label = [KeyValue::new("group", i64::from(group.group))];
+        let votes =
+            group.replicas.iter().find(|replica| replica.node == health.answered_by).map(|own| own.votes);
+        samples.gauge(
+            "crawler_raft_voter",
+            "1 if this node votes in the group",
+            &label,
+            (votes == Some(true)).into(),
+        );
+        let learns = (votes == Some(false)).into();
+        samples.gauge("crawler_raft_learner", "1 if this node has a replica without a vote", &label, learns);
+    }
 }
 
 fn raft_gauges(samples: &mut Samples, group: &Group, metrics: &GroupMetrics) {

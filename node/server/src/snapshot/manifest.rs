@@ -56,10 +56,16 @@ pub(crate) struct FileInfo {
     pub(crate) blake3: String,
 }
 
+impl GroupFiles {
+    pub(super) fn bytes(&self) -> u64 {
+        self.files.iter().map(|file| file.bytes).fold(0, u64::saturating_add)
+    }
+}
+
 impl Manifest {
     /// Bytes of all files.
     pub fn bytes(&self) -> u64 {
-        self.groups.iter().flat_map(|group| &group.files).map(|file| file.bytes).sum()
+        self.groups.iter().map(GroupFiles::bytes).fold(0, u64::saturating_add)
     }
 
     fn format(&self) -> u32 {

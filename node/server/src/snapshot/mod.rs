@@ -5,7 +5,8 @@
 
 mod file;
 mod manifest;
-pub mod restore;
+pub mod part;
+mod restore;
 mod retention;
 pub mod save;
 pub mod schedule;
@@ -14,7 +15,8 @@ mod take;
 
 pub use self::{
     manifest::Manifest,
-    restore::{RestoreOptions, restore},
+    part::Part,
+    restore::{RestoreOptions, Restored, restore},
     save::save,
     store::SnapshotStore,
     take::{Snapshotter, Source},

@@ -1,14 +1,14 @@
-//! Restores a snapshot as the first node of a new cluster. Files are prefetched, and their checksums are
+//! Restores a snapshot, or a part of it, as a node of a new cluster. Files are prefetched, and their checksums are
 //! verified before use.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
-use dolomedes_options::clock::Clock;
+use dolomedes_options::{Usage, clock::Clock};
 use dolomedes_raft::{
-    cluster::{GroupCut, NewCluster, Restore},
-    command::{Command, QueueState, Reply},
+    cluster::{GroupCut, META, NewCluster, Restore},
+    command::{Command, QueueState, Reply, placement::RestorePart},
 };
 use dolomedes_storage::Error;
 use tokio::sync::mpsc;
@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use super::{
     file,
     manifest::{FileInfo, Manifest},
+    part::Part,
     store::SnapshotStore,
 };
 use crate::{
@@ -38,14 +39,17 @@ pub struct RestoreOptions {
     /// The old cluster's records are already exported, so do not fetch their pages again
     #[arg(long)]
     exported: bool,
+    /// Restore only part I of N, for a snapshot that does not fit one disk; restore each part on a machine of its own
+    #[arg(long, value_name = "I/N")]
+    pub part: Option<Part>,
 }
 
 /// The result of a restore.
 pub struct Restored {
-    /// The new cluster's id.
-    pub cluster: u128,
-    /// The number of its first node.
-    pub node: u64,
+    /// The new cluster's id and the number of its first node; `None` for a part that has to join it.
+    pub founded: Option<(u128, u64)>,
+    /// The queue groups in the directory.
+    pub groups: Vec<u32>,
     /// URLs that were requeued because their records were on the old cluster's nodes.
     pub recalled: u64,
     /// Jobs that were paused.
@@ -58,10 +62,25 @@ pub struct Restored {
 pub async fn restore(
     store: &SnapshotStore,
     name: String,
-    manifest: Manifest,
+    mut manifest: Manifest,
     dir: &Path,
     options: RestoreOptions,
 ) -> anyhow::Result<Restored> {
+    let part = options.part.unwrap_or(Part::WHOLE);
+    let most = manifest.groups.len().saturating_sub(1).max(1);
+    ensure!(
+        part.count as usize <= most,
+        Usage(anyhow!(
+            "--part: the snapshot has {most} queue groups, so it cannot be divided into more parts"
+        ))
+    );
+    let own = part.groups(manifest.groups.iter().map(|group| (group.group, group.bytes())));
+    // Every part reads the old nodes from group 0.
+    manifest.groups.retain(|group| group.group == META || own.contains(&group.group));
+    let flags = [(options.paused, " --paused"), (options.exported, " --exported")];
+    let flags: String = flags.into_iter().filter_map(|(given, flag)| given.then_some(flag)).collect();
+    let source = format!("{name} of cluster {}{flags}", manifest.cluster);
+    let part = RestorePart { source, number: part.number, count: part.count };
     let (sender, receiver) = mpsc::channel(AHEAD);
     let files: Vec<FileInfo> = manifest.groups.iter().flat_map(|group| group.files.clone()).collect();
     let store = store.clone();
@@ -75,7 +94,7 @@ pub async fn restore(
         }
     });
     let dir = dir.to_owned();
-    let built = tokio::task::spawn_blocking(move || build(&manifest, receiver, &dir, options)).await;
+    let built = tokio::task::spawn_blocking(move || build(&manifest, receiver, &dir, options, part)).await;
     fetching.abort();
     built.context("the restore was interrupted")?
 }
@@ -97,8 +116,9 @@ fn build(
     mut files: Files,
     dir: &Path,
     options: RestoreOptions,
+    part: RestorePart,
 ) -> anyhow::Result<Restored> {
-    let RestoreOptions { insecure, paused, exported } = options;
+    let RestoreOptions { insecure, paused, exported, .. } = options;
     let keys = Keys::of(dir);
     ensure!(
         !insecure || !keys.are_there(),
@@ -119,6 +139,11 @@ fn build(
     restore.end_claims()?;
     let recalled = if exported { 0 } else { requeue_restored(&mut restore)? };
     let paused = if paused { pause_jobs(&mut restore)? } else { 0 };
+    let groups = restore.queue_groups();
+    if part.number > 1 {
+        restore.finish_later_part(&part)?;
+        return Ok(Restored { founded: None, groups, recalled, paused, token: None });
+    }
     let (cluster, node) = (random()?, restore.next_node()?);
     let (mut uuid, mut access, mut token) = (random()?, None, None);
     if !insecure {
@@ -128,8 +153,9 @@ fn build(
         token = Some(keys.operator_token());
     }
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    restore.finish(node, NewCluster { cluster, uuid, version, access, now_ms: Clock::start().now_ms() })?;
-    Ok(Restored { cluster, node, recalled, paused, token })
+    let new = NewCluster { cluster, uuid, version, access, now_ms: Clock::start().now_ms() };
+    restore.finish_first_part(node, new, part)?;
+    Ok(Restored { founded: Some((cluster, node)), groups, recalled, paused, token })
 }
 
 /// Pauses finished jobs too, because a schedule or new seeds could start them again.

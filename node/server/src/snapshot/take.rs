@@ -35,7 +35,7 @@ const AHEAD: usize = 2;
 pub enum Source {
     /// A consistent cut of all groups.
     Cluster,
-    /// This node's replica, which needs no quorum but may be stale.
+    /// The replicas that this node has or can reach, which needs no quorum but may be stale.
     Replica,
 }
 
@@ -57,7 +57,7 @@ impl Snapshotter {
         &self.node
     }
 
-    /// Takes a snapshot of the current state. This node must be a member of all groups.
+    /// Takes a snapshot of the current state.
     pub(crate) async fn take(
         &self,
         source: Source,

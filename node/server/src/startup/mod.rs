@@ -155,6 +155,12 @@ async fn first_start(
         [] => config.joining.clone(),
         join => join.to_vec(),
     };
+    if members.is_empty() && dir.part_file().exists() {
+        return Err(usage(anyhow!(
+            "`{}` holds a part of a snapshot; pass --join with the address of the node that has part 1",
+            options.data_dir.display()
+        )));
+    }
     if members.is_empty() {
         bootstrap::bootstrap(options, keys, config)
     } else {

@@ -60,6 +60,12 @@ pub async fn open_directory(options: &mut Options) -> anyhow::Result<DataDir> {
         options.worker = true;
     } else if options.worker {
         ensure!(
+            !dir.part_file().exists(),
+            Usage(anyhow!(
+                "`{place}` holds a part of a snapshot, which a worker cannot serve; omit --worker"
+            ))
+        );
+        ensure!(
             dir.identity().is_none() && NodeConfig::load(path)?.is_none(),
             Usage(anyhow!(
                 "`{place}` was first used without --worker; start a worker with an empty --data-dir"

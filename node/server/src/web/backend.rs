@@ -23,6 +23,10 @@ pub trait Backend: Send + Sync + 'static {
     }
     /// For `/readyz`. Must not wait for the disk or the network.
     fn health(&self) -> v1::HealthReply;
+    /// Whether each group has its own voters. Must not wait either.
+    fn is_spread(&self) -> bool {
+        false
+    }
     async fn overview(&self, caller: &Caller) -> Result<Overview, Status>;
     async fn job(&self, caller: &Caller, name: &str) -> Result<JobDetail, Status>;
     async fn set_paused(&self, caller: &Caller, name: &str, paused: bool) -> Result<(), Status>;

@@ -122,6 +122,10 @@ impl Backend for ClusterBackend {
         Arc::unwrap_or_clone(self.monitor.current())
     }
 
+    fn is_spread(&self) -> bool {
+        self.monitor.is_spread()
+    }
+
     async fn overview(&self, caller: &Caller) -> Result<Overview, Status> {
         let health =
             MonitorClient::new(self.api.clone()).health(caller.request(v1::HealthRequest {})).await?;

@@ -136,8 +136,8 @@ async fn ready(State(app): State<Arc<App>>) -> (StatusCode, String) {
     readiness(app.backend.get().map(|backend| backend.health()))
 }
 
-/// As [`ready`], but only for a voter of every group. A disruption budget must not count a node that adds nothing to the
-/// quorum.
+/// As [`ready`], but only for a voter of every group, or with spread placement of any. A disruption budget must not count
+/// a node that adds nothing to the quorum.
 async fn ready_to_vote(State(app): State<Arc<App>>) -> (StatusCode, String) {
     let health = app.backend.get().map(|backend| backend.health());
     if let Some(health) = health.as_ref().filter(|health| health.ready) {
@@ -145,7 +145,9 @@ async fn ready_to_vote(State(app): State<Arc<App>>) -> (StatusCode, String) {
         let votes = |group: &v1::GroupHealth| {
             group.replicas.iter().any(|replica| replica.node == own && replica.votes)
         };
-        if let Some(group) = health.groups.iter().find(|group| !votes(group)) {
+        let suffices =
+            app.backend.get().is_some_and(|backend| backend.is_spread()) && health.groups.iter().any(votes);
+        if let Some(group) = health.groups.iter().find(|group| !suffices && !votes(group)) {
             let reason = format!("not a voter: node {own} has no vote in group {}\n", group.group);
             return (StatusCode::SERVICE_UNAVAILABLE, reason);
         }

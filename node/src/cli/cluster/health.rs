@@ -14,6 +14,7 @@ use dolomedes_server::health::{
 };
 use tonic::{Code, Status};
 
+use super::placement;
 use crate::cli::{Exit, problems, to::To};
 
 #[derive(Args)]
@@ -42,10 +43,13 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
     let mut report = if health.ready { problems::fetch(&client).await } else { v1::ProblemReport::default() };
     // A job that reached no seed stays until it is deleted, and says nothing about the cluster.
     report.problems.retain(|problem| problem.kind != NO_SEED);
+    let meta_is_available = health.groups.first().is_some_and(|meta| meta.available);
+    let placed = if meta_is_available { placement::fetch(&client).await } else { None };
     let text = if args.json {
         let mut object = serde_json::to_value(&health)?;
         object["problems"] = serde_json::to_value(report.problems)?;
         object["snapshots"] = serde_json::to_value(report.snapshots)?;
+        object["placement"] = placed.as_ref().map(placement::as_json).into();
         object.to_string()
     } else {
         let warning = |problem: &v1::Problem| match problem.job.as_str() {
@@ -53,7 +57,12 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
             job => format!("warning: job {job}: {}", describe(problem)),
         };
         let more = report.problems.iter().map(warning).chain(report.snapshots.map(describe_snapshots));
-        [health.summary].into_iter().chain(more).collect::<Vec<_>>().join("\n")
+        [health.summary]
+            .into_iter()
+            .chain(placed.iter().flat_map(placement::notes))
+            .chain(more)
+            .collect::<Vec<_>>()
+            .join("\n")
     };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
     let passed = health.ready && (!args.strict || health.nodes.iter().all(|node| node.up));

@@ -62,8 +62,8 @@ pub(super) async fn run(
             .join("\n"));
     }
     plan.lines().iter().for_each(|line| eprintln!("{line}"));
-    let is_replica = |known: &v1::Node| known.id == node && known.role() != v1::Role::Worker;
-    let has_ca_key = to.ca().is_ok() && client.status().await?.nodes.iter().any(is_replica);
+    let is_in = |meta: &v1::Group| meta.members.iter().any(|member| member.node == node);
+    let has_ca_key = to.ca().is_ok() && client.status().await?.groups.first().is_some_and(is_in);
     let others = drain_for_removal(&client, node).await?;
     let moved = plan.hand_over(&client).await?;
     let recalled = client.remove_node(node, exported).await?;

@@ -11,6 +11,8 @@ use dolomedes_raft::{
 use dolomedes_server::health::NO_QUORUM;
 use serde_json::{Value, json};
 
+use super::placement;
+
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The replication state, with what probes add to it: consensus alone cannot tell an idle replica from a dead one.
@@ -18,6 +20,8 @@ pub(super) struct Report {
     status: v1::StatusReply,
     /// Empty if the node is too old to report it.
     health: v1::HealthReply,
+    /// `None` in a local status, or if the cluster is too old.
+    placement: Option<v1::PlacementStatus>,
     local: bool,
 }
 
@@ -41,7 +45,8 @@ impl Report {
                 _ => {}
             }
         }
-        Ok(Self { status, health, local })
+        let placement = if local { None } else { placement::fetch(client).await };
+        Ok(Self { status, health, placement, local })
     }
 
     fn is_up(&self, id: u64) -> Option<bool> {
@@ -85,6 +90,7 @@ impl Report {
             "cluster_version": cluster_version(&self.status),
             "answered_by": self.status.answered_by,
             "health": self.summary(),
+            "placement": self.placement.as_ref().map(placement::as_json),
             "nodes": self.status.nodes.iter().map(node).collect::<Value>(),
             "groups": self.status.groups.iter().map(|group| self.group_json(group)).collect::<Value>(),
         })
@@ -115,6 +121,7 @@ impl Report {
             vec![format!("cluster {} (cluster version {})", status.cluster, cluster_version(status))];
         lines.extend(status.nodes.iter().map(|node| self.node_line(node)));
         lines.extend(status.groups.iter().map(|group| self.group_line(group)));
+        lines.extend(self.placement.iter().flat_map(placement::notes));
         lines.extend(self.summary());
         lines.extend(upgrade_notice(&status.nodes));
         lines.join("\n")
@@ -123,8 +130,11 @@ impl Report {
     fn node_line(&self, node: &v1::Node) -> String {
         let led = self.status.groups.iter().filter(|group| self.leader(group) == Some(node.id));
         let led: Vec<String> = led.map(|group| group.group.to_string()).collect();
+        let placed =
+            self.placement.iter().flat_map(|status| &status.nodes).find(|placed| placed.id == node.id);
         let notes = [
             max_cluster_version(node).map(|max| format!("{} (supports version {max})", release(node))),
+            placed.filter(|placed| !placed.zone.is_empty()).map(|placed| format!("zone {}", placed.zone)),
             (!led.is_empty()).then(|| format!("leads {}", led.join(", "))),
             node.draining.then(|| "draining".to_owned()),
             (self.is_up(node.id) == Some(false)).then(|| "down".to_owned()),
@@ -146,6 +156,7 @@ impl Report {
             None if self.is_up(member.node) == Some(false) => format!("node {} down", member.node),
             None => format!("node {} lag unknown", member.node),
         };
+        let follower = |member: &v1::Member| follower(member) + if member.votes { "" } else { " (learner)" };
         let followers: Vec<String> =
             group.members.iter().filter(|member| Some(member.node) != leader).map(follower).collect();
         let changing =

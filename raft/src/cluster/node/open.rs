@@ -14,7 +14,11 @@ use dolomedes_storage::{
     rocks::RocksEngine,
     watermark::Watermark,
 };
-use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
+use tokio::{
+    runtime::Handle,
+    sync::{Semaphore, watch},
+    task::JoinHandle,
+};
 
 use super::{
     super::{
@@ -24,7 +28,7 @@ use super::{
         heartbeat::{self, Heartbeats},
         idle_keys,
         node_config::NodeConfig,
-        reclaim, secret, ticker, upgrade,
+        part, placement, reclaim, secret, ticker, upgrade, view,
     },
     ClusterError, ClusterOptions, ClusterStart, FIRST_NODE, META, Shared,
 };
@@ -71,6 +75,7 @@ pub(super) async fn open(
     let directory = Directory::open(identity.node_id, &config, dir.path(), peers.clone());
     let welcome = heartbeat::check_incarnation(&peers, identity.node_id, &config, &options.version, life);
     welcome.await.map_err(ClusterError::Start)?;
+    part::take_over(&dir, identity.node_id, &config, &peers, (&engine, &sync)).await?;
     let transport = batch_heartbeats(Arc::new(peers.clone()));
     let mut groups = BTreeMap::new();
     for group in META..=config.groups {
@@ -108,6 +113,9 @@ pub(super) async fn open(
         picture: Mutex::default(),
         leaders: Mutex::default(),
         outside: Mutex::default(),
+        spread: AtomicBool::new(false),
+        has_discarded: AtomicBool::new(false),
+        views: Arc::new(Semaphore::new(view::MAX_SERVED)),
         disk_hangs,
         stop_reason,
         rocks,
@@ -126,6 +134,7 @@ pub(super) async fn open(
         tokio::spawn(secret::fetch(shared.clone())),
         tokio::spawn(upgrade::follow(shared.clone())),
         tokio::spawn(idle_keys::run(shared.clone())),
+        tokio::spawn(placement::follow(shared.clone())),
         tokio::spawn(reclaim::run(shared.clone())),
     ];
     Ok((shared, Arc::new(dir), background))

@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    super::{stamper::Stamper, types::Types},
+    super::{discard::NEEDS_SNAPSHOT, stamper::Stamper, types::Types},
     peer::failed,
     wire,
 };
@@ -41,6 +41,7 @@ pub(super) struct Appends {
     /// The highest index that the follower has acknowledged in this term.
     acknowledged: Option<u64>,
     outdated: watch::Sender<Outdated>,
+    refusals: watch::Sender<()>,
     pub(super) stamper: Arc<Stamper>,
 }
 
@@ -58,15 +59,21 @@ impl Appends {
         target: u64,
         transport: Arc<dyn Transport>,
         outdated: watch::Sender<Outdated>,
+        refusals: watch::Sender<()>,
         stamper: Arc<Stamper>,
     ) -> Self {
-        Self { group, target, transport, stream: None, acknowledged: None, outdated, stamper }
+        Self { group, target, transport, stream: None, acknowledged: None, outdated, refusals, stamper }
     }
 
     async fn open(&self) -> Result<PeerStream, RPCError<Types>> {
         let opening = self.transport.open(self.target, wire::encode_opening(self.group));
         match timeout(DEADLINE, opening).await {
-            Ok(opened) => opened.map_err(failed),
+            Ok(opened) => {
+                if matches!(&opened, Err(PeerError::Refused { detail, .. }) if detail == NEEDS_SNAPSHOT) {
+                    self.refusals.send_replace(());
+                }
+                opened.map_err(failed)
+            }
             Err(_) => Err(self.broken("no stream could be opened in time")),
         }
     }

@@ -13,20 +13,21 @@ use futures_util::{StreamExt, future::join_all, stream};
 use openraft::raft::{StreamAppendResult, VoteResponse};
 use tokio::{
     runtime::Handle,
-    sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, mpsc},
+    sync::{OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, mpsc},
     task::AbortHandle,
 };
 
 use super::{
     super::{
         Consensus, Group,
+        discard::{Discarded, NEEDS_SNAPSHOT},
         idle::Contact,
         runtime::blocking,
         stamper::Stamper,
         types::{Snapshot, SnapshotMeta, Types, Vote},
     },
     failover::Failover,
-    receive::Transfer,
+    receive::{Transfer, remove_chunks},
     wire::{self, Chunk, Install, Received, Request},
 };
 
@@ -106,8 +107,7 @@ impl Handler for GroupHandler {
 
     fn accept(&self, from: NodeNumber, opening: Bytes, stream: PeerStream) -> Result<(), String> {
         let group = wire::decode_opening(&opening).map_err(|error| error.to_string())?;
-        self.find(group)?.accept(from, stream);
-        Ok(())
+        self.find(group)?.accept(from, stream)
     }
 }
 
@@ -137,15 +137,31 @@ pub(in crate::group) struct Endpoint {
     /// Where snapshots are received.
     snapshots: PathBuf,
     /// The snapshot that is being received; held while it is worked on.
-    incoming: tokio::sync::Mutex<Option<Transfer>>,
+    incoming: Arc<tokio::sync::Mutex<Option<Transfer>>>,
     runtime: Handle,
     failover: Failover,
     pub(in crate::group) contact: Arc<Contact>,
     stamper: Arc<Stamper>,
     /// Held for reading by every request with entries until it is answered.
     gate: Arc<RwLock<()>>,
+    discarded: Discarded,
     /// One stream per peer: a new one replaces the one before.
     streams: Mutex<BTreeMap<NodeNumber, AbortHandle>>,
+}
+
+/// Keeps entries and snapshots from reaching a replica while it lives.
+pub(in crate::group) struct Paused {
+    endpoint: Arc<Endpoint>,
+    incoming: OwnedMutexGuard<Option<Transfer>>,
+    _gate: OwnedRwLockWriteGuard<()>,
+}
+
+impl Paused {
+    /// Removes any partly received snapshot. Blocks.
+    pub(in crate::group) fn cancel_transfer(&mut self) -> dolomedes_storage::Result<()> {
+        *self.incoming = None;
+        remove_chunks(&self.endpoint.snapshots, self.endpoint.group, None)
+    }
 }
 
 impl Endpoint {
@@ -156,6 +172,7 @@ impl Endpoint {
         snapshots: PathBuf,
         stamper: Arc<Stamper>,
         contact: Arc<Contact>,
+        discarded: Discarded,
     ) -> Self {
         Self {
             group,
@@ -164,7 +181,8 @@ impl Endpoint {
             snapshots,
             stamper,
             contact,
-            incoming: tokio::sync::Mutex::new(None),
+            discarded,
+            incoming: Arc::default(),
             runtime: Handle::current(),
             gate: Arc::new(RwLock::new(())),
             streams: Mutex::new(BTreeMap::new()),
@@ -181,6 +199,12 @@ impl Endpoint {
         }
     }
 
+    /// Returns once the requests in flight are answered.
+    pub(in crate::group) async fn pause(self: &Arc<Self>) -> Paused {
+        let incoming = self.incoming.clone().lock_owned().await;
+        Paused { endpoint: self.clone(), incoming, _gate: self.gate.clone().write_owned().await }
+    }
+
     async fn answer(&self, from: NodeNumber, request: Request) -> Result<Bytes, String> {
         let sender = match &request {
             Request::Append(request, _) => &request.vote,
@@ -195,7 +219,10 @@ impl Endpoint {
             Request::Append(request, log_time) => {
                 let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
                 let (prev, committed) = (request.prev_log_id, request.leader_commit.map(|id| id.index));
-                let _pass = if request.entries.is_empty() { None } else { Some(self.gate.read().await) };
+                let pass = if request.entries.is_empty() { None } else { Some(self.gate.read().await) };
+                if pass.is_some() && self.discarded.get() {
+                    return Err(NEEDS_SNAPSHOT.to_owned());
+                }
                 let response = self.raft.append_entries(request).await.map_err(|error| error.to_string())?;
                 let answer = response.into_stream_result(prev, last);
                 if answer.is_ok() {
@@ -302,8 +329,12 @@ impl Endpoint {
         }
     }
 
-    fn accept(&self, from: NodeNumber, stream: PeerStream) {
-        let (raft, gate) = (self.raft.clone(), self.gate.clone());
+    fn accept(&self, from: NodeNumber, stream: PeerStream) -> Result<(), String> {
+        if self.discarded.get() {
+            return Err(NEEDS_SNAPSHOT.to_owned());
+        }
+        let (raft, gate) =
+            (self.raft.clone(), Gate { lock: self.gate.clone(), discarded: self.discarded.clone() });
         let (failover, stamper, contact) =
             (self.failover.clone(), self.stamper.clone(), self.contact.clone());
         let serving = self.runtime.spawn(async move {
@@ -313,6 +344,7 @@ impl Endpoint {
         if let Some(before) = self.streams().insert(from, serving.abort_handle()) {
             before.abort();
         }
+        Ok(())
     }
 }
 
@@ -329,13 +361,20 @@ fn own(from: NodeNumber, vote: &Vote) -> Result<(), String> {
     }
 }
 
+/// What the requests of a stream must pass.
+struct Gate {
+    lock: Arc<RwLock<()>>,
+    /// The stream ends once this is set.
+    discarded: Discarded,
+}
+
 /// A request's read guard and log time.
 type Passed = (Option<OwnedRwLockReadGuard<()>>, Option<LogTime>);
 
 /// Feeds a stream of appends to openraft and concurrently sends the responses.
 async fn take_appends(
     raft: Consensus,
-    gate: Arc<RwLock<()>>,
+    gate: Gate,
     stamper: &Stamper,
     contact: &Contact,
     from: NodeNumber,
@@ -358,7 +397,10 @@ async fn take_appends(
             }
         };
         // A request without entries cannot conflict with a snapshot installation.
-        let pass = if request.entries.is_empty() { None } else { Some(gate.clone().read_owned().await) };
+        let pass = if request.entries.is_empty() { None } else { Some(gate.lock.clone().read_owned().await) };
+        if gate.discarded.get() {
+            return None;
+        }
         passing.send((pass, log_time)).await.ok()?;
         Some((request, (frames, gate, passing)))
     });

@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use super::{
     super::{
+        discard::{Discarded, NEEDS_SNAPSHOT},
         idle::Contact,
         snapshot::SnapshotData,
         stamper::Stamper,
@@ -41,6 +42,10 @@ pub(in crate::group) struct Peers {
     pub(in crate::group) outdated: watch::Sender<Outdated>,
     pub(in crate::group) stamper: Arc<Stamper>,
     pub(in crate::group) contact: Arc<Contact>,
+    /// Reports that a discarded replica has refused entries.
+    pub(in crate::group) refusals: watch::Sender<()>,
+    /// Whether this replica is discarded.
+    pub(in crate::group) discarded: Discarded,
 }
 
 impl Peers {
@@ -50,9 +55,12 @@ impl Peers {
             target,
             self.transport.clone(),
             self.outdated.clone(),
+            self.refusals.clone(),
             self.stamper.clone(),
         );
-        Peer { appends, engine: self.engine.clone(), contact: self.contact.clone(), heartbeats }
+        let (engine, contact, discarded) =
+            (self.engine.clone(), self.contact.clone(), self.discarded.clone());
+        Peer { appends, engine, contact, discarded, heartbeats }
     }
 }
 
@@ -73,6 +81,7 @@ pub(in crate::group) struct Peer {
     appends: Appends,
     engine: Arc<dyn Engine>,
     contact: Arc<Contact>,
+    discarded: Discarded,
     /// Whether this connection carries only heartbeats, which must not wait behind entries.
     heartbeats: bool,
 }
@@ -84,6 +93,10 @@ impl Peer {
         deadline: Duration,
         read: impl FnOnce(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<T, RPCError<Types>> {
+        // Its requests for votes go nowhere, so it cannot become the leader.
+        if self.discarded.get() {
+            return Err(Unreachable::from_string(NEEDS_SNAPSHOT).into());
+        }
         let Appends { group, target, transport, .. } = &self.appends;
         let request = wire::encode_request(*group, request);
         let call = if self.heartbeats && self.contact.is_idle_heartbeat() {

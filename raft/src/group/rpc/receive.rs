@@ -34,15 +34,7 @@ impl Transfer {
             Some(last) => format!("r{group}-{}-{}", last.leader_id.term, last.index),
             None => format!("r{group}-none"),
         };
-        fs::create_dir_all(root).map_err(|error| Error::io("create directory", root, error))?;
-        let prefix = format!("r{group}-");
-        for entry in fs::read_dir(root).map_err(|error| Error::io("list", root, error))? {
-            let entry = entry.map_err(|error| Error::io("list", root, error))?;
-            let found = entry.file_name();
-            if found.to_str().is_some_and(|found| found.starts_with(&prefix) && found != name) {
-                fs::remove_dir_all(entry.path()).map_err(|error| Error::io("remove", entry.path(), error))?;
-            }
-        }
+        remove_chunks(root, group, Some(&name))?;
         let dir = root.join(name);
         fs::create_dir_all(&dir).map_err(|error| Error::io("create directory", &dir, error))?;
         let mut transfer = Self { meta, dir, next: 0, after: None };
@@ -108,6 +100,20 @@ impl Transfer {
     pub(super) fn finished(self) -> (SnapshotMeta, SnapshotData) {
         (self.meta, SnapshotData::received(self.dir, self.next))
     }
+}
+
+/// Removes the chunks that were received for `group`, except for those in the directory `keep`. Blocks.
+pub(super) fn remove_chunks(root: &Path, group: u32, keep: Option<&str>) -> Result<()> {
+    fs::create_dir_all(root).map_err(|error| Error::io("create directory", root, error))?;
+    let prefix = format!("r{group}-");
+    for entry in fs::read_dir(root).map_err(|error| Error::io("list", root, error))? {
+        let entry = entry.map_err(|error| Error::io("list", root, error))?;
+        let found = entry.file_name();
+        if found.to_str().is_some_and(|found| found.starts_with(&prefix) && Some(found) != keep) {
+            fs::remove_dir_all(entry.path()).map_err(|error| Error::io("remove", entry.path(), error))?;
+        }
+    }
+    Ok(())
 }
 
 fn path(dir: &Path, number: u64) -> PathBuf {

@@ -5,7 +5,7 @@ use dolomedes_storage::{Error, Result, engine::Family};
 
 use super::State;
 use crate::{
-    command::{DesiredState, Incarnation, LogTime, NodeId, TokenHash, TokenKind},
+    command::{DesiredState, Incarnation, LogTime, NodeId, TokenHash, TokenKind, placement::Placement},
     machine::{
         records::{Checkpoint, Cluster, Node, NumberRow, Record, RemovedNode, Token, VotersRow},
         tables::Table,
@@ -83,6 +83,12 @@ impl State<'_> {
         let row = self.tables.keyed(Table::Authority, &cluster.id.to_be_bytes());
         let found = self.reader.get(Family::State, &row)?.map(Checkpoint::decode).transpose()?;
         Ok(found.map(|found| (found.version, found.value)))
+    }
+
+    /// The placement settings.
+    #[doc(hidden)]
+    pub fn placement(&self) -> Result<Placement> {
+        Ok(self.record(&self.tables.single(Table::Placement))?.unwrap_or_default())
     }
 
     /// A node that is not removed.

@@ -3,7 +3,7 @@
 use dolomedes_storage::{Result, codec::Encoder};
 
 use super::{Record, VERSION, open};
-use crate::command::{DesiredState, Incarnation, LogTime, NodeId, TokenKind};
+use crate::command::{DesiredState, Incarnation, LogTime, NodeId, TokenKind, placement::Placement};
 
 /// The cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,5 +139,20 @@ impl Record for VotersRow {
         let nodes = from.list(|from| from.uint())?;
         from.finish()?;
         Ok(Self(nodes))
+    }
+}
+
+impl Record for Placement {
+    fn encode(&self) -> Vec<u8> {
+        let mut to = Encoder::versioned(VERSION);
+        to.bytes(&prost::Message::encode_to_vec(self));
+        to.finish()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self> {
+        let mut from = open("placement record", bytes)?;
+        let placement = prost::Message::decode(from.bytes()?).map_err(|_| from.error("it is malformed"))?;
+        from.finish()?;
+        Ok(placement)
     }
 }

@@ -10,11 +10,11 @@ use super::ok;
 use crate::cluster::runtime;
 
 const ADMIN_ONLY: &str = "RemoveNode DrainNode TransferLeader CreateToken CreateRoleToken ListTokens RevokeToken Take TakeLocal \
-    GetCa RotateCa SyncCredentials GetCredentials GetCaKey HandOver Receive";
+    GetCa RotateCa SyncCredentials GetCredentials GetCaKey HandOver Receive SetPlacement";
 const READ_ONLY: &str = "Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
     ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad \
     ListHeld ListHandedOver ExportStored ListProblems NodeProblems ShowRound Why SearchNode \
-    ReadResults ReadNodeResults";
+    ReadResults ReadNodeResults GetPlacement";
 
 /// Calls `path` with an empty request.
 async fn call(address: &str, token: &Token, path: &str) -> Code {

@@ -5,6 +5,7 @@ mod backups;
 mod install;
 mod jobs;
 mod limits;
+mod placement;
 mod problems;
 mod records;
 mod s3;

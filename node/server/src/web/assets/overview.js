@@ -58,10 +58,17 @@ function groupTable({ nodes, groups }) {
   const isUp = (replica) => nodes.some((node) => node.id === replica.node && node.up);
   const voters = (group) => group.replicas.filter((replica) => replica.votes);
   const lag = (group) => (group.leader ? count(Math.max(0, ...group.replicas.map(({ lag }) => lag))) : UNKNOWN);
+  const list = (replicas) => replicas.map(({ node }) => node).join(", ");
+  const learners = (group) => list(group.replicas.filter((replica) => !replica.votes));
+  const members = (group) => [
+    list(voters(group)) || UNKNOWN,
+    learners(group) !== "" && h("small", ` learner ${learners(group)}`),
+  ];
   return table(groups, [
     ["Group", (group) => [group.group, group.group === 0 && h("small", " meta")]],
     ["Health", health],
     ["Leader", (group) => (group.leader ? `Node ${group.leader}` : UNKNOWN)],
+    ["Nodes", members, "wide"],
     ["Voters up", (group) => `${voters(group).filter(isUp).length} of ${voters(group).length}`, "num"],
     ["Term", (group) => count(group.term), "num.wide"],
     ["Max lag", lag, "num.wide"],

@@ -1,0 +1,111 @@
+//! The Placement service. The leader of group 0 handles it, because it runs the controller.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dolomedes_netproto::wire::v1::{
+    self, PlacementMode,
+    placement_client::PlacementClient,
+    placement_server::{Placement, PlacementServer},
+};
+use dolomedes_raft::{
+    cluster::{
+        META,
+        plan::{GroupState, majority_zone},
+        worker::is_worker,
+    },
+    command::{
+        Extension,
+        placement::{SINCE, SetPlacement},
+    },
+    group::Group,
+    machine::read::NodeInfo,
+};
+use tonic::{Request, Response, Status};
+
+use super::{Api, read, refused, submit};
+
+pub(super) struct PlacementService(Api);
+
+pub(super) fn service(api: Api) -> PlacementServer<PlacementService> {
+    PlacementServer::new(PlacementService(api))
+}
+
+#[tonic::async_trait]
+impl Placement for PlacementService {
+    async fn get_placement(
+        &self,
+        request: Request<v1::GetPlacementRequest>,
+    ) -> Result<Response<v1::PlacementStatus>, Status> {
+        let there =
+            |channel, request| async move { PlacementClient::new(channel).get_placement(request).await };
+        self.0.serve(META, request, |meta, _| self.status(meta), there).await
+    }
+
+    async fn set_placement(
+        &self,
+        request: Request<v1::SetPlacementRequest>,
+    ) -> Result<Response<v1::PlacementStatus>, Status> {
+        let spread = match request.get_ref().mode() {
+            PlacementMode::Spread => true,
+            PlacementMode::Fixed => false,
+            PlacementMode::Unspecified => {
+                return Err(Status::invalid_argument("mode must be FIXED or SPREAD"));
+            }
+        };
+        self.0.require(SINCE, "cluster placement").await?;
+        let here = |meta: Group, _| async move {
+            let set =
+                Extension::SetPlacement(SetPlacement { spread: Some(spread), ..SetPlacement::default() });
+            submit(&meta, set.to_command(SINCE).map_err(|refusal| refused(&refusal))?, None).await?;
+            self.status(meta).await
+        };
+        let there =
+            |channel, request| async move { PlacementClient::new(channel).set_placement(request).await };
+        self.0.serve(META, request, here, there).await
+    }
+}
+
+impl PlacementService {
+    async fn status(&self, meta: Group) -> Result<v1::PlacementStatus, Status> {
+        let (nodes, placement) = read(&meta, |state| Ok((state.nodes()?, state.placement()?))).await?;
+        let groups = self.0.node.group_states();
+        if groups.is_empty() {
+            return Err(Status::unavailable("the leader of group 0 has just been elected; try again"));
+        }
+        let plan = self.0.node.plan(&groups, &nodes, &placement);
+        let is_stable = |state: &GroupState| state.leader.is_some() && !state.changing;
+        let describe = |node: &NodeInfo| describe(node, placement.zones.get(&node.node), &groups);
+        let nodes: Vec<_> = nodes.iter().filter(|node| !is_worker(&node.version)).map(describe).collect();
+        let zones: BTreeSet<&str> = nodes.iter().map(|node| node.zone.as_str()).collect();
+        let majorities = groups.iter().filter(|_| zones.len() > 1).filter_map(|(group, state)| {
+            Some((*group, majority_zone(&state.voters, &placement.zones)?.to_owned()))
+        });
+        Ok(v1::PlacementStatus {
+            mode: if placement.spread { PlacementMode::Spread } else { PlacementMode::Fixed }.into(),
+            settled: plan.step.is_none() && plan.moving.is_none() && groups.values().all(is_stable),
+            moving: plan.moving.and_then(|(group, wanted)| {
+                let voters = &groups.get(&group)?.voters;
+                let (from, to) = (voters.difference(&wanted), wanted.difference(voters));
+                Some(v1::GroupMove { group, from: from.copied().collect(), to: to.copied().collect() })
+            }),
+            zone_majorities: majorities.collect(),
+            missing_parts: placement.missing_parts(),
+            nodes,
+        })
+    }
+}
+
+fn describe(node: &NodeInfo, zone: Option<&String>, groups: &BTreeMap<u32, GroupState>) -> v1::NodePlacement {
+    let id = node.node;
+    let groups_where = |has: &dyn Fn(&GroupState) -> bool| {
+        groups.iter().filter(|(_, state)| has(state)).map(|(group, _)| *group).collect()
+    };
+    v1::NodePlacement {
+        id,
+        address: node.address.clone(),
+        zone: zone.cloned().unwrap_or_default(),
+        votes: groups_where(&|state| state.voters.contains(&id)),
+        learns: groups_where(&|state| state.learners.contains(&id)),
+        leads: groups_where(&|state| state.leader == Some(id)),
+    }
+}

@@ -1,0 +1,149 @@
+//! `dolomedes cluster placement`, and what `cluster status` and `cluster health` say about placement.
+
+use std::{collections::BTreeMap, fmt::Display, time::Duration};
+
+use anyhow::ensure;
+use clap::{Args, ValueEnum};
+use dolomedes_netproto::wire::{
+    Client,
+    v1::{self, PlacementMode},
+};
+use serde_json::{Value, json};
+
+use crate::cli::to::To;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// For commands that work without the placement.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Args)]
+pub(super) struct PlacementArgs {
+    #[command(flatten)]
+    to: To,
+    /// The new mode; omit it to show the placement
+    mode: Option<Mode>,
+    /// Wait until no group or leader is left to move, and print each move
+    #[arg(long)]
+    wait: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Mode {
+    /// Each group has its own voters, evenly over all nodes and zones
+    Spread,
+    /// All groups have the same voters, and the other nodes are spares
+    Fixed,
+}
+
+pub(super) async fn run(args: PlacementArgs) -> anyhow::Result<String> {
+    let client = args.to.client()?;
+    let mut status = match args.mode {
+        None => client.placement().await?,
+        Some(Mode::Spread) => client.set_placement(PlacementMode::Spread).await?,
+        Some(Mode::Fixed) => {
+            let missing = client.placement().await?.missing_parts;
+            ensure!(
+                missing.is_empty(),
+                "the restore is not complete; first start the nodes with parts {}",
+                list(missing)
+            );
+            client.set_placement(PlacementMode::Fixed).await?
+        }
+    };
+    let mut said = None;
+    while args.wait && !status.settled {
+        if let Some(now) = activity(&status).filter(|now| Some(now) != said.as_ref()) {
+            eprintln!("{now}");
+            said = Some(now);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        status = client.placement().await?;
+    }
+    Ok(if args.json { as_json(&status).to_string() } else { as_text(&status) })
+}
+
+/// `None` if the cluster is too old or has no leader.
+pub(super) async fn fetch(client: &Client) -> Option<v1::PlacementStatus> {
+    tokio::time::timeout(OPTIONAL_TIMEOUT, client.placement()).await.ok()?.ok()
+}
+
+fn mode(status: &v1::PlacementStatus) -> &'static str {
+    if status.mode() == PlacementMode::Spread { "spread" } else { "fixed" }
+}
+
+fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// What keeps the placement from being settled, unless that is only a brief step.
+fn activity(status: &v1::PlacementStatus) -> Option<String> {
+    if !status.missing_parts.is_empty() {
+        return Some(format!(
+            "waiting for the nodes with these parts of the snapshot: {}",
+            list(&status.missing_parts)
+        ));
+    }
+    let v1::GroupMove { group, from, to } = status.moving.as_ref()?;
+    let nodes = |nodes: &[u64]| list(nodes.iter().map(|node| format!("node {node}")));
+    Some(match (from.is_empty(), to.is_empty()) {
+        (true, _) => format!("copying group {group} to {}", nodes(to)),
+        (_, true) => format!("removing group {group} from {}", nodes(from)),
+        _ => format!("moving group {group} from {} to {}", nodes(from), nodes(to)),
+    })
+}
+
+/// The mode with any move, then the warnings.
+fn summary(status: &v1::PlacementStatus) -> Vec<String> {
+    let state =
+        activity(status).unwrap_or_else(|| if status.settled { "settled" } else { "not settled" }.to_owned());
+    let mut lines = vec![format!("placement: {}; {state}", mode(status))];
+    let mut by_zone: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
+    for (group, zone) in status.zone_majorities.iter().filter(|_| status.settled) {
+        by_zone.entry(zone).or_default().push(*group);
+    }
+    let remedy = match status.mode() {
+        PlacementMode::Spread => "add a node in another zone",
+        _ => "run `dolomedes cluster placement spread`",
+    };
+    for (zone, groups) in by_zone {
+        lines.push(format!(
+            "warning: zone {zone} has a majority of the voters in group {}; {remedy}",
+            list(groups)
+        ));
+    }
+    lines
+}
+
+/// As [`summary`], but empty for a cluster that uses neither spread placement nor several zones.
+pub(super) fn notes(status: &v1::PlacementStatus) -> Vec<String> {
+    let is_plain = status.mode() != PlacementMode::Spread && status.zone_majorities.is_empty();
+    if is_plain { Vec::new() } else { summary(status) }
+}
+
+pub(super) fn as_json(status: &v1::PlacementStatus) -> Value {
+    json!({
+        "mode": mode(status),
+        "settled": status.settled,
+        "nodes": status.nodes,
+        "moving": status.moving,
+        "zone_majorities": status.zone_majorities,
+        "missing_parts": status.missing_parts,
+    })
+}
+
+fn as_text(status: &v1::PlacementStatus) -> String {
+    let node = |node: &v1::NodePlacement| {
+        let roles = [("votes in", &node.votes), ("leads", &node.leads), ("learner in", &node.learns)];
+        let roles = roles.into_iter().filter(|(_, groups)| !groups.is_empty());
+        let roles: Vec<String> = roles.map(|(role, groups)| format!("{role} {}", list(groups))).collect();
+        let roles = if roles.is_empty() { "no groups".to_owned() } else { roles.join("; ") };
+        let zone = if node.zone.is_empty() { "-" } else { &node.zone };
+        format!("  node {:<6} {:<24} {zone:<12} {roles}", node.id, node.address)
+    };
+    let mut lines = summary(status);
+    lines.splice(1..1, status.nodes.iter().map(node));
+    lines.join("\n")
+}

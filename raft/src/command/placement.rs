@@ -1,0 +1,66 @@
+//! The settings in group 0 that decide which nodes hold which groups.
+
+use std::collections::BTreeMap;
+
+use super::NodeId;
+
+/// The cluster version that introduced placement.
+pub const SINCE: u32 = 3;
+/// Maximum length of a zone's name.
+pub const MAX_ZONE_BYTES: usize = 63;
+
+/// The stored settings.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Placement {
+    /// Each group has its own voters. Otherwise all groups have those of group 0.
+    #[prost(bool, tag = "1")]
+    pub spread: bool,
+    /// The zone of each node that has one. It may still list removed nodes.
+    #[prost(btree_map = "uint64, string", tag = "2")]
+    pub zones: BTreeMap<NodeId, String>,
+    /// The first part of the snapshot, if the cluster was restored in parts.
+    #[prost(message, optional, tag = "3")]
+    pub restored_from: Option<RestorePart>,
+    /// The node that has brought each part.
+    #[prost(btree_map = "uint32, uint64", tag = "4")]
+    pub parts: BTreeMap<u32, NodeId>,
+}
+
+impl Placement {
+    /// The parts of a restore that no node has brought yet.
+    pub fn missing_parts(&self) -> Vec<u32> {
+        let count = self.restored_from.as_ref().map_or(0, |first| first.count);
+        (1..=count).filter(|part| !self.parts.contains_key(part)).collect()
+    }
+}
+
+/// The groups of a snapshot that one node restores.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RestorePart {
+    /// Names the snapshot and the options of the restore, which all parts must share.
+    #[prost(string, tag = "1")]
+    pub source: String,
+    /// From 1 to `count`. Part 1 has group 0.
+    #[prost(uint32, tag = "2")]
+    pub number: u32,
+    /// The number of parts.
+    #[prost(uint32, tag = "3")]
+    pub count: u32,
+}
+
+/// Changes the settings that are present. Idempotent. → [`Reply::Done`](super::Reply::Done)
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SetPlacement {
+    /// See [`Placement::spread`].
+    #[prost(bool, optional, tag = "1")]
+    pub spread: Option<bool>,
+    /// The node that `zone` and `part` apply to.
+    #[prost(uint64, tag = "2")]
+    pub node: NodeId,
+    /// Its zone; empty for none.
+    #[prost(string, optional, tag = "3")]
+    pub zone: Option<String>,
+    /// Part 1 begins a restore. Any other is granted to one node only, because that node becomes its groups' sole voter.
+    #[prost(message, optional, tag = "4")]
+    pub part: Option<RestorePart>,
+}
