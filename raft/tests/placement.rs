@@ -149,7 +149,8 @@ fn a_move_waits_for_its_learner_until_that_is_lost() {
         model.nodes.get_mut(&restarting).unwrap().silent_ms = 0;
     }
     model.nodes.get_mut(&node).unwrap().silent_ms = model.rules.replace_after_ms;
-    assert_eq!(model.step(), Some(Step::RemoveLearner { group, node }));
+    model.settle();
+    assert!(model.groups.values().all(|state| state.learners.is_empty() && !state.voters.contains(&node)));
 }
 
 #[test]

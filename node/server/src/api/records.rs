@@ -9,12 +9,7 @@ use dolomedes_netproto::wire::v1::{
     records_client::RecordsClient,
     records_server::{Records, RecordsServer},
 };
-use dolomedes_raft::{
-    cluster::META,
-    command::QueueState,
-    group::Group,
-    machine::read::{QueueInfo, State},
-};
+use dolomedes_raft::{cluster::META, command::QueueState, group::Group, machine::read::QueueInfo};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, timeout},
