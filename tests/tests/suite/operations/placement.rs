@@ -148,6 +148,8 @@ fn a_snapshot_is_restored_in_parts_and_each_part_only_once() {
     assert_eq!(restored.len(), 4);
     settled(cluster, &[4, 4, 4]);
     assert_queues(cluster);
+    lab.assert_whole("docs", &web);
+    let cluster = &mut lab.cluster;
 
     for (name, flags, reason) in [
         ("twice", "--part 2/3", "already brought part 2"),
@@ -165,7 +167,6 @@ fn a_snapshot_is_restored_in_parts_and_each_part_only_once() {
             .expect_code(1)
             .says(&[reason]);
     }
-    lab.assert_whole("docs", &web);
 }
 
 #[test]
