@@ -77,10 +77,12 @@ fn groups_that_move_keep_the_promises() {
 /// The seeds in [`seeds.txt`](../seeds.txt).
 #[test]
 fn regression_seeds_pass() {
-    let lines = include_str!("../seeds.txt").lines().filter_map(|line| line.strip_prefix("cluster "));
-    for line in lines {
-        let seed = line.split(' ').next().unwrap().parse().unwrap();
-        assert_eq!(cluster::run(seed, Sabotage::None).unwrap().violation, None, "{line}");
+    for (kind, layout) in [("cluster ", Layout::OneGroup), ("placement ", Layout::Spread)] {
+        for line in include_str!("../seeds.txt").lines().filter_map(|line| line.strip_prefix(kind)) {
+            let seed = line.split(' ').next().unwrap().parse().unwrap();
+            let ended = cluster::run_layout(layout, seed, Sabotage::None, &Faults::default()).unwrap();
+            assert_eq!(ended.violation, None, "{kind}{line}");
+        }
     }
 }
 

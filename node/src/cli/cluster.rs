@@ -60,7 +60,7 @@ enum ClusterCommand {
     Placement(PlacementArgs),
     /// Remove a node permanently; it stops, and its ID is never reused
     Remove(RemoveArgs),
-    /// Move a node's leaderships and hosts to other nodes, and its votes if there is a spare node
+    /// Move a node's leaderships and hosts to other nodes, and its votes if another node can take them
     Drain {
         #[command(flatten)]
         to: To,
@@ -115,7 +115,7 @@ async fn execute(command: ClusterCommand) -> anyhow::Result<Exit> {
             client.drain_node(v1::DrainNodeRequest { node, undo, for_good: false }).await?;
             match undo {
                 false => format!(
-                    "node {node} is draining: its leaderships and hosts move to other nodes, and its votes if there is a spare node"
+                    "node {node} is draining: its leaderships and hosts move to other nodes, and its votes if another node can take them"
                 ),
                 true => format!("node {node} may vote, lead and crawl again"),
             }

@@ -141,8 +141,12 @@ fn describe_restored(restored: &Restored, name: &str, dir: &Path, options: Resto
     }
     if let Some(part) = options.part {
         let groups: Vec<String> = restored.groups.iter().map(u32::to_string).collect();
-        output +=
-            &format!("\nit has part {} of {}: queue groups {}", part.number, part.count, groups.join(", "));
+        output += &format!(
+            "\nit has part {} of {}, with these queue groups: {}",
+            part.number,
+            part.count,
+            groups.join(", ")
+        );
     }
     if restored.paused > 0 {
         output +=

@@ -12,11 +12,12 @@ use super::{
     forwarded::{ForwardedRequest, ForwardedResponse},
     node::{ClusterError, META},
     node_config::NodeConfig,
+    rejection::Rejection,
     wire::{self, NodeRequest, NodeResponse},
 };
 use crate::{
     command::{
-        Extension, Reply,
+        Command, Extension, Refusal, Reply,
         placement::{RestorePart, SINCE, SetPlacement},
     },
     group::restored,
@@ -26,6 +27,8 @@ const FORMAT: u8 = 1;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const REMEDY: &str = "This directory cannot join; delete it. `dolomedes cluster placement` lists the parts that are still missing. \
+    If the node that brought a part is lost, start the whole restore again";
 
 /// The contents of the directory's `PART` file.
 pub(super) fn encode(part: &RestorePart) -> Vec<u8> {
@@ -64,6 +67,7 @@ pub(super) async fn take_over(
     Ok(dir.accept_part()?)
 }
 
+/// A node that is refused its part leaves the cluster, where it would stay as a dead member.
 async fn request_grant(
     part: RestorePart,
     node: u64,
@@ -72,21 +76,35 @@ async fn request_grant(
 ) -> std::result::Result<(), String> {
     let set = Extension::SetPlacement(SetPlacement { node, part: Some(part), ..SetPlacement::default() });
     let command = set.to_command(SINCE).map_err(|refusal| refusal.to_string())?;
+    let Reply::Refused(refusal) = submit(command, node, config, peers).await? else { return Ok(()) };
+    submit(Command::RemoveNode { node }, node, config, peers).await?;
+    Err(format!("{refusal}. {REMEDY}"))
+}
+
+/// Submits an idempotent command to group 0, through whichever member leads it.
+async fn submit(
+    command: Command,
+    own: u64,
+    config: &NodeConfig,
+    peers: &PeerClient,
+) -> std::result::Result<Reply, String> {
     let request = ForwardedRequest::Submit(Box::new(command));
     let request = wire::encode_request(&NodeRequest::Group { group: META, request });
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
-        for &member in config.members.keys().filter(|member| **member != node) {
-            let Ok(answer) = peers.call_since(SINCE, member, request.clone(), REQUEST_TIMEOUT).await else {
-                continue;
-            };
-            if let Ok(NodeResponse::Group(Ok(ForwardedResponse::Reply(reply)))) =
-                wire::decode_response(&answer)
-            {
-                let Reply::Refused(refusal) = *reply else { return Ok(()) };
-                return Err(format!(
-                    "{refusal}; run `dolomedes cluster remove {node}`, and restore a missing part into an empty directory"
-                ));
+        for &member in config.members.keys().filter(|member| **member != own) {
+            match peers.call_since(SINCE, member, request.clone(), REQUEST_TIMEOUT).await {
+                Ok(answer) => {
+                    if let Ok(NodeResponse::Group(Ok(ForwardedResponse::Reply(reply)))) =
+                        wire::decode_response(&answer)
+                    {
+                        return Ok(*reply);
+                    }
+                }
+                Err(error) if matches!(Rejection::from_wire(&error, own), Rejection::Removed(_)) => {
+                    return Err(format!("{}. {REMEDY}", Refusal::NodeRemoved(own)));
+                }
+                Err(error) => tracing::debug!(%error, "cannot reach a member"),
             }
         }
         sleep(RETRY_INTERVAL).await;

@@ -74,7 +74,7 @@ impl Group {
         self.inner.shared.discarded.get()
     }
 
-    /// On the leader: the log index of the committed membership, if `node` is not in it.
+    /// On the leader: its applied index, if `node` is not a member. Only a later entry can take the node back.
     ///
     /// # Errors
     /// As [`Self::linearizable`].
@@ -82,11 +82,11 @@ impl Group {
         self.linearizable().await?;
         let metrics = self.metrics();
         let is_member = metrics.voters.contains(&node) || metrics.learners.contains(&node);
-        Ok(metrics.membership.filter(|_| metrics.membership_committed && !is_member).map(|id| id.index))
+        Ok(metrics.applied.filter(|_| metrics.membership_committed && !is_member))
     }
 
     /// Deletes this replica's rows, log and snapshots. `excluded_at` is the leader's answer to [`Self::excluded_at`].
-    /// Returns `false`, and deletes nothing, if the group has taken this node back since then. Idempotent.
+    /// Returns `false`, and deletes nothing, if this replica has a later entry. Idempotent.
     ///
     /// # Errors
     /// If the storage fails or the group has stopped.
@@ -95,7 +95,7 @@ impl Group {
         let stopped = |_| Error::Engine("the group has stopped".to_owned());
         let mut paused = inner.endpoint.pause().await;
         let last = inner.log.last_index().or(inner.log.purged().map(|(upto, _)| upto));
-        if last >= Some(excluded_at) || self.metrics().leads {
+        if last > Some(excluded_at) || self.metrics().leads {
             return Ok(false);
         }
         let shared = inner.shared.clone();

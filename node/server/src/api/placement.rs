@@ -90,6 +90,11 @@ impl PlacementService {
             }),
             zone_majorities: majorities.collect(),
             missing_parts: placement.missing_parts(),
+            leaderless: groups
+                .iter()
+                .filter(|(_, state)| state.leader.is_none())
+                .map(|(group, _)| *group)
+                .collect(),
             nodes,
         })
     }

@@ -145,11 +145,17 @@ async fn ready_to_vote(State(app): State<Arc<App>>) -> (StatusCode, String) {
         let votes = |group: &v1::GroupHealth| {
             group.replicas.iter().any(|replica| replica.node == own && replica.votes)
         };
-        let suffices =
-            app.backend.get().is_some_and(|backend| backend.is_spread()) && health.groups.iter().any(votes);
-        if let Some(group) = health.groups.iter().find(|group| !suffices && !votes(group)) {
-            let reason = format!("not a voter: node {own} has no vote in group {}\n", group.group);
-            return (StatusCode::SERVICE_UNAVAILABLE, reason);
+        let lacking = match app.backend.get().is_some_and(|backend| backend.is_spread()) {
+            true => (!health.groups.iter().any(votes)).then(|| "any group".to_owned()),
+            false => {
+                health.groups.iter().find(|group| !votes(group)).map(|group| format!("group {}", group.group))
+            }
+        };
+        if let Some(lacking) = lacking {
+            return (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("not a voter: node {own} has no vote in {lacking}\n"),
+            );
         }
     }
     readiness(health)

@@ -22,7 +22,7 @@ pub(super) struct PlacementArgs {
     to: To,
     /// The new mode; omit it to show the placement
     mode: Option<Mode>,
-    /// Wait until no group or leader is left to move, and print each move
+    /// Wait until no group or leader is left to move, and show what is moving
     #[arg(long)]
     wait: bool,
     /// Print one JSON object
@@ -86,6 +86,9 @@ fn activity(status: &v1::PlacementStatus) -> Option<String> {
             list(&status.missing_parts)
         ));
     }
+    if status.moving.is_none() && !status.leaderless.is_empty() {
+        return Some(format!("no leader in group {}", list(&status.leaderless)));
+    }
     let v1::GroupMove { group, from, to } = status.moving.as_ref()?;
     let nodes = |nodes: &[u64]| list(nodes.iter().map(|node| format!("node {node}")));
     Some(match (from.is_empty(), to.is_empty()) {
@@ -131,6 +134,7 @@ pub(super) fn as_json(status: &v1::PlacementStatus) -> Value {
         "moving": status.moving,
         "zone_majorities": status.zone_majorities,
         "missing_parts": status.missing_parts,
+        "leaderless": status.leaderless,
     })
 }
 

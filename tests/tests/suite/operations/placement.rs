@@ -166,6 +166,8 @@ fn a_snapshot_is_restored_in_parts_and_each_part_only_once() {
         start(&["--token", &cluster.join_token(), "--join", &cluster.nodes[0].address])
             .expect_code(1)
             .says(&[reason]);
+        start(&[]).expect_code(1).says(&["delete it"]);
+        assert_eq!(ok(cluster, "cluster members").stdout.lines().count(), 3);
     }
 }
 
