@@ -51,7 +51,10 @@ pub(super) async fn inject(world: &Arc<World>, until: Instant) -> Result<(), Vio
     if let Some(replacing) = replacing {
         heal_all(world).await?;
         let replaced = timeout(TIMEOUT, replacing).await;
-        replaced.map_err(|_| stuck("a lost node could not be replaced".to_owned()))?.map_err(panicked)??;
+        replaced
+            .inspect_err(|_| world.trace_metrics())
+            .map_err(|_| stuck("a lost node could not be replaced".to_owned()))?
+            .map_err(panicked)??;
     }
     Ok(())
 }

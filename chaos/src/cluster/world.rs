@@ -494,6 +494,15 @@ impl World {
         Some((number, self.group(number, group)?.0))
     }
 
+    /// Adds the state of every replica to the trace.
+    pub(super) fn trace_metrics(&self) {
+        for &group in self.layout.groups() {
+            for (number, metrics) in self.metrics(group) {
+                self.trace(format!("group {group} on node {number}: {metrics:?}"));
+            }
+        }
+    }
+
     /// Waits until `found` finds something.
     pub(super) async fn wait_for<T>(
         &self,
@@ -506,11 +515,7 @@ impl World {
                 return Ok(found);
             }
             if Instant::now() > deadline {
-                for &group in self.layout.groups() {
-                    for (number, metrics) in self.metrics(group) {
-                        self.trace(format!("group {group} on node {number}: {metrics:?}"));
-                    }
-                }
+                self.trace_metrics();
                 return Err(stuck(format!("timed out after {} s waiting until {what}", TIMEOUT.as_secs())));
             }
             sleep(CHECK_INTERVAL).await;

@@ -143,10 +143,11 @@ pub(super) async fn purge_on_refusal(raft: Consensus, mut refusals: watch::Recei
             && snapshot_at(&raft, upto, SNAPSHOT_TIMEOUT).await.is_some()
         {
             let others_have_it = move |metrics: &_| {
-                let mut followers = status::metrics(metrics).followers.into_values();
-                followers.all(|follower| {
-                    !follower.responds() || follower.matched.is_none_or(|matched| matched >= upto)
-                })
+                let metrics = status::metrics(metrics);
+                let is_new_learner =
+                    |node, matched: Option<u64>| matched.is_none() && metrics.learners.contains(node);
+                let mut responsive = metrics.followers.iter().filter(|(_, follower)| follower.responds());
+                responsive.all(|(node, it)| it.matched >= Some(upto) || is_new_learner(node, it.matched))
             };
             let _ = raft.wait(Some(FOLLOWER_TIMEOUT)).metrics(others_have_it, "the other followers").await;
             if raft.trigger().purge_log(upto).await.is_err() {

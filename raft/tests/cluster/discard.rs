@@ -59,3 +59,21 @@ async fn a_replica_that_was_taken_back_is_not_discarded() {
     assert!(!cluster.group(3).discard(index).await.unwrap());
     cluster.agree().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_that_only_a_deposed_leader_has_added_is_discarded() {
+    let mut cluster = written().await;
+    cluster.start(4, false).await;
+    let deposed = cluster.group(1);
+    for node in [1, 4] {
+        cluster.net.isolate(node, [2, 3]);
+    }
+    tokio::spawn(async move { deposed.add_learner(4).await });
+    cluster.until("node 4 has the entry that adds it", || cluster.metrics(4).learners.first().copied()).await;
+    cluster.crash(1, |unsynced| unsynced);
+    let leader = cluster.group(cluster.leader_among([2, 3]).await);
+    cluster.count_somehow("after", &[2, 3]).await;
+    let index = leader.excluded_at(4).await.unwrap().unwrap();
+    assert!(cluster.group(4).discard(index).await.unwrap());
+    assert!(cluster.rows(4, GROUP).is_empty());
+}

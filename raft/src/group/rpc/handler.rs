@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use dolomedes_netproto::peer::{Handler, Lane, NodeNumber, PeerStream, Pending, Transport};
 use futures_util::{StreamExt, future::join_all, stream};
-use openraft::raft::{StreamAppendResult, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult, VoteResponse};
 use tokio::{
     runtime::Handle,
     sync::{OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, mpsc},
@@ -289,7 +289,7 @@ impl Endpoint {
                     *incoming = Some(transfer);
                     return Ok(progress(own, incoming.as_ref()));
                 }
-                let (_closed, transfer) = match self.quiet().await {
+                let (_closed, transfer) = match self.quiet(vote, &transfer.meta).await {
                     Ok(closed) => (closed, transfer),
                     Err(reason) => {
                         *incoming = Some(transfer);
@@ -307,10 +307,18 @@ impl Endpoint {
 
     /// Blocks new entries while the guard lives, and waits until the existing ones are applied.
     ///
-    /// openraft panics (its issue 2116) if it has to apply entries that an installed snapshot has replaced. Pending
-    /// entries from this leader commit with its next heartbeat, whose commit index is beyond the snapshot.
-    async fn quiet(&self) -> Result<OwnedRwLockWriteGuard<()>, String> {
+    /// openraft panics (its issue 2116) if it has to apply entries that an installed snapshot has replaced.
+    async fn quiet(&self, vote: Vote, meta: &SnapshotMeta) -> Result<OwnedRwLockWriteGuard<()>, String> {
         let closed = self.gate.clone().write_owned().await;
+        // All of a snapshot is committed. A new leader's heartbeats say so only after its first commit, which may need this
+        // replica.
+        let heartbeat = AppendEntriesRequest {
+            vote,
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: meta.last_log_id,
+        };
+        self.raft.append_entries(heartbeat).await.map_err(stopped)?;
         let applied = async {
             loop {
                 let written = self.raft.watch_log_progress().get();
