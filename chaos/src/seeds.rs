@@ -51,6 +51,8 @@ enum Kind {
     Cluster,
     /// The same in four groups, which move between nodes as they join, drain and fail.
     Placement,
+    /// The same with jobs that have a shard in each queue group.
+    Shards,
 }
 
 impl Kind {
@@ -59,6 +61,7 @@ impl Kind {
             Self::Crawl => "crawls",
             Self::Cluster => "clusters",
             Self::Placement => "clusters with moving groups",
+            Self::Shards => "clusters with shards",
         }
     }
 }
@@ -67,7 +70,7 @@ impl Kind {
 pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io::Result<bool> {
     let kinds: &[Kind] = match &args.only {
         Some(kind) => std::slice::from_ref(kind),
-        None => &[Kind::Crawl, Kind::Cluster, Kind::Placement],
+        None => &[Kind::Crawl, Kind::Cluster, Kind::Placement, Kind::Shards],
     };
     let faults = args.faults.as_ref().map_or_else(Faults::default, |some| Faults::only(some.iter().copied()));
     for &kind in kinds {
@@ -163,8 +166,12 @@ impl Run {
                     sim::run_with(seed, sim::Sabotage::None, faults);
                 Self { trace, violation, faults, covered: SimCoverage::Crawl(coverage) }
             }
-            Kind::Cluster | Kind::Placement => {
-                let layout = if matches!(kind, Kind::Cluster) { Layout::OneGroup } else { Layout::Spread };
+            Kind::Cluster | Kind::Placement | Kind::Shards => {
+                let layout = match kind {
+                    Kind::Placement => Layout::Spread,
+                    Kind::Shards => Layout::Shards,
+                    _ => Layout::OneGroup,
+                };
                 let cluster::SimResult { story: trace, coverage, faults, violation } =
                     cluster::run_layout(layout, seed, cluster::Sabotage::None, faults)?;
                 Self { trace, violation, faults, covered: SimCoverage::Cluster(coverage) }

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use dolomedes_chaos::{
-    cluster::{self, Coverage, Layout, Sabotage},
+    cluster::{self, Coverage, Layout, Sabotage, ShardBug},
     shrink::{Faults, shrink},
 };
 
@@ -74,10 +74,50 @@ fn groups_that_move_keep_the_promises() {
     }
 }
 
+#[test]
+fn shards_keep_the_promises() {
+    let run = |seed| cluster::run_layout(Layout::Shards, seed, Sabotage::None, &Faults::default()).unwrap();
+    let mut coverage = Coverage::default();
+    for seed in 1..=10 {
+        let ended = run(seed);
+        let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
+        assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");
+        coverage.add(&ended.coverage);
+        assert!(seed > 1 || ended.story == run(seed).story, "the trace is not deterministic");
+    }
+    for what in [
+        "deliveries",
+        "lowered grants",
+        "budgets that were used up",
+        "ends that came too early",
+        "changes of voters",
+    ] {
+        assert!(coverage.0.contains_key(what), "there were no {what}: {coverage}");
+    }
+}
+
+#[test]
+fn planted_bugs_of_shards_are_caught() {
+    for (bug, promises) in [
+        (ShardBug::OutboxCompletedEarly, &["2", "6"][..]),
+        (ShardBug::OnePass, &["2"]),
+        (ShardBug::GrantCountedTwice, &["14"]),
+    ] {
+        let caught = (1..=40).find_map(|seed| cluster::run_shard_bug(seed, bug).unwrap().violation);
+        let caught = caught.unwrap_or_else(|| panic!("{bug:?} was not caught"));
+        assert!(
+            promises.contains(&caught.promise.split(':').next().unwrap()),
+            "{bug:?} was caught as {caught:?}"
+        );
+    }
+}
+
 /// The seeds in [`seeds.txt`](../seeds.txt).
 #[test]
 fn regression_seeds_pass() {
-    for (kind, layout) in [("cluster ", Layout::OneGroup), ("placement ", Layout::Spread)] {
+    for (kind, layout) in
+        [("cluster ", Layout::OneGroup), ("placement ", Layout::Spread), ("shards ", Layout::Shards)]
+    {
         for line in include_str!("../seeds.txt").lines().filter_map(|line| line.strip_prefix(kind)) {
             let seed = line.split(' ').next().unwrap().parse().unwrap();
             let ended = cluster::run_layout(layout, seed, Sabotage::None, &Faults::default()).unwrap();

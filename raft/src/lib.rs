@@ -8,6 +8,8 @@ mod compat;
 pub mod embedded;
 pub mod group;
 pub mod machine;
+#[doc(hidden)]
+pub mod shards;
 pub mod stamp;
 pub mod timer;
 pub mod version;

@@ -6,10 +6,7 @@ use dolomedes_raft::group::Group;
 use dolomedes_storage::engine::Family;
 use tokio::time::sleep;
 
-use super::{
-    Layout,
-    world::{CHECK_INTERVAL, World},
-};
+use super::world::{CHECK_INTERVAL, World};
 use crate::invariant::{Violation, violation};
 
 const SAME: &str = "10: all nodes come to the same";
@@ -19,7 +16,7 @@ type Row = (Family, Vec<u8>, Vec<u8>);
 /// The nodes that are up and must have a group's rows.
 fn holders(world: &World, group: u32) -> Option<Vec<u64>> {
     let mut nodes = world.up();
-    if world.layout == Layout::Spread {
+    if world.layout.is_spread() {
         let metrics = world.leader(group)?.1.metrics();
         nodes.retain(|node| metrics.voters.contains(node) || metrics.learners.contains(node));
     }

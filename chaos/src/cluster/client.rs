@@ -11,7 +11,7 @@ use dolomedes_raft::{
 use fastrand::Rng;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{CRAWL_GROUP, Layout, Sabotage, world::World};
+use super::{Sabotage, world::World};
 use crate::history::{Micros, Span};
 
 /// How long an answer may take.
@@ -40,9 +40,9 @@ impl Client {
         Self { world: world.clone(), rng: world.fork_rng(), group, at: 1, home: None, id: 0, sequence: 0 }
     }
 
-    /// A client of the crawl that runs inside one incarnation of a node.
-    pub(super) fn of(world: &Arc<World>, node: u64, incarnation: u64) -> Self {
-        Self { at: node, home: Some((node, incarnation)), ..Self::new(world, CRAWL_GROUP) }
+    /// A client that runs inside one incarnation of a node.
+    pub(super) fn of(world: &Arc<World>, node: u64, incarnation: u64, group: u32) -> Self {
+        Self { at: node, home: Some((node, incarnation)), ..Self::new(world, group) }
     }
 
     /// Whether its home node has stopped.
@@ -103,7 +103,7 @@ impl Client {
                 Some(Ok(reply)) if !self.has_ended() => return Some(reply),
                 // A removed replica names its last leader for ever, which may name it in turn.
                 Some(Err(SubmitError::NotLeader { leader })) => {
-                    let doubts = self.world.layout == Layout::Spread && self.rng.u8(..4) == 0;
+                    let doubts = self.world.layout.is_spread() && self.rng.u8(..4) == 0;
                     self.switch_node(leader.filter(|_| !doubts));
                 }
                 Some(Err(SubmitError::Closed | SubmitError::Overloaded)) => self.switch_node(None),

@@ -10,7 +10,7 @@ use fastrand::Rng;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    CRAWL_GROUP, Layout, Sabotage, placement,
+    CRAWL_GROUP, Sabotage, placement,
     world::{DiskContents, LINK_LATENCY, SYNC_LATENCY, TIMEOUT, World, stuck},
 };
 use crate::invariant::Violation;
@@ -168,7 +168,7 @@ fn cut_power(world: &World, node: u64, rng: &mut Rng) {
 /// Waits for a node that has appended to its spool but not synced it. That state is too brief for a random cut to hit it.
 async fn next_spool_writer(world: &World) -> Option<u64> {
     let is_writing = |node: &u64| {
-        let files = world.files(*node);
+        let files = world.files(*node, CRAWL_GROUP);
         files.is_some_and(|(files, _)| {
             files.lock().unwrap_or_else(PoisonError::into_inner).unsynced_records() > 0
         })
@@ -217,7 +217,7 @@ async fn replace(world: Arc<World>, lost: u64) -> Result<(), Violation> {
 
 /// Makes the next membership change of a replacement, unless the controller does. Returns whether it is complete.
 async fn has_taken_over(world: &World, lost: u64, fresh: u64) -> bool {
-    if world.layout == Layout::Spread {
+    if world.layout.is_spread() {
         return placement::has_left_all_groups(world, lost);
     }
     let Some((number, leader)) = world.leader(CRAWL_GROUP) else { return false };

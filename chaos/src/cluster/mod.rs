@@ -10,6 +10,7 @@ mod client;
 mod faults;
 mod load;
 mod placement;
+mod shards;
 mod world;
 
 use std::{collections::BTreeMap, fmt, io, sync::Arc, time::Duration};
@@ -35,13 +36,15 @@ pub enum Layout {
     OneGroup,
     /// Four groups, which the planner moves between nodes as they join, drain, fail and change zones.
     Spread,
+    /// The same, and the crawl has a shard in each queue group. A second job with shards tests budgets and the end.
+    Shards,
 }
 
 impl Layout {
     fn groups(self) -> &'static [u32] {
         match self {
             Self::OneGroup => &[CRAWL_GROUP],
-            Self::Spread => &[0, CRAWL_GROUP, 2, 3],
+            Self::Spread | Self::Shards => &[0, CRAWL_GROUP, 2, 3],
         }
     }
 
@@ -49,8 +52,17 @@ impl Layout {
     fn other_workloads(self) -> [u32; 3] {
         match self {
             Self::OneGroup => [CRAWL_GROUP; 3],
-            Self::Spread => [0, 2, 3],
+            Self::Spread | Self::Shards => [0, 2, 3],
         }
+    }
+
+    /// The groups that store the crawl's URLs.
+    fn crawl_groups(self) -> &'static [u32] {
+        if self == Self::Shards { &[CRAWL_GROUP, 2, 3] } else { &[CRAWL_GROUP] }
+    }
+
+    fn is_spread(self) -> bool {
+        self != Self::OneGroup
     }
 }
 
@@ -76,6 +88,18 @@ pub enum Sabotage {
     LeasesBelieved,
     /// The pages of a lost node are not requeued.
     NothingRecalled,
+}
+
+/// A bug planted between the shards and their coordinators and forwarders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ShardBug {
+    /// Batches leave an outbox before their receiver has confirmed them.
+    OutboxCompletedEarly,
+    /// The end of a job is taken from one pass over its shards.
+    OnePass,
+    /// A shard adds a raise of its grant twice.
+    GrantCountedTwice,
 }
 
 /// How often each fault and rare path occurred. The keys are stable identifiers.
@@ -151,6 +175,23 @@ pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<Si
 /// # Errors
 /// Those of [`run`].
 pub fn run_layout(layout: Layout, seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<SimResult> {
+    run_world(layout, seed, (sabotage, None), faults)
+}
+
+/// Runs the simulation of `seed` in [`Layout::Shards`], with a bug.
+///
+/// # Errors
+/// Those of [`run`].
+pub fn run_shard_bug(seed: u64, bug: ShardBug) -> io::Result<SimResult> {
+    run_world(Layout::Shards, seed, (Sabotage::None, Some(bug)), &Faults::default())
+}
+
+fn run_world(
+    layout: Layout,
+    seed: u64,
+    bugs: (Sabotage, Option<ShardBug>),
+    faults: &Faults,
+) -> io::Result<SimResult> {
     // Received snapshots are real files. A tmpfs makes syncing them cheap.
     let dir = tempfile::Builder::new().prefix("dolomedes-sim-").tempdir_in(
         match std::fs::metadata("/dev/shm") {
@@ -166,13 +207,8 @@ pub fn run_layout(layout: Layout, seed: u64, sabotage: Sabotage, faults: &Faults
     // Elections take their random numbers from this thread.
     fastrand::seed(seed);
     let world = runtime.block_on(async {
-        let world = Arc::new(World::new(
-            Rng::with_seed(seed),
-            dir.path().to_owned(),
-            layout,
-            sabotage,
-            faults.clone(),
-        ));
+        let world =
+            Arc::new(World::new(Rng::with_seed(seed), dir.path().to_owned(), layout, bugs, faults.clone()));
         if let Err(violation) = simulate(&world).await {
             world.broke(violation);
         }

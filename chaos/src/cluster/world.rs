@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use super::{
-    CRAWL_GROUP, Coverage, Layout, Sabotage, SimResult, checks,
+    CRAWL_GROUP, Coverage, Layout, Sabotage, ShardBug, SimResult, checks,
     placement::{self, Controller},
 };
 use crate::{
@@ -51,8 +51,8 @@ const DATE: i64 = 1_700_000_000_000;
 #[derive(Default)]
 pub(super) struct DiskContents {
     engine: MemoryEngine,
-    /// The crawler's spool and sink.
-    files: Files,
+    /// The crawler's spool and sink, by the group of their URLs.
+    files: BTreeMap<u32, Files>,
 }
 
 /// Completes pending syncs at the disk's latency.
@@ -77,7 +77,7 @@ struct Node {
     groups: BTreeMap<u32, Group>,
     clock: Clock,
     engine: MemoryEngine,
-    files: Arc<Mutex<Files>>,
+    files: BTreeMap<u32, Arc<Mutex<Files>>>,
     disk: Arc<Disk>,
     tasks: Vec<AbortHandle>,
     /// The incarnation number, unique across nodes.
@@ -115,8 +115,9 @@ struct State {
 pub(super) struct World {
     pub(super) net: Net,
     pub(super) sabotage: Sabotage,
+    pub(super) shard_bug: Option<ShardBug>,
     pub(super) layout: Layout,
-    /// Present with [`Layout::Spread`].
+    /// Present unless there is one group.
     pub(super) controller: Option<Controller>,
     faults: Faults,
     begun: Instant,
@@ -137,7 +138,7 @@ impl World {
         mut rng: Rng,
         dir: PathBuf,
         layout: Layout,
-        sabotage: Sabotage,
+        (sabotage, shard_bug): (Sabotage, Option<ShardBug>),
         faults: Faults,
     ) -> Self {
         // In half of the simulations snapshots follow each other closely.
@@ -151,12 +152,13 @@ impl World {
         net.delay(LINK_LATENCY);
         let voters = if rng.u8(..4) == 0 { 5 } else { 3 };
         let clocks_differ = rng.bool();
-        let controller = (layout == Layout::Spread).then(|| Controller::new(voters as usize));
+        let controller = layout.is_spread().then(|| Controller::new(voters as usize));
         let (clocks, rng, state) = (Mutex::new(rng.fork()), Mutex::new(rng), Mutex::default());
         let begun = Instant::now();
         Self {
             net,
             sabotage,
+            shard_bug,
             layout,
             controller,
             faults,
@@ -239,7 +241,7 @@ impl World {
             let number = self.new_number();
             self.start(number, DiskContents::default(), number == 1).await?;
         }
-        if self.layout == Layout::Spread {
+        if self.layout.is_spread() {
             return placement::bootstrap(self).await;
         }
         let first = self
@@ -279,7 +281,7 @@ impl World {
         held: DiskContents,
         first: bool,
     ) -> Result<(), Violation> {
-        let DiskContents { engine, files } = held;
+        let DiskContents { engine, mut files } = held;
         if self.sabotage == Sabotage::LyingDisks {
             engine.inject(Fault::Lie);
         }
@@ -338,13 +340,14 @@ impl World {
             let (world, failed) = (self.clone(), group.failed());
             let failing = tokio::spawn(async move { world.died(number, incarnation, &failed.await) });
             tasks.push(failing.abort_handle());
-            if self.layout == Layout::Spread {
+            if self.layout.is_spread() {
                 let discarding =
                     placement::discard_when_moved(self.clone(), group.clone(), number, incarnation);
                 tasks.push(tokio::spawn(discarding).abort_handle());
             }
         }
-        let files = Arc::new(Mutex::new(files));
+        let open = |group: &u32| (*group, Arc::new(Mutex::new(files.remove(group).unwrap_or_default())));
+        let files = self.layout.crawl_groups().iter().map(open).collect();
         let node = Node { groups, clock, engine, files, disk, tasks, incarnation, failing: false };
         self.state().up.insert(number, node);
         self.trace(format!("node {number} is up"));
@@ -380,9 +383,13 @@ impl World {
         });
         self.count("lost writes", lost as u64);
         // Detach the files, so that later writes by the old incarnation have no effect.
-        let mut files = std::mem::take(&mut *node.files.lock().unwrap_or_else(PoisonError::into_inner));
-        let (spooled, _) = files.crash(keep);
-        self.count("lost records", spooled);
+        let mut files = BTreeMap::new();
+        for (group, open) in &node.files {
+            let mut detached = std::mem::take(&mut *open.lock().unwrap_or_else(PoisonError::into_inner));
+            let (spooled, _) = detached.crash(&mut keep);
+            self.count("lost records", spooled);
+            files.insert(*group, detached);
+        }
         self.state().down.insert(number, DiskContents { engine, files });
         // Other tasks may still hold the groups, but they can no longer reach the disk or the network.
         drop(node.groups);
@@ -433,9 +440,12 @@ impl World {
             .and_then(|node| Some((node.groups.get(&group)?.clone(), node.incarnation)))
     }
 
-    /// A node's crawler files and incarnation.
-    pub(super) fn files(&self, number: u64) -> Option<(Arc<Mutex<Files>>, u64)> {
-        self.state().up.get(&number).map(|node| (node.files.clone(), node.incarnation))
+    /// A node's crawler files for a group, and its incarnation.
+    pub(super) fn files(&self, number: u64, group: u32) -> Option<(Arc<Mutex<Files>>, u64)> {
+        self.state()
+            .up
+            .get(&number)
+            .and_then(|node| Some((node.files.get(&group)?.clone(), node.incarnation)))
     }
 
     /// The clock of a node.

@@ -27,7 +27,9 @@ impl Client {
     /// See [`with_members`](Self::with_members).
     pub async fn set_placement(&self, mode: PlacementMode) -> Result<PlacementStatus, ClientError> {
         self.with_meta(OnSilence::Wait, |channel| async move {
-            PlacementClient::new(channel).set_placement(SetPlacementRequest { mode: mode.into() }).await
+            PlacementClient::new(channel)
+                .set_placement(SetPlacementRequest { mode: mode.into(), groups: 0 })
+                .await
         })
         .await
     }

@@ -420,6 +420,11 @@ options! {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     only_changes: bool [since 3],
 
+    /// Divide the job's hosts among this many Raft groups, so that more nodes add capacity; a job of one host gains nothing [default: 1]
+    #[arg(long, value_name = "N", help_heading = "Cluster")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shards: Option<u32> [since 3],
+
     /// Stop after this many pages; redirects do not count
     #[arg(long, value_name = "N", help_heading = "Budgets")]
     max_pages: Option<u64> [since 1],

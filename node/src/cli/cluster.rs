@@ -56,7 +56,7 @@ enum ClusterCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Show which nodes hold which groups, or choose how groups are placed
+    /// Show which nodes hold which groups, choose how groups are placed, or add groups
     Placement(PlacementArgs),
     /// Remove a node permanently; it stops, and its ID is never reused
     Remove(RemoveArgs),

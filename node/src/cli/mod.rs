@@ -68,6 +68,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Crawl from one or more URLs; the same command resumes after a stop or a crash
+    #[command(mut_arg("shards", |shards| shards.hide(true)))]
     Crawl(Box<crawl::CrawlArgs>),
     /// Fetch one URL and show its redirects, protocol, TLS, timings, headers and robots.txt verdict
     Fetch(Box<fetch::FetchArgs>),

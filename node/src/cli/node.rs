@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use clap::Args;
 use dolomedes_netproto::peer;
 use dolomedes_options::clock::Clock;
+use dolomedes_raft::command::placement::MAX_GROUPS;
 use dolomedes_raft::{
     cluster::{ClusterNode, ClusterOptions, SecretStore, VersionError, plan::PlanRules},
     command::placement::{self, MAX_ZONE_BYTES},
@@ -35,8 +36,6 @@ use super::{
     time::time,
 };
 
-/// Maximum number of queue groups. Each costs timers and CPU time on every node.
-const MAX_GROUPS: u32 = 64;
 /// The `nice` value of all threads outside consensus. On a saturated machine, all other work waits for consensus.
 const NICENESS: i32 = 10;
 /// A healthy worker can be silent for a few seconds during an election.

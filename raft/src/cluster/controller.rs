@@ -138,8 +138,8 @@ pub(super) fn local_group_states(shared: &Shared) -> BTreeMap<u32, GroupState> {
         |group: &Group| if group.is_discarded() { GroupMetrics::default() } else { group.metrics() };
     shared
         .groups
-        .iter()
-        .map(|(number, group)| (*number, GroupState::of(metrics(group), shared.number)))
+        .values()
+        .map(|group| (group.number(), GroupState::of(metrics(group), shared.number)))
         .collect()
 }
 
@@ -204,8 +204,8 @@ async fn picture(shared: &Arc<Shared>, nodes: &[NodeInfo]) -> BTreeMap<u32, Grou
     leaders.clear();
     leaders.extend(groups.iter().filter_map(|(group, state)| Some((*group, state.leader?))));
     drop(leaders);
-    for &group in shared.groups.keys() {
-        groups.entry(group).or_default();
+    for group in shared.groups.values() {
+        groups.entry(group.number()).or_default();
     }
     groups
 }
@@ -254,7 +254,7 @@ pub(super) async fn execute(shared: &Arc<Shared>, step: Step) -> Result<(), Stri
 /// Executes a step as the leader of its group.
 pub(super) async fn execute_locally(shared: &Shared, step: Step) -> Result<(), String> {
     let number = step.group();
-    let group = shared.groups.get(&number).ok_or_else(|| format!("there is no group {number} here"))?;
+    let group = shared.groups.get(number).ok_or_else(|| format!("there is no group {number} here"))?;
     if let Step::MoveLeader { to, .. } = step
         && to != shared.number
     {

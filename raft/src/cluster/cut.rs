@@ -151,7 +151,11 @@ impl ClusterNode {
                 "every copy of group 0 within reach is older than node {last_node}; start one of its voters, or restore a backup"
             ));
         }
-        let groups = shared.groups.keys().map(newest).collect::<std::result::Result<_, _>>()?;
+        let groups = shared
+            .groups
+            .values()
+            .map(|group| newest(&group.number()))
+            .collect::<std::result::Result<_, _>>()?;
         upgrade::sync_local(shared).await.map(|_| Sources { views, groups }.into_cut())
     }
 
@@ -178,15 +182,20 @@ impl ClusterNode {
     }
 
     async fn try_cut(&self) -> std::result::Result<Sources, CutError> {
-        let groups = &self.shared().groups;
-        let sources = groups.values().map(|group| self.source(group));
+        self.update_groups().await?;
+        let groups: Vec<&Group> = self.shared().groups.values().collect();
+        let sources = groups.iter().map(|group| self.source(group));
         let sources = sources.collect::<std::result::Result<Vec<u64>, _>>()?;
         // Group 0 goes first and acts as a lock, so that two cuts cannot deadlock.
         let mut held = vec![(META, self.set_barrier(META).await?)];
-        let others = groups.keys().copied().filter(|group| *group != META);
+        let others = META + 1..groups.len() as u32;
         let others =
             join_all(others.map(|group| async move { (group, self.set_barrier(group).await) })).await;
-        let mut trouble = None;
+        // The cut of group 0 must name no group that is left out.
+        let mut trouble = self.update_groups().await.err();
+        if self.shared().groups.len() != groups.len() {
+            trouble = Some("groups were added".to_owned());
+        }
         for (group, hold) in others {
             match hold {
                 Ok(hold) => held.push((group, hold)),

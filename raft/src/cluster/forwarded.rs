@@ -10,7 +10,11 @@ use crate::{
         decode_config, decode_entry, decode_kind, decode_reply, decode_state, encode_config, encode_entry,
         encode_kind, encode_reply, encode_state,
     },
-    command::{Command, Consumer, Counters, Entry, Reply, TokenHash, placement::Placement},
+    command::{
+        Command, Consumer, Counters, Entry, Reply, TokenHash,
+        placement::Placement,
+        shards::{self, Query, Report},
+    },
     group::{Group, SubmitError, WriteBarrier},
     machine::read::{ConsumerInfo, QueueInfo, State, TokenInfo},
 };
@@ -43,6 +47,8 @@ pub(super) enum ForwardedRequest {
     ExcludedAt(u64),
     /// See [`State::delivered_upto`].
     Delivered(u64),
+    /// See [`State::shard_report`].
+    Shards(Query),
 }
 
 /// The leader's response.
@@ -70,6 +76,8 @@ pub(super) enum ForwardedResponse {
     ExcludedAt(Option<u64>),
     /// To [`ForwardedRequest::Delivered`].
     Delivered(u64),
+    /// To [`ForwardedRequest::Shards`].
+    Shards(Box<Report>),
 }
 
 impl ForwardedRequest {
@@ -99,6 +107,9 @@ impl ForwardedRequest {
                     Self::Placement => Some(ForwardedResponse::Placement(Box::new(state.placement()?))),
                     Self::Delivered(worker) => {
                         Some(ForwardedResponse::Delivered(state.delivered_upto(*worker)?))
+                    }
+                    Self::Shards(query) => {
+                        Some(ForwardedResponse::Shards(Box::new(state.shard_report(query, now)?)))
                     }
                     Self::Queues(prefix) => {
                         Some(ForwardedResponse::Queues(state.queues_named(prefix, MAX_QUEUES)?))
@@ -149,6 +160,7 @@ pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
         ForwardedRequest::Placement => to.u8(9),
         ForwardedRequest::ExcludedAt(node) => to.u8(10).uint(*node),
         ForwardedRequest::Delivered(worker) => to.u8(11).uint(*worker),
+        ForwardedRequest::Shards(query) => to.u8(12).bytes(&query.encode_to_vec()),
     };
 }
 
@@ -172,6 +184,9 @@ pub(super) fn request(from: &mut Decoder<'_>) -> Result<ForwardedRequest, Decode
         9 => ForwardedRequest::Placement,
         10 => ForwardedRequest::ExcludedAt(from.uint()?),
         11 => ForwardedRequest::Delivered(from.uint()?),
+        12 => {
+            ForwardedRequest::Shards(Query::decode(from.bytes()?).map_err(|_| from.error("malformed query"))?)
+        }
         _ => return Err(from.error("unknown forwarded request type")),
     })
 }
@@ -218,6 +233,7 @@ pub(super) fn put_response(to: &mut Encoder, response: &Result<ForwardedResponse
             _ = to.u8(16).option(*index, |to, index| _ = to.uint(index))
         }
         Ok(ForwardedResponse::Delivered(upto)) => _ = to.u8(17).uint(*upto),
+        Ok(ForwardedResponse::Shards(report)) => _ = to.u8(18).bytes(&report.encode_to_vec()),
         Err(SubmitError::Closed) => _ = to.u8(10),
         Err(SubmitError::NotLeader { leader }) => {
             to.u8(11).option(*leader, |to, leader| _ = to.uint(leader));
@@ -274,6 +290,10 @@ pub(super) fn response(
         }
         16 => ForwardedResponse::ExcludedAt(from.option(Decoder::uint)?),
         17 => ForwardedResponse::Delivered(from.uint()?),
+        18 => {
+            let report = Report::decode(from.bytes()?).map_err(|_| from.error("malformed report"))?;
+            ForwardedResponse::Shards(Box::new(report))
+        }
         _ => return Err(from.error("unknown forwarded response type")),
     }))
 }
@@ -287,8 +307,8 @@ fn put_info(to: &mut Encoder, info: &QueueInfo) {
     to.uint(info.id).str(&info.name);
     encode_config(to, &info.config);
     to.u8(encode_state(info.state));
-    for count in counts(&info.counters) {
-        to.uint(count);
+    for count in shards::fields(&mut { info.counters }) {
+        to.uint(*count);
     }
     to.uint(info.waiting_keys).uint(info.leased_keys).uint(info.exhausted_keys);
 }
@@ -313,25 +333,6 @@ fn info(from: &mut Decoder<'_>) -> Result<QueueInfo, DecodeError> {
     };
     let (waiting_keys, leased_keys, exhausted_keys) = (from.uint()?, from.uint()?, from.uint()?);
     Ok(QueueInfo { id, name, config, state, counters, waiting_keys, leased_keys, exhausted_keys })
-}
-
-fn counts(counters: &Counters) -> [u64; 13] {
-    let Counters {
-        accepted,
-        duplicates,
-        ready,
-        delayed,
-        leased,
-        done,
-        dead,
-        retries,
-        lost,
-        units,
-        bytes,
-        keys,
-        purged,
-    } = *counters;
-    [accepted, duplicates, ready, delayed, leased, done, dead, retries, lost, units, bytes, keys, purged]
 }
 
 #[cfg(test)]

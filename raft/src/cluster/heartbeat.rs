@@ -162,19 +162,14 @@ async fn follow_leader(shared: &Shared, leader: u64, members: BTreeMap<u64, Stri
 }
 
 /// Tells followers that have lost acknowledged entries to stop.
-pub(super) async fn warn(shared: Arc<Shared>) {
-    let warn = |group: &Group| {
-        let (mut outdated, shared) = (group.outdated(), shared.clone());
-        async move {
-            while outdated.changed().await.is_ok() {
-                let node = outdated.borrow_and_update().node;
-                tracing::warn!(node, "a follower has lost acknowledged entries");
-                // No retry: the loss is detected again while the node keeps running.
-                let _ = ask(&shared, node, NodeRequest::Outdated).await;
-            }
-        }
-    };
-    futures_util::future::join_all(shared.groups.values().map(warn)).await;
+pub(super) async fn warn(shared: &Shared, group: &Group) {
+    let mut outdated = group.outdated();
+    while outdated.changed().await.is_ok() {
+        let node = outdated.borrow_and_update().node;
+        tracing::warn!(node, "a follower has lost acknowledged entries");
+        // No retry: the loss is detected again while the node keeps running.
+        let _ = ask(shared, node, NodeRequest::Outdated).await;
+    }
 }
 
 pub(super) async fn refresh(shared: &Arc<Shared>) -> dolomedes_storage::Result<()> {
@@ -325,7 +320,7 @@ pub(super) async fn answer(
         NodeRequest::GroupStates if *shared.disk_hangs.borrow() => Err("its disk is stalled".to_owned()),
         NodeRequest::GroupStates => Ok(NodeResponse::GroupStates(controller::own_groups(shared))),
         NodeRequest::Group { group, request } => {
-            let response = match shared.groups.get(&group) {
+            let response = match shared.groups.get(group) {
                 Some(group) => request.answer(group).await,
                 None => return Err(format!("there is no group {group} here")),
             };

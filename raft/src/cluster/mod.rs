@@ -8,6 +8,7 @@ mod directory;
 mod discovery;
 mod disk;
 mod forwarded;
+mod groups;
 mod heartbeat;
 mod idle_keys;
 mod node;

@@ -33,6 +33,7 @@ use super::{
     address_book::Entry,
     controller,
     directory::Directory,
+    groups::Groups,
     heartbeat::{self, Heartbeats},
     node_config::NodeConfig,
     plan::{GroupState, PlanRules},
@@ -41,7 +42,7 @@ use super::{
     view, wire,
 };
 use crate::{
-    command::{DesiredState, Incarnation, TokenHash},
+    command::{DesiredState, Incarnation, TokenHash, shards},
     group::{Clock, Group, GroupError, GroupHandler, GroupOptions},
     machine::read::{NodeInfo, State},
     version,
@@ -131,7 +132,7 @@ pub struct ClusterNode {
 pub(super) struct Shared {
     pub(super) number: u64,
     pub(super) cluster: u128,
-    pub(super) groups: BTreeMap<u32, Group>,
+    pub(super) groups: Groups,
     pub(super) peers: PeerClient,
     pub(super) options: ClusterOptions,
     pub(super) heartbeats: Heartbeats,
@@ -246,18 +247,25 @@ impl ClusterNode {
 
     /// A group of this node.
     pub fn group(&self, group: u32) -> Option<Group> {
-        self.shared.groups.get(&group).cloned()
+        self.shared.groups.get(group).cloned()
     }
 
     /// The groups that store queues.
     pub fn queue_groups(&self) -> impl Iterator<Item = u32> + use<> {
-        let groups: Vec<u32> = self.shared.groups.keys().copied().filter(|group| *group != META).collect();
-        groups.into_iter()
+        META + 1..self.shared.groups.len() as u32
+    }
+
+    /// The number of queue groups at the bootstrap. Names hash only to these.
+    #[doc(hidden)]
+    pub fn initial_groups(&self) -> u32 {
+        self.shared.config.groups
     }
 
     /// The group that stores the queue with this name.
     pub fn group_of(&self, queue: &str) -> u32 {
-        group_of(queue, self.shared.groups.len())
+        let shard = shards::split_name(queue).map(|(_, group)| group);
+        let shard = shard.filter(|group| *group != META && self.shared.groups.get(*group).is_some());
+        shard.unwrap_or_else(|| group_of(queue, self.initial_groups() as usize + 1))
     }
 
     /// Waits until a leader of `group` is known, from Raft or from a hint.
@@ -330,7 +338,8 @@ impl ClusterNode {
     /// The peer service, to be served on the node's listen address.
     pub fn peer_service(&self) -> PeerService {
         let local = Member { cluster: self.shared.cluster, node: self.shared.number };
-        let handler = Arc::new(PeerHandler { shared: self.shared.clone(), groups: self.shared.handler() });
+        let handler =
+            Arc::new(PeerHandler { shared: self.shared.clone(), groups: self.shared.groups.handler.clone() });
         service(local, &self.shared.options.security, self.shared.clone(), handler)
     }
 
@@ -344,21 +353,14 @@ impl ClusterNode {
 
     /// Returns, with the reason, once the node has to stop: a group has failed, or the node was removed from the cluster.
     pub fn failed(&self) -> impl Future<Output = String> + Send + use<> {
-        let failures: Vec<_> = self.shared.groups.values().map(|group| Box::pin(group.failed())).collect();
         let mut stop_reason = self.shared.stop_reason.subscribe();
         async move {
-            let stop_reason = async {
-                if let Ok(reason) = stop_reason.wait_for(Option::is_some).await
-                    && let Some(reason) = reason.clone()
-                {
-                    return reason;
-                }
-                std::future::pending().await
-            };
-            tokio::select! {
-                (reason, ..) = futures_util::future::select_all(failures) => reason,
-                reason = stop_reason => reason,
+            if let Ok(reason) = stop_reason.wait_for(Option::is_some).await
+                && let Some(reason) = reason.clone()
+            {
+                return reason;
             }
+            std::future::pending().await
         }
     }
 
@@ -398,24 +400,18 @@ impl Drop for ClusterNode {
 
 impl Shared {
     pub(super) fn meta(&self) -> Option<&Group> {
-        self.groups.get(&META)
-    }
-
-    fn handler(&self) -> GroupHandler {
-        let handler = GroupHandler::new();
-        self.groups.values().for_each(|group| handler.add(group));
-        handler
+        self.groups.get(META)
     }
 
     /// A group's leader: from Raft if this node is a member, otherwise from hints.
     pub(super) fn leader(&self, group: u32) -> Option<u64> {
-        let status = *self.groups.get(&group)?.watch().borrow();
+        let status = *self.groups.get(group)?.watch().borrow();
         if status.leads {
             return Some(self.number);
         }
         if !self.is_outside(group) {
             let votes =
-                || self.groups.get(&group).is_some_and(|group| group.metrics().voters.contains(&self.number));
+                || self.groups.get(group).is_some_and(|group| group.metrics().voters.contains(&self.number));
             // A voter learns of the next leader directly, so it ignores hints.
             if status.leader.is_some() || votes() {
                 return status.leader;
@@ -427,7 +423,7 @@ impl Shared {
     /// Whether this node is known not to be a member of the group, or to have none of its data.
     pub(super) fn is_outside(&self, group: u32) -> bool {
         self.outside.lock().unwrap_or_else(PoisonError::into_inner).contains(&group)
-            || self.groups.get(&group).is_none_or(Group::is_discarded)
+            || self.groups.get(group).is_none_or(Group::is_discarded)
     }
 
     pub(super) fn silent(&self, node: u64) -> Duration {
@@ -507,7 +503,7 @@ impl Membership for Shared {
 /// Dispatches peer requests to Raft or to the node.
 struct PeerHandler {
     shared: Arc<Shared>,
-    groups: GroupHandler,
+    groups: Arc<GroupHandler>,
 }
 
 impl Handler for PeerHandler {
@@ -540,8 +536,8 @@ impl Handler for PeerHandler {
     }
 }
 
-/// The group that holds a queue. Names hash to 256 slots, so added groups could take over whole slots. `groups`
-/// includes group 0, which holds no queues.
+/// The group that holds a queue. Names hash to 256 slots. `groups` is the number at the bootstrap, including
+/// group 0, which holds no queues.
 pub fn group_of(queue: &str, groups: usize) -> u32 {
     let slot = xxhash_rust::xxh3::xxh3_64(queue.as_bytes()) % crate::command::SLOTS as u64;
     let groups = (groups as u64).saturating_sub(1).max(1);

@@ -56,12 +56,13 @@ pub(super) async fn take_over(
     config: &NodeConfig,
     peers: &PeerClient,
     (engine, sync): (&Arc<dyn Engine>, &Arc<LogSync>),
+    last_group: u32,
 ) -> std::result::Result<(), ClusterError> {
     let Some(part) = load(dir)? else { return Ok(()) };
     let name = format!("part {}/{} in `{}`", part.number, part.count, dir.path().display());
     let granted = request_grant(part, node, config, peers).await;
     granted.map_err(|reason| ClusterError::Start(format!("cannot take over {name}: {reason}")))?;
-    for group in 1..=config.groups {
+    for group in 1..=last_group {
         restored::assign(&**engine, sync, group, node)?;
     }
     Ok(dir.accept_part()?)

@@ -9,6 +9,7 @@ use std::{
 
 use super::{
     forwarded::{ForwardedRequest, ForwardedResponse},
+    groups,
     node::{ClusterNode, META, Shared},
     worker::is_worker,
 };
@@ -54,7 +55,7 @@ impl ClusterNode {
     }
 }
 
-async fn read(shared: &Shared) -> Option<Placement> {
+pub(super) async fn read(shared: &Shared) -> Option<Placement> {
     match shared.ask_leader(META, ForwardedRequest::Placement).await {
         Ok(ForwardedResponse::Placement(placement)) => Some(*placement),
         _ => None,
@@ -62,14 +63,21 @@ async fn read(shared: &Shared) -> Option<Placement> {
 }
 
 pub(super) async fn follow(shared: Arc<Shared>) {
-    if is_worker(&shared.options.version) {
-        return;
-    }
     let mut every = crate::timer::interval(INTERVAL);
     let (mut read_at, mut cleared) = (None, BTreeSet::new());
     loop {
         every.tick().await;
         if shared.peers.cluster_version() < SINCE {
+            continue;
+        }
+        if is_worker(&shared.options.version) {
+            let last_led =
+                shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).keys().last().copied();
+            if last_led.is_some_and(|group| shared.groups.get(group).is_none())
+                && let Some(placement) = read(&shared).await
+            {
+                groups::follow(&shared, placement).await;
+            }
             continue;
         }
         let index = shared.meta().and_then(Group::idle_index);
@@ -78,9 +86,11 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         {
             shared.spread.store(placement.spread, Relaxed);
             read_at = index;
+            groups::follow(&shared, placement).await;
         }
         let outside = shared.outside.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        for (&number, group) in &shared.groups {
+        for group in shared.groups.values() {
+            let number = group.number();
             if !outside.contains(&number) {
                 cleared.remove(&number);
             } else if shared.spread.load(Relaxed)

@@ -20,6 +20,7 @@ use dolomedes_storage::{
 
 use super::{
     cut::GroupCut,
+    groups,
     node::{FIRST_NODE, META},
     node_config::NodeConfig,
     part,
@@ -156,6 +157,7 @@ impl Restore {
     /// Leaves the queue groups to the node that joins with this directory. Durable on return.
     #[doc(hidden)]
     pub fn finish_later_part(mut self, part: &RestorePart) -> Result<()> {
+        self.store_added_groups()?;
         // Without a position, its rows are removed as leftovers at the first start.
         self.groups.remove(&META);
         self.groups.into_values().try_for_each(RestoredGroup::finish)?;
@@ -177,13 +179,16 @@ impl Restore {
         let Reply::Bootstrapped(founded) = founded else {
             return Err(Error::corrupt("the snapshot", format!("it holds no cluster: {founded:?}")));
         };
-        if is_whole && self.groups.keys().copied().ne(META..=founded.groups) {
-            return Err(Error::corrupt(
-                "the snapshot",
-                format!("some of its {} groups are missing", founded.groups),
-            ));
+        let last = self.store_added_groups()?.unwrap_or(founded.groups);
+        if is_whole && self.groups.keys().copied().ne(META..=last) {
+            return Err(Error::corrupt("the snapshot", format!("some of its {last} groups are missing")));
         }
-        let set = SetPlacement { spread: (!is_whole).then_some(true), node, zone: None, part: Some(part) };
+        let set = SetPlacement {
+            spread: (!is_whole).then_some(true),
+            node,
+            part: Some(part),
+            ..SetPlacement::default()
+        };
         let refused = |refusal| Error::Engine(format!("cannot record the restore: {refusal}"));
         let set = Extension::SetPlacement(set).to_command(MAX_CLUSTER_VERSION).map_err(refused)?;
         if let Reply::Refused(refusal) = self.apply(META, set)? {
@@ -209,6 +214,13 @@ impl Restore {
         Watermark::create(self.dir.floor(), node)?;
         Watermark::open(self.dir.floor(), node)?.raise_cluster_version(MAX_CLUSTER_VERSION)?;
         self.dir.complete(Identity::new(cluster, uuid, node))
+    }
+
+    /// Returns the last group that was added after the bootstrap.
+    fn store_added_groups(&mut self) -> Result<Option<u32>> {
+        let last = self.read(META, |state| state.placement())?.added.into_keys().last();
+        last.map(|last| groups::save_last(self.dir.path(), last)).transpose()?;
+        Ok(last)
     }
 
     /// The directory's path.

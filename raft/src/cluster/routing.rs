@@ -1,9 +1,10 @@
 //! Routes requests to a group's leader. Each call makes one attempt, and the caller decides whether a retry is safe.
 
-use std::{sync::PoisonError, time::Duration};
+use std::{collections::BTreeSet, sync::PoisonError, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_netproto::peer::PeerError;
+use futures_util::FutureExt as _;
 
 use super::{
     forwarded::{ForwardedRequest, ForwardedResponse},
@@ -12,9 +13,12 @@ use super::{
     wire::{NodeRequest, NodeResponse},
 };
 use crate::{
-    command::{Command, Reply, TokenHash, placement},
+    command::{
+        Command, QueueId, Reply, TokenHash, placement,
+        shards::{Action, Query, Report},
+    },
     group::{SubmitError, WriteBarrier},
-    machine::read::{ConsumerInfo, QueueInfo, TokenInfo},
+    machine::read::{ConsumerInfo, Outbox, QueueInfo, TokenInfo},
 };
 
 /// Timeout of a forwarded request.
@@ -80,6 +84,15 @@ impl ClusterNode {
         }
     }
 
+    /// Reads a head or a shard. Call it only at cluster version 3 or later.
+    #[doc(hidden)]
+    pub async fn shard_report(&self, group: u32, query: Query) -> Result<Report, SubmitError> {
+        match self.shared().ask_leader(group, ForwardedRequest::Shards(query)).await? {
+            ForwardedResponse::Shards(report) => Ok(*report),
+            _ => Err(SubmitError::Unknown),
+        }
+    }
+
     /// The current value of a checkpoint. Call it only at cluster version 2 or later.
     pub async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
         match self.shared().ask_leader(META, ForwardedRequest::Checkpoint(name.to_owned())).await? {
@@ -123,9 +136,24 @@ impl ClusterNode {
     }
 }
 
+impl crate::shards::Groups for ClusterNode {
+    async fn apply(&self, group: u32, name: &str, head: QueueId, action: Action) -> Option<Reply> {
+        self.submit(group, action.to_command(name, head)).boxed().await.ok()
+    }
+
+    async fn report(&self, group: u32, query: Query) -> Option<Report> {
+        self.shard_report(group, query).boxed().await.ok()
+    }
+
+    async fn outbox(&self, group: u32, name: &str, excluded: &BTreeSet<u32>) -> Option<Outbox> {
+        let (name, excluded) = (name.to_owned(), excluded.clone());
+        super::idle_keys::read(&self.group(group)?, move |state| state.outbox(&name, &excluded)).await
+    }
+}
+
 impl Shared {
     async fn leader_replaced(&self, group: u32, leader: u64) {
-        let Some(replica) = self.groups.get(&group) else { return std::future::pending().await };
+        let Some(replica) = self.groups.get(group) else { return std::future::pending().await };
         let mut changes = replica.watch_leader();
         while self.leader(group).is_none_or(|now| now == leader) {
             if let Ok(Err(_)) = tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await {
@@ -144,7 +172,7 @@ impl Shared {
     ) -> Result<ForwardedResponse, SubmitError> {
         let leader = self.leader(number).ok_or(SubmitError::NotLeader { leader: None })?;
         if leader == self.number {
-            let group = self.groups.get(&number).ok_or(SubmitError::Closed)?;
+            let group = self.groups.get(number).ok_or(SubmitError::Closed)?;
             return request.answer(group).await;
         }
         let ask = heartbeat::ask_within(self, leader, NodeRequest::Group { group: number, request }, TIMEOUT);

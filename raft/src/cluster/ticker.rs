@@ -2,9 +2,9 @@
 //! expire. Otherwise it ticks once a minute: log time resumes from the newest entry after a full outage, so at most a
 //! minute is lost. It pauses after an election, because clients must find the new leader to send keepalives.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use super::node::{META, Shared};
+use super::node::META;
 use crate::{
     command::{Command, LogTime, Reply},
     group::Group,
@@ -22,12 +22,8 @@ const OLDEST_MS: u64 = 60_000;
 /// Grace period after an election.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Runs a ticker for each group.
-pub(super) async fn run(shared: Arc<Shared>) {
-    futures_util::future::join_all(shared.groups.iter().map(|(number, group)| tick(*number, group))).await;
-}
-
-async fn tick(number: u32, group: &Group) {
+pub(super) async fn run(group: &Group) {
+    let number = group.number();
     let look = if number == META { SESSION_INTERVAL } else { RETENTION_INTERVAL };
     let mut status = group.watch();
     loop {

@@ -13,6 +13,7 @@ use tokio::{sync::mpsc, time::timeout};
 
 use super::{cut::GroupCut, node::Shared, wire};
 use crate::group::{
+    Group,
     chunks::{self, ChunkCursor},
     discard::is_discarded,
     snapshot::read_position,
@@ -89,7 +90,7 @@ impl View {
 
 fn local(shared: &Shared) -> Result<Link, String> {
     let engine = shared.meta().ok_or("the node is stopping")?.engine().clone();
-    let groups: Vec<u32> = shared.groups.keys().copied().collect();
+    let groups: Vec<u32> = shared.groups.values().map(Group::number).collect();
     let ((requests, requested), (sender, frames)) = (mpsc::channel(1), mpsc::channel(1));
     tokio::task::spawn_blocking(move || {
         if let Err(error) = read(&*engine, &groups, requested, &sender) {

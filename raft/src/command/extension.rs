@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::{Command, Refusal, filtered_put, item_keys, placement, rounds};
+use super::{Command, Refusal, filtered_put, item_keys, placement, rounds, shards};
 
 /// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
 /// [`Reply`](super::Reply).
@@ -29,6 +29,8 @@ pub enum Extension {
     FilteredPut(filtered_put::FilteredPut),
     #[doc(hidden)]
     SetPlacement(placement::SetPlacement),
+    #[doc(hidden)]
+    Shards(shards::ShardCommand),
     /// Writes the checkpoint with this name.
     #[cfg(test)]
     Example(String),
@@ -58,6 +60,7 @@ impl Extension {
             Self::SetAuthority(_) => 3,
             Self::FilteredPut(_) => filtered_put::SINCE,
             Self::SetPlacement(_) => placement::SINCE,
+            Self::Shards(_) => shards::SINCE,
             Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) | Self::ClaimKeys(_) => {
                 rounds::SINCE
             }
@@ -100,6 +103,7 @@ impl Extension {
             Self::ClaimKeys(claim) => (5, claim.encode_to_vec()),
             Self::FilteredPut(put) => (6, put.encode_to_vec()),
             Self::SetPlacement(set) => (7, set.encode_to_vec()),
+            Self::Shards(command) => (8, command.encode_to_vec()),
         };
         EncodedExtension { number, body: body.into() }
     }
@@ -155,6 +159,7 @@ impl EncodedExtension {
             5 => prost::Message::decode(self.body.clone()).ok().map(Extension::ClaimKeys),
             6 => prost::Message::decode(self.body.clone()).ok().map(Extension::FilteredPut),
             7 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetPlacement),
+            8 => prost::Message::decode(self.body.clone()).ok().map(Extension::Shards),
             _ => None,
         };
         // prost skips unknown fields, which would let replicas of different releases apply different commands.

@@ -15,6 +15,8 @@ pub mod placement;
 mod queue;
 #[doc(hidden)]
 pub mod rounds;
+#[doc(hidden)]
+pub mod shards;
 
 use bytes::Bytes;
 

@@ -6,6 +6,8 @@ use super::NodeId;
 
 /// The cluster version that introduced placement.
 pub const SINCE: u32 = 3;
+/// The most queue groups that a cluster can be given. Each costs timers and CPU time on every node.
+pub const MAX_GROUPS: u32 = 64;
 /// Maximum length of a zone's name.
 pub const MAX_ZONE_BYTES: usize = 63;
 
@@ -24,6 +26,17 @@ pub struct Placement {
     /// The node that has brought each part.
     #[prost(btree_map = "uint32, uint64", tag = "4")]
     pub parts: BTreeMap<u32, NodeId>,
+    /// The groups that were added after the bootstrap, each with its first voters. No name hashes to them.
+    #[prost(btree_map = "uint32, message", tag = "5")]
+    pub added: BTreeMap<u32, Founders>,
+}
+
+/// The first voters of a group.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Founders {
+    /// Not empty.
+    #[prost(uint64, repeated, tag = "1")]
+    pub nodes: Vec<NodeId>,
 }
 
 impl Placement {
@@ -63,4 +76,10 @@ pub struct SetPlacement {
     /// Part 1 begins a restore. Any other is granted to one node only, because that node becomes its groups' sole voter.
     #[prost(message, optional, tag = "4")]
     pub part: Option<RestorePart>,
+    /// Adds groups up to this one.
+    #[prost(uint32, tag = "5")]
+    pub last_group: u32,
+    /// Their first voters.
+    #[prost(uint64, repeated, tag = "6")]
+    pub founders: Vec<NodeId>,
 }

@@ -209,6 +209,9 @@ pub struct Visit {
     /// Whether its puts depend on its rank; see [`Recurring::links_only`].
     #[prost(bool, tag = "10")]
     pub has_links: bool,
+    /// The [slot](super::shards::slot_of) of `leads_to`, which may be in another shard.
+    #[prost(uint32, optional, tag = "11")]
+    pub leads_to_slot: Option<u32>,
 }
 
 /// A [`Command::Complete`] whose accepted results also store their visits. → [`Reply::Completed`](super::Reply::Completed)
@@ -274,6 +277,13 @@ pub struct Rounds {
     /// Ended messages without a fingerprint are deleted instead of coming due.
     #[prost(bool, tag = "12")]
     pub(crate) drops_untracked: bool,
+}
+
+impl Rounds {
+    /// Whether it is time for the next scheduled round.
+    pub(crate) fn is_next_due(&self, now: u64) -> bool {
+        self.schedule.is_some_and(|schedule| now.saturating_sub(self.began) >= schedule.min_ms)
+    }
 }
 
 /// The progress of a pass that gives each ended message its due time.

@@ -8,12 +8,12 @@ use std::{
 
 use openraft::{
     ChangeMembers, EmptyNode, Precondition,
-    errors::{ClientWriteError, RaftError},
+    errors::{ClientWriteError, InitializeError, RaftError},
 };
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    Group, GroupStatus, MembershipId,
+    Group, GroupError, GroupStatus, MembershipId,
     types::{LeaderTerm, LogId, Types},
 };
 
@@ -60,6 +60,17 @@ pub enum ChangeError {
 }
 
 impl Group {
+    /// Creates the group with these voters, unless this replica has heard of it. Each of them may call this.
+    pub(crate) async fn initialize(&self, voters: &[u64]) -> Result<(), GroupError> {
+        // Log time starts from the clock, as for a sole voter.
+        self.inner.stamper.hear(Some(self.inner.stamper.now()));
+        let members: BTreeMap<_, _> = voters.iter().map(|node| (*node, EmptyNode::new())).collect();
+        match self.inner.raft.initialize(members).await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(error) => Err(GroupError::Consensus { group: self.number(), detail: error.to_string() }),
+        }
+    }
+
     /// Adds `node` as a learner, unless it is already a member. Returns once that is committed, without waiting for it
     /// to catch up.
     ///

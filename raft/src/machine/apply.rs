@@ -120,6 +120,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Extension::ClaimKeys(ref claim) => self.claim_keys(claim),
             Extension::FilteredPut(ref put) => self.put_filtered(put),
             Extension::SetPlacement(ref set) => self.set_placement(set),
+            Extension::Shards(ref command) => self.run_for_shards(command),
             Extension::CompleteVisits(ref with) => match with.complete() {
                 Some(Command::Complete { queue, consumer, completions, released_upto }) => {
                     self.complete(queue, consumer, &completions, released_upto, &with.visits)
@@ -274,12 +275,16 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
     /// Derives a queue's state from its counters. Call it after every change to them.
     pub(super) fn update_state(&mut self, id: QueueId) -> Result<()> {
         let queue = self.existing(id)?;
+        let recurs = queue.rounds.as_ref().is_some_and(|it| it.schedule.is_some() || it.pass.is_some());
+        let is_pending = queue.review.is_some() || recurs;
+        let sharded = queue.follow_phase(is_pending);
         if matches!(queue.state, QueueState::Paused | QueueState::Cancelled) {
             return Ok(());
         }
         let (config, counters) = (&queue.config, &queue.counters);
-        let recurs = queue.rounds.as_ref().is_some_and(|it| it.schedule.is_some() || it.pass.is_some());
-        queue.state = if queue.review.is_some() || recurs {
+        queue.state = if let Some(state) = sharded {
+            state
+        } else if is_pending {
             QueueState::Running
         } else if config.finishes && counters.accepted > 0 && queue.live() == 0 {
             QueueState::Finished

@@ -120,3 +120,11 @@ pub const NODES_EVER: u64 = 1 << 20;
 pub const TOKENS: u64 = 1_024;
 /// The maximum TTL of a token in milliseconds: a year.
 pub const TOKEN_TTL_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
+/// Bytes in a shard's outbox for one other shard. Further messages for that shard get `Full`.
+pub(crate) const OUTBOX_BYTES: u64 = 1 << 30;
+/// A batch of an outbox ends with the message that reaches this size.
+pub(crate) const BATCH_BYTES: usize = 128 << 10;
+/// A delivery from an outbox ends with the batch that reaches this size.
+pub(crate) const DELIVERY_BYTES: usize = 384 << 10;
+/// Batches of one delivery.
+pub(crate) const DELIVERY_BATCHES: usize = 1_024;

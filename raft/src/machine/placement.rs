@@ -4,22 +4,22 @@ use dolomedes_storage::{Result, engine::Family};
 
 use super::{apply::ApplyContext, limits, records::Record as _, tables::Table};
 use crate::command::{
-    NodeId, Refusal, Reply,
-    placement::{MAX_ZONE_BYTES, Placement, RestorePart, SetPlacement},
+    MAX_VOTERS, NodeId, Refusal, Reply,
+    placement::{Founders, MAX_GROUPS, MAX_ZONE_BYTES, Placement, RestorePart, SetPlacement},
 };
 
 impl ApplyContext<'_, '_> {
     pub(super) fn set_placement(&mut self, set: &SetPlacement) -> Result<Reply> {
-        if self.cluster()?.is_none() {
-            return Ok(Reply::Refused(Refusal::NoCluster));
-        }
+        let Some(cluster) = self.cluster()? else { return Ok(Reply::Refused(Refusal::NoCluster)) };
         if (set.zone.is_some() || set.part.is_some()) && self.node(set.node)?.is_none() {
             return Ok(Reply::Refused(self.missing(set.node)?));
         }
         let row = self.tables.single(Table::Placement);
         let stored = self.store.rows.get(Family::State, &row)?;
         let mut placement = stored.map(|bytes| Placement::decode(&bytes)).transpose()?.unwrap_or_default();
-        if let Err(reason) = change(&mut placement, set) {
+        if let Err(reason) =
+            add_groups(&mut placement, cluster.groups, set).and_then(|()| change(&mut placement, set))
+        {
             return Ok(Reply::Refused(Refusal::Invalid(reason)));
         }
         for node in placement.zones.keys().copied().collect::<Vec<_>>() {
@@ -30,6 +30,29 @@ impl ApplyContext<'_, '_> {
         self.store.rows.put(Family::State, row, placement.encode());
         Ok(Reply::Done)
     }
+}
+
+fn add_groups(
+    placement: &mut Placement,
+    initial: u32,
+    set: &SetPlacement,
+) -> std::result::Result<(), String> {
+    let last = placement.added.keys().last().copied().unwrap_or(initial);
+    if set.last_group == 0 {
+        return Ok(());
+    }
+    if !(last..=MAX_GROUPS).contains(&set.last_group) {
+        return Err(format!(
+            "the cluster has {last} queue groups; it can get more, up to {MAX_GROUPS}, but not fewer"
+        ));
+    }
+    if !(1..=MAX_VOTERS).contains(&set.founders.len()) {
+        return Err(format!("a group needs 1 to {MAX_VOTERS} voters"));
+    }
+    placement
+        .added
+        .extend((last + 1..=set.last_group).map(|group| (group, Founders { nodes: set.founders.clone() })));
+    Ok(())
 }
 
 fn change(placement: &mut Placement, set: &SetPlacement) -> std::result::Result<(), String> {

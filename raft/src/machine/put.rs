@@ -6,6 +6,7 @@ use super::{
     apply::ApplyContext,
     key_context::KeyContext,
     limits,
+    outbox::Outgoing,
     records::{Key, Stored},
     tables::Table,
 };
@@ -49,15 +50,28 @@ impl ApplyContext<'_, '_> {
             ))));
         }
         let Some(queue) = self.queue(id)? else { return Ok(Reply::Refused(Refusal::NoQueue(id))) };
+        if queue.head.is_some() {
+            return Ok(Reply::Refused(Refusal::Invalid(
+                "the queue takes messages only in its shards".to_owned(),
+            )));
+        }
         let has_rounds = queue.rounds.is_some();
+        let mut outgoing = queue.shard.as_deref().map(Outgoing::new);
         let lookups = self.look_up(id, messages)?;
         let mut statuses = Vec::with_capacity(messages.len());
         for ((message, lookup), ordinal) in messages.iter().zip(lookups).zip(ordinals) {
+            if let Some(status) = outgoing.as_mut().and_then(|outgoing| outgoing.take(message)) {
+                statuses.push(status);
+                continue;
+            }
             let id_of = MessageId { index: self.index, ordinal };
             statuses.push(match message.fingerprint.filter(|_| has_rounds) {
                 Some(fingerprint) => self.put_recurring(id, id_of, fingerprint, message, lookup)?,
                 None => self.put_one(id, id_of, message, lookup)?,
             });
+        }
+        for (to, batch) in outgoing.into_iter().flat_map(Outgoing::into_batches) {
+            self.send(id, to, batch)?;
         }
         self.update_state(id)?;
         Ok(Reply::Put(statuses))

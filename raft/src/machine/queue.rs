@@ -75,6 +75,9 @@ impl ApplyContext<'_, '_> {
         }
         let Some(queue) = self.queue(id)? else { return Ok(Reply::Refused(Refusal::NoQueue(id))) };
         let before = std::mem::replace(&mut queue.config, config.clone());
+        if let Some(head) = &mut queue.head {
+            super::shards::reconfigure(head, config, spec.is_some());
+        }
         let budgets = |config: &QueueConfig| (config.key_unit_budget, config.key_byte_budget);
         if budgets(&before) != budgets(config) && queue.exhausted > 0 {
             queue.review = Some(Bytes::new());
@@ -100,6 +103,7 @@ impl ApplyContext<'_, '_> {
             }
             _ => queue.state = state,
         }
+        queue.head.iter_mut().for_each(|head| head.revise());
         self.update_state(id)?;
         Ok(Reply::Done)
     }

@@ -17,12 +17,16 @@ use super::{
 use crate::command::{
     LogTime, MessageId, NewMessage, PutStatus, QueueId,
     rounds::{Fingerprint, Recurring, Visit},
+    shards::Batch,
 };
 
 /// Dependent messages that one visit deletes in a chain.
 const MAX_CHAIN: usize = 32;
 /// A time of change may be given as a date, and so be this much too early.
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+
+/// See [`Tracked::target`].
+type Target = (Fingerprint, Option<u32>);
 
 /// A message that was taken out of the completed messages or the dead letters.
 pub(super) struct Ended {
@@ -197,10 +201,11 @@ impl ApplyContext<'_, '_> {
             self.track(id, fingerprint, &row);
             return self.delete_ended(id, message, self.now);
         }
-        let led_to = row.leads_to;
+        let led_to = row.target();
         if let Some(visit) = visit.filter(|visit| visit.answered) {
             (row.leads_to, row.has_content) =
                 (visit.leads_to, visit.has_content && recurring.subject.is_none());
+            row.leads_to_shard = self.other_shard(id, visit.leads_to_slot)?;
         }
         row.ended_at = self.now;
         row.has_links = visit.is_some_and(|visit| visit.has_links);
@@ -230,20 +235,15 @@ impl ApplyContext<'_, '_> {
             }
         }
         self.track(id, fingerprint, &row);
-        if row.leads_to != led_to {
-            if let Some(target) = row.leads_to.map(u128::from)
-                && let Some(next) = self.tracked(id, target)?.filter(|next| next.dependent)
-            {
-                let references = next.references.saturating_add(1);
-                self.track(id, target, &Tracked { references, retiring: false, ..next });
-            }
+        if row.target() != led_to {
+            self.retain_target(id, row.target())?;
             self.release_target(id, led_to)?;
         }
         // The steps above may have changed this row, if its chain is a cycle.
         if let Some(row) = self.tracked(id, fingerprint)?.filter(|it| row.retiring && it.retiring)
             && self.forget(id, fingerprint, &row)?
         {
-            self.release_target(id, row.leads_to)?;
+            self.release_target(id, row.target())?;
         }
         Ok(())
     }
@@ -256,15 +256,34 @@ impl ApplyContext<'_, '_> {
         Ok(())
     }
 
+    /// Adds a reference to `target`, if that is a dependent message.
+    pub(super) fn retain_target(&mut self, id: QueueId, target: Option<Target>) -> Result<()> {
+        let Some((fingerprint, shard)) = target else { return Ok(()) };
+        if let Some(to) = shard {
+            return self.send(id, to, Batch { retained: Some(fingerprint), ..Batch::default() });
+        }
+        if let Some(row) = self.tracked(id, fingerprint.into())?.filter(|row| row.dependent) {
+            let references = row.references.saturating_add(1);
+            self.track(id, fingerprint.into(), &Tracked { references, retiring: false, ..row });
+        }
+        Ok(())
+    }
+
     /// Takes a reference from `target`. Without any left, a dependent message is deleted, after a last visit if it has content.
-    fn release_target(&mut self, id: QueueId, mut target: Option<Fingerprint>) -> Result<()> {
+    pub(super) fn release_target(&mut self, id: QueueId, mut target: Option<Target>) -> Result<()> {
         for _ in 0..MAX_CHAIN {
-            let Some(fingerprint) = target.map(u128::from) else { break };
+            let fingerprint = match target {
+                None => break,
+                Some((own, None)) => u128::from(own),
+                Some((other, Some(to))) => {
+                    return self.send(id, to, Batch { released: Some(other), ..Batch::default() });
+                }
+            };
             let Some(mut row) = self.tracked(id, fingerprint)?.filter(|row| row.dependent) else { break };
             row.references = row.references.saturating_sub(1);
             row.retiring = row.references == 0;
             if row.retiring && !row.has_content && self.forget(id, fingerprint, &row)? {
-                target = row.leads_to;
+                target = row.target();
                 continue;
             }
             let round = self.existing(id)?.round();

@@ -24,7 +24,8 @@ fn invalid(why: &str) -> Result<Reply> {
 }
 
 /// Gives the queue and its keys their full budgets again.
-fn begin_round(queue: &mut Queue, now: LogTime) {
+pub(super) fn begin_round(queue: &mut Queue, now: LogTime) {
+    queue.head.iter_mut().for_each(|head| head.revise());
     let was_cut_short = queue.is_at_budget() || queue.exhausted > 0;
     let Some(rounds) = &mut queue.rounds else { return };
     if let Some(schedule) = rounds.schedule.filter(|_| was_cut_short) {
@@ -50,7 +51,9 @@ impl ApplyContext<'_, '_> {
         if set.if_new && queue.rounds.is_some() {
             return Ok(Reply::Done);
         }
-        let has_ended = queue.counters.done > 0 || queue.counters.dead > 0;
+        queue.head.iter_mut().for_each(|head| head.revise());
+        let counters = queue.head.as_ref().map_or(queue.counters, |head| head.counters());
+        let has_ended = counters.done > 0 || counters.dead > 0;
         let replaces = queue.rounds.is_none() && set.replace_ended && has_ended;
         let rounds = queue.rounds.get_or_insert_with(|| Rounds {
             to_replace: replaces.then_some(queue.counters.done),
@@ -68,7 +71,7 @@ impl ApplyContext<'_, '_> {
         }
         rounds.refreshes = rounds.refreshes.saturating_add(set.refresh.into());
         // A new schedule can make messages due at once, and their dependents run only once per round.
-        if set.refresh || rescheduled && set.schedule.is_some() && has_ended {
+        if queue.shard.is_none() && (set.refresh || rescheduled && set.schedule.is_some() && has_ended) {
             begin_round(queue, now);
         }
         for (table, is_obsolete) in [(Table::Done, replaces), (Table::Due, rescheduled)] {
@@ -141,13 +144,19 @@ impl ApplyContext<'_, '_> {
     /// When [`Self::advance_rounds`] next has work.
     pub(super) fn rounds_due(&mut self, id: QueueId) -> Result<Option<LogTime>> {
         let now = self.now;
-        let Some(rounds) = self.existing(id)?.rounds.as_ref().filter(|it| it.to_replace.is_none()) else {
+        let queue = self.existing(id)?;
+        let Some(rounds) = queue.rounds.as_ref().filter(|it| it.to_replace.is_none()) else {
             return Ok(None);
         };
         let pass = rounds.pass.is_some().then_some(now);
         let next_round = rounds.schedule.map(|schedule| rounds.began.saturating_add(schedule.min_ms));
         let message = rounds.due_from.map(|due| if due <= rounds.horizon { now } else { due });
-        Ok([pass, next_round, message].into_iter().flatten().min())
+        Ok([next_round, message]
+            .into_iter()
+            .flatten()
+            .filter(|at| *at <= queue.due_limit())
+            .chain(pass)
+            .min())
     }
 
     /// Starts a scheduled round if it is time, continues a pass, and requeues the messages that are due. Each row costs a step.
@@ -155,7 +164,7 @@ impl ApplyContext<'_, '_> {
         let now = self.now;
         let queue = self.existing(id)?;
         let Some(rounds) = queue.rounds.as_ref().filter(|it| it.to_replace.is_none()) else { return Ok(()) };
-        if rounds.schedule.is_some_and(|it| now.saturating_sub(rounds.began) >= it.min_ms) {
+        if queue.shard.is_none() && rounds.is_next_due(now) {
             begin_round(queue, now);
         }
         self.continue_pass(id, steps)?;
@@ -231,7 +240,7 @@ impl ApplyContext<'_, '_> {
 
     fn requeue_those_due(&mut self, id: QueueId, steps: &mut usize) -> Result<()> {
         while *steps > 0 {
-            let now = self.now;
+            let now = self.now.min(self.existing(id)?.due_limit());
             let Some(rounds) = &self.existing(id)?.rounds else { break };
             let (follows_cut, until) = (rounds.horizon > rounds.began, now.max(rounds.horizon));
             let Some(from) = rounds.due_from.filter(|from| *from <= until) else { break };

@@ -99,12 +99,14 @@ pub(super) enum Table {
     ItemKey = 39,
     /// () → placement mode, zones, and the parts of a restore.
     Placement = 40,
+    /// queue, receiving shard, sequence number → batch.
+    Outbox = 41,
 }
 
 impl Table {
     /// The tables whose rows belong to one queue, all that [`Command::DropQueue`](crate::command::Command::DropQueue)
     /// removes.
-    pub(super) const OF_QUEUE: [Table; 16] = [
+    pub(super) const OF_QUEUE: [Table; 17] = [
         Table::Queue,
         Table::Spec,
         Table::Key,
@@ -121,6 +123,7 @@ impl Table {
         Table::Tracked,
         Table::Due,
         Table::ItemKey,
+        Table::Outbox,
     ];
 }
 
@@ -241,6 +244,15 @@ impl Tables {
 
     pub(super) fn due(&self, queue: QueueId, at: LogTime, fingerprint: u128) -> Vec<u8> {
         self.start(Table::Due).u64(queue).u64(at).u128(fingerprint).build()
+    }
+
+    pub(super) fn outbox(&self, queue: QueueId, to: u32, sequence: u64) -> Vec<u8> {
+        self.start(Table::Outbox).u64(queue).u32(to).u64(sequence).build()
+    }
+
+    /// The batches for one shard that follow `after`, up to and including `upto`.
+    pub(super) fn batches(&self, queue: QueueId, to: u32, after: u64, upto: u64) -> Range {
+        (self.outbox(queue, to, after.saturating_add(1)), self.outbox(queue, to, upto.saturating_add(1)))
     }
 
     pub(super) fn consumer(&self, node: u64) -> Vec<u8> {

@@ -164,7 +164,7 @@ pub(super) fn check(reader: &dyn Reader) {
         tables.keys().copied().collect::<Vec<_>>(),
         "rows are left of a queue that was dropped"
     );
-    for queue in queues {
+    for queue in queues.into_iter().filter(|queue| !queue.is_head()) {
         check_pending(&state, &queue);
         check_queue(&queue, &state.keys(queue.id, None, usize::MAX).unwrap(), &tables[&queue.id]);
     }

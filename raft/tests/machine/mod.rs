@@ -11,4 +11,5 @@ mod pinned;
 mod promises;
 mod scenarios;
 mod seen;
+mod shards;
 mod transcripts;

@@ -12,7 +12,7 @@ use super::{harness::dump, transcripts::Scenario};
 /// Bytes of group and generation, with which every key starts.
 const KEY_PREFIX: usize = 12;
 /// The highest table tag.
-const LAST_TABLE: u8 = 40;
+const LAST_TABLE: u8 = 41;
 /// The tag that all extension commands share. The extension's number follows it.
 const EXTENSION: u8 = 44;
 

@@ -124,6 +124,7 @@ fn visit(sequence: u64, hints: &str) -> Visit {
         memory: hint(hints, "memory").map(owned),
         answered: hint(hints, "memory").is_some(),
         leads_to: hint(hints, "to").map(|it| number::<u128>(it).into()),
+        leads_to_slot: hint(hints, "slot").map(number),
         has_content: hint(hints, "to").is_none(),
         interval_ms: hint(hints, "interval").map_or(0, number),
         rank: hint(hints, "rank").map_or(0, number),
@@ -204,7 +205,7 @@ impl Scenario {
     }
 
     fn queue(&self, name: &str) -> QueueId {
-        self.queues.get(name).copied().unwrap_or(999)
+        self.queues.get(name).copied().or(self.node.state().queue_by_name(name).unwrap()).unwrap_or(999)
     }
 
     /// `w1` is worker 1 as it attached last, `w1.2` its epoch 2.
@@ -321,6 +322,8 @@ impl Scenario {
             }
             "place" => {
                 let set = SetPlacement {
+                    last_group: words.option("groups").map_or(0, number),
+                    founders: words.option("founder").map(number).into_iter().collect(),
                     spread: words.option("spread").map(number),
                     node: words.option("node").map_or(0, number),
                     zone: words.option("zone").map(|zone| String::from_utf8(owned(zone).into()).unwrap()),
@@ -371,6 +374,10 @@ impl Scenario {
                 Extension::ClaimKeys(ClaimKeys { queue, owner: Some(owner.into()), round, claims })
                     .to_command(3)
                     .unwrap()
+            }
+            "shards" => {
+                let config = self.config(config(), words);
+                super::shards::command(&self.node.state(), &config, words)
             }
             "tick" => Command::Tick,
             "replay" => Command::Replay {

@@ -2,7 +2,7 @@
 #![allow(clippy::print_stdout, reason = "the report goes to stdout")]
 
 use clap::Parser;
-use dolomedes_tests::operations::{changes, disk, scaling};
+use dolomedes_tests::operations::{changes, disk, scaling, shards};
 use serde_json::json;
 
 #[derive(Parser)]
@@ -14,6 +14,9 @@ enum Scenario {
     Disk(disk::Options),
     /// Submit a burst of URLs, and check that workers come and go without flapping or losing a record
     Scaling(scaling::Options),
+    /// Test and measure a job with 12 shards on up to 9 nodes
+    #[command(subcommand)]
+    Shards(shards::Scenario),
 }
 
 fn main() {
@@ -26,6 +29,7 @@ fn main() {
             let usage = disk::run(&options);
             json!({"start_bytes": usage.start, "peak_bytes": usage.peak, "end_bytes": usage.end})
         }
+        Scenario::Shards(scenario) => shards::run(&scenario),
         Scenario::Scaling(options) => {
             let burst = scaling::run(&options);
             json!({"workers": burst.steps, "seconds_to_peak": burst.to_peak.as_secs_f64(), "records": burst.records})

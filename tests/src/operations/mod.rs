@@ -4,6 +4,7 @@ pub mod bucket;
 pub mod changes;
 pub mod disk;
 pub mod scaling;
+pub mod shards;
 
 /// Job flags for crawling the test sites.
 const LOOPBACK: &str = "--resolve *.test=127.0.0.1 --allow-net 127.0.0.0/8";

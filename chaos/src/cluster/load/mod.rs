@@ -4,6 +4,7 @@ mod crawl;
 mod locks;
 mod queue;
 mod registers;
+mod relay;
 
 use std::{
     sync::{
@@ -20,7 +21,7 @@ use tokio::{
 };
 
 use super::{
-    CRAWL_GROUP,
+    CRAWL_GROUP, Layout,
     client::Client,
     world::{TIMEOUT, World, stuck},
 };
@@ -64,7 +65,7 @@ pub(super) struct Load {
     workers: JoinSet<ClientHistory>,
     consumers: JoinSet<ClientHistory>,
     watchers: JoinSet<ClientHistory>,
-    crawling: JoinHandle<Result<(), Violation>>,
+    crawling: Vec<JoinHandle<Result<(), Violation>>>,
     ticking: JoinSet<()>,
 }
 
@@ -92,7 +93,11 @@ impl Load {
         for _ in 0..WATCHERS {
             watchers.spawn(registers::watch(Client::new(world, registers_group), shutdown.clone()));
         }
-        let crawling = tokio::spawn(crawl::crawl(Client::new(world, CRAWL_GROUP), shutdown.clone()));
+        let mut crawling =
+            vec![tokio::spawn(crawl::crawl(Client::new(world, CRAWL_GROUP), shutdown.clone()))];
+        if world.layout == Layout::Shards {
+            crawling.push(tokio::spawn(relay::relay(Client::new(world, queue_group), shutdown.clone())));
+        }
         let mut ticking = JoinSet::new();
         for &group in world.layout.groups() {
             let mut ticker = Client::new(world, group);
@@ -114,9 +119,11 @@ impl Load {
         self.shutdown.stop.store(true, Relaxed);
         seen.add_all(&mut self.workers, "a client ends").await?;
         // The crawl's own deadline comes first and gives a better message.
-        let crawled = tokio::time::timeout(2 * TIMEOUT, self.crawling).await;
-        let crawled = crawled.map_err(|_| stuck("the crawl hangs".to_owned()))?;
-        crawled.map_err(|error| stuck(format!("the crawl panicked: {error}")))??;
+        for crawling in self.crawling {
+            let crawled = tokio::time::timeout(2 * TIMEOUT, crawling).await;
+            let crawled = crawled.map_err(|_| stuck("the crawl hangs".to_owned()))?;
+            crawled.map_err(|error| stuck(format!("the crawl panicked: {error}")))??;
+        }
         let counts = queue::drained(&mut client, self.queue).await?;
         self.shutdown.drained.store(true, Relaxed);
         seen.add_all(&mut self.consumers, "a consumer ends").await?;

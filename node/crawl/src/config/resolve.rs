@@ -5,13 +5,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use dolomedes_options::{
-    ChangeBy, CrawlOptions, JobOptions, document::Validator, file, options::MergeDefaults as _, redact,
+    ChangeBy, CrawlOptions, JobOptions, PolitenessBy, document::Validator, file, options::MergeDefaults as _,
+    redact,
 };
 use dolomedes_rules::{Content, ContentFormat, RuleSet};
 use dolomedes_sink::{items::RuleVersion, sink::SinkConfig};
 use url::Url;
 
 pub use super::network::network;
+use dolomedes_raft::command::shards::MAX_SHARDS;
+
 use super::{
     CrawlConfig, ExtractConfig, JobSpec, OutputConfig, RenderConfig, RunConfig, bounds::MAX_DEADLINE,
 };
@@ -43,6 +46,10 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
         "--out and --data-dir must be different directories; both are `{}`",
         out.display()
     );
+    ensure!(
+        options.job.shards.is_none_or(|shards| shards == 1),
+        "--shards needs a cluster; leave it out, or use `dolomedes job submit`"
+    );
     let mut config = job(seeds, &options.job, data_dir, out)?;
     config.render.pool = super::browsers(&options.browser)?;
     if options.seeds.is_none() {
@@ -71,6 +78,13 @@ pub fn job(
             "--every must be 1s to 366d, such as 24h or 1h..7d"
         );
     }
+    let shards = options.shards.unwrap_or(1);
+    ensure!((1..=MAX_SHARDS).contains(&shards), "--shards must be 1 to {MAX_SHARDS}");
+    ensure!(
+        shards == 1 || options.politeness_by.unwrap_or_default() == PolitenessBy::Host,
+        "--shards separates the hosts of a domain or address, so they cannot share a limit; leave out --shards or \
+         --politeness-by"
+    );
     if options.rules.is_none() && options.rules_text.is_none() {
         ensure!(!options.only_changes, "--only-changes selects items; add --rules");
         ensure!(options.change_by != Some(ChangeBy::Items), "--change-by items compares items; add --rules");

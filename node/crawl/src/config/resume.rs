@@ -39,6 +39,8 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["no-sitemaps"], Refused(|old, new| old.sitemaps != new.sitemaps)),
     (&["warc"], Refused(|old, new| old.warc != new.warc)),
     (&["out", "sink"], CheckedByOutput),
+    // `crawl` takes only 1.
+    (&["shards"], Applies),
     // A new value also drops the stored robots.txt rules, which were selected by the old one.
     (&["user-agent"], Warns(|it| crate::robots::product_token(&it.network.user_agent).to_owned())),
     (

@@ -1,10 +1,11 @@
-//! Lets the dashboard steer an embedded crawl. Cluster jobs are steered through their replicated state instead.
+//! Lets the dashboard steer an embedded crawl. Cluster jobs are steered through their replicated state instead,
+//! except for how their shards share a node.
 
 use std::{
     fmt,
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -15,6 +16,8 @@ pub struct Control {
     /// Not stored, so that running the command again always crawls.
     paused: AtomicBool,
     requeued: AtomicBool,
+    /// The bits of the fraction of `--concurrency` that other shards on this node use.
+    yielded: AtomicU64,
     frontier: Mutex<Option<(Group, QueueId)>>,
 }
 
@@ -48,6 +51,15 @@ impl Control {
 
     pub(super) fn take_requeued(&self) -> bool {
         self.requeued.swap(false, Relaxed)
+    }
+
+    /// Limits the crawl of a shard to a fraction of `--concurrency`.
+    pub fn set_portion(&self, portion: f64) {
+        self.yielded.store((1.0 - portion).to_bits(), Relaxed);
+    }
+
+    pub(super) fn portion(&self) -> f64 {
+        1.0 - f64::from_bits(self.yielded.load(Relaxed))
     }
 
     fn slot(&self) -> MutexGuard<'_, Option<(Group, QueueId)>> {

@@ -182,6 +182,7 @@ impl Run {
     /// Does all work that needs no waiting.
     fn advance(&mut self) -> anyhow::Result<()> {
         let now = self.driver.clock.now_ms();
+        self.driver.scheduler.set_portion(self.driver.watch.control().portion());
         while let Some(result) = self.backlog.pop_front() {
             if let Err(error) = self.driver.finisher.try_send(result) {
                 match error {
@@ -330,7 +331,8 @@ impl Run {
                 );
             }
             Event::RobotsGivenUp { host } => self.driver.scheduler.handle_robots_given_up(host, now),
-            Event::Visited { host, lease, work, visited } => {
+            Event::Visited { host, lease, work, mut visited } => {
+                visited.locate_target();
                 let Driver { scheduler, watch, visitor, .. } = &mut self.driver;
                 if let Some(feedback) = visited.feedback {
                     scheduler.handle_feedback(host, feedback);

@@ -7,7 +7,12 @@ use bytes::Bytes;
 use dolomedes_netproto::backoff::Backoff;
 use dolomedes_raft::{
     cluster::ClusterNode,
-    command::{Command, QueueId, Reply},
+    command::{
+        Command, Extension, QueueId, Reply,
+        item_keys::ClaimKeys,
+        rounds,
+        shards::{Action, owner, slot_of},
+    },
     group::{Group, SubmitError},
     machine::read::{QueueInfo, State},
 };
@@ -36,6 +41,24 @@ pub struct Shared {
     pub name: String,
     /// Cancelled at shutdown, to stop waiting for a leader.
     pub closing: CancellationToken,
+    /// Present if the queue is a shard.
+    pub shard: Option<Arc<ShardOf>>,
+}
+
+/// The job that a shard belongs to.
+#[derive(Debug)]
+pub struct ShardOf {
+    /// The group and id of the job's own queue.
+    pub head: (u32, QueueId),
+    /// The groups of all shards, in the order of their slots.
+    pub groups: Vec<u32>,
+}
+
+impl ShardOf {
+    /// How many of a cluster's nodes crawl each shard: two, or more if some would otherwise be idle.
+    pub fn crawlers(&self, nodes: usize) -> usize {
+        nodes.div_ceil(self.groups.len().max(1)).max(2).min(nodes)
+    }
 }
 
 impl Frontier {
@@ -58,8 +81,39 @@ impl Frontier {
     pub(crate) fn crawlers(&self) -> usize {
         match self {
             Self::Embedded(_) => 1,
-            Self::Cluster(shared) => shared.node.members().len(),
+            Self::Cluster(Shared { node, shard, .. }) => {
+                let nodes = node.members().len();
+                shard.as_ref().map_or(nodes, |shard| shard.crawlers(nodes))
+            }
         }
+    }
+
+    fn shard(&self) -> Option<(&Shared, &ShardOf)> {
+        let Self::Cluster(shared) = self else { return None };
+        Some((shared, shared.shard.as_deref()?))
+    }
+
+    /// Whether a host is in this queue, and not in another shard.
+    pub(crate) fn has_host(&self, key: &[u8]) -> bool {
+        self.shard().is_none_or(|(shared, shard)| owner(&shard.groups, slot_of(key)) == shared.group)
+    }
+
+    /// Tells a shard that it has its seeds.
+    pub(crate) async fn end_seeding(&self) -> anyhow::Result<()> {
+        let Some((shared, shard)) = self.shard() else { return Ok(()) };
+        let reply = self.submit(Action::Seeded(()).to_command(&shared.name, shard.head.1)).await?;
+        anyhow::ensure!(reply == Reply::Done, "the job no longer exists");
+        Ok(())
+    }
+
+    /// Claims item keys. Those of a job with shards are in the job's own queue.
+    pub(crate) async fn claim_keys(&self, claim: ClaimKeys) -> Option<Reply> {
+        let command = |claim| Extension::ClaimKeys(claim).to_command(rounds::SINCE).ok();
+        let Some((shared, &ShardOf { head: (group, queue), .. })) = self.shard() else {
+            return self.submit(command(claim)?).await.ok();
+        };
+        let command = command(ClaimKeys { queue, ..claim })?;
+        shared.with_retries(true, || shared.node.submit(group, command.clone())).await.ok()
     }
 
     /// The state and counters of the job's queue.

@@ -43,7 +43,7 @@ pub use self::{
         scraper::{Refusal, Scrape, Scraper},
         single::{Single, SinglePage},
     },
-    frontier::{Frontier, Shared},
+    frontier::{Frontier, ShardOf, Shared},
     open::{AttachedJob, JobDirs, queue_rules, random_seed},
     recrawl::schedule_commands,
     status::log::JobLog,
@@ -127,7 +127,8 @@ async fn run_embedded(
         warc_name: WarcOptions::default().name,
     };
     let run = async {
-        let _metrics = crate::observe::observe_storage(vec![node.group()], node.dir().path());
+        let groups = vec![node.group()];
+        let _metrics = crate::observe::observe_storage(move || groups.clone(), node.dir().path());
         let (attached, refreshes) = open::take_job(&node.group(), &config, &watch).await?;
         let queue = attached.queue;
         status::blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;

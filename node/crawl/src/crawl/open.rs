@@ -204,6 +204,7 @@ pub(super) async fn open(
         super::start::add(frontier, queue, &rules, &version.rules).await?;
     }
 
+    frontier.end_seeding().await?;
     let info = frontier.info(queue).await?;
     watch.set_counters(info.counters);
     let state = info.state;

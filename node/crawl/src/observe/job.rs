@@ -12,6 +12,8 @@ pub(crate) fn observe_job(job: &str, watch: Arc<Watch>) -> Option<Sampler> {
     super::instruments()?;
     // Gauges end with the job, so they can always have its name.
     let (bounded, named) = (super::job_label(job), KeyValue::new(super::JOB, job.to_owned()));
+    let shard = watch.shard.map(|shard| KeyValue::new("shard", i64::from(shard)));
+    let named: Vec<KeyValue> = [named].into_iter().chain(shard).collect();
     let sampler = Sampler::start(move |samples| {
         totals(samples, &bounded, &watch.stats);
         rules(samples, &bounded, &watch.stats);
@@ -53,20 +55,15 @@ fn rules(samples: &mut Samples, job: &KeyValue, stats: &Stats) {
     }
 }
 
-fn output(samples: &mut Samples, job: &KeyValue, watch: &Watch) {
-    samples.gauge(
-        "crawler_spool_bytes",
-        "Size of the spool",
-        std::slice::from_ref(job),
-        watch.spool_bytes() as f64,
-    );
+fn output(samples: &mut Samples, job: &[KeyValue], watch: &Watch) {
+    samples.gauge("crawler_spool_bytes", "Size of the spool", job, watch.spool_bytes() as f64);
     // By kind, because a sink's name contains its address.
     let mut kinds = BTreeMap::<String, Vec<_>>::new();
     for sink in watch.sinks() {
         kinds.entry(sink.name.split(':').next().unwrap_or_default().to_owned()).or_default().push(sink);
     }
     for (kind, sinks) in kinds {
-        let labels = [job.clone(), KeyValue::new("sink", kind)];
+        let labels = [job, &[KeyValue::new("sink", kind)]].concat();
         let lag = sinks.iter().map(|sink| sink.lag as f64).sum();
         let rejected = sinks.iter().map(|sink| sink.rejected as f64).sum();
         let failing = sinks.iter().any(|sink| sink.error.is_some());
@@ -76,8 +73,7 @@ fn output(samples: &mut Samples, job: &KeyValue, watch: &Watch) {
     }
 }
 
-fn gauges(samples: &mut Samples, job: &KeyValue, stats: &Stats) {
-    let labels = std::slice::from_ref(job);
+fn gauges(samples: &mut Samples, labels: &[KeyValue], stats: &Stats) {
     for (name, help, value) in [
         ("crawler_requests_in_flight", "Requests in flight", &stats.in_flight),
         ("crawler_concurrency_limit", "Adaptive limit on requests in flight", &stats.limit),

@@ -18,12 +18,12 @@ use opentelemetry::KeyValue;
 const MAX_QUEUES: usize = 100;
 
 /// Publishes the metrics of the process and of `groups`, which share an engine in `dir`, until the result is dropped.
-pub fn observe_storage(groups: Vec<Group>, dir: &Path) -> Option<[Sampler; 2]> {
+pub fn observe_storage(groups: impl Fn() -> Vec<Group> + Send + 'static, dir: &Path) -> Option<[Sampler; 2]> {
     let instruments = super::instruments()?;
-    let (engine, dir) = (groups.first()?.engine().clone(), dir.to_owned());
+    let (engine, dir) = (groups().first()?.engine().clone(), dir.to_owned());
     engine.observe_syncs(Box::new(|took| instruments.fsync_duration.record(took.as_secs_f64(), &[])));
     let storage = Sampler::start(move |samples| {
-        groups.iter().for_each(|group| queues(samples, group));
+        groups().iter().for_each(|group| queues(samples, group));
         rocksdb(samples, &*engine);
         disk(samples, &dir);
     });
@@ -57,6 +57,8 @@ pub fn read_queues(group: &Group) -> Option<Vec<QueueInfo>> {
 
 fn queues(samples: &mut Samples, group: &Group) {
     let Some(mut queues) = read_queues(group) else { return };
+    // Its shards are counted.
+    queues.retain(|queue| !queue.is_head());
     // Followers and a leader without quorum report zero, so that a sum over nodes counts each queue once.
     let counts_here = group.watch().borrow().heard;
     let is_active = |queue: &QueueInfo| matches!(queue.state, QueueState::Running | QueueState::Paused);

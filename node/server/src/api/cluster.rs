@@ -98,7 +98,7 @@ impl Cluster for ClusterService {
                 certificate,
                 cluster: node.cluster().to_be_bytes().to_vec().into(),
                 node: number,
-                groups: u32::try_from(node.queue_groups().count()).unwrap_or(u32::MAX),
+                groups: node.initial_groups(),
                 members: nodes.iter().map(|info| describe_node(info, &BTreeMap::new(), 0)).collect(),
                 voters: u32::try_from(node.wanted_voters()).unwrap_or(0),
             })

@@ -6,6 +6,7 @@ mod lifecycle;
 mod listing;
 pub(super) mod rounds;
 mod seeds;
+pub(super) mod shards;
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,8 +17,11 @@ use dolomedes_crawl::{
 };
 use dolomedes_netproto::wire::v1::{self, jobs_client::JobsClient, jobs_server::Jobs as JobsApi};
 use dolomedes_raft::{
-    cluster::META,
-    command::{Command, QueueState, Reply},
+    cluster::{ClusterNode, META},
+    command::{
+        Command, QueueState, Reply,
+        shards::{Action, Settings},
+    },
     group::Group,
     machine::read::{QueueInfo, State},
 };
@@ -27,6 +31,7 @@ use tonic::{Request, Response, Status};
 use super::{Api, MESSAGE_BYTES, export, read, submit, unexpected};
 use crate::jobs::{
     Changes, Jobs, Policy, Spec,
+    shards::settle,
     spec::{PREFIX, check_name, newest_option},
 };
 
@@ -106,7 +111,7 @@ impl JobsApi for JobService {
     ) -> Result<Response<v1::SubmitJobReply>, Status> {
         let group = self.group_of(&request.get_ref().name);
         self.require_options(&request.get_ref().options).await?;
-        let here = |group, request| submit_job(&self.jobs.policy, group, request);
+        let here = |group, request| submit_job(&self.api.node, &self.jobs.policy, group, request);
         self.api.serve(group, request, here, there!(submit_job)).await
     }
 
@@ -115,12 +120,13 @@ impl JobsApi for JobService {
         request: Request<v1::AddSeedsRequest>,
     ) -> Result<Response<v1::AddSeedsReply>, Status> {
         let group = self.group_of(&request.get_ref().name);
+        shards::require_whole(&request.get_ref().name)?;
         self.api.require(ADD_SEEDS_VERSION, "--seeds").await?;
         if let Some(definition) = &request.get_ref().definition {
             self.require_options(&definition.options).await?;
         }
         let as_written = self.api.node.cluster_version() >= dolomedes_raft::command::rounds::SINCE;
-        let here = |group, request| seeds::add(&self.jobs.policy, group, request, as_written);
+        let here = |group, request| seeds::add(&self.api.node, &self.jobs.policy, group, request, as_written);
         self.api.serve(group, request, here, there!(add_seeds)).await
     }
 
@@ -151,6 +157,12 @@ impl JobsApi for JobService {
         let group = self.group_of(&request.get_ref().name);
         let here = |group: Group, request: v1::ShowJobRequest| async move {
             let (info, spec) = find(&group, &request.name).await?;
+            if info.is_head()
+                && let Some(head) = shards::head(&group, &info.name).await?
+            {
+                let open_breakers = self.breakers_of_shards(&request.name, &head).await;
+                return Ok(v1::Job { open_breakers, ..describe(group.number(), info, spec.as_ref()) });
+            }
             let queue = info.id;
             let blocked =
                 read(&group, move |state| dolomedes_crawl::crawl::status::blocked::stored(state, queue, 0))
@@ -172,6 +184,7 @@ impl JobsApi for JobService {
         request: Request<v1::SetJobStateRequest>,
     ) -> Result<Response<v1::SetJobStateReply>, Status> {
         let group = self.group_of(&request.get_ref().name);
+        shards::require_whole(&request.get_ref().name)?;
         let here = |group: Group, request: v1::SetJobStateRequest| async move {
             let state = match request.state() {
                 v1::JobState::Running => QueueState::Running,
@@ -189,6 +202,9 @@ impl JobsApi for JobService {
                 return Err(cancelled(&request.name));
             }
             submit(&group, Command::SetQueueState { queue: info.id, state }, None).await?;
+            if info.is_head() {
+                settle(&self.api.node, &info.name).await;
+            }
             Ok(v1::SetJobStateReply {})
         };
         self.api.serve(group, request, here, there!(set_job_state)).await
@@ -196,11 +212,12 @@ impl JobsApi for JobService {
 
     async fn update_job(&self, request: Request<v1::UpdateJobRequest>) -> Result<Response<v1::Job>, Status> {
         let group = self.group_of(&request.get_ref().name);
+        shards::require_whole(&request.get_ref().name)?;
         self.api.require(lifecycle::SINCE, "job update").await?;
         if let Some((version, name)) = Changes::parse(&request.get_ref().options).map_err(bad)?.since() {
             self.api.require(version, &format!("job update --{name}")).await?;
         }
-        let here = |group, request| lifecycle::update(&self.jobs.policy, group, request);
+        let here = |group, request| lifecycle::update(&self.api.node, &self.jobs.policy, group, request);
         self.api.serve(group, request, here, there!(update_job)).await
     }
 
@@ -208,6 +225,7 @@ impl JobsApi for JobService {
         &self,
         request: Request<v1::DeleteJobRequest>,
     ) -> Result<Response<v1::DeleteJobReply>, Status> {
+        shards::require_whole(&request.get_ref().name)?;
         self.api.require(lifecycle::SINCE, "job delete").await?;
         let here = |meta, request| lifecycle::delete(&self.api.node, meta, request);
         self.api.serve(META, request, here, there!(delete_job)).await
@@ -245,17 +263,13 @@ impl JobsApi for JobService {
         request: Request<v1::ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
         let node = request.get_ref().node;
-        let group = self.group_of(&request.get_ref().name);
-        let (jobs, queue) = (self.jobs.clone(), queue_name(&request.get_ref().name));
-        let own = self.api.node.clone();
         let here = |request: v1::ExportRequest| async move {
-            let found = own.queue(group, &queue).await;
+            let found = self.jobs.frontiers(&request.name).await;
             let found = found.map_err(|error| Status::unavailable(error.to_string()))?;
-            let (info, _) = found.ok_or_else(|| no_job(&request.name))?;
-            let has_stopped = info.state != QueueState::Running;
-            let dirs = jobs.exportable(&request.name, (group, info.id), has_stopped).await;
+            let (info, frontiers) = found.ok_or_else(|| no_job(&request.name))?;
+            let dirs = self.jobs.exportable(&frontiers, info.state != QueueState::Running).await;
             let dirs = dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?;
-            export::stream(dirs.into_iter().map(|(_, dir)| dir).collect()).await
+            export::stream(dirs.into_iter().map(|dir| dir.path).collect()).await
         };
         let there = |channel, request| async move {
             let stream = client(channel).export(request).await?.into_inner();
@@ -291,6 +305,7 @@ async fn check_sinks(config: &CrawlConfig, spec: &Spec) -> Result<(), Status> {
 
 /// Validates a job and creates it unless its name is taken. Returns the requested spec and whether it was created.
 async fn create(
+    node: &ClusterNode,
     policy: &Policy,
     group: &Group,
     request: v1::SubmitJobRequest,
@@ -304,10 +319,14 @@ async fn create(
         check_sinks(&config, &spec).await?;
     }
     let bytes = spec.bytes().map_err(|error| Status::internal(format!("{error:#}")))?;
-    let create = Command::CreateQueue {
-        name: queue_name(&request.name),
-        config: queue_rules(&config, RETAIN_FOREVER_MS),
-        spec: bytes.into(),
+    let (name, rules) = (queue_name(&request.name), queue_rules(&config, RETAIN_FOREVER_MS));
+    let create = match spec.options.shards {
+        None => Command::CreateQueue { name, config: rules, spec: bytes.into() },
+        Some(count) => {
+            let groups = shards::choose_groups(node, group.number(), count).await?;
+            let settings = Settings::new(groups, &rules, Some(bytes.into()), config.run.schedule());
+            Action::Create(Box::new(settings)).to_command(&name, 0)
+        }
     };
     let reply = submit(group, create, None).await?;
     let Reply::Queue { created, .. } = reply else { return Err(unexpected(&reply)) };
@@ -315,12 +334,13 @@ async fn create(
 }
 
 async fn submit_job(
+    node: &ClusterNode,
     policy: &Policy,
     group: Group,
     request: v1::SubmitJobRequest,
 ) -> Result<v1::SubmitJobReply, Status> {
     let name = request.name.clone();
-    let (spec, created) = create(policy, &group, request).await?;
+    let (spec, created) = create(node, policy, &group, request).await?;
     if !created {
         let (info, stored) = find(&group, &name).await?;
         let stored = stored.and_then(|stored| Spec::read(&stored).ok());

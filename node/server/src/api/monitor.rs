@@ -31,7 +31,7 @@ impl monitor_server::Monitor for MonitorService {
         request: Request<v1::JobActivityRequest>,
     ) -> Result<Response<v1::JobActivityReply>, Status> {
         let here = |request: v1::JobActivityRequest| async move {
-            Ok(activity::report(&self.jobs.watch(&request.name).unwrap_or_default()))
+            Ok(activity::report_all(&self.jobs.watches(&request.name)))
         };
         let there = |channel, request| async move { MonitorClient::new(channel).job_activity(request).await };
         self.api.serve_on(request.get_ref().node, request, here, there).await

@@ -14,7 +14,7 @@ use dolomedes_raft::{
         worker::is_worker,
     },
     command::{
-        Extension,
+        Extension, MAX_VOTERS,
         placement::{SINCE, SetPlacement},
     },
     group::Group,
@@ -45,18 +45,30 @@ impl Placement for PlacementService {
         &self,
         request: Request<v1::SetPlacementRequest>,
     ) -> Result<Response<v1::PlacementStatus>, Status> {
+        let last_group = request.get_ref().groups;
         let spread = match request.get_ref().mode() {
-            PlacementMode::Spread => true,
-            PlacementMode::Fixed => false,
+            PlacementMode::Spread => Some(true),
+            PlacementMode::Fixed => Some(false),
+            PlacementMode::Unspecified if last_group > 0 => None,
             PlacementMode::Unspecified => {
-                return Err(Status::invalid_argument("mode must be FIXED or SPREAD"));
+                return Err(Status::invalid_argument("mode must be FIXED or SPREAD, unless groups is set"));
             }
         };
         self.0.require(SINCE, "cluster placement").await?;
         let here = |meta: Group, _| async move {
-            let set =
-                Extension::SetPlacement(SetPlacement { spread: Some(spread), ..SetPlacement::default() });
+            let founders = if last_group > 0 {
+                meta.metrics().voters.into_iter().take(MAX_VOTERS).collect()
+            } else {
+                Vec::new()
+            };
+            let set = Extension::SetPlacement(SetPlacement {
+                spread,
+                last_group,
+                founders,
+                ..SetPlacement::default()
+            });
             submit(&meta, set.to_command(SINCE).map_err(|refusal| refused(&refusal))?, None).await?;
+            self.0.node.update_groups().await.map_err(Status::unavailable)?;
             self.status(meta).await
         };
         let there =
@@ -80,9 +92,14 @@ impl PlacementService {
         let majorities = groups.iter().filter(|_| zones.len() > 1).filter_map(|(group, state)| {
             Some((*group, majority_zone(&state.voters, &placement.zones)?.to_owned()))
         });
+        let last_group = placement.added.keys().last().copied().unwrap_or(self.0.node.initial_groups());
         Ok(v1::PlacementStatus {
+            groups: last_group,
             mode: if placement.spread { PlacementMode::Spread } else { PlacementMode::Fixed }.into(),
-            settled: plan.step.is_none() && plan.moving.is_none() && groups.values().all(is_stable),
+            settled: plan.step.is_none()
+                && plan.moving.is_none()
+                && groups.values().all(is_stable)
+                && groups.contains_key(&last_group),
             moving: plan.moving.and_then(|(group, wanted)| {
                 let voters = &groups.get(&group)?.voters;
                 let (from, to) = (voters.difference(&wanted), wanted.difference(voters));

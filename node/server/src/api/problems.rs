@@ -10,7 +10,13 @@ use dolomedes_netproto::wire::v1::{
     queues_server::Queues as _,
 };
 use dolomedes_options::redact;
-use dolomedes_raft::{command::QueueState, machine::read::QueueInfo};
+use dolomedes_raft::{
+    command::{
+        QueueState,
+        shards::{Query, split_name},
+    },
+    machine::read::QueueInfo,
+};
 use dolomedes_telemetry::metrics::sampler::{Sampler, Samples};
 use futures_util::future::join_all;
 use opentelemetry::KeyValue;
@@ -19,7 +25,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Api, queues::QueueService};
 use crate::{
-    health::problems::{MAX_PROBLEMS, SINK, SNAPSHOT, merge},
+    health::problems::{MAX_PROBLEMS, SHARD, SINK, SNAPSHOT, merge},
     jobs::{Jobs, PREFIX},
     snapshot::Snapshotter,
 };
@@ -67,9 +73,13 @@ impl Problems for ProblemService {
         }));
         let groups =
             join_all(self.api.node.queue_groups().map(|group| timeout(TIMEOUT, self.without_pages(group))));
-        let (reports, groups) = tokio::join!(reports, groups);
+        let shards =
+            join_all(self.api.node.queue_groups().map(|group| timeout(TIMEOUT, self.lost_shards(group))));
+        let (reports, groups, shards) = tokio::join!(reports, groups, shards);
+        let shards =
+            v1::ProblemReport { problems: shards.into_iter().flatten().flatten().collect(), snapshots: None };
         Ok(Response::new(merge(
-            reports.into_iter().flatten().collect(),
+            reports.into_iter().flatten().chain([shards]).collect(),
             groups.into_iter().flatten().flatten().collect(),
         )))
     }
@@ -90,7 +100,10 @@ impl ProblemService {
     async fn without_pages(&self, group: u32) -> Vec<(String, String)> {
         let mut jobs = self.api.node.queues(group, PREFIX).await.unwrap_or_default();
         jobs.retain(|job| {
-            job.state == QueueState::Finished && job.counters.units == 0 && job.counters.accepted > 0
+            split_name(&job.name).is_none()
+                && job.state == QueueState::Finished
+                && job.counters.units == 0
+                && job.counters.accepted > 0
         });
         let describe = |(place, job): (usize, QueueInfo)| async move {
             let failure = if place < MAX_PROBLEMS { self.first_failure(&job.name).await } else { None };
@@ -98,6 +111,24 @@ impl ProblemService {
             (job.name.trim_start_matches(PREFIX).to_owned(), cause)
         };
         join_all(jobs.into_iter().enumerate().map(describe)).await
+    }
+
+    /// The running jobs of a group whose coordinators miss a shard.
+    async fn lost_shards(&self, group: u32) -> Vec<v1::Problem> {
+        let listing = self.local.jobs.poll_listing(group).await.unwrap_or_default();
+        let heads = listing.iter().filter(|job| job.is_head() && job.state == QueueState::Running);
+        let problems = heads.map(|job| async {
+            let head = self.api.node.shard_report(group, Query::of(&job.name)).await.ok()?.head?.state;
+            let lost: Vec<_> =
+                head.ledger.iter().filter(|it| it.is_unavailable).map(|it| it.group.to_string()).collect();
+            (!lost.is_empty()).then(|| v1::Problem {
+                kind: SHARD.to_owned(),
+                job: job.name.trim_start_matches(PREFIX).to_owned(),
+                cause: format!("no leader answers in group {}", lost.join(", ")),
+                ..Default::default()
+            })
+        });
+        join_all(problems).await.into_iter().flatten().collect()
     }
 
     /// Asks the group's leader, because this node may have no replica.

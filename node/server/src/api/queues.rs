@@ -7,6 +7,7 @@ mod names;
 mod put;
 mod rows;
 mod rules;
+mod sharded;
 mod stream;
 mod wakes;
 
@@ -22,7 +23,7 @@ use self::{
     names::{own_queue, queue_id},
     rows::MAX_ROWS,
 };
-use super::{Api, MESSAGE_BYTES, page::PAGE_BYTES, submit, unexpected};
+use super::{Api, MESSAGE_BYTES, jobs::shards, page::PAGE_BYTES, submit, unexpected};
 
 pub(super) struct QueueService(pub(super) Api);
 
@@ -163,7 +164,13 @@ impl Queues for QueueService {
 
     async fn dead(&self, request: Request<v1::DeadRequest>) -> Result<Response<v1::DeadReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
-        self.0.serve(group, request, rows::dead, forward!(dead)).await
+        let here = |group: Group, request: v1::DeadRequest| async move {
+            match shards::head(&group, &request.queue).await? {
+                Some(head) => self.dead_in_shards(head, request).await,
+                None => rows::dead(group, request).await,
+            }
+        };
+        self.0.serve(group, request, here, forward!(dead)).await
     }
 
     async fn redrive(
@@ -173,6 +180,9 @@ impl Queues for QueueService {
         let group = self.0.node.group_of(&request.get_ref().queue);
         let wakes = self.0.wakes.clone();
         let here = |group: Group, request: v1::RedriveRequest| async move {
+            if let Some(head) = shards::head(&group, &request.queue).await? {
+                return self.redrive_in_shards(head, request).await;
+            }
             let queue = queue_id(&group, &request.queue).await?;
             let limit = or(request.limit.into(), u64::from(MAX_ROWS)) as u32;
             let command = Command::Redrive { queue, key: request.key, reason: request.reason, limit };
@@ -189,7 +199,13 @@ impl Queues for QueueService {
         request: Request<v1::PendingRequest>,
     ) -> Result<Response<v1::PendingReply>, Status> {
         let group = self.0.node.group_of(&request.get_ref().queue);
-        self.0.serve(group, request, rows::pending, forward!(pending)).await
+        let here = |group: Group, request: v1::PendingRequest| async move {
+            match shards::head(&group, &request.queue).await? {
+                Some(head) => self.pending_in_shards(head, request).await,
+                None => rows::pending(group, request).await,
+            }
+        };
+        self.0.serve(group, request, here, forward!(pending)).await
     }
 
     async fn replay(&self, request: Request<v1::ReplayRequest>) -> Result<Response<v1::ReplayReply>, Status> {

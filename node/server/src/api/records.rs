@@ -22,7 +22,9 @@ use super::{
     jobs::{no_job, queue_name},
     pass_stream_on, read,
 };
-use crate::jobs::{Jobs, PREFIX, Part, files::read_chunks, handover, holders, spec::check_name, worker};
+use crate::jobs::{
+    Jobs, PREFIX, Part, files::read_chunks, handover, holders, job_of, spec::check_name, worker,
+};
 
 /// How long a hand-over may go without progress. That includes the fsync of a large file.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -59,6 +61,7 @@ impl Records for RecordService {
     ) -> Result<Response<v1::ListPartsReply>, Status> {
         let here = |meta: Group, request: v1::ListHeldRequest| async move {
             meta.linearizable().await.map_err(failed)?;
+            self.api.node.update_groups().await.map_err(Status::unavailable)?;
             let mut parts = Vec::new();
             for group in self.api.node.queue_groups() {
                 for info in self.api.node.queues(group, PREFIX).await.map_err(failed)? {
@@ -76,16 +79,24 @@ impl Records for RecordService {
         request: Request<v1::ListHandedOverRequest>,
     ) -> Result<Response<v1::ListPartsReply>, Status> {
         let here = |meta: Group, v1::ListHandedOverRequest { job }| async move {
-            let (name, queue) = (job.clone(), self.part(&job, 0).await?.job.1);
-            let recorded = read(&meta, move |state| holders::recorded(state, &name, queue)).await?;
-            let moved = recorded.into_iter().filter(|(origin, holder)| holder.node != *origin);
-            let part = |(origin, holder): (u64, holders::Holder)| v1::JobPart {
-                job: job.clone(),
-                origin,
-                holder: holder.node,
-                ..Default::default()
-            };
-            Ok(v1::ListPartsReply { parts: moved.map(part).collect() })
+            let (_, frontiers) =
+                self.jobs.frontiers(&job).await.map_err(failed)?.ok_or_else(|| no_job(&job))?;
+            read(&meta, move |state| {
+                let mut parts = Vec::new();
+                for (job, (_, queue)) in frontiers {
+                    for (origin, holder) in holders::recorded(state, &job, queue)? {
+                        let part = v1::JobPart {
+                            job: job.clone(),
+                            origin,
+                            holder: holder.node,
+                            ..Default::default()
+                        };
+                        parts.extend((holder.node != origin).then_some(part));
+                    }
+                }
+                Ok(v1::ListPartsReply { parts })
+            })
+            .await
         };
         let there = |channel, request| async move { client(channel).list_handed_over(request).await };
         self.api.serve(META, request, here, there).await
@@ -239,7 +250,7 @@ impl RecordService {
         let Some(Content::Offer(offer)) = next(&mut messages).await else {
             anyhow::bail!("the first message must be an offer")
         };
-        check_name(&offer.job)?;
+        check_name(job_of(&offer.job))?;
         let part =
             self.part(&offer.job, offer.origin).await.map_err(|status| anyhow!("{}", status.message()))?;
         ensure!(part.job.1 == offer.queue, "the job was deleted");

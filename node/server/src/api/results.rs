@@ -18,8 +18,9 @@ use super::{
     records::RecordService,
 };
 use crate::jobs::{
-    Jobs,
-    cursor::{Cursor, ForeignCursor, count_records, read_lines},
+    Jobs, PartDir,
+    cursor::{Cursor, ForeignCursor, count_records, part_key, read_lines},
+    shards::shard_of,
 };
 
 const SINCE: u32 = 3;
@@ -124,23 +125,22 @@ impl Results for ResultService {
 
 impl ResultService {
     async fn read_here(&self, read: v1::ReadResultsRequest) -> Result<v1::ReadNodeResultsReply, Status> {
-        let (RecordService { api, jobs }, name) = (&self.0, &read.name);
+        let (jobs, name) = (&self.0.jobs, &read.name);
         let cursor: Cursor = read.cursor.parse().map_err(foreign)?;
-        let group = api.node.group_of(&queue_name(name));
-        let (info, _) =
-            api.node.queue(group, &queue_name(name)).await.map_err(failed)?.ok_or_else(|| no_job(name))?;
+        let (info, frontiers) = jobs.frontiers(name).await.map_err(failed)?.ok_or_else(|| no_job(name))?;
         if cursor.queue.is_some_and(|queue| queue != info.id) {
             return Err(foreign(ForeignCursor));
         }
         let is_final = !matches!(info.state, QueueState::Running | QueueState::Paused);
-        let dirs = jobs.exportable(name, (group, info.id), is_final).await;
+        let dirs = jobs.exportable(&frontiers, is_final).await;
         let dirs = dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?;
         let file = match read.kind() {
             v1::ResultKind::Pages => "pages.jsonl",
             v1::ResultKind::Items => dolomedes_sink::items::FILE,
         };
         let mut left = NODE_BYTES;
-        let read_part = move |(origin, dir): (u64, std::path::PathBuf)| {
+        let read_part = move |PartDir { job, part, path: dir }| {
+            let origin = part_key(part.origin, shard_of(&job));
             let (data, has_more) =
                 read_lines(&dir, file, cursor.offsets.get(&origin).copied().unwrap_or(0), left)?;
             left = left.saturating_sub(data.len() as u64);

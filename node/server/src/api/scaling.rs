@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use dolomedes_netproto::wire::v1::{self, scaling_client::ScalingClient, scaling_server::Scaling};
 use dolomedes_raft::{
     cluster::{META, worker::is_worker},
-    command::{DesiredState, QueueState},
+    command::{DesiredState, QueueState, shards::split_name},
     group::Group,
     machine::read::QueueInfo,
 };
@@ -94,6 +94,7 @@ impl ScalingService {
         for group in node.queue_groups() {
             for info in self.jobs.poll_listing(group).await.map_err(failed)?.iter() {
                 if info.state == QueueState::Running
+                    && split_name(&info.name).is_none()
                     && let Some((info, spec)) = node.queue(group, &info.name).await.map_err(failed)?
                 {
                     jobs.extend(Spec::read(&spec).ok().map(|spec| demand_of(&info, &spec)));

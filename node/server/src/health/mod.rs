@@ -46,7 +46,7 @@ const READ_BACKOFF: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct Monitor {
     latest: watch::Receiver<Arc<v1::HealthReply>>,
-    node: Arc<ClusterNode>,
+    pub(crate) node: Arc<ClusterNode>,
 }
 
 impl Monitor {

@@ -8,6 +8,8 @@ use dolomedes_netproto::wire::v1;
 pub const SINK: &str = "sink";
 /// A job has ended without a page.
 pub const NO_SEED: &str = "no_seed";
+/// A shard of a running job is unavailable.
+pub const SHARD: &str = "shard";
 /// Scheduled snapshots fail or are overdue.
 pub const SNAPSHOT: &str = "snapshot";
 /// Problems in one report.
@@ -61,6 +63,7 @@ pub fn describe(problem: &v1::Problem) -> String {
         SINK if sink.is_empty() => "records cannot be delivered".to_owned(),
         SINK if *records == 1 => format!("1 record waits for sink {sink}"),
         SINK => format!("{records} records wait for sink {sink}"),
+        SHARD => "the hosts of some shards wait".to_owned(),
         NO_SEED => "no seed could be reached".to_owned(),
         SNAPSHOT => "scheduled snapshots are not being saved".to_owned(),
         other => other.to_owned(),

@@ -17,8 +17,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The directory of a part.
-pub(super) struct PartDir {
-    /// The job's name.
+pub(crate) struct PartDir {
+    /// The name of the job or shard.
     pub job: String,
     pub part: Part,
     pub path: PathBuf,
@@ -104,7 +104,7 @@ fn parse(path: &Path) -> Option<(&str, JobId, Option<u64>)> {
     };
     let (rest, queue) = directory.rsplit_once('.')?;
     let (name, group) = rest.rsplit_once('.')?;
-    check_name(name).ok()?;
+    check_name(super::job_of(name)).ok()?;
     Some((name, (group.parse().ok()?, queue.parse().ok()?), origin))
 }
 

@@ -15,7 +15,7 @@ use dolomedes_sink::sink::CommittedOffsets;
 pub(crate) struct Cursor {
     /// Tells the job from an earlier one of the same name. `None` at the start.
     pub queue: Option<u64>,
-    /// By the part's origin.
+    /// By [`part_key`].
     pub offsets: BTreeMap<u64, u64>,
 }
 
@@ -48,6 +48,11 @@ impl fmt::Display for Cursor {
         self.queue.iter().try_for_each(|queue| write!(f, "{queue}"))?;
         self.offsets.iter().try_for_each(|(origin, offset)| write!(f, "_{origin}-{offset}"))
     }
+}
+
+/// What tells a job's parts apart: the origin, and the group if it is a shard's.
+pub(crate) fn part_key(origin: u64, shard: Option<u32>) -> u64 {
+    shard.map_or(origin, |group| origin << 9 | u64::from(group))
 }
 
 /// The committed records of the part in `dir`.

@@ -2,6 +2,7 @@
 //! are replicated with its queue. Only the spool and records are local, in `jobs/NAME.GROUP.QUEUE` of the data
 //! directory. Those received from another node are beside it, in `NAME.GROUP.QUEUE@ORIGIN`.
 
+mod assignment;
 mod change;
 mod cleanup;
 pub(crate) mod cursor;
@@ -15,12 +16,13 @@ mod policy;
 mod requeue;
 pub mod rules;
 mod runner;
+pub(crate) mod shards;
 pub mod spec;
 mod status;
 mod updates;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -35,16 +37,17 @@ use dolomedes_raft::{
     machine::read::QueueInfo,
 };
 use dolomedes_sink::sink::SinkStatus;
-use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::change::Changes;
+pub(crate) use self::{change::Changes, cleanup::PartDir};
 pub use self::{
     change::{NOT_UNSETTABLE, UPDATABLE},
     cleanup::{keep_leftovers, remove_directories},
     policy::{Policy, PolicyFlags},
     requeue::{requeue, requeue_restored},
+    shards::job_of,
     spec::{PREFIX, Spec},
 };
 
@@ -85,6 +88,7 @@ pub struct Jobs {
     dir: PathBuf,
     table: Mutex<BTreeMap<Part, Entry>>,
     listings: listing::Listings,
+    shards: shards::Shards,
     /// Stops the crawls and prevents new ones.
     stopping: CancellationToken,
     /// Aborts pending frontier calls.
@@ -93,6 +97,7 @@ pub struct Jobs {
 
 /// The local state of a part.
 struct Entry {
+    /// Of the job or shard.
     name: String,
     log: Arc<JobLog>,
     watch: Arc<Watch>,
@@ -145,6 +150,7 @@ impl Jobs {
             dir,
             table: Mutex::default(),
             listings: listing::Listings::default(),
+            shards: shards::Shards::default(),
             stopping: CancellationToken::new(),
             closing: CancellationToken::new(),
         });
@@ -164,28 +170,41 @@ impl Jobs {
             }
             tokio::spawn(cleanup::run(self.clone()));
             let mut every = dolomedes_raft::timer::interval(POLL_INTERVAL);
+            // Each group has one poll in flight, so that one that is unavailable delays no other.
+            let (mut polls, mut polled) = (FuturesUnordered::new(), BTreeSet::new());
             loop {
                 tokio::select! {
-                    _ = every.tick() => {}
-                    () = self.stopping.cancelled() => return,
+                                   _ = every.tick() => {
+                                       let due = self.node.queue_groups().filter(|group| polled.insert(*group));
+                                       polls.extend(due.map(|group| self.poll(group)));
+                                   }
+                                   Some(group) = polls.next() => {
+                polled.remove(&group);
                 }
-                for group in self.node.queue_groups() {
-                    // An unavailable group is retried at the next poll.
-                    if let Ok(found) = self.poll_listing(group).await {
-                        self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
-                        for info in found.iter() {
-                            self.reconcile(group, info);
-                        }
-                    }
-                }
+                                   () = self.stopping.cancelled() => return self.forget_shards(),
+                               }
             }
         })
     }
 
-    /// Adds the parts on disk that came from other nodes.
+    /// Acts on the jobs of a group, and returns its number.
+    async fn poll(self: &Arc<Self>, group: u32) -> u32 {
+        if let Ok(found) = self.poll_listing(group).await {
+            self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
+            self.follow_shards(group, &found).await;
+            found.iter().filter(|info| !info.is_head()).for_each(|info| self.reconcile(group, info));
+            self.divide_concurrency();
+        }
+        group
+    }
+
+    /// Adds the parts on disk that came from other nodes, and those of shards: a job must not seem delivered while only some
+    /// of its shards are listed.
     async fn find_received(&self) -> std::io::Result<()> {
-        for found in self.directories().await?.iter().filter(|found| !self.is_own(found.part)) {
-            self.entry(&mut self.table(), &found.job, found.part);
+        for found in self.directories().await? {
+            if !self.is_own(found.part) || shards::shard_of(&found.job).is_some() {
+                self.entry(&mut self.table(), &found.job, found.part);
+            }
         }
         Ok(())
     }
@@ -194,6 +213,9 @@ impl Jobs {
     fn reconcile(self: &Arc<Self>, group: u32, info: &QueueInfo) {
         let Some(name) = info.name.strip_prefix(spec::PREFIX) else { return };
         let own = Part { job: (group, info.id), origin: self.node.number() };
+        if shards::shard_of(name).is_some() && self.shard(own.job).is_none() {
+            return;
+        }
         let received: Vec<Part> = self.table().range(Part::all_of(own.job)).map(|(part, _)| *part).collect();
         for part in received.into_iter().filter(|part| *part != own).chain([own]) {
             self.reconcile_part(name, part, info);
@@ -205,11 +227,19 @@ impl Jobs {
         if !table.contains_key(&part) && table.len() >= MAX_REMEMBERED {
             table.retain(|part, entry| !self.is_own(*part) || !entry.is_done());
         }
-        let log = table.range(Part::all_of(part.job)).next().map(|(_, entry)| entry.log.clone());
+        let shard = shards::shard_of(name);
+        let is_sibling =
+            |entry: &&Entry| shards::shard_of(&entry.name).is_some() && job_of(&entry.name) == job_of(name);
+        let sibling = table.range(Part::all_of(part.job)).next().map(|(_, entry)| entry);
+        let sibling = sibling.or_else(|| shard.and_then(|_| table.values().find(is_sibling)));
+        let sibling = sibling.map(|entry| (entry.log.clone(), entry.watch.clone()));
+        let (log, watch) = sibling.unzip();
         table.entry(part).or_insert_with(|| Entry {
             name: name.to_owned(),
             log: log.unwrap_or_default(),
-            watch: Arc::default(),
+            watch: Arc::new(
+                shard.map_or_else(Watch::default, |shard| Watch::of_shard(shard, watch.as_deref())),
+            ),
             working: None,
             ended_cleanly: !self.place(name, part).exists(),
             in_transit: false,
@@ -225,12 +255,15 @@ impl Jobs {
     }
 
     fn reconcile_part(self: &Arc<Self>, name: &str, part: Part, info: &QueueInfo) {
+        let (shard, is_assigned) = (self.shard(part.job), self.is_assigned(part.job));
         let mut table = self.table();
-        let crawls = info.state == QueueState::Running && self.is_own(part);
+        let crawls = info.state == QueueState::Running && self.is_own(part) && is_assigned;
         if !crawls && table.get(&part).is_some_and(Entry::is_done) {
             return;
         }
-        let at_work = table.values().filter(|entry| entry.working.is_some()).count();
+        // The shards of a job count once, because they end only together.
+        let at_work = table.values().filter(|entry| entry.working.is_some()).map(|entry| job_of(&entry.name));
+        let at_work = at_work.filter(|job| *job != job_of(name)).collect::<BTreeSet<_>>().len();
         let entry = self.entry(&mut table, name, part);
         entry.job_has_ended = !matches!(info.state, QueueState::Running | QueueState::Paused);
         let settled = info.counters.done + info.counters.dead;
@@ -246,18 +279,24 @@ impl Jobs {
                 entry.trouble.clear();
                 entry.failures = 0;
             }
-            if matches!(info.state, QueueState::Paused | QueueState::Cancelled) || self.node.is_draining() {
+            if matches!(info.state, QueueState::Paused | QueueState::Cancelled)
+                || self.node.is_draining()
+                || !is_assigned
+            {
                 working.stop.cancel();
             }
             return;
         }
-        let delivers_only = self.node.is_draining() || !self.is_own(part);
+        let delivers_only = self.node.is_draining() || !self.is_own(part) || !is_assigned;
         let wanted = crawls && entry.held && !delivers_only || !entry.ended_cleanly;
         let may = at_work < MAX_RUNNING && !entry.in_transit && !self.stopping.is_cancelled();
         if !wanted || !may || Instant::now() < entry.not_before {
             return;
         }
         let watch = Arc::new(Watch::new(entry.log.clone()).continuing(&entry.watch));
+        if shard.is_some() {
+            watch.control().set_portion(0.0);
+        }
         entry.last_sinks = Some((Instant::now(), entry.watch.sinks()));
         entry.watch = watch.clone();
         let stop = self.stopping.child_token();
@@ -265,8 +304,9 @@ impl Jobs {
             stop.cancel();
         }
         let run = runner::Run {
-            frontier: self.frontier(part.job.0, info.name.clone()),
-            job: name.to_owned(),
+            frontier: Frontier::Cluster(Shared { shard, ..self.queue(part.job.0, info.name.clone()) }),
+            job: job_of(name).to_owned(),
+            shard: shards::shard_of(name),
             worker: worker(part.origin, part.job),
             origin: part.origin,
             received: !self.is_own(part),
@@ -276,9 +316,9 @@ impl Jobs {
             watch,
             stop: stop.clone(),
         };
-        let jobs = self.clone();
+        let (jobs, name) = (self.clone(), name.to_owned());
         let task = tokio::spawn(async move {
-            match jobs.settle(&run.job, part).await? {
+            match jobs.settle(&name, part).await? {
                 holder if holder == jobs.node.number() => {
                     updates::work_until_updated(run, part.job.1).await.map(|()| true)
                 }
@@ -346,12 +386,11 @@ impl Jobs {
 
     /// A handle to a job's queue.
     pub(crate) fn frontier(&self, group: u32, queue: String) -> Frontier {
-        Frontier::Cluster(Shared {
-            node: self.node.clone(),
-            group,
-            name: queue,
-            closing: self.closing.clone(),
-        })
+        Frontier::Cluster(self.queue(group, queue))
+    }
+
+    fn queue(&self, group: u32, name: String) -> Shared {
+        Shared { node: self.node.clone(), group, name, closing: self.closing.clone(), shard: None }
     }
 
     /// Where a part's files are on this node.

@@ -1,12 +1,14 @@
 //! Requeues pages whose records are lost with a removed node.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, bail};
 use dolomedes_raft::{
     cluster::{META, Restore},
-    command::{Command, QueueId, QueueState, Reply, RequeueFrom},
+    command::{Command, QueueId, QueueState, Reply, RequeueFrom, shards::split_name},
 };
 
-use super::{Jobs, Part, holders, spec, worker};
+use super::{Jobs, Part, holders, shards, spec, worker};
 
 /// Maximum number of messages requeued per command.
 const BATCH_SIZE: u32 = 4_096;
@@ -14,7 +16,8 @@ const BATCH_SIZE: u32 = 4_096;
 /// Requeues every page, in all jobs, whose record `node` holds and remote sinks lack. Returns their number.
 /// Safe to repeat. For the leader of group 0.
 pub async fn requeue(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
-    let mut requeued = 0;
+    jobs.node.update_groups().await.map_err(anyhow::Error::msg)?;
+    let (mut requeued, mut heads) = (0, BTreeSet::new());
     for group in jobs.node.queue_groups() {
         let found = jobs.node.queues(group, spec::PREFIX).await;
         let found = found.with_context(|| format!("cannot list the jobs of group {group}"))?;
@@ -32,8 +35,13 @@ pub async fn requeue(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
                     }
                 }
                 requeued += requeue_job(jobs, group, &info.name, info.id, origin).await?;
+                heads.extend(split_name(&info.name).map(|(head, _)| head.to_owned()));
             }
         }
+    }
+    for head in heads {
+        shards::reopen(&jobs.node, &head).await.with_context(|| format!("cannot reach `{head}`"))?;
+        shards::settle(&jobs.node, &head).await;
     }
     Ok(requeued)
 }

@@ -21,6 +21,7 @@ const POLL_MS: u64 = 500;
 pub(super) struct Run {
     pub frontier: Frontier,
     pub job: String,
+    pub shard: Option<u32>,
     pub worker: u64,
     /// The node that fetched the records in `dir`.
     pub origin: u64,
@@ -68,7 +69,12 @@ impl Run {
             worker: self.worker,
             spool: dir.join("spool"),
             sinks: dir.join("sinks"),
-            warc_name: format!("{}-n{}", self.job, self.origin),
+            warc_name: format!(
+                "{}-n{}{}",
+                self.job,
+                self.origin,
+                self.shard.map(|it| format!("-s{it}")).unwrap_or_default()
+            ),
         };
         let limits = SchedulerLimits {
             lease_ms: LEASE_MS,
@@ -108,6 +114,7 @@ impl Run {
     }
 
     pub(super) fn say(&self, text: String) {
-        self.watch.say(&self.job, self.clock.now_ms(), text);
+        let shard = self.shard.map(|shard| format!("shard {shard}: ")).unwrap_or_default();
+        self.watch.say(&self.job, self.clock.now_ms(), shard + &text);
     }
 }

@@ -1,6 +1,6 @@
 //! What a node reports about its parts of a job: activity, waiting records and exportable files.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail};
 use dolomedes_crawl::crawl::{Stats, Watch};
@@ -8,7 +8,7 @@ use dolomedes_netproto::wire::v1;
 use dolomedes_sink::sink::SinkStatus;
 use tokio::time::Instant;
 
-use super::{Entry, JobId, Jobs, POLL_INTERVAL, Part};
+use super::{Entry, JobId, Jobs, POLL_INTERVAL, Part, cleanup::PartDir, job_of};
 use crate::health::problems::{NO_SEED, SINK};
 
 /// Consecutive failures, while no node completes a URL, after which a job counts as stuck here.
@@ -51,26 +51,31 @@ impl Entry {
     }
 }
 
+/// Whether `name` is `wanted`, or one of its shards.
+fn belongs_to(name: &str, wanted: &str) -> bool {
+    name == wanted || job_of(name) == wanted
+}
+
 impl Jobs {
-    /// This node's own part of the newest job with this name.
-    fn own<'a>(
-        &self,
-        table: &'a std::collections::BTreeMap<Part, Entry>,
-        name: &str,
-    ) -> Option<(&'a Part, &'a Entry)> {
-        table.iter().rfind(|(part, entry)| entry.name == name && self.is_own(**part))
+    /// This node's own part of the newest job with this name, or of each of its shards.
+    fn own<'a>(&self, table: &'a BTreeMap<Part, Entry>, name: &str) -> Vec<(&'a Part, &'a Entry)> {
+        let own = table.iter().filter(|(part, entry)| belongs_to(&entry.name, name) && self.is_own(**part));
+        own.map(|found| (&found.1.name, found)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// The current or last run of a job on this node.
-    pub(crate) fn watch(&self, name: &str) -> Option<Arc<Watch>> {
-        self.own(&self.table(), name).map(|(_, entry)| entry.watch.clone())
+    /// The current or last run of a job on this node, or of each of its shards.
+    pub(crate) fn watches(&self, name: &str) -> Vec<Arc<Watch>> {
+        self.own(&self.table(), name).into_iter().map(|(_, entry)| entry.watch.clone()).collect()
     }
 
     /// The status of a job on this node. The sinks include received parts.
     pub(crate) fn on_node(&self, name: &str, lines: usize) -> LocalStatus {
         let table = self.table();
-        let Some((own, entry)) = self.own(&table, name) else { return LocalStatus::default() };
-        let parts = || table.range(Part::all_of(own.job)).map(|(_, entry)| entry);
+        let own = self.own(&table, name);
+        let Some((_, first)) = own.first() else { return LocalStatus::default() };
+        let entries = || own.iter().map(|(_, entry)| *entry);
+        let parts =
+            || own.iter().flat_map(|(own, _)| table.range(Part::all_of(own.job))).map(|(_, entry)| entry);
         let mut sinks: Vec<SinkStatus> = Vec::new();
         for new in parts().flat_map(|entry| entry.watch.sinks()) {
             match sinks.iter_mut().find(|sink| sink.name == new.name) {
@@ -81,22 +86,25 @@ impl Jobs {
                 }
             }
         }
-        let working = entry.working.as_ref().is_some_and(|working| !working.task.is_finished());
-        let stats = &entry.watch.stats;
-        let trouble =
-            [entry].into_iter().chain(parts()).map(|entry| &entry.trouble).find(|text| !text.is_empty());
+        let is_working =
+            |entry: &&Entry| entry.working.as_ref().is_some_and(|working| !working.task.is_finished());
+        let running = || entries().filter(is_working).map(|entry| &entry.watch.stats);
+        let trouble = entries().chain(parts()).map(|entry| &entry.trouble).find(|text| !text.is_empty());
         LocalStatus {
-            working,
-            in_flight: if working { Stats::get(&stats.in_flight) } else { 0 },
-            limit: if working { Stats::get(&stats.limit) } else { 0 },
-            weight: if working { Stats::get(&stats.weight) } else { 0 },
-            hosts: if working { Stats::get(&stats.hosts) } else { 0 },
-            pages: Stats::get(&stats.pages),
+            working: running().next().is_some(),
+            in_flight: running().map(|stats| Stats::get(&stats.in_flight)).sum(),
+            limit: running().map(|stats| Stats::get(&stats.limit)).sum(),
+            weight: running().map(|stats| Stats::get(&stats.weight)).max().unwrap_or(0),
+            hosts: running().map(|stats| Stats::get(&stats.hosts)).sum(),
+            pages: entries().map(|entry| Stats::get(&entry.watch.stats.pages)).sum(),
             trouble: trouble.cloned().unwrap_or_default(),
-            stuck: entry.failures >= STUCK_AFTER_FAILURES,
+            stuck: entries().any(|entry| entry.failures >= STUCK_AFTER_FAILURES)
+                && entries()
+                    .filter(is_working)
+                    .all(|entry| !entry.trouble.is_empty() || Stats::get(&entry.watch.stats.pages) == 0),
             sinks,
             delivered: parts().all(Entry::is_done),
-            log: entry.log.newest(lines),
+            log: first.log.newest(lines),
         }
     }
 
@@ -106,7 +114,7 @@ impl Jobs {
         for entry in self.table().values() {
             let problem = |kind: &str, cause| v1::Problem {
                 kind: kind.to_owned(),
-                job: entry.name.clone(),
+                job: job_of(&entry.name).to_owned(),
                 cause,
                 nodes: vec![self.node.number()],
                 ..Default::default()
@@ -127,38 +135,40 @@ impl Jobs {
         problems
     }
 
-    /// The directories of the parts of a job that this node holds. If it is not running, waits for their last records.
+    /// The parts that this node holds of a job's [frontiers](Self::frontiers). If it is not running, waits for their last
+    /// records.
     pub(crate) async fn exportable(
         &self,
-        name: &str,
-        job: JobId,
+        frontiers: &[(String, JobId)],
         has_stopped: bool,
-    ) -> anyhow::Result<Vec<(u64, PathBuf)>> {
-        let on_disk = self.directories().await?.into_iter().map(|found| found.part);
-        let own = Part { job, origin: self.node.number() };
-        let mut dirs = Vec::new();
-        for part in on_disk.filter(|part| part.job == job && *part != own).chain([own]) {
-            if self.holder(name, part).await? != self.node.number() {
+    ) -> anyhow::Result<Vec<PartDir>> {
+        let mut found = self.directories().await?;
+        found.retain(|found| frontiers.iter().any(|(_, job)| *job == found.part.job));
+        found.sort_by_key(|found| self.is_own(found.part));
+        let mut held = Vec::new();
+        for found in found {
+            if self.holder(&found.job, found.part).await? != self.node.number() {
                 continue;
             }
             if has_stopped {
-                self.written_down(name, part)
+                self.written_down(&found.job, found.part)
                     .await
                     .context("some of the job's records are not written yet")?;
             }
-            dirs.push((part.origin, self.place(name, part)));
+            held.push(found);
         }
-        Ok(dirs)
+        Ok(held)
     }
 
     /// The directories of the newest job with this name, judged by the disk alone.
     pub(crate) async fn stored(&self, name: &str) -> anyhow::Result<Vec<PathBuf>> {
         let mut found = self.directories().await?;
-        found.retain(|found| found.job == name);
-        let (newest, mut dirs) = (found.iter().map(|found| found.part.job).max(), Vec::new());
-        for found in found {
-            if Some(found.part.job) == newest && !self.is_unsettled_copy(&found.path)? {
-                dirs.push(found.path);
+        found.retain(|found| belongs_to(&found.job, name));
+        let mut dirs = Vec::new();
+        for dir in &found {
+            let is_newest = found.iter().all(|other| other.job != dir.job || other.part.job <= dir.part.job);
+            if is_newest && !self.is_unsettled_copy(&dir.path)? {
+                dirs.push(dir.path.clone());
             }
         }
         Ok(dirs)

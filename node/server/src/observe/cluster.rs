@@ -1,5 +1,7 @@
 //! Watches a cluster node for its Raft and health metrics and for the events in its log.
 
+use std::collections::BTreeMap;
+
 use dolomedes_crawl::observe::{observe_storage, read_queues};
 use dolomedes_netproto::wire::v1::HealthReply;
 use dolomedes_raft::{
@@ -15,14 +17,11 @@ use crate::health::Monitor;
 /// Watches `node` until the result is dropped.
 pub fn observe_node(node: &ClusterNode, monitor: Monitor) -> Vec<Sampler> {
     dolomedes_telemetry::set_node(node.number());
-    let groups: Vec<Group> =
-        std::iter::once(META).chain(node.queue_groups()).filter_map(|group| node.group(group)).collect();
-    let storage = observe_storage(groups.clone(), node.dir().path());
-
-    let mut replicas: Vec<_> =
-        groups.iter().map(|group| (group.clone(), JobEvents::default(), None)).collect();
+    let storage = observe_storage(groups_of(&monitor), node.dir().path());
+    let (groups, mut replicas) = (groups_of(&monitor), BTreeMap::<u32, (JobEvents, _)>::new());
     let jobs = Sampler::start(move |_| {
-        for (group, events, read_at) in &mut replicas {
+        for group in &groups() {
+            let (events, read_at) = replicas.entry(group.number()).or_default();
             let applied = Some(*group.applied().borrow());
             if applied != *read_at
                 && let Some(queues) = read_queues(group)
@@ -34,18 +33,24 @@ pub fn observe_node(node: &ClusterNode, monitor: Monitor) -> Vec<Sampler> {
     });
 
     // On its own, because it has to keep running while reads from the disk hang.
-    let mut events = ClusterEvents::default();
+    let (groups, mut events) = (groups_of(&monitor), ClusterEvents::default());
     let cluster = Sampler::start(move |samples| {
         let health = monitor.current();
         events.observe_health(&health);
         health_gauges(samples, &health);
-        for group in &groups {
+        for group in &groups() {
             let metrics = group.metrics();
             events.observe_snapshot(group.number(), metrics.snapshot);
             raft_gauges(samples, group, &metrics);
         }
     });
     storage.into_iter().flatten().chain([jobs, cluster]).collect()
+}
+
+/// Lists the node's groups, to which more can be added.
+fn groups_of(monitor: &Monitor) -> impl Fn() -> Vec<Group> + Send + use<> {
+    let node = monitor.node.clone();
+    move || std::iter::once(META).chain(node.queue_groups()).filter_map(|group| node.group(group)).collect()
 }
 
 fn health_gauges(samples: &mut Samples, health: &HealthReply) {

@@ -78,7 +78,8 @@ impl JobEvents {
         let states = queues.iter().map(|queue| (queue.id, queue.state)).collect();
         let Some(before) = self.states.replace(states) else { return };
         for queue in queues.iter().filter(|queue| before.get(&queue.id) != Some(&queue.state)) {
-            let Some(job) = queue.name.strip_prefix(crate::jobs::PREFIX) else { continue };
+            let job = queue.name.strip_prefix(crate::jobs::PREFIX);
+            let Some(job) = job.filter(|job| crate::jobs::shards::shard_of(job).is_none()) else { continue };
             let state = match queue.state {
                 QueueState::Running => "running",
                 QueueState::Paused => "paused",

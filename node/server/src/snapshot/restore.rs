@@ -8,7 +8,11 @@ use bytes::Bytes;
 use dolomedes_options::{Usage, clock::Clock};
 use dolomedes_raft::{
     cluster::{GroupCut, META, NewCluster, Restore},
-    command::{Command, QueueState, Reply, placement::RestorePart},
+    command::{
+        Command, QueueState, Reply,
+        placement::RestorePart,
+        shards::{Action, Query, split_name},
+    },
 };
 use dolomedes_storage::Error;
 use tokio::sync::mpsc;
@@ -137,6 +141,7 @@ fn build(
         installed?;
     }
     restore.end_claims()?;
+    renumber_shards(&mut restore)?;
     let recalled = if exported { 0 } else { requeue_restored(&mut restore)? };
     let paused = if paused { pause_jobs(&mut restore)? } else { 0 };
     let groups = restore.queue_groups();
@@ -158,6 +163,20 @@ fn build(
     Ok(Restored { founded: Some((cluster, node)), groups, recalled, paused, token })
 }
 
+/// See [`Action::Restored`].
+fn renumber_shards(restore: &mut Restore) -> anyhow::Result<()> {
+    for group in restore.queue_groups() {
+        for job in restore.read(group, |state| state.queues_named(PREFIX, usize::MAX))? {
+            let report = restore.read(group, |state| state.shard_report(&Query::of(&job.name), 0))?;
+            if let Some(head) = report.head.map(|head| head.id).or(report.shard.map(|shard| shard.head)) {
+                let reply = restore.apply(group, Action::Restored(()).to_command(&job.name, head))?;
+                ensure!(reply == Reply::Done, "cannot restore `{}`: {reply:?}", job.name);
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Pauses finished jobs too, because a schedule or new seeds could start them again.
 fn pause_jobs(restore: &mut Restore) -> anyhow::Result<u64> {
     let mut paused = 0;
@@ -167,7 +186,7 @@ fn pause_jobs(restore: &mut Restore) -> anyhow::Result<u64> {
             let reply =
                 restore.apply(group, Command::SetQueueState { queue: job.id, state: QueueState::Paused })?;
             ensure!(reply == Reply::Done, "cannot pause `{}`: {reply:?}", job.name);
-            paused += 1;
+            paused += u64::from(split_name(&job.name).is_none());
         }
     }
     Ok(paused)

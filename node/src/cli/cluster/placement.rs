@@ -6,8 +6,9 @@ use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use dolomedes_netproto::wire::{
     Client,
-    v1::{self, PlacementMode},
+    v1::{self, PlacementMode, placement_client::PlacementClient},
 };
+use dolomedes_raft::command::placement::MAX_GROUPS;
 use serde_json::{Value, json};
 
 use crate::cli::to::To;
@@ -22,6 +23,9 @@ pub(super) struct PlacementArgs {
     to: To,
     /// The new mode; omit it to show the placement
     mode: Option<Mode>,
+    /// Add queue groups until there are this many; the added ones hold only shards, and cannot be removed
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_GROUPS)))]
+    groups: Option<u32>,
     /// Wait until no group or leader is left to move, and show what is moving
     #[arg(long)]
     wait: bool,
@@ -40,6 +44,12 @@ enum Mode {
 
 pub(super) async fn run(args: PlacementArgs) -> anyhow::Result<String> {
     let client = args.to.client()?;
+    if let Some(groups) = args.groups {
+        let call = |connection| async move {
+            PlacementClient::new(connection).set_placement(v1::SetPlacementRequest { mode: 0, groups }).await
+        };
+        client.with_members(call).await?;
+    }
     let mut status = match args.mode {
         None => client.placement().await?,
         Some(Mode::Spread) => client.set_placement(PlacementMode::Spread).await?,
@@ -130,6 +140,7 @@ pub(super) fn as_json(status: &v1::PlacementStatus) -> Value {
     json!({
         "mode": mode(status),
         "settled": status.settled,
+        "groups": status.groups,
         "nodes": status.nodes,
         "moving": status.moving,
         "zone_majorities": status.zone_majorities,

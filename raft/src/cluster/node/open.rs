@@ -1,9 +1,6 @@
 //! Opens a node's identity, storage and groups. The first node also bootstraps the cluster.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, atomic::AtomicBool},
-};
+use std::sync::{Arc, Mutex, atomic::AtomicBool};
 
 use dolomedes_netproto::peer::{Member, PeerClient, SNAPSHOT_RATE};
 use dolomedes_storage::{
@@ -25,16 +22,17 @@ use super::{
         controller,
         directory::Directory,
         discovery, disk,
+        groups::{self, Groups},
         heartbeat::{self, Heartbeats},
         idle_keys,
         node_config::NodeConfig,
-        part, placement, reclaim, secret, ticker, upgrade, view,
+        part, placement, reclaim, secret, upgrade, view,
     },
-    ClusterError, ClusterOptions, ClusterStart, FIRST_NODE, META, Shared,
+    ClusterError, ClusterOptions, ClusterStart, FIRST_NODE, Shared,
 };
 use crate::{
     command::{Bootstrapped, Command, FirstNode, Incarnation, Reply},
-    group::{Group, GroupStart, SubmitError, batch_heartbeats},
+    group::{GroupStart, SubmitError, batch_heartbeats},
     version::{self, MAX_CLUSTER_VERSION},
 };
 
@@ -75,28 +73,27 @@ pub(super) async fn open(
     let directory = Directory::open(identity.node_id, &config, dir.path(), peers.clone());
     let welcome = heartbeat::check_incarnation(&peers, identity.node_id, &config, &options.version, life);
     welcome.await.map_err(ClusterError::Start)?;
-    part::take_over(&dir, identity.node_id, &config, &peers, (&engine, &sync)).await?;
+    let last_group = groups::load_last(dir.path(), config.groups)?;
+    part::take_over(&dir, identity.node_id, &config, &peers, (&engine, &sync), last_group).await?;
     let transport = batch_heartbeats(Arc::new(peers.clone()));
-    let mut groups = BTreeMap::new();
-    for group in META..=config.groups {
-        let start = GroupStart {
-            group,
-            node: identity.node_id,
-            engine: engine.clone(),
-            sync: sync.clone(),
-            snapshots: dir.snapshots(),
-            floor: Some(floor.clone()),
-            clock: options.clock.clone(),
-            transport: Some(transport.clone()),
-            bootstrap: identity.node_id == FIRST_NODE,
-            options: options.group.clone(),
-        };
-        groups.insert(group, Group::open(start).await?);
-    }
+    let (snapshots, shared_floor, initial) = (dir.snapshots(), floor.clone(), config.groups);
+    let (clock, group_options) = (options.clock.clone(), options.group.clone());
+    let start = move |group| GroupStart {
+        group,
+        node: identity.node_id,
+        engine: engine.clone(),
+        sync: sync.clone(),
+        snapshots: snapshots.clone(),
+        floor: Some(shared_floor.clone()),
+        clock: clock.clone(),
+        transport: Some(transport.clone()),
+        bootstrap: identity.node_id == FIRST_NODE && group <= initial,
+        options: group_options.clone(),
+    };
+    let groups = Groups::open(dir.path(), last_group, start).await?;
     let (stop_reason, _) = watch::channel(None);
-    let disk_hangs =
-        disk::monitor(Arc::downgrade(&work), groups.values().map(Group::leadership_switch).collect())
-            .map_err(|error| Error::Engine(format!("cannot start the disk monitor thread: {error}")))?;
+    let disk_hangs = disk::monitor(Arc::downgrade(&work), Arc::downgrade(&groups.switches))
+        .map_err(|error| Error::Engine(format!("cannot start the disk monitor thread: {error}")))?;
     let shared = Arc::new(Shared {
         number: identity.node_id,
         cluster: identity.cluster,
@@ -126,11 +123,10 @@ pub(super) async fn open(
     shared.refresh_from_rows()?;
     let background = vec![
         tokio::spawn(heartbeat::run(shared.clone())),
-        tokio::spawn(heartbeat::warn(shared.clone())),
+        tokio::spawn(groups::supervise(shared.clone())),
         tokio::spawn(discovery::run(shared.clone(), seeds)),
         tokio::spawn(shared.directory.store(shared.config.clone(), dir.path().to_owned())),
         tokio::spawn(controller::run(shared.clone())),
-        tokio::spawn(ticker::run(shared.clone())),
         tokio::spawn(secret::fetch(shared.clone())),
         tokio::spawn(upgrade::follow(shared.clone())),
         tokio::spawn(idle_keys::run(shared.clone())),

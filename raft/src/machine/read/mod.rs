@@ -5,6 +5,7 @@ mod find;
 mod locks;
 mod pending;
 mod registry;
+mod shards;
 
 use std::ops::ControlFlow;
 
@@ -15,6 +16,8 @@ use dolomedes_storage::{
     engine::{Family, Reader},
 };
 
+#[doc(hidden)]
+pub use self::shards::Outbox;
 pub use self::{
     cluster::{ClusterInfo, NodeInfo, RemovedInfo, TokenInfo},
     find::Place,
@@ -215,7 +218,7 @@ impl<'a> State<'a> {
     /// The state of a queue's rounds, if they are enabled.
     #[doc(hidden)]
     pub fn rounds(&self, id: QueueId) -> Result<Option<crate::command::rounds::Rounds>> {
-        Ok(self.record::<Queue>(&self.tables.of_queue(Table::Queue, id))?.and_then(|queue| queue.rounds))
+        Ok(self.record::<Queue>(&self.tables.of_queue(Table::Queue, id))?.and_then(shards::rounds_of))
     }
 
     /// Visits the payload of every ready, leased and delayed message.
@@ -401,15 +404,21 @@ fn checkpoint_info(checkpoint: Checkpoint) -> CheckpointInfo {
 }
 
 fn queue_info(id: QueueId, queue: Queue) -> QueueInfo {
-    QueueInfo {
+    // A shard's seeds wait too, although they are not stored yet.
+    let lacks_seeds = queue.shard.as_ref().is_some_and(|shard| !shard.is_seeded);
+    let info = QueueInfo {
         id,
         name: queue.name,
         config: queue.config,
         state: queue.state,
         counters: queue.counters,
-        waiting_keys: queue.schedule.count,
+        waiting_keys: queue.schedule.count.max(lacks_seeds.into()),
         leased_keys: queue.expiry.count,
         exhausted_keys: queue.exhausted,
+    };
+    match &queue.head {
+        Some(head) => info.with_totals(head),
+        None => info,
     }
 }
 

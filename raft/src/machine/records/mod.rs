@@ -3,18 +3,20 @@
 mod cluster;
 mod coordination;
 mod leased;
+mod shard;
 mod tracked;
 
 use bytes::Bytes;
 use dolomedes_storage::{
     Error, Result,
-    codec::{Decoder, Encoder},
+    codec::{DecodeError, Decoder, Encoder},
 };
 
 use crate::{
     codec::{decode_config, decode_state, encode_config, encode_state},
     command::{
         Consumer, Counters, Fence, LogTime, MessageId, QueueConfig, QueueId, QueueState, rounds::Rounds,
+        shards::Head,
     },
 };
 
@@ -25,6 +27,7 @@ pub(super) use self::{
         Session, decode_event, encode_event,
     },
     leased::{Delivery, Leased},
+    shard::Shard,
     tracked::Tracked,
 };
 
@@ -37,6 +40,8 @@ pub(super) const VERSION_2: u8 = 2;
 /// Adds the result's sequence number to completed and dead messages, only after `Command::Delivered`. Adds rounds to queues
 /// and keys, only after `Extension::SetRounds`.
 pub(super) const VERSION_3: u8 = 3;
+/// Only for a queue that is a head or a shard.
+const VERSION_4: u8 = 4;
 
 /// A value that is stored as a row.
 pub(super) trait Record: Sized {
@@ -180,6 +185,9 @@ pub(super) struct Queue {
     /// After a change of key budgets: the last exhausted key that was rechecked, or empty at the start.
     pub(super) review: Option<Bytes>,
     pub(super) rounds: Option<Rounds>,
+    /// At most one of these two is set, and then `rounds` is too.
+    pub(super) head: Option<Box<Head>>,
+    pub(super) shard: Option<Box<Shard>>,
 }
 
 impl Queue {
@@ -196,6 +204,8 @@ impl Queue {
             exhausted: 0,
             review: None,
             rounds: None,
+            head: None,
+            shard: None,
         }
     }
 
@@ -220,6 +230,14 @@ impl Queue {
         self.done_from.filter(|_| self.rounds.is_none())
     }
 
+    /// The latest due time that a shard may act on. A message that is due later was visited in this round, so it waits until
+    /// the head starts the next.
+    pub(super) fn due_limit(&self) -> LogTime {
+        let rounds = self.rounds.as_ref().filter(|_| self.shard.is_some());
+        let next_round = rounds.and_then(|rounds| Some(rounds.began.saturating_add(rounds.schedule?.min_ms)));
+        next_round.map_or(LogTime::MAX, |next| next.saturating_sub(1))
+    }
+
     /// Messages that are still to be completed.
     pub(super) fn live(&self) -> u64 {
         self.counters.ready.saturating_add(self.counters.delayed).saturating_add(self.counters.leased)
@@ -228,7 +246,12 @@ impl Queue {
 
 impl Record for Queue {
     fn encode(&self) -> Vec<u8> {
-        let mut to = Encoder::versioned(if self.rounds.is_some() { VERSION_3 } else { VERSION_2 });
+        let is_sharded = self.head.is_some() || self.shard.is_some();
+        let mut to = Encoder::versioned(match self.rounds {
+            None => VERSION_2,
+            Some(_) if is_sharded => VERSION_4,
+            Some(_) => VERSION_3,
+        });
         to.str(&self.name);
         encode_config(&mut to, &self.config);
         to.u8(encode_state(self.state));
@@ -257,12 +280,18 @@ impl Record for Queue {
         to.uint(c.purged);
         if let Some(rounds) = &self.rounds {
             to.bytes(&prost::Message::encode_to_vec(rounds));
+            if is_sharded {
+                to.option(self.head.as_ref(), |to, head| _ = to.bytes(&prost::Message::encode_to_vec(head)));
+                to.option(self.shard.as_ref(), |to, shard| {
+                    _ = to.bytes(&prost::Message::encode_to_vec(shard))
+                });
+            }
         }
         to.finish()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self> {
-        let (version, mut from) = open_upto(VERSION_3, "queue record", bytes)?;
+        let (version, mut from) = open_upto(VERSION_4, "queue record", bytes)?;
         let mut queue = Self {
             name: from.str()?.to_owned(),
             config: decode_config(&mut from)?,
@@ -289,17 +318,25 @@ impl Record for Queue {
             exhausted: from.uint()?,
             review: from.option(|from| Ok(Bytes::copy_from_slice(from.bytes()?)))?,
             rounds: None,
+            head: None,
+            shard: None,
         };
         if version >= VERSION_2 {
             queue.counters.purged = from.uint()?;
         }
         if version >= VERSION_3 {
-            let rounds = prost::Message::decode(from.bytes()?);
-            queue.rounds = Some(rounds.map_err(|_| from.error("the rounds are unreadable"))?);
+            queue.rounds = Some(nested(&mut from)?);
+        }
+        if version >= VERSION_4 {
+            (queue.head, queue.shard) = (from.option(nested)?, from.option(nested)?);
         }
         from.finish()?;
         Ok(queue)
     }
+}
+
+fn nested<M: prost::Message + Default>(from: &mut Decoder<'_>) -> std::result::Result<M, DecodeError> {
+    M::decode(from.bytes()?).map_err(|_| from.error("the state of its rounds or shards is unreadable"))
 }
 
 /// The lease on a key.

@@ -50,6 +50,9 @@ pub(in crate::machine) struct Tracked {
     pub modified_ms: u64,
     #[prost(bool, tag = "16")]
     pub has_links: bool,
+    /// The shard of `leads_to`, if that is another.
+    #[prost(uint32, optional, tag = "17")]
+    pub leads_to_shard: Option<u32>,
 }
 
 impl Tracked {
@@ -59,6 +62,11 @@ impl Tracked {
 
     pub(in crate::machine) fn id(&self) -> MessageId {
         MessageId { index: self.index, ordinal: self.ordinal }
+    }
+
+    /// The message that this one leads to, and its shard if that is another.
+    pub(in crate::machine) fn target(&self) -> Option<(Fingerprint, Option<u32>)> {
+        Some((self.leads_to?, self.leads_to_shard))
     }
 
     pub(in crate::machine) fn to_row(&self) -> Vec<u8> {

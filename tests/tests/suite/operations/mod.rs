@@ -9,6 +9,7 @@ mod placement;
 mod problems;
 mod records;
 mod s3;
+mod shards;
 mod workers;
 
 use std::path::Path;

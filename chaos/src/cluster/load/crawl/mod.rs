@@ -24,8 +24,9 @@ use self::node::Node;
 use super::{Shutdown, stuck};
 use crate::{
     cluster::{
-        Sabotage,
+        Layout, Sabotage,
         client::Client,
+        shards::Sharded,
         world::{TIMEOUT, World},
     },
     crawler::{self, Environment, MAX_ATTEMPTS, Stop, Web},
@@ -54,11 +55,13 @@ const RETENTION_MS: u64 = 24 * 3_600_000;
 /// The state of the crawl that all nodes share.
 struct Crawl {
     world: Arc<World>,
+    /// The job's queue, which has the totals if it has shards.
     queue: QueueId,
+    sharded: Option<Sharded>,
     limits: SchedulerLimits,
     environment: Mutex<Environment>,
-    /// The incarnations that have no work.
-    idle_nodes: Mutex<BTreeSet<u64>>,
+    /// The incarnations that have no work in a group.
+    idle_nodes: Mutex<BTreeSet<(u64, u32)>>,
 }
 
 /// Runs the crawl until the workload stops and the job finishes, then checks its records.
@@ -114,13 +117,30 @@ impl Crawl {
             key_byte_budget: None,
             finishes: true,
         };
-        let create = Command::CreateQueue { name: "crawled".to_owned(), config, spec: Bytes::new() };
-        let Some(Reply::Queue { queue, .. }) = client.submit(&create).await else {
-            return Err(stuck("cannot create the job".to_owned()));
+        let (queue, sharded) = if client.world.layout == Layout::Shards {
+            let sharded = Sharded::create(client, "job/crawled", &config).await?;
+            (sharded.head.1, Some(sharded))
+        } else {
+            let create = Command::CreateQueue { name: "crawled".to_owned(), config, spec: Bytes::new() };
+            let Some(Reply::Queue { queue, .. }) = client.submit(&create).await else {
+                return Err(stuck("cannot create the job".to_owned()));
+            };
+            (queue, None)
         };
         let (world, environment, idle_nodes) =
             (client.world.clone(), Mutex::new(environment), Mutex::default());
-        Ok(Self { world, queue, limits, environment, idle_nodes })
+        Ok(Self { world, queue, sharded, limits, environment, idle_nodes })
+    }
+
+    /// The queue that has the URLs of a group.
+    fn queue_in(&self, group: u32) -> QueueId {
+        self.sharded.as_ref().and_then(|job| job.shards.get(&group).copied()).unwrap_or(self.queue)
+    }
+
+    /// Each node that is up, with each group of the crawl.
+    fn places(&self) -> Vec<(u64, u32)> {
+        let groups = self.world.layout.crawl_groups();
+        self.world.up().into_iter().flat_map(|node| groups.iter().map(move |group| (node, *group))).collect()
     }
 
     async fn run(self: Arc<Self>, client: &mut Client, shutdown: &Shutdown) -> Result<(), Violation> {
@@ -130,16 +150,24 @@ impl Crawl {
             while let Some(ended) = working.try_join_next() {
                 ended.map_err(|error| violation("nothing panics", error.to_string()))??;
             }
-            for node in self.world.up() {
-                if let Some(node) = Node::new(&self, node)
-                    && begun.insert(node.incarnation())
+            for (node, group) in self.places() {
+                if let Some(node) = Node::new(&self, node, group)
+                    && begun.insert((node.incarnation(), group))
                 {
                     working.spawn(node.run());
                 }
             }
             for node in self.world.replaced() {
                 if self.world.sabotage != Sabotage::NothingRecalled && requeued.insert(node) {
-                    self.requeue(client, node).await?;
+                    let own = client.group;
+                    for &group in self.world.layout.crawl_groups() {
+                        client.group = group;
+                        self.requeue(client, node).await?;
+                    }
+                    client.group = own;
+                    if let Some(job) = &self.sharded {
+                        job.reopen(&self.world).await;
+                    }
                 }
             }
             if shutdown.stop.load(Relaxed) {
@@ -167,12 +195,12 @@ impl Crawl {
     }
 
     /// Records whether an incarnation is idle.
-    fn set_idle(&self, incarnation: u64, idle: bool) {
+    fn set_idle(&self, crawler: (u64, u32), idle: bool) {
         let mut idle_nodes = self.idle_nodes.lock().unwrap_or_else(PoisonError::into_inner);
         if idle {
-            idle_nodes.insert(incarnation)
+            idle_nodes.insert(crawler)
         } else {
-            idle_nodes.remove(&incarnation)
+            idle_nodes.remove(&crawler)
         };
     }
 
@@ -180,10 +208,12 @@ impl Crawl {
     fn all_idle(&self) -> bool {
         let idle_nodes = self.idle_nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let missing = !self.world.down().is_empty() || !self.world.lost().is_empty();
-        let idle = |node: u64| {
-            self.world.files(node).is_some_and(|(_, incarnation)| idle_nodes.contains(&incarnation))
+        let idle = |(node, group)| {
+            self.world
+                .files(node, group)
+                .is_some_and(|(_, incarnation)| idle_nodes.contains(&(incarnation, group)))
         };
-        !missing && self.world.up().into_iter().all(idle)
+        !missing && self.places().into_iter().all(idle)
     }
 
     /// Requeues the pages whose records were lost with a node.
@@ -195,7 +225,8 @@ impl Crawl {
             _ => {}
         }
         while let Some(from) = next {
-            let requeue = Command::Recall { queue: self.queue, worker, from, limit: REQUEUE_BATCH };
+            let requeue =
+                Command::Recall { queue: self.queue_in(client.group), worker, from, limit: REQUEUE_BATCH };
             match client.submit_with_retries(&requeue).await {
                 Some(Reply::Recalled { moved, next: on }) => {
                     self.world.count("pages that were recalled", moved);
@@ -212,7 +243,8 @@ impl Crawl {
     /// Checks the combined records of all nodes and the job's counters.
     fn check(&self, job: &QueueInfo) -> Result<(), Violation> {
         let mut found = Vec::new();
-        for (files, _) in self.world.up().into_iter().filter_map(|node| self.world.files(node)) {
+        for (files, _) in self.places().into_iter().filter_map(|(node, group)| self.world.files(node, group))
+        {
             match files.lock().unwrap_or_else(PoisonError::into_inner).records() {
                 Ok(records) => found.extend(records),
                 Err(Stop::Broken(violation)) => return Err(violation),

@@ -7,7 +7,10 @@ use std::{
 
 use dolomedes::crawl::{HostScheduler, SchedulerLimits};
 use dolomedes_raft::{
-    command::{Command, QueueState, Reply},
+    command::{
+        Command, QueueState, Reply,
+        shards::{Action, owner, slot_of},
+    },
     machine::read::QueueInfo,
 };
 use tokio::{task::JoinSet, time::sleep};
@@ -30,7 +33,7 @@ enum Answer {
     JobState(Option<QueueInfo>),
 }
 
-/// The crawler of one incarnation of a node.
+/// The crawler of one incarnation of a node, for the URLs in one group.
 pub(super) struct Node {
     crawl: Arc<Crawl>,
     number: u64,
@@ -42,10 +45,10 @@ pub(super) struct Node {
 
 impl Node {
     /// Returns `None` if the node is down.
-    pub(super) fn new(crawl: &Arc<Crawl>, number: u64) -> Option<Self> {
-        let (files, incarnation) = crawl.world.files(number)?;
+    pub(super) fn new(crawl: &Arc<Crawl>, number: u64, group: u32) -> Option<Self> {
+        let (files, incarnation) = crawl.world.files(number, group)?;
         let clock = crawl.world.clock(number)?;
-        let client = Client::of(&crawl.world, number, incarnation);
+        let client = Client::of(&crawl.world, number, incarnation, group);
         Some(Self { crawl: crawl.clone(), number, incarnation, files, clock, client })
     }
 
@@ -66,8 +69,8 @@ impl Node {
                 Ok(None) | Err(Stop::Cut) => break,
                 Err(Stop::Broken(violation)) => return Err(violation),
             }
-            self.crawl.set_idle(self.incarnation, true);
-            let queue = self.crawl.queue;
+            self.crawl.set_idle((self.incarnation, self.client.group), true);
+            let queue = self.crawl.queue_in(self.client.group);
             while !self.client.has_ended() {
                 sleep(POLL).await;
                 let job = self.client.read(|state| state.queue(queue)).await.flatten();
@@ -75,7 +78,7 @@ impl Node {
                     break;
                 }
             }
-            self.crawl.set_idle(self.incarnation, false);
+            self.crawl.set_idle((self.incarnation, self.client.group), false);
         }
         Ok(())
     }
@@ -158,7 +161,7 @@ impl Node {
 
     /// Submits a command. All but claims are retried; a repeated claim would orphan the leases of the first.
     fn submit(&self, command: Command, waiter: Waiter) -> impl Future<Output = Answer> + Send + 'static {
-        let mut client = Client::of(&self.crawl.world, self.number, self.incarnation);
+        let mut client = Client::of(&self.crawl.world, self.number, self.incarnation, self.client.group);
         async move {
             let reply = match &waiter {
                 Waiter::Claimed { .. } => client.submit_when_available(&command).await,
@@ -170,8 +173,8 @@ impl Node {
 
     /// Reads the job's state after a delay.
     fn poll_job(&self, after: Duration) -> impl Future<Output = Answer> + Send + 'static {
-        let mut client = Client::of(&self.crawl.world, self.number, self.incarnation);
-        let queue = self.crawl.queue;
+        let mut client = Client::of(&self.crawl.world, self.number, self.incarnation, self.client.group);
+        let queue = self.crawl.queue_in(self.client.group);
         async move {
             sleep(after).await;
             Answer::JobState(client.read(|state| state.queue(queue)).await.flatten())
@@ -199,12 +202,18 @@ impl Node {
             Some(other) => return Err(broken("5: incarnations", format!("cannot attach: {other:?}"))),
             None => return Ok(None),
         };
-        let queue = self.crawl.queue;
+        let queue = self.crawl.queue_in(self.client.group);
         let seed = self.context(|context| message(&context.environment.web.seed(), 0));
-        let Some(_) = self.client.submit_with_retries(&Command::Put { queue, messages: vec![seed] }).await
-        else {
+        if owner(self.crawl.world.layout.crawl_groups(), slot_of(&seed.key)) == self.client.group
+            && self.client.submit_with_retries(&Command::Put { queue, messages: vec![seed] }).await.is_none()
+        {
             return Ok(None);
-        };
+        }
+        if let Some(job) = &self.crawl.sharded
+            && job.tell_shard(&mut self.client, Action::Seeded(())).await.is_none()
+        {
+            return Ok(None);
+        }
         Ok(self.context(|context| {
             context.environment.trace.push((context.at, format!("starts on node {}", self.number)));
             let scheduler = HostScheduler::new(SchedulerLimits { worker, ..self.crawl.limits.clone() });

@@ -200,13 +200,14 @@ impl Run<'_> {
 }
 
 /// Enqueues messages that belong to no result, such as seeds, and returns how many were new. `on_known` gets each fingerprint
-/// that the frontier then has.
+/// that the frontier then has. Those of other shards are left to their own crawls.
 pub(crate) async fn enqueue(
     frontier: &Frontier,
     queue: QueueId,
-    messages: Vec<NewMessage>,
+    mut messages: Vec<NewMessage>,
     on_known: impl Fn(u128),
 ) -> anyhow::Result<u64> {
+    messages.retain(|message| frontier.has_host(&message.key));
     let (mut outbox, mut accepted) = (Outbox::new(messages), 0);
     while let Some(messages) = outbox.poll() {
         let reply = put(frontier, queue, messages).await?;

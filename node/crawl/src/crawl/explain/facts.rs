@@ -53,18 +53,25 @@ struct Lookup<'a> {
     state: &'a State<'a>,
     queue: QueueId,
     hash_seed: u64,
+    elsewhere: &'a dyn Fn(u128) -> Option<Bytes>,
 }
 
 impl Facts {
-    /// Reads them from the state of the job `spec`.
-    pub fn read(state: &State<'_>, queue: QueueId, spec: &JobSpec, asked: &Url) -> anyhow::Result<Self> {
+    /// Reads them from the state of the job `spec`. `elsewhere` finds the payload of a URL that has ended in another shard.
+    pub fn read(
+        state: &State<'_>,
+        queue: QueueId,
+        spec: &JobSpec,
+        asked: &Url,
+        elsewhere: &dyn Fn(u128) -> Option<Bytes>,
+    ) -> anyhow::Result<Self> {
         let rules = CanonicalRules::for_options(spec.keep_tracking, spec.sort_query);
         let url = page_url(asked.clone(), &rules, spec.renders).context("this URL cannot be crawled")?;
         let mut asked = asked.clone();
         // Neither can fail on an http URL.
         let _ = (asked.set_username(""), asked.set_password(None), asked.set_fragment(url.fragment()));
 
-        let (lookup, key) = (Lookup { state, queue, hash_seed: spec.hash_seed }, host_key(&url));
+        let (lookup, key) = (Lookup { state, queue, hash_seed: spec.hash_seed, elsewhere }, host_key(&url));
         let (is_known, found) = (lookup.is_known(&url)?, lookup.find(&url)?);
         // A request that a rule has built has another fingerprint than its URL.
         let found = if is_known { found } else { lookup.queued(&url)? };
@@ -121,10 +128,8 @@ impl Lookup<'_> {
     }
 
     fn ended_task(&self, fingerprint: u128) -> anyhow::Result<Option<Task>> {
-        Ok(self
-            .state
-            .find_ended(self.queue, fingerprint)?
-            .and_then(|(_, payload)| Task::decode(&payload).ok()))
+        let here = self.state.find_ended(self.queue, fingerprint)?.map(|(_, payload)| payload);
+        Ok(here.or_else(|| (self.elsewhere)(fingerprint)).and_then(|payload| Task::decode(&payload).ok()))
     }
 
     fn referrers(&self, url: &Url, payload: &Bytes) -> anyhow::Result<Vec<String>> {
@@ -139,7 +144,9 @@ impl Lookup<'_> {
                     chain.push(referrer.to_owned());
                     // In a recrawl, it may be queued again.
                     let found = Url::parse(referrer).ok().map(|url| self.find(&url)).transpose()?.flatten();
-                    next = found.and_then(|(_, payload)| Task::decode(&payload).ok());
+                    let found = found.map(|(_, payload)| payload);
+                    let found = found.or_else(|| (self.elsewhere)(fingerprint(referrer, self.hash_seed)));
+                    next = found.and_then(|payload| Task::decode(&payload).ok());
                 }
                 None if task.kind != TaskKind::Page => chain.push("robots.txt".to_owned()),
                 None => {}

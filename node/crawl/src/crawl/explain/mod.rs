@@ -29,7 +29,7 @@ pub fn in_data_dir(data_dir: &Path, out: Option<&Path>, url: &Url) -> anyhow::Re
             };
             let spec: JobSpec = serde_json::from_slice(&state.spec(queue)?.unwrap_or_default())
                 .context("this release cannot read the job spec in the data directory")?;
-            Ok((Facts::read(state, queue, &spec, url)?, spec.out))
+            Ok((Facts::read(state, queue, &spec, url, &|_| None)?, spec.out))
         })?
     };
     let (facts, stored_out) = (1..ATTEMPTS).find_map(|_| read().ok()).map_or_else(read, Ok)?;

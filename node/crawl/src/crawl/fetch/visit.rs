@@ -86,6 +86,14 @@ pub(crate) struct Visited {
 }
 
 impl Visited {
+    /// Notes the slot of the link that the visit leads to, which may be in another shard.
+    pub(crate) fn locate_target(&mut self) {
+        let Some(visit) = self.extras.as_mut().and_then(|extras| extras.visit.as_mut()) else { return };
+        let Some(target) = visit.leads_to.map(u128::from) else { return };
+        let link = self.outlinks.iter().find(|link| link.fingerprint == Some(target));
+        visit.leads_to_slot = link.map(|link| dolomedes_raft::command::shards::slot_of(&link.key));
+    }
+
     /// A visit that was cancelled by shutdown.
     pub(crate) fn given_back() -> Self {
         Self { host: Some(FetchResult::Abandoned), ..Self::again(0, "given_back".into(), true) }

@@ -104,6 +104,8 @@ pub struct HostScheduler {
     stopping: bool,
     /// Adaptive concurrency.
     limit: ConcurrencyLimit,
+    /// The slots that other shards on this node leave to this one.
+    ceiling: usize,
     /// In a cluster, this node's share of the hosts.
     share: Option<Share>,
     change: Option<WeightChange>,
@@ -140,6 +142,7 @@ impl HostScheduler {
             passed_on_before: VecDeque::new(),
             stopping: false,
             limit: ConcurrencyLimit::new(limits.concurrency),
+            ceiling: usize::MAX,
             share: limits.poll_ms.map(Share::new),
             change: None,
             groups: None,
@@ -180,7 +183,13 @@ impl HostScheduler {
     pub fn slots(&self) -> usize {
         let part =
             |share: &Share| usize::try_from(share.part_of(self.limits.concurrency as u64)).unwrap_or(1);
-        self.share.as_ref().map_or(usize::MAX, part).clamp(1, self.limit.now())
+        self.share.as_ref().map_or(usize::MAX, part).min(self.ceiling).clamp(1, self.limit.now())
+    }
+
+    /// Limits the requests in flight to a fraction of the configured concurrency, but at least one.
+    pub(crate) fn set_portion(&mut self, portion: f64) {
+        // The addend only absorbs rounding errors.
+        self.ceiling = (self.limits.concurrency as f64 * portion + 1e-6) as usize;
     }
 
     /// This node's load-balancing weight, in percent.

@@ -5,7 +5,7 @@ mod slow_hosts;
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -78,7 +78,8 @@ impl Activity {
         }
     }
 
-    pub(crate) fn counters(&self, counters: &Counters) {
+    /// Notes the backlog of the whole job.
+    pub fn counters(&self, counters: &Counters) {
         self.state().history.at(now_ms()).backlog = Some(counters.ready + counters.delayed + counters.leased);
     }
 
@@ -106,12 +107,6 @@ impl Activity {
 pub fn report(watch: &Watch) -> v1::JobActivityReply {
     let now_ms = now_ms();
     let mut errors = watch.stats.errors();
-    let sinks = watch.sinks().into_iter().map(|sink| v1::SinkActivity {
-        name: sink.name,
-        lag: sink.lag,
-        rejected: sink.rejected,
-        error: truncate(&sink.error.unwrap_or_default()),
-    });
     let state = watch.activity().state();
     add_counts(&mut errors, state.earlier_errors.clone());
     v1::JobActivityReply {
@@ -121,8 +116,27 @@ pub fn report(watch: &Watch) -> v1::JobActivityReply {
         slow_hosts: state.hosts.slowest(ROWS),
         pages: state.pages.iter().cloned().collect(),
         items: state.items.iter().cloned().collect(),
-        sinks: sinks.collect(),
+        sinks: sinks(watch).collect(),
     }
+}
+
+/// The same for the crawls of a job's shards, which share their activity.
+pub fn report_all(watches: &[Arc<Watch>]) -> v1::JobActivityReply {
+    let mut all = report(&watches.first().cloned().unwrap_or_default());
+    for watch in watches.iter().skip(1) {
+        add_counts(&mut all.errors, watch.stats.errors());
+        all.sinks.extend(sinks(watch));
+    }
+    all
+}
+
+fn sinks(watch: &Watch) -> impl Iterator<Item = v1::SinkActivity> {
+    watch.sinks().into_iter().map(|sink| v1::SinkActivity {
+        name: sink.name,
+        lag: sink.lag,
+        rejected: sink.rejected,
+        error: truncate(&sink.error.unwrap_or_default()),
+    })
 }
 
 /// Adds the counts in `more` to `total`.

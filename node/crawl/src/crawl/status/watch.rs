@@ -40,6 +40,8 @@ pub struct Watch {
     noticed: Notify,
     seeds_read: AtomicU64,
     delivery: Mutex<Option<Progress>>,
+    /// Set if the crawl is that of one shard.
+    pub(crate) shard: Option<u32>,
 }
 
 impl Watch {
@@ -53,7 +55,17 @@ impl Watch {
     #[doc(hidden)]
     pub fn continuing(self, previous: &Self) -> Self {
         previous.activity.carry_over(previous.stats.errors());
-        Self { activity: previous.activity.clone(), ..self }
+        Self { activity: previous.activity.clone(), shard: previous.shard, ..self }
+    }
+
+    /// The status of a shard, which shares its activity with another shard of the job on this node.
+    #[doc(hidden)]
+    pub fn of_shard(shard: u32, sibling: Option<&Self>) -> Self {
+        Self {
+            shard: Some(shard),
+            activity: sibling.map(|it| it.activity.clone()).unwrap_or_default(),
+            ..Self::default()
+        }
     }
 
     #[doc(hidden)]
@@ -189,7 +201,9 @@ impl Watch {
     }
 
     pub(crate) fn set_counters(&self, counters: Counters) {
-        self.activity.counters(&counters);
+        if self.shard.is_none() {
+            self.activity.counters(&counters);
+        }
         *self.counters.lock().unwrap_or_else(PoisonError::into_inner) = counters;
     }
 

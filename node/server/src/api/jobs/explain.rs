@@ -6,20 +6,24 @@ use dolomedes_crawl::{
     config::{JobSpec, resolve},
     crawl::explain::{self, Evidence, Facts},
 };
+use dolomedes_document::url::{canonical, host_key};
 use dolomedes_netproto::wire::v1::{
     self,
     explain_client::ExplainClient,
     explain_server::{Explain, ExplainServer},
 };
-use dolomedes_raft::group::Group;
+use dolomedes_raft::{
+    command::shards::{Query, owner, shard_name, slot_of},
+    group::Group,
+};
 use futures_util::future::join_all;
-use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use tokio::{runtime::Handle, sync::Semaphore, task::spawn_blocking, time::timeout};
 use tonic::{Request, Response, Status};
 
-use super::{bad, config_of, find, queue_name};
+use super::{bad, config_of, find, queue_name, shards::find_ended};
 use crate::{
     api::{Api, read},
-    jobs::{Jobs, Spec},
+    jobs::{Jobs, Spec, job_of},
 };
 
 /// How long a node may search its files. The client must get an answer before its own timeout.
@@ -81,8 +85,21 @@ impl ExplainService {
         let spec = Spec::read(&spec.unwrap_or_default())
             .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
         let job = JobSpec { hash_seed: spec.hash_seed, ..config_of(&spec)?.job };
-        let facts =
-            read(&group, move |state| Ok(Facts::read(state, info.id, &job, &url))).await?.map_err(bad)?;
+        let (query, now) = (Query::of(&info.name), group.now());
+        let mut shards = read(&group, move |state| state.shard_report(&query, now)).await?.groups;
+        let canonical =
+            canonical::canonicalize(url.clone(), &spec.canonical_rules()).unwrap_or_else(|_| url.clone());
+        let (shard, name) =
+            (owner(&shards, slot_of(host_key(&canonical).as_bytes())), job_of(&name).to_owned());
+        if !shards.is_empty() && (info.is_head() || shard != group.number()) {
+            let request = v1::WhyRequest { name: shard_name(&name, shard), url: url.into() };
+            return self.why(Request::new(request)).await.map(Response::into_inner);
+        }
+        shards.retain(|other| *other != shard);
+        let (node, of_job, runtime) = (self.api.node.clone(), name.clone(), Handle::current());
+        let elsewhere = move |fingerprint| runtime.block_on(find_ended(&node, &of_job, &shards, fingerprint));
+        let facts = read(&group, move |state| Ok(Facts::read(state, info.id, &job, &url, &elsewhere)));
+        let facts = facts.await?.map_err(bad)?;
 
         let (name, url) = (&name, facts.url.as_str());
         let searches = self.api.node.members().into_keys().map(|node| async move {

@@ -4,7 +4,7 @@ use dolomedes_crawl::crawl::queue_rules;
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
     cluster::ClusterNode,
-    command::{Command, QueueState},
+    command::{Command, QueueState, shards::SEPARATOR},
     group::Group,
     machine::read::QueueInfo,
 };
@@ -14,7 +14,7 @@ use tonic::Status;
 use super::{bad, cancelled, check_sinks, config_of, describe, find, forbidden, queue_name};
 use crate::{
     api::{failed, read, submit},
-    jobs::{Changes, Policy, Spec},
+    jobs::{Changes, Policy, Spec, shards::settle},
 };
 
 /// The cluster version whose nodes notice updated and deleted jobs.
@@ -27,6 +27,7 @@ pub(super) static UPDATING: Mutex<()> = Mutex::const_new(());
 
 /// Runs on the leader of the job's group.
 pub(super) async fn update(
+    node: &ClusterNode,
     policy: &Policy,
     group: Group,
     request: v1::UpdateJobRequest,
@@ -41,7 +42,7 @@ pub(super) async fn update(
         policy.admit(&request.name, &spec.options).map_err(forbidden)?;
         check_sinks(&config_of(&spec)?, &spec).await?;
     }
-    let _turn = UPDATING.lock().await;
+    let turn = UPDATING.lock().await;
     let (info, spec) = changed(&group, &request.name, &changes).await?;
     let config = config_of(&spec)?;
     if changes.has("every") {
@@ -55,6 +56,10 @@ pub(super) async fn update(
         spec: Some(spec.bytes().map_err(bad)?.into()),
     };
     submit(&group, configure, None).await?;
+    drop(turn);
+    if info.is_head() {
+        settle(node, &info.name).await;
+    }
     let (info, stored) = find(&group, &request.name).await?;
     Ok(describe(group.number(), info, stored.as_ref()))
 }
@@ -94,14 +99,16 @@ pub(super) async fn delete(
     // Both commands are refused only if a concurrent call has already dropped the queue.
     let cancel = Command::SetQueueState { queue: info.id, state: QueueState::Cancelled };
     node.submit(group, cancel).await.map_err(failed)?;
-    delete_checkpoints(&meta, &name).await?;
+    delete_checkpoints(&meta, &format!("{name}/")).await?;
+    delete_checkpoints(&meta, &format!("{name}{SEPARATOR}")).await?;
+    // The leaders of its shards drop them when they find it gone.
     node.submit(group, Command::DropQueue { queue: info.id }).await.map_err(failed)?;
     Ok(v1::DeleteJobReply { deleted: true })
 }
 
-async fn delete_checkpoints(meta: &Group, queue: &str) -> Result<(), Status> {
+async fn delete_checkpoints(meta: &Group, prefix: &str) -> Result<(), Status> {
     loop {
-        let prefix = format!("{queue}/");
+        let prefix = prefix.to_owned();
         let found = read(meta, move |state| state.checkpoints(&prefix, None, CHECKPOINT_BATCH)).await?;
         let last = found.len() < CHECKPOINT_BATCH;
         for (name, _) in found {

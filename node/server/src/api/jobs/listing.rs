@@ -1,7 +1,7 @@
 //! Keeps a list of jobs within one page. No job is left out: the largest ones lose their seeds and options instead.
 
 use dolomedes_netproto::wire::v1;
-use dolomedes_raft::machine::read::State;
+use dolomedes_raft::{command::shards::split_name, machine::read::State};
 
 use super::describe;
 use crate::{
@@ -12,7 +12,9 @@ use crate::{
 /// All jobs of a group.
 pub(super) fn of_group(state: &State<'_>, group: u32) -> dolomedes_storage::Result<Vec<v1::Job>> {
     let (mut jobs, mut added_bytes) = (Vec::new(), 0);
-    for info in state.queues_named(PREFIX, usize::MAX)? {
+    for info in
+        state.queues_named(PREFIX, usize::MAX)?.into_iter().filter(|info| split_name(&info.name).is_none())
+    {
         let spec = state.spec(info.id)?;
         let job = describe(group, info, spec.as_ref());
         added_bytes += size(&job);

@@ -6,6 +6,7 @@ use dolomedes_netproto::wire::v1::{
     rounds_server::{Rounds, RoundsServer},
 };
 use dolomedes_raft::{
+    cluster::ClusterNode,
     command::{
         Extension, QueueId, QueueState,
         rounds::{SINCE, SetRounds},
@@ -17,7 +18,7 @@ use tonic::{Request, Response, Status};
 use super::{cancelled, config_of, find, queue_name};
 use crate::{
     api::{Api, read, submit},
-    jobs::Spec,
+    jobs::{Spec, shards::settle},
 };
 
 pub(in crate::api) struct RoundService(Api);
@@ -32,10 +33,11 @@ impl Rounds for RoundService {
         &self,
         request: Request<v1::RefreshJobRequest>,
     ) -> Result<Response<v1::RefreshJobReply>, Status> {
+        super::shards::require_whole(&request.get_ref().name)?;
         self.0.require(SINCE, "job refresh").await?;
         let group = self.0.node.group_of(&queue_name(&request.get_ref().name));
         let there = |channel, request| async move { RoundsClient::new(channel).refresh_job(request).await };
-        self.0.serve(group, request, refresh, there).await
+        self.0.serve(group, request, |group, request| refresh(&self.0.node, group, request), there).await
     }
 
     async fn show_round(
@@ -54,8 +56,12 @@ impl Rounds for RoundService {
     }
 }
 
-async fn refresh(group: Group, request: v1::RefreshJobRequest) -> Result<v1::RefreshJobReply, Status> {
-    let _turn = super::lifecycle::UPDATING.lock().await;
+async fn refresh(
+    node: &ClusterNode,
+    group: Group,
+    request: v1::RefreshJobRequest,
+) -> Result<v1::RefreshJobReply, Status> {
+    let turn = super::lifecycle::UPDATING.lock().await;
     let (info, spec) = find(&group, &request.name).await?;
     let spec = Spec::read(&spec.unwrap_or_default())
         .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
@@ -73,6 +79,10 @@ async fn refresh(group: Group, request: v1::RefreshJobRequest) -> Result<v1::Ref
             Extension::SetRounds(SetRounds { queue, schedule, refresh: true, ..SetRounds::default() }),
         )
         .await?;
+    }
+    drop(turn);
+    if started && info.is_head() {
+        settle(node, &info.name).await;
     }
     Ok(v1::RefreshJobReply { started })
 }

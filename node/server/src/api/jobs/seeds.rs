@@ -1,23 +1,30 @@
 //! The AddSeeds call, as run by the leader of the job's group.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use anyhow::ensure;
 use dolomedes_crawl::{config::resolve, seeds};
 use dolomedes_netproto::wire::v1;
 use dolomedes_options::redact;
 use dolomedes_raft::{
-    command::{Command, NewMessage, PutStatus, QueueState, Reply},
+    cluster::ClusterNode,
+    command::{
+        Command, NewMessage, PutStatus, QueueState, Reply,
+        shards::{owner, slot_of},
+    },
     group::Group,
     machine::limits::{KEY_BYTES, PUT_MESSAGES},
 };
+use futures_util::future::join_all;
 use tonic::Status;
 
-use super::{cancelled, create, find};
-use crate::jobs::Policy;
+use super::{cancelled, create, find, shards};
 use crate::{
-    api::{submit, unexpected},
-    jobs::Spec,
+    api::{failed, judge, unexpected},
+    jobs::{
+        JobId, Policy, Spec,
+        shards::{reopen, settle},
+    },
 };
 
 /// Seeds per call.
@@ -26,6 +33,7 @@ const MAX_SEEDS: usize = PUT_MESSAGES;
 const PUT_BYTES: usize = 256 << 10;
 
 pub(super) async fn add(
+    node: &ClusterNode,
     policy: &Policy,
     group: Group,
     request: v1::AddSeedsRequest,
@@ -38,7 +46,7 @@ pub(super) async fn add(
     let (mut created, mut wanted) = (false, None);
     if let Some(v1::JobDefinition { options, ca }) = definition {
         let request = v1::SubmitJobRequest { name: name.clone(), seeds: seeds.clone(), options, ca };
-        let (spec, is_new) = create(policy, &group, request).await?;
+        let (spec, is_new) = create(node, policy, &group, request).await?;
         (created, wanted) = (is_new, Some(spec));
     }
     let (info, stored) = find(&group, &name).await?;
@@ -54,15 +62,59 @@ pub(super) async fn add(
     }
 
     let total = seeds.len();
-    let (mut messages, rejected) = tokio::task::spawn_blocking(move || messages(&spec, &seeds, as_written))
+    let (messages, rejected) = tokio::task::spawn_blocking(move || messages(&spec, &seeds, as_written))
         .await
         .map_err(|error| Status::internal(error.to_string()))?;
+    let added = match info.is_head() {
+        true => put_in_shards(node, &group, &info.name, messages, created).await?,
+        false => put(node, (group.number(), info.id), messages, created).await?,
+    };
+    Ok(v1::AddSeedsReply { created, added, known: (total - rejected.len()) as u64 - added, rejected })
+}
+
+/// Puts each seed straight into its shard, whose answer tells whether it is new.
+async fn put_in_shards(
+    node: &ClusterNode,
+    group: &Group,
+    queue: &str,
+    messages: Vec<NewMessage>,
+    created: bool,
+) -> Result<u64, Status> {
+    let ledger = async || Ok::<_, Status>(shards::head(group, queue).await?.unwrap_or_default().state);
+    let mut head = ledger().await?;
+    if head.ledger.iter().any(|entry| entry.summary.queue == 0) {
+        settle(node, queue).await;
+        head = ledger().await?;
+    }
+    let (groups, mut by_shard) = (head.groups(), BTreeMap::<u32, Vec<NewMessage>>::new());
+    for message in messages {
+        by_shard.entry(owner(&groups, slot_of(&message.key))).or_default().push(message);
+    }
+    let puts = by_shard.into_iter().map(|(group, messages)| {
+        let id = head.ledger.iter().find(|entry| entry.group == group).map(|entry| entry.summary.queue);
+        async move {
+            let missing = || Status::unavailable(format!("shard {group} is not created yet; try again"));
+            put(node, (group, id.filter(|id| *id > 0).ok_or_else(missing)?), messages, created).await
+        }
+    });
+    let added = join_all(puts).await;
+    reopen(node, queue).await.map_err(failed)?;
+    added.into_iter().sum()
+}
+
+/// Returns how many seeds count as added.
+async fn put(
+    node: &ClusterNode,
+    (group, queue): JobId,
+    mut messages: Vec<NewMessage>,
+    created: bool,
+) -> Result<u64, Status> {
     let mut added = 0;
     while !messages.is_empty() {
         let batch = take_batch(&mut messages);
         let spans = dolomedes_crawl::observe::Enqueue::begin(&batch);
-        let put = Command::Put { queue: info.id, messages: batch };
-        let reply = submit(&group, put, None).await?;
+        let reply =
+            judge(node.submit(group, Command::Put { queue, messages: batch }).await.map_err(failed)?)?;
         let Reply::Put(statuses) = reply else { return Err(unexpected(&reply)) };
         spans.end(&statuses);
         for status in statuses {
@@ -75,7 +127,7 @@ pub(super) async fn add(
             }
         }
     }
-    Ok(v1::AddSeedsReply { created, added, known: (total - rejected.len()) as u64 - added, rejected })
+    Ok(added)
 }
 
 /// Builds one message per distinct valid seed.

@@ -8,7 +8,7 @@ use dolomedes_netproto::wire::{
     v1::{self, problems_client::ProblemsClient, records_client::RecordsClient},
 };
 use dolomedes_raft::cluster::worker::is_worker;
-use dolomedes_server::jobs::handover;
+use dolomedes_server::jobs::{handover, job_of};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
@@ -79,7 +79,7 @@ impl Plan {
     }
 
     fn effect(&self, part: &v1::JobPart) -> String {
-        let job = self.jobs.iter().find(|job| job.name == part.job);
+        let job = self.jobs.iter().find(|job| job.name == job_of(&part.job));
         let options: Value = job.and_then(|job| serde_json::from_str(&job.options).ok()).unwrap_or_default();
         let (remote, rest) = (job.is_some_and(has_remote_sinks), undelivered(part));
         let has_budget = ["max-pages", "max-bytes", "max-pages-per-host", "max-bytes-per-host"]

@@ -323,6 +323,7 @@ impl Visitor {
             memory: (change.is_some() || partial.is_some()).then(|| memory.encode_to_vec().into()),
             answered: change.is_some() && !(tracking.may_lack_next_page && tracking.leads_to.is_none()),
             leads_to: tracking.leads_to.map(Into::into),
+            leads_to_slot: None,
             has_content,
             interval_ms: if leads_on { 0 } else { memory.interval_ms },
             rank: self.rules.rank(work.task.depth),

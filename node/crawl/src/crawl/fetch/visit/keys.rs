@@ -1,10 +1,6 @@
 //! Claims the keys of a page's items in the frontier, so that the job has one item for each key in a round.
 
-use dolomedes_raft::command::{
-    Extension,
-    item_keys::{ClaimKeys, KeyClaim, KeyVerdict, KeyVerdicts, MAX_CLAIMS},
-    rounds::SINCE,
-};
+use dolomedes_raft::command::item_keys::{ClaimKeys, KeyClaim, KeyVerdict, KeyVerdicts, MAX_CLAIMS};
 use dolomedes_sink::items::{Held, Output};
 
 use super::{Visited, Visitor, changes::Tracking};
@@ -34,8 +30,7 @@ impl Visitor {
         for claims in claims.chunks(MAX_CLAIMS) {
             let claim =
                 ClaimKeys { queue: self.queue, owner: Some(owner.into()), round, claims: claims.to_vec() };
-            let reply =
-                self.frontier.submit(Extension::ClaimKeys(claim).to_command(SINCE).ok()?).await.ok()?;
+            let reply = self.frontier.claim_keys(claim).await?;
             verdicts.extend(KeyVerdicts::of(&reply).filter(|it| it.verdicts.len() == claims.len())?.verdicts);
         }
         Some(verdicts)

@@ -1,0 +1,41 @@
+//! What makes [shards](crate::command::shards) act as one queue. The *coordinator* copies the head's settings to them, divides
+//! its budgets and detects the end. The *forwarder* empties an outbox. Neither has state that matters, so any number of them
+//! may run at once, and may stop at any point.
+
+mod budget;
+mod coordinator;
+mod forwarder;
+
+use std::collections::BTreeSet;
+
+pub use self::{coordinator::coordinate, forwarder::forward};
+use crate::{
+    command::{
+        QueueId, Reply,
+        shards::{Action, Query, Report},
+    },
+    machine::read::Outbox,
+};
+
+/// Access to the groups. Each call may fail, and a command that has failed may still be applied.
+pub trait Groups: Sync {
+    /// Submits an action for the queue `name` of the head with the id `head` to the leader of `group`.
+    fn apply(
+        &self,
+        group: u32,
+        name: &str,
+        head: QueueId,
+        action: Action,
+    ) -> impl Future<Output = Option<Reply>> + Send;
+
+    /// A linearizable read.
+    fn report(&self, group: u32, query: Query) -> impl Future<Output = Option<Report>> + Send;
+
+    /// See [`State::outbox`](crate::machine::read::State::outbox).
+    fn outbox(
+        &self,
+        group: u32,
+        name: &str,
+        excluded: &BTreeSet<u32>,
+    ) -> impl Future<Output = Option<Outbox>> + Send;
+}
