@@ -16,6 +16,10 @@ use crate::{
 };
 
 const MAGIC: &[u8; 8] = b"DOLOMEID";
+/// The file with the number of the last group, if the cluster has added any.
+#[doc(hidden)]
+pub const GROUPS_FILE: &str = "GROUPS";
+
 /// The format version of the directory, its rows and the identity file. Format 1 predates the first release and is not
 /// supported.
 const FORMAT: u32 = 2;
@@ -198,6 +202,7 @@ impl DataDir {
             }
         }
         remove_file(&self.part_file())?;
+        remove_file(&self.path.join(GROUPS_FILE))?;
         remove_file(&self.floor())?;
         remove_file(&self.identity_file())?;
         file::sync_dir(&self.path)

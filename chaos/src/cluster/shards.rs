@@ -117,7 +117,7 @@ async fn keep_going(world: Arc<World>, head_group: u32, name: &'static str) {
         for &group in world.layout.crawl_groups() {
             for access in leaders(group).filter_map(access) {
                 let key = (access.incarnation, group);
-                let start = || tasks.spawn(async move { match forward(&access, group, name).await {} });
+                let start = || tasks.spawn(async move { match forward(&access, group, name, drop).await {} });
                 forwarders.insert(key, before.remove(&key).unwrap_or_else(start));
             }
         }
@@ -170,6 +170,7 @@ impl Groups for Access {
             }
             _ => None,
         };
+        let success = if matches!(action, Action::Deliver(_)) { Reply::Redriven(0) } else { Reply::Done };
         let command = action.to_command(name, head);
         if is_assumed || client.rng.u8(..16) == 0 {
             let delay = if is_assumed { 0 } else { client.rng.u64(..MAX_REPEAT_DELAY_MS) };
@@ -179,9 +180,9 @@ impl Groups for Access {
                 late.submit(&command).await
             });
         }
-        let reply = if is_assumed { Reply::Done } else { client.submit(&command).await? };
+        let reply = if is_assumed { success } else { client.submit(&command).await? };
         if let Some((applied, refused)) = counter {
-            self.world.count(if reply == Reply::Done { applied } else { refused }, 1);
+            self.world.count(if matches!(reply, Reply::Refused(_)) { refused } else { applied }, 1);
         }
         Some(reply)
     }

@@ -94,6 +94,12 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
             let parts =
                 if local { client.take_local_snapshot().await? } else { client.take_snapshot().await? };
             let saved = save(&store, parts, keep).await?;
+            if local {
+                eprintln!(
+                    "warning: the groups were not copied at one moment; a restored job with shards can lack links, unless it fetches \
+                     all its pages again"
+                );
+            }
             let output = if json {
                 let mut output = as_json(&saved.name, &saved.manifest);
                 output["removed"] = saved.removed.into();

@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
-use dolomedes_storage::{Error, Result, file};
+use dolomedes_storage::{Error, Result, directory::GROUPS_FILE, file};
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use tokio::{runtime::Handle, sync::watch};
 
@@ -24,12 +24,9 @@ use crate::{
     machine::limits::GROUPS,
 };
 
-/// The file with the number of the last group, if any was added.
-const FILE: &str = "GROUPS";
-
 /// The last group of the node in `dir`, whose cluster began with `initial` queue groups.
 pub(super) fn load_last(dir: &Path, initial: u32) -> Result<u32> {
-    let path = dir.join(FILE);
+    let path = dir.join(GROUPS_FILE);
     let text = match std::fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(initial),
@@ -40,7 +37,7 @@ pub(super) fn load_last(dir: &Path, initial: u32) -> Result<u32> {
 }
 
 pub(super) fn save_last(dir: &Path, last: u32) -> Result<()> {
-    file::replace(&dir.join(FILE), format!("{last}\n").as_bytes())
+    file::replace(&dir.join(GROUPS_FILE), format!("{last}\n").as_bytes())
 }
 
 /// The open groups, numbered from 0.

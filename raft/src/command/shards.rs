@@ -79,7 +79,8 @@ pub enum Action {
     /// Tells a shard that it has its initial messages. Until then it is busy, and takes no deliveries.
     #[prost(message, tag = "7")]
     Seeded(()),
-    /// Applies batches from another shard's outbox, each once.
+    /// Applies batches from another shard's outbox, each once. → [`Reply::Redriven`](super::Reply::Redriven), with the number of
+    /// new messages
     #[prost(message, tag = "8")]
     Deliver(Delivery),
     /// Deletes batches from a shard's outbox.
@@ -288,6 +289,9 @@ pub struct Summary {
     /// The size of its outbox.
     #[prost(uint64, tag = "15")]
     pub outbox_bytes: u64,
+    /// Whether it could lease a message now if it had a grant.
+    #[prost(bool, tag = "16")]
+    pub is_due: bool,
 }
 
 /// In the stored order.

@@ -91,14 +91,18 @@ impl ApplyContext<'_, '_> {
             return refuse("the shard cannot take these batches yet");
         };
         let peer = shard.peers.entry(*from).or_default();
-        let received = peer.received;
+        let (received, mut accepted) = (peer.received, 0);
         peer.received = batches.last().map_or(received, |last| last.sequence.max(received));
         for batch in batches.iter().filter(|batch| batch.sequence > received) {
-            self.put(id, &batch.messages.iter().map(NewMessage::from).collect::<Vec<_>>())?;
+            if let Reply::Put(statuses) =
+                self.put(id, &batch.messages.iter().map(NewMessage::from).collect::<Vec<_>>())?
+            {
+                accepted += statuses.iter().filter(|status| **status == PutStatus::Accepted).count() as u64;
+            }
             self.retain_target(id, batch.retained.map(|target| (target, None)))?;
             self.release_target(id, batch.released.map(|target| (target, None)))?;
         }
-        Ok(Reply::Done)
+        Ok(Reply::Redriven(accepted))
     }
 
     pub(super) fn acknowledge(&mut self, id: QueueId, acknowledged: &Acknowledged) -> Result<Reply> {

@@ -17,7 +17,7 @@ pub(super) struct Account {
     pub reserved: u64,
     /// What it has charged or leased; `None` unless it has confirmed `grant`.
     pub used: Option<u64>,
-    /// Messages that wait for a lease.
+    /// Messages that wait for a lease; 0 while all its keys are held.
     pub backlog: u64,
 }
 

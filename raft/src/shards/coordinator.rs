@@ -122,7 +122,7 @@ fn divide_budgets(head: &mut Head, config: &QueueConfig) {
                 grant: *part(&mut { entry.grant }),
                 reserved: *part(&mut { entry.reserved }),
                 used: confirmed(entry, head.revision).map(used),
-                backlog: entry.summary.counters().ready.saturating_add(entry.summary.counters().delayed),
+                backlog: if entry.summary.is_due { entry.summary.counters().ready } else { 0 },
             };
             let mut accounts: Vec<Account> = head.ledger.iter().map(account).collect();
             divide(budget, &mut accounts);

@@ -20,8 +20,9 @@ const PAUSE: Duration = Duration::from_millis(150);
 const PAUSE_PER_DELIVERY: Duration = Duration::from_millis(50);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Forwards the batches of the shard of `head` in `group`, until it is dropped.
-pub async fn forward(groups: &impl Groups, group: u32, head: &str) -> Infallible {
+/// Forwards the batches of the shard of `head` in `group`, until it is dropped. `on_new` gets the number of messages that
+/// were new to a receiver.
+pub async fn forward(groups: &impl Groups, group: u32, head: &str, on_new: fn(u64)) -> Infallible {
     let name = shard_name(head, group);
     let (mut sending, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
     let mut head_id = 0;
@@ -41,13 +42,13 @@ pub async fn forward(groups: &impl Groups, group: u32, head: &str) -> Infallible
             until += PAUSE_PER_DELIVERY;
             busy.insert(to);
             sending.push(async move {
-                let is_applied =
-                    groups.apply(to, &shard_name(head, to), head_id, Action::Deliver(delivery)).await
-                        == Some(Reply::Done);
-                if !is_applied {
+                let reply = groups.apply(to, &shard_name(head, to), head_id, Action::Deliver(delivery)).await;
+                let Some(Reply::Redriven(accepted)) = reply else {
                     sleep(RETRY_DELAY).await;
-                }
-                (to, last.filter(|_| is_applied), is_applied && is_full)
+                    return (to, None, false);
+                };
+                on_new(accepted);
+                (to, last, is_full)
             });
         }
         let (mut acknowledged, mut has_more) = (Acknowledged::default(), false);

@@ -233,7 +233,10 @@ fn check_queue(queue: &QueueInfo, keys: &[KeyInfo], tables: &Tables) {
     });
     assert_eq!(scheduled, waiting, "keys in the schedule");
     assert_eq!(tables.count(SCHEDULE), waiting.len() as u64, "a key is in the schedule twice");
-    assert_eq!(queue.waiting_keys, waiting.len() as u64);
+    // The missing seeds of a shard count as a key.
+    assert!(
+        queue.waiting_keys == waiting.len() as u64 || queue.name.contains('#') && queue.waiting_keys == 1
+    );
 
     let leases = || keys.iter().filter_map(|key| key.lease.as_ref());
     let ends: BTreeSet<_> = leases().map(|lease| (lease.expires_at, lease.key.clone())).collect();

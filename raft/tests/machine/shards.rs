@@ -123,7 +123,7 @@ fn a_reference_from_another_shard_counts_once_however_often_it_is_delivered() {
     job.run("put job/q#1 ONE/x#1 TWO/target#2?round:0");
     job.visit("job/q#1", 1, "of:1,memory:m,to:2,slot:1");
     let (delivery, _) = job.run("shards job/q#2 deliver 1");
-    assert_eq!(job.repeat(delivery), Reply::Done);
+    assert_eq!(job.repeat(delivery), Reply::Redriven(0));
     job.run("shards job/q#1 acknowledge 2");
     job.visit("job/q#2", 2, "memory:t");
 

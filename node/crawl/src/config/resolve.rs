@@ -95,6 +95,11 @@ pub fn job(
     };
     let render =
         RenderConfig::resolve(&options.rendering, options.screenshot, version.as_ref().map(|it| &it.rules))?;
+    let run = RunConfig::resolve(options)?;
+    ensure!(
+        shards <= run.concurrency,
+        "each shard needs a request of its own; raise --concurrency to {shards}"
+    );
     Ok(CrawlConfig {
         data_dir,
         fresh: false,
@@ -105,7 +110,7 @@ pub fn job(
         seed_file: None,
         job: JobSpec::new(seeds, options, render.is_enabled, out),
         render,
-        run: RunConfig::resolve(options)?,
+        run,
         network: network(&options.network)?,
         output: OutputConfig { json: false, quiet: true, hosts: false },
     })

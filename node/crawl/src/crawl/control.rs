@@ -5,7 +5,7 @@ use std::{
     fmt,
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
 
@@ -16,8 +16,8 @@ pub struct Control {
     /// Not stored, so that running the command again always crawls.
     paused: AtomicBool,
     requeued: AtomicBool,
-    /// The bits of the fraction of `--concurrency` that other shards on this node use.
-    yielded: AtomicU64,
+    /// See [`Self::set_portion`].
+    portion: Mutex<Option<(f64, usize)>>,
     frontier: Mutex<Option<(Group, QueueId)>>,
 }
 
@@ -53,13 +53,14 @@ impl Control {
         self.requeued.swap(false, Relaxed)
     }
 
-    /// Limits the crawl of a shard to a fraction of `--concurrency`.
-    pub fn set_portion(&self, portion: f64) {
-        self.yielded.store((1.0 - portion).to_bits(), Relaxed);
+    /// Limits the crawl of a shard to one request, and a fraction of the `--concurrency` that is left when it and the `others` on
+    /// this node each have one.
+    pub fn set_portion(&self, fraction: f64, others: usize) {
+        *self.portion.lock().unwrap_or_else(PoisonError::into_inner) = Some((fraction, others));
     }
 
-    pub(super) fn portion(&self) -> f64 {
-        1.0 - f64::from_bits(self.yielded.load(Relaxed))
+    pub(super) fn portion(&self) -> Option<(f64, usize)> {
+        *self.portion.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn slot(&self) -> MutexGuard<'_, Option<(Group, QueueId)>> {

@@ -145,6 +145,7 @@ impl Run {
     async fn until_end(&mut self) -> anyhow::Result<End> {
         let mut housekeeping = tokio::time::interval(HOUSEKEEPING);
         housekeeping.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        self.driver.scheduler.set_portion(self.driver.watch.control().portion());
         if self.driver.stop.is_cancelled() {
             self.begin_stop();
         }
@@ -182,7 +183,6 @@ impl Run {
     /// Does all work that needs no waiting.
     fn advance(&mut self) -> anyhow::Result<()> {
         let now = self.driver.clock.now_ms();
-        self.driver.scheduler.set_portion(self.driver.watch.control().portion());
         while let Some(result) = self.backlog.pop_front() {
             if let Err(error) = self.driver.finisher.try_send(result) {
                 match error {
@@ -406,6 +406,7 @@ impl Run {
     fn housekeep(&mut self, due: Instant) {
         let now = self.driver.clock.now_ms();
         let lag_ms = u64::try_from(due.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.driver.scheduler.set_portion(self.driver.watch.control().portion());
         let before = self.driver.scheduler.slots();
         self.driver.scheduler.review(lag_ms, now);
         let slots = self.driver.scheduler.slots();

@@ -101,7 +101,7 @@ pub(crate) fn saw_url(url: &Url) {
 }
 
 /// Counts links that the frontier has accepted.
-pub(crate) fn count_new_links(links: u64) {
+pub fn count_new_links(links: u64) {
     if let Some(instruments) = instruments() {
         instruments.new_links.add(links, &[]);
     }

@@ -13,9 +13,9 @@ use dolomedes_options::redact;
 use dolomedes_raft::{
     command::{
         QueueState,
-        shards::{Query, split_name},
+        shards::{LedgerEntry, Query, split_name},
     },
-    machine::read::QueueInfo,
+    machine::{limits::QUEUES, read::QueueInfo},
 };
 use dolomedes_telemetry::metrics::sampler::{Sampler, Samples};
 use futures_util::future::join_all;
@@ -119,12 +119,22 @@ impl ProblemService {
         let heads = listing.iter().filter(|job| job.is_head() && job.state == QueueState::Running);
         let problems = heads.map(|job| async {
             let head = self.api.node.shard_report(group, Query::of(&job.name)).await.ok()?.head?.state;
-            let lost: Vec<_> =
-                head.ledger.iter().filter(|it| it.is_unavailable).map(|it| it.group.to_string()).collect();
-            (!lost.is_empty()).then(|| v1::Problem {
+            let list = |is_wanted: fn(&LedgerEntry) -> bool| {
+                let groups: Vec<_> =
+                    head.ledger.iter().filter(|it| is_wanted(it)).map(|it| it.group.to_string()).collect();
+                (!groups.is_empty()).then(|| groups.join(", "))
+            };
+            let lost =
+                list(|it| it.is_unavailable).map(|groups| format!("no leader answers in group {groups}"));
+            // All shards are created at once.
+            let refused = list(|it| it.summary.queue > 0).and(list(|it| it.summary.queue == 0));
+            let refused = refused.map(|groups| {
+                format!("group {groups} has not created its shard; if it has {QUEUES} queues, drop one")
+            });
+            lost.or(refused).map(|cause| v1::Problem {
                 kind: SHARD.to_owned(),
                 job: job.name.trim_start_matches(PREFIX).to_owned(),
-                cause: format!("no leader answers in group {}", lost.join(", ")),
+                cause,
                 ..Default::default()
             })
         });

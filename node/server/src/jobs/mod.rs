@@ -53,9 +53,9 @@ pub use self::{
 
 /// Polling interval of the job list.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Jobs that a node works on at once; further ones wait for one of them to end.
+/// Jobs that a node crawls at once, and parts of ended jobs that it delivers. Further ones wait.
 const MAX_RUNNING: usize = 64;
-/// Jobs whose log and statistics stay in memory.
+/// Runs of jobs and shards whose log and statistics stay in memory.
 const MAX_REMEMBERED: usize = 1_024;
 /// Delay before a failed run is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -121,6 +121,13 @@ struct Entry {
 }
 
 impl Entry {
+    /// Frees the log and statistics. The entry stays, or the next poll would open the part again.
+    fn forget_runs(&mut self) {
+        let watch =
+            shards::shard_of(&self.name).map_or_else(Watch::default, |shard| Watch::of_shard(shard, None));
+        (self.log, self.watch, self.last_sinks) = (Arc::default(), Arc::new(watch), None);
+    }
+
     /// Whether every record is in every sink, and no more are coming.
     fn is_done(&self) -> bool {
         self.ended_cleanly && self.working.is_none() && !self.in_transit
@@ -224,12 +231,10 @@ impl Jobs {
 
     /// The entry of a part, which is added if it is new.
     fn entry<'a>(&self, table: &'a mut BTreeMap<Part, Entry>, name: &str, part: Part) -> &'a mut Entry {
-        if !table.contains_key(&part) && table.len() >= MAX_REMEMBERED {
-            table.retain(|part, entry| !self.is_own(*part) || !entry.is_done());
-        }
         let shard = shards::shard_of(name);
         let is_sibling =
             |entry: &&Entry| shards::shard_of(&entry.name).is_some() && job_of(&entry.name) == job_of(name);
+        // An entry that exists finds itself here.
         let sibling = table.range(Part::all_of(part.job)).next().map(|(_, entry)| entry);
         let sibling = sibling.or_else(|| shard.and_then(|_| table.values().find(is_sibling)));
         let sibling = sibling.map(|entry| (entry.log.clone(), entry.watch.clone()));
@@ -261,9 +266,12 @@ impl Jobs {
         if !crawls && table.get(&part).is_some_and(Entry::is_done) {
             return;
         }
-        // The shards of a job count once, because they end only together.
+        // The shards of a job crawl together, because they end only together.
         let at_work = table.values().filter(|entry| entry.working.is_some()).map(|entry| job_of(&entry.name));
-        let at_work = at_work.filter(|job| *job != job_of(name)).collect::<BTreeSet<_>>().len();
+        let at_work = match crawls {
+            true => at_work.filter(|job| *job != job_of(name)).collect::<BTreeSet<_>>().len(),
+            false => table.values().filter(|entry| entry.working.is_some() && entry.job_has_ended).count(),
+        };
         let entry = self.entry(&mut table, name, part);
         entry.job_has_ended = !matches!(info.state, QueueState::Running | QueueState::Paused);
         let settled = info.counters.done + info.counters.dead;
@@ -295,7 +303,7 @@ impl Jobs {
         }
         let watch = Arc::new(Watch::new(entry.log.clone()).continuing(&entry.watch));
         if shard.is_some() {
-            watch.control().set_portion(0.0);
+            watch.control().set_portion(0.0, 0);
         }
         entry.last_sinks = Some((Instant::now(), entry.watch.sinks()));
         entry.watch = watch.clone();
@@ -329,6 +337,9 @@ impl Jobs {
             }
         });
         entry.working = Some(RunningJob { stop, task });
+        if table.values().filter(|entry| entry.last_sinks.is_some()).count() > MAX_REMEMBERED {
+            table.values_mut().filter(|entry| entry.is_done()).for_each(Entry::forget_runs);
+        }
     }
 
     /// Records the result of a finished run.

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_crawl::crawl::ShardOf;
+use dolomedes_crawl::{crawl::ShardOf, observe::count_new_links};
 use dolomedes_raft::{
     cluster::ClusterNode,
     command::{
@@ -208,7 +208,7 @@ impl Jobs {
         let may_have_batches = matches!(info.state, QueueState::Running | QueueState::Paused);
         keep(&mut shard.forwarder, leads && may_have_batches, || {
             let (node, head) = (self.node.clone(), head.to_owned());
-            async move { match forward(&*node, group, &head).await {} }
+            async move { match forward(&*node, group, &head, count_new_links).await {} }
         });
     }
 
@@ -238,7 +238,9 @@ impl Jobs {
         }
         for runs in jobs.values() {
             let all: f64 = runs.iter().map(|(_, hosts)| hosts).sum();
-            runs.iter().for_each(|(entry, hosts)| entry.watch.control().set_portion(hosts / all.max(1.0)));
+            runs.iter().for_each(|(entry, hosts)| {
+                entry.watch.control().set_portion(hosts / all.max(1.0), runs.len() - 1)
+            });
         }
     }
 

@@ -72,7 +72,10 @@ impl SinkConfig {
                 spec.identity = spec.name.clone();
             }
         }
-        Ok(Self { specs, spool_bytes: options.spool_size })
+        // A node may crawl all shards, each with a spool.
+        let whole = options.spool_size.unwrap_or(dolomedes_storage::spool::SpoolOptions::default().max_bytes);
+        let of_shard = options.shards.filter(|shards| *shards > 1).map(|shards| whole / u64::from(shards));
+        Ok(Self { specs, spool_bytes: of_shard.or(options.spool_size) })
     }
 
     #[doc(hidden)]

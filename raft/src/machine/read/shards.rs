@@ -53,7 +53,7 @@ pub(super) fn rounds_of(queue: Queue) -> Option<Rounds> {
     Some(Rounds { past_results: head.total(|shard| shard.past_results), units_before, ..rounds })
 }
 
-fn summary(id: QueueId, queue: &Queue) -> Option<Summary> {
+fn summary(id: QueueId, queue: &Queue, has_due_key: bool) -> Option<Summary> {
     let (shard, rounds, (units, bytes)) = (queue.shard.as_ref()?, queue.rounds.as_ref()?, queue.spent());
     Some(Summary {
         queue: id,
@@ -71,6 +71,7 @@ fn summary(id: QueueId, queue: &Queue) -> Option<Summary> {
         round: rounds.round,
         refreshes: rounds.refreshes,
         outbox_bytes: shard.outbox_bytes(),
+        is_due: has_due_key || queue.expiry.count > 0,
     })
 }
 
@@ -85,7 +86,13 @@ impl State<'_> {
     pub fn shard_report(&self, query: &Query, now: LogTime) -> Result<Report> {
         let Some((id, queue)) = self.queue_record(&query.name)? else { return Ok(Report::default()) };
         let found = query.find.map(|fingerprint| self.find_ended(id, fingerprint.into())).transpose()?;
-        let (shard, found) = (summary(id, &queue), found.flatten().map(|(_, payload)| payload));
+        let due = self.list(
+            self.tables.times(Table::Schedule, id, queue.schedule.from.min(now), now),
+            1,
+            |_, _| Ok(()),
+        )?;
+        let (shard, found) =
+            (summary(id, &queue, !due.is_empty()), found.flatten().map(|(_, payload)| payload));
         let Some((head, rounds)) = queue.head.zip(queue.rounds) else {
             return Ok(Report {
                 head: None,

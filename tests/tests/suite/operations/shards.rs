@@ -93,8 +93,9 @@ fn each_page_reaches_every_output_once_through_kills_removals_and_a_restore() {
     assert_eq!(ok(&cluster, "job list").stdout.lines().count(), 1);
 
     // In small steps, so that cursors point into the parts.
-    let (client, mut cursor, mut lines) = (cluster.client(TIMEOUT), String::new(), 0);
+    let (mut cursor, mut lines) = (String::new(), 0);
     block_on(async {
+        let client = cluster.client(TIMEOUT);
         loop {
             let request = &v1::ReadResultsRequest { name: "a".into(), kind: 0, cursor: cursor.clone() };
             let call = |connection| async move {
@@ -185,8 +186,9 @@ fn seeds_dead_letters_and_redrives_span_the_shards() {
     );
     assert_eq!(ok(&cluster, "job wait a --json").number("dead"), 20);
 
-    let (client, mut letters) = (cluster.client(TIMEOUT), Vec::<v1::DeadLetter>::new());
+    let mut letters = Vec::<v1::DeadLetter>::new();
     block_on(async {
+        let client = cluster.client(TIMEOUT);
         loop {
             let request = &v1::DeadRequest {
                 queue: "job/a".into(),
@@ -270,6 +272,18 @@ fn item_keys_and_redirect_targets_hold_across_shards_and_rounds() {
 }
 
 #[test]
+fn the_last_pages_of_a_budget_do_not_wait_for_a_blocked_host() {
+    let (cluster, forest) = (Cluster::start(1), Forest::start(8, 15));
+    forest.site.hosts_under(".blocked", |_: &Request| Reply::status(429).header("Retry-After", "3000"));
+    let blocked: Vec<String> =
+        (0..500).map(|page| forest.site.url("a.blocked", &format!("/{page}"))).collect();
+    let options = "--shards 4 --max-pages 37 --delay 0 --resolve *.blocked=127.0.0.1 --wait --json";
+    let shown =
+        ok(&cluster, &format!("job submit --name a {options} {} {}", forest.job(), blocked.join(" ")));
+    assert_eq!(shown.number("pages"), 37);
+}
+
+#[test]
 fn impossible_shards_are_refused_with_a_remedy() {
     let cluster = Cluster::start(1);
     let submit = format!("job submit --name a {LOCAL} --seed http://a.test:1/");
@@ -277,6 +291,7 @@ fn impossible_shards_are_refused_with_a_remedy() {
         (format!("{submit} --shards 5"), 1, "cluster placement --groups 5"),
         (format!("{submit} --shards 0"), 2, "1 to 64"),
         (format!("{submit} --shards 2 --politeness-by domain"), 2, "leave out --shards or --politeness-by"),
+        (format!("{submit} --shards 4 --concurrency 3"), 2, "--concurrency"),
         ("job pause a#1".to_owned(), 1, "change the job `a`"),
         ("cluster placement --groups 3".to_owned(), 1, "has 4 queue groups"),
     ] {

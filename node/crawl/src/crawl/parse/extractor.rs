@@ -219,8 +219,14 @@ impl Extractor {
                     "they need a browser; start the crawl again, or submit a new job with them"
                 );
                 if !new.rules.start().eq(old.rules.start()) {
-                    let text =
-                        "a changed `start` takes effect when the crawl or node starts again".to_owned();
+                    let text = match self.watch.shard {
+                        None => {
+                            "a changed `start` takes effect when the crawl or node starts again".to_owned()
+                        }
+                        Some(_) => {
+                            "a changed `start` takes effect after `job pause` and `job resume`".to_owned()
+                        }
+                    };
                     self.watch.warn("rules", &self.job, self.clock.now_ms(), text);
                 }
                 self.install(new)

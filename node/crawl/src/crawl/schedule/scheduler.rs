@@ -186,10 +186,11 @@ impl HostScheduler {
         self.share.as_ref().map_or(usize::MAX, part).min(self.ceiling).clamp(1, self.limit.now())
     }
 
-    /// Limits the requests in flight to a fraction of the configured concurrency, but at least one.
-    pub(crate) fn set_portion(&mut self, portion: f64) {
-        // The addend only absorbs rounding errors.
-        self.ceiling = (self.limits.concurrency as f64 * portion + 1e-6) as usize;
+    /// See [`Control::set_portion`](crate::crawl::control::Control::set_portion).
+    pub(crate) fn set_portion(&mut self, portion: Option<(f64, usize)>) {
+        let spare = |others: usize| self.limits.concurrency.saturating_sub(others + 1) as f64;
+        self.ceiling =
+            portion.map_or(usize::MAX, |(fraction, others)| 1 + (spare(others) * fraction) as usize);
     }
 
     /// This node's load-balancing weight, in percent.
