@@ -1,6 +1,7 @@
 //! Built requests, keys and downloads, together with recrawls, redirects, sitemaps and limits.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use dolomedes_tests::process::Job;
 use dolomedes_tests::site::{Reply, Request, Site};
@@ -74,6 +75,29 @@ fn a_recrawl_compares_items_by_key_across_pages() {
             ("a=1 b=1 c=2|d=1|f=2", "new:d1 new:f2"),
         ],
     );
+}
+
+#[test]
+fn a_key_that_moves_to_a_slow_page_is_new_after_it_is_gone() {
+    let (site, has_moved) = (Site::start(), Arc::new(Mutex::new(false)));
+    let shown = has_moved.clone();
+    site.hosts_under(".test", move |request: &Request| {
+        let (item, nothing) = (Reply::html("<li><b>x</b>"), Reply::html("<p>none"));
+        match (&*request.host, request.path_only(), *shown.lock().unwrap()) {
+            ("a.test", "/", _) => Reply::redirect(302, "/old").after(Duration::from_millis(200)),
+            ("a.test", "/old", false) => item,
+            ("b.test", "/", true) => item.after(Duration::from_secs(4)),
+            _ => nothing,
+        }
+    });
+    let mut job = job(&site, "/", "rules: [{name: r, each: {css: li}, key: name, fields: {name: {css: b}}}]");
+    job.seed(site.url("b.test", "/")).flag("--only-changes").complete(DEADLINE);
+    *has_moved.lock().unwrap() = true;
+    job.flag("--refresh").complete(DEADLINE);
+    let mut lines = items(&job);
+    lines.sort_by_key(|line| line["fetched_at"].to_string());
+    let changes: Vec<_> = lines.iter().map(|line| &line["change"]).collect();
+    assert_eq!(changes, ["new", "gone", "new"], "{lines:?}");
 }
 
 #[test]

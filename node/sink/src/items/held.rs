@@ -115,6 +115,11 @@ impl Held {
         differs
     }
 
+    /// Replaces its `fetched_at`.
+    pub fn set_time(&mut self, time: String) {
+        self.fetched_at = time;
+    }
+
     /// The URL of the next file that it needs, and an id of that need.
     pub fn next_file(&self) -> Option<(&str, String)> {
         Some((&self.files.get(self.settled)?.url, format!("{} {}", self.id, self.settled)))

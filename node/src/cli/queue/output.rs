@@ -190,8 +190,19 @@ impl Format {
                 key(&letter.key),
                 letter.reason,
                 count(letter.attempts.into(), "attempt"),
-                String::from_utf8_lossy(&letter.payload)
+                String::from_utf8_lossy(&letter.payload).replace(char::is_control, " ")
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_letter_is_one_line_without_control_characters() {
+        let letter = v1::DeadLetter { payload: b"a\n\x1b[2Jb".to_vec().into(), ..v1::DeadLetter::default() };
+        assert!(Format::Text.dead(&letter).ends_with(": a  [2Jb"));
     }
 }

@@ -1,5 +1,6 @@
 //! Claims the keys of a page's items in the frontier, so that the job has one item for each key in a round.
 
+use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_raft::command::item_keys::{ClaimKeys, KeyClaim, KeyVerdict, KeyVerdicts, MAX_CLAIMS};
 use dolomedes_sink::items::{Held, Output};
 
@@ -58,6 +59,10 @@ impl Visitor {
                 }
                 Some(_) if !self.marks_changes(tracking) => true,
                 Some(verdict) => {
+                    // A page whose request began later may just have released the key. `new` must sort after its `gone`.
+                    if self.run.only_changes && verdict.previous.is_none() && tracking.round() > 0 {
+                        item.set_time(rfc3339_ms(self.clock.now_ms()));
+                    }
                     item.compare(verdict.previous.as_deref()) || !self.run.only_changes || is_unsure
                 }
             };
