@@ -91,6 +91,7 @@ fn a_key_that_moves_to_a_slow_page_is_new_after_it_is_gone() {
         }
     });
     let mut job = job(&site, "/", "rules: [{name: r, each: {css: li}, key: name, fields: {name: {css: b}}}]");
+    job.set("--first-byte-timeout", "30s").set("--total-timeout", "30s");
     job.seed(site.url("b.test", "/")).flag("--only-changes").complete(DEADLINE);
     *has_moved.lock().unwrap() = true;
     job.flag("--refresh").complete(DEADLINE);
