@@ -32,7 +32,7 @@ pub enum Scenario {
         #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(12..))]
         rate: u32,
         /// Length of each measurement
-        #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
+        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
         seconds: u64,
     },
 }
