@@ -287,7 +287,7 @@ async fn work_on(
                 || config.run.change_by.is_some()
                 || config.run.only_changes,
             options_hash,
-            failed_spellings: fetch::visit::FailedSpellings::default(),
+            repeats: fetch::visit::Repeats::default(),
             sign_ins: fetch::login::SignIns::default(),
             causes: fetch::preflight::Causes::new(),
             large_sitemaps: fetch::large_sitemaps::LargeSitemaps::new(config.network.max_body),

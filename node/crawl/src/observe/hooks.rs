@@ -63,7 +63,7 @@ pub(crate) fn attempt(job: &str, fingerprint: u128, work: &LeasedTask) -> Attemp
     let mut span = Span::child("http.request", SpanKind::Consumer, &traces::root_of(fingerprint));
     span.set("url.full", || work.task.url.clone());
     span.set("dolomedes.job", || job.to_owned());
-    span.set("dolomedes.attempt", || i64::from(work.attempt));
+    span.set("dolomedes.attempt", || i64::from(work.failures) + 1);
     Attempt(span)
 }
 

@@ -1,7 +1,8 @@
 //! Redirect chains that a browser completes, and seeds that have moved.
 
 use dolomedes_tests::process::Job;
-use dolomedes_tests::site::{Reply, Request, Site};
+use dolomedes_tests::site::{HANG, Reply, Request, Site};
+use dolomedes_tests::wait::eventually;
 
 use super::{assert_titles, leaf};
 use crate::mini::{DEADLINE, as_is, crawl};
@@ -134,6 +135,53 @@ fn pages_behind_a_cookie_check_are_fetched_once() {
         job.seed(site.url("a.test", "/")).complete(DEADLINE);
         assert_titles(&job.records(), ["/p1", "/p2", "/p3"]);
     }
+}
+
+#[test]
+fn a_restart_costs_no_page_its_cookie_check_and_counts_as_no_attempt() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| {
+        let cookie = format!("{}=1", &request.path[1..]);
+        match request.path.as_str() {
+            "/robots.txt" => Reply::not_found(),
+            _ if request.visit == 1 && request.header("cookie").is_none() => leaf(request).after(HANG),
+            _ if request.header("cookie").is_some_and(|sent| sent.contains(&cookie)) => leaf(request),
+            "/reload" => {
+                Reply::html("<title>Wait</title>").header("Refresh", "0").header("Set-Cookie", cookie)
+            }
+            path => Reply::redirect(302, path).header("Set-Cookie", cookie),
+        }
+    });
+    for path in ["/reload", "/redirect"] {
+        let mut job = Job::new(&site);
+        job.set("--first-byte-timeout", "90s").set("--total-timeout", "90s");
+        let running =
+            job.seed(site.url("a.test", path)).set("--max-attempts", "1").flag("--no-sitemaps").start();
+        eventually("the page is requested", DEADLINE, || {
+            (site.log().hits("a.test", path) > 0).then_some(()).ok_or(())
+        });
+        running.kill();
+        job.complete(DEADLINE);
+        let records = job.records().checked();
+        assert_titles(&records, [path]);
+        assert_eq!(records.at(&site.url("a.test", path)).0["attempt"], 1);
+    }
+}
+
+#[test]
+fn a_page_that_always_reloads_is_reloaded_once_even_after_a_failure() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| match request.visit {
+        1 => Reply::status(500),
+        visit => Reply::html(format!("<title>Visit {visit}</title>"))
+            .header("Refresh", "0")
+            .header("Set-Cookie", format!("n={visit}")),
+    });
+    let mut job = Job::new(&site);
+    job.seed(site.url("a.test", "/")).flag("--ignore-robots").flag("--no-sitemaps").complete(DEADLINE);
+    let records = job.records();
+    assert_titles(&records, ["Visit 3"]);
+    assert_eq!((site.log().len(), &records.all[0].0["attempt"]), (3, &2.into()));
 }
 
 #[test]

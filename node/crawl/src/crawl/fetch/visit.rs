@@ -8,6 +8,7 @@ mod listings;
 mod record;
 mod redirects;
 mod rendering;
+mod repeats;
 mod seed_warnings;
 mod spelling;
 
@@ -31,7 +32,7 @@ use dolomedes_sink::{
 use url::Url;
 
 use self::record::{Draft, describe};
-pub(crate) use self::{changes::options_hash, downloads::StoredFiles, spelling::FailedSpellings};
+pub(crate) use self::{changes::options_hash, downloads::StoredFiles, repeats::Repeats};
 use super::{
     cause::Cause,
     challenge,
@@ -134,7 +135,7 @@ pub(crate) struct Visitor {
     pub options_hash: u64,
     pub causes: Causes,
     pub sign_ins: SignIns,
-    pub failed_spellings: FailedSpellings,
+    pub repeats: Repeats,
     pub large_sitemaps: LargeSitemaps,
     /// See [`Cause::attempts`].
     pub nothing_reached: AtomicBool,
@@ -398,7 +399,10 @@ impl Visitor {
         } else {
             tokio::task::block_in_place(|| read(&response, &mut record.page))
         };
-        if reloads && work.attempt == 1 && response.headers.contains_key(http::header::SET_COOKIE) {
+        if reloads
+            && response.headers.contains_key(http::header::SET_COOKIE)
+            && self.repeats_with_cookie(work, &record)
+        {
             return Visited::again(0, "cookie".into(), true);
         }
         (record.tracking.leads_to, record.tracking.has_links, record.skips) = (leads_to, has_links, skips);

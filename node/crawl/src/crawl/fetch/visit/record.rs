@@ -39,7 +39,7 @@ impl Visitor {
         let (task, tracking) = (&work.task, self.tracking(work, revisit));
         let page = PageRecord {
             url: task.url.clone(),
-            attempt: work.attempt,
+            attempt: work.failures.saturating_add(1),
             depth: task.depth,
             hops: u32::try_from(task.via.len()).unwrap_or(u32::MAX),
             referrer: task.referrer_url().map(str::to_owned),

@@ -4,7 +4,11 @@ use dolomedes_netproto::fetch::{FetchFailure, Fetched};
 use dolomedes_sink::record::{SkipReason, UrlOutcome};
 use url::Url;
 
-use super::{Visited, Visitor, record::Draft};
+use super::{
+    Visited, Visitor,
+    record::Draft,
+    repeats::{Reason, Repeat},
+};
 use crate::crawl::{
     ErrorCode, LeasedTask,
     fetch::{
@@ -15,6 +19,12 @@ use crate::crawl::{
 };
 
 impl Visitor {
+    /// Whether a page that set a cookie and led to itself gets another request that does not count as an attempt.
+    pub(super) fn repeats_with_cookie(&self, work: &LeasedTask, record: &Draft) -> bool {
+        self.repeats
+            .allow(work, Repeat::new(Reason::Cookie, record.tracking.identity, record.tracking.round()))
+    }
+
     pub(super) fn redirect(
         &self,
         work: &LeasedTask,
@@ -64,7 +74,9 @@ impl Visitor {
         let last_attempt = work.failures + 1 >= self.run.max_attempts;
         match hop {
             // The usual cookie check: the same URL again, now with the cookie.
-            Hop::ToItself if cookies_changed && (!last_attempt || work.attempt == 1) => {
+            Hop::ToItself
+                if cookies_changed && (!last_attempt || self.repeats_with_cookie(work, &record)) =>
+            {
                 return Visited::again(0, "cookie".into(), last_attempt);
             }
             Hop::ToItself | Hop::Loop => {
