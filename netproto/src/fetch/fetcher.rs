@@ -27,7 +27,7 @@ use super::read::{Chunks, LARGE_BODIES, LargeBodyPermit, read_body};
 use super::send::Sending;
 use super::timings::Timings;
 use super::transport::Transport;
-use super::{redirect, tls};
+use super::{redirect, shortage, tls};
 
 /// Redirects followed when downloading an intermediate certificate.
 const MAX_ISSUER_REDIRECTS: usize = 2;
@@ -109,7 +109,7 @@ impl Fetcher {
 
     /// Sends one request. Redirects are not followed. The request is retried only if it fails before any
     /// response, in two cases: once if the server had closed a pooled connection (RFC 9112 9.3.1), and over
-    /// TCP if discovered HTTP/3 fails.
+    /// TCP if discovered HTTP/3 fails. If no file descriptor is free to connect, it waits for one, for up to the total deadline.
     ///
     /// Dropping the future cancels the exchange. A user name and password in the URL are not sent.
     ///
@@ -155,13 +155,21 @@ impl Fetcher {
         }
         let request = Outgoing { request, body };
 
-        let mut downloads = 0;
+        let (mut downloads, mut shortage_deadline) = (0, None);
         loop {
             let mut missing_issuer = None;
             let mut failure = match self.exchange(&request, sent, &mut missing_issuer).await {
                 Ok(fetched) => return Ok(fetched),
                 Err(failure) => failure,
             };
+            if shortage::explains(failure.kind) {
+                let deadline =
+                    *shortage_deadline.get_or_insert_with(|| Instant::now() + request.deadlines.total);
+                if shortage::ends_by(deadline).await {
+                    continue;
+                }
+                failure.message = format!("{}; {}", failure.message, shortage::ADVICE);
+            }
             let Some(url) = missing_issuer.filter(|_| downloads < intermediates::MAX_MISSING) else {
                 return Err(failure);
             };

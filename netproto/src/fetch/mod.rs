@@ -46,6 +46,7 @@ mod read;
 pub mod redirect;
 pub mod retry_after;
 mod send;
+mod shortage;
 mod static_names;
 mod timings;
 mod tls;

@@ -60,7 +60,12 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
     let signal = if stop.is_cancelled() { signalled.await.ok() } else { None };
     let summary = result?;
     print(
-        &FullSummary { summary: &summary, skips: watch.stats.skips(), shells: watch.stats.shells() },
+        &FullSummary {
+            summary: &summary,
+            skips: watch.stats.skips(),
+            shells: watch.stats.shells(),
+            over_host_budget: watch.stats.over_host_budget(),
+        },
         output.json,
         stdout_is_sink,
     )?;

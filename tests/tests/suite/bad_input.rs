@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dolomedes_tests::process::{self, Finished, Job};
-use dolomedes_tests::site::Site;
+use dolomedes_tests::site::{Reply, Request, Site};
 use dolomedes_tests::wait::eventually;
 
 use crate::mini::{self, DEADLINE};
@@ -334,6 +334,31 @@ fn a_full_disk_stops_the_crawl_and_loses_nothing() {
     let archive = dolomedes_tests::warc::read(&job.out()).unwrap();
     let violations = dolomedes_tests::warc::violations(&archive, &records);
     assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[test]
+fn requests_wait_while_no_file_descriptor_is_free() {
+    let site = Site::start();
+    site.host("a.test", |request: &Request| {
+        let links = (0..20).map(|page| format!("/{page}"));
+        Reply::page(&request.path, links).header("Connection", "close")
+    });
+    let mut job = Job::new(&site);
+    job.seed(site.url("a.test", "/")).set("--max-attempts", "1").set("--delay", "100");
+    let process = job.set("--total-timeout", "60s").start();
+    let limit = |soft: &str| {
+        let args = [format!("--nofile={soft}:"), format!("--pid={}", process.id())];
+        assert!(Command::new("prlimit").args(args).status().unwrap().success());
+    };
+    eventually("it crawls", DEADLINE, || (site.log().pages("a.test") >= 2).then_some(()).ok_or(()));
+    limit("3");
+    eventually("it waits", DEADLINE, || {
+        let stderr = process.stderr();
+        if stderr.contains("no file descriptor is free") { Ok(()) } else { Err(stderr) }
+    });
+    limit("1024");
+    assert_eq!(process.wait(DEADLINE).expect_code(0).number("dead"), 0);
+    assert_eq!(job.records().checked().pages().len(), 21);
 }
 
 #[test]

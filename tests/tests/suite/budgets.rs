@@ -68,6 +68,8 @@ fn each_host_has_its_own_budget() {
         *pages.entry(url::Url::parse(&url).unwrap().host_str().unwrap().to_owned()).or_default() += 1;
     }
     assert_eq!(pages.len(), 5);
+    let left = done.finished.number("urls") - done.records.all.len() as u64;
+    assert!(left > 0 && done.finished.number("over_host_budget") == left, "{}", done.finished.diagnostics());
     assert!(pages.values().all(|pages| *pages == 15), "{pages:?}");
 }
 

@@ -366,7 +366,15 @@ pub(super) async fn summarize(
     let failed_records = totals.of(Class::ErrorStatus) + totals.of(Class::Failed) + totals.of(Class::Refused);
     // A retried URL has more than one record, and only the last one counts.
     let rounds = recrawl::stored(frontier, queue)?.unwrap_or_default();
-    let superseded = totals.all().saturating_sub(counters.done + counters.dead + rounds.past_results);
+    let over_host_budget = match frontier {
+        Frontier::Embedded(group) => group.view(|reader, generation| {
+            State::new(reader, group.number(), generation).over_key_budget(queue)
+        })?,
+        Frontier::Cluster(_) => 0,
+    };
+    stats.over_host_budget.store(over_host_budget, std::sync::atomic::Ordering::Relaxed);
+    let results = counters.done + counters.dead.saturating_sub(over_host_budget) + rounds.past_results;
+    let superseded = totals.all().saturating_sub(results);
     let mut errors = stats.errors();
     if end == End::Finished && rounds.round > 0 && counters.units == rounds.units_before && counters.dead > 0
     {

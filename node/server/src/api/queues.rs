@@ -13,7 +13,7 @@ mod wakes;
 
 use dolomedes_netproto::wire::v1::{self, queues_client::QueuesClient, queues_server::Queues};
 use dolomedes_raft::{
-    command::{Command, QueueState, Reply},
+    command::{Command, QueueState, Reply, shards::split_name},
     group::Group,
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -24,6 +24,7 @@ use self::{
     rows::MAX_ROWS,
 };
 use super::{Api, MESSAGE_BYTES, jobs::shards, page::PAGE_BYTES, submit, unexpected};
+use crate::jobs::shards::reopen;
 
 pub(super) struct QueueService(pub(super) Api);
 
@@ -189,6 +190,9 @@ impl Queues for QueueService {
             let reply = submit(&group, command, request.operation).await?;
             let Reply::Redriven(redriven) = reply else { return Err(unexpected(&reply)) };
             wakes.wake(group.number(), queue);
+            if let Some((head, _)) = split_name(&request.queue).filter(|_| redriven > 0) {
+                reopen(&self.0.node, head).await.map_err(super::failed)?;
+            }
             Ok(v1::RedriveReply { redriven })
         };
         self.0.serve(group, request, here, forward!(redrive)).await

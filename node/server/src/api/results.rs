@@ -7,6 +7,7 @@ use dolomedes_netproto::wire::v1::{
     records_server::Records as _,
     results_client::ResultsClient,
     results_server::{Results, ResultsServer},
+    rounds_server::Rounds as _,
 };
 use dolomedes_raft::command::QueueState;
 use futures_util::future::join_all;
@@ -14,7 +15,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{
     Api, failed,
-    jobs::{no_job, queue_name},
+    jobs::{no_job, queue_name, rounds::RoundService},
     records::RecordService,
 };
 use crate::jobs::{
@@ -104,6 +105,11 @@ impl Results for ResultService {
         }
         // Or neither may.
         reply.is_final = reply.is_final && holders().await? == before;
+        if reply.is_final && missing > 0 && info.exhausted_keys > 0 {
+            let request = Request::new(v1::ShowRoundRequest { name: read.name.clone() });
+            let round = RoundService(self.0.api.clone()).show_round(request).await?.into_inner();
+            missing = missing.saturating_sub(round.over_host_budget.unwrap_or(info.counters.dead));
+        }
         reply.missing_records = if reply.is_final { missing } else { 0 };
         Ok(Response::new(reply))
     }

@@ -16,7 +16,7 @@ use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
 use self::files::Files;
-use super::sinks::has_remote_sinks;
+use super::{refresh, sinks::has_remote_sinks};
 use crate::cli::cluster::health;
 
 const PAGES: &str = "pages.jsonl";
@@ -35,8 +35,7 @@ pub(super) struct ExportCounts {
     files: usize,
     /// `None` without a quorum.
     job: Option<v1::Job>,
-    /// See [`v1::Round::past_results`].
-    past_results: u64,
+    round: v1::Round,
     /// The nodes that were left out, and why.
     missing: Vec<(u64, String)>,
 }
@@ -53,8 +52,10 @@ impl ExportCounts {
     fn missing_records(&self) -> u64 {
         let is_comparable = |job: &&v1::Job| !is_running(job) || !self.missing.is_empty();
         let counts = self.job.as_ref().filter(is_comparable).and_then(|job| job.counts);
-        counts
-            .map_or(0, |counts| (counts.done + counts.dead + self.past_results).saturating_sub(self.received))
+        counts.map_or(0, |counts| {
+            let failed = counts.dead.saturating_sub(self.round.over_host_budget.unwrap_or(counts.dead));
+            (counts.done + failed + self.round.past_results).saturating_sub(self.received)
+        })
     }
 
     /// Whether only `cluster remove --exported` can have taken records away. Otherwise their pages were fetched again.
@@ -115,11 +116,11 @@ pub(super) async fn download(
     partial: bool,
 ) -> anyhow::Result<ExportCounts> {
     let (mut job, nodes) = sources(client, name, partial).await?;
-    let past_results =
-        if job.is_some() { super::refresh::round(client, name).await?.past_results } else { 0 };
-    if past_results > 0 {
+    let mut round = if job.is_some() { refresh::round(client, name).await? } else { v1::Round::default() };
+    if round.past_results > 0 {
         // Read again, so that a URL that has just come due is not counted twice.
         job = Some(client.show_job(name).await?);
+        round.over_host_budget = refresh::round(client, name).await?.over_host_budget;
     }
     let holders = if job.is_some() { handed_over(client, name).await? } else { Vec::new() };
     let out = std::path::absolute(out).context("--out")?;
@@ -159,16 +160,8 @@ pub(super) async fn download(
         job.is_some() || records > 0,
         "the cluster has no quorum, and no node that is up has records of a job `{name}`"
     );
-    let mut counts = ExportCounts {
-        out,
-        records,
-        received,
-        bytes: 0,
-        files: files.lengths.len(),
-        job,
-        past_results,
-        missing,
-    };
+    let mut counts =
+        ExportCounts { out, records, received, bytes: 0, files: files.lengths.len(), job, round, missing };
     if let Some(shortfall) = counts.shortfall().filter(|_| !partial && !counts.is_waived()) {
         bail!("{shortfall}; pass --partial to export the rest");
     }

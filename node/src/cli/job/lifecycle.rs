@@ -132,10 +132,11 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
         !changes.is_empty(),
         Usage(anyhow!("nothing to update; pass one of --{}", UPDATABLE.map(|(name, _)| name).join(", --")))
     );
-    let job = args.to.client()?.update_job(&args.name, json!(changes).to_string()).await;
+    let client = args.to.client()?;
+    let job = client.update_job(&args.name, json!(changes).to_string()).await;
     let job = job.map_err(outdated::explain("job update"))?;
     if args.json {
-        return say(&show::json(&show::JobView::of(job, &[])).to_string());
+        return say(&show::json(&show::JobView::of(&client, job, &[]).await).to_string());
     }
     let mut text = format!("job {} is updated; {}", job.name, condition(&job));
     let affects_requests =

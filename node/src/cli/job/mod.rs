@@ -158,11 +158,7 @@ pub(super) fn run(args: JobArgs) -> anyhow::Result<Exit> {
 async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
     match command {
         JobCommand::Submit(args) => submit(*args).await,
-        JobCommand::List { to, json } => {
-            let client = to.client()?;
-            let jobs = client.list_jobs().await?;
-            say(&show::list(jobs, &problems::fetch(&client).await.problems, json)?)
-        }
+        JobCommand::List { to, json } => say(&show::list(&to.client()?, json).await?),
         JobCommand::Show { to, name, json } => {
             let client = to.client()?;
             let shown = show::fetch_status(&client, &name).await?;
@@ -276,7 +272,7 @@ async fn wait(
     let unsuccessful =
         job.state() != v1::JobState::Finished || job.counts.is_some_and(|counts| counts.pages == 0);
     let report = if unsuccessful { problems::fetch(client).await } else { v1::ProblemReport::default() };
-    let shown = show::JobView { nodes, ..show::JobView::of(job, &report.problems) };
+    let shown = show::JobView { nodes, ..show::JobView::of(client, job, &report.problems).await };
     say(&if json { with_upload(show::json(&shown), upload) } else { show::text(&shown) })?;
     let finished = shown.job.state() == v1::JobState::Finished;
     let counts = shown.job.counts.unwrap_or_default();

@@ -56,7 +56,7 @@ pub(super) async fn round(client: &Client, name: &str) -> anyhow::Result<v1::Rou
     };
     match client.with_members(call).await {
         Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => {
-            Ok(v1::Round::default())
+            Ok(v1::Round { over_host_budget: Some(0), ..v1::Round::default() })
         }
         reply => Ok(reply?.into_inner()),
     }

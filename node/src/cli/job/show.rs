@@ -5,10 +5,11 @@ use std::{fmt::Write as _, time::Duration};
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_server::health::problems::{NO_SEED, SINK, describe};
+use futures_util::{StreamExt as _, stream};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
-use super::sinks;
+use super::{refresh, sinks};
 use crate::cli::problems;
 
 /// How often to poll the job's status.
@@ -20,6 +21,8 @@ const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 const FAILURE_GRACE: Duration = Duration::from_secs(12);
 /// Open breakers that the text form lists.
 const MAX_BREAKERS: usize = 20;
+/// Jobs that `list` asks about at once.
+const CONCURRENT_CALLS: usize = 8;
 /// How often a line is printed.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -28,13 +31,19 @@ pub(super) struct JobView {
     pub job: v1::Job,
     pub nodes: Vec<(u64, Result<v1::JobOnNodeReply, String>)>,
     pub problems: Vec<v1::Problem>,
+    /// See [`v1::Round::over_host_budget`].
+    pub over_host_budget: Option<u64>,
 }
 
 impl JobView {
     /// The job without its nodes, with those of the cluster's `problems` that are its own.
-    pub(super) fn of(job: v1::Job, problems: &[v1::Problem]) -> Self {
+    pub(super) async fn of(client: &Client, job: v1::Job, problems: &[v1::Problem]) -> Self {
         let problems = problems.iter().filter(|problem| problem.job == job.name).cloned().collect();
-        Self { job, nodes: Vec::new(), problems }
+        let over_host_budget = match job.counts.unwrap_or_default().dead {
+            0 => Some(0),
+            _ => refresh::round(client, &job.name).await.ok().and_then(|round| round.over_host_budget),
+        };
+        Self { job, nodes: Vec::new(), problems, over_host_budget }
     }
 
     /// The state and counters, then a line for each problem.
@@ -45,7 +54,7 @@ impl JobView {
             state if has(SINK) => format!("waiting for a sink ({state})"),
             state => state.to_owned(),
         };
-        let mut text = line(&self.job, &state);
+        let mut text = line(&self.job, &state, self.over_host_budget);
         if self.job.budget_reached {
             text.push_str("; budget reached");
         }
@@ -58,7 +67,7 @@ impl JobView {
 pub(super) async fn fetch_status(client: &Client, name: &str) -> anyhow::Result<JobView> {
     let job = client.show_job(name).await?;
     let (nodes, report) = tokio::join!(on_nodes(client, name, 0), problems::fetch(client));
-    Ok(JobView { nodes: nodes?, ..JobView::of(job, &report.problems) })
+    Ok(JobView { nodes: nodes?, ..JobView::of(client, job, &report.problems).await })
 }
 
 pub(super) async fn on_nodes(
@@ -100,7 +109,7 @@ pub(super) async fn wait_for_end(client: &Client, name: &str) -> anyhow::Result<
         }
         if said.elapsed() >= PROGRESS_INTERVAL {
             said = tokio::time::Instant::now();
-            let shown = JobView::of(job, &problems::fetch(client).await.problems);
+            let shown = JobView::of(client, job, &problems::fetch(client).await.problems).await;
             eprintln!("{}{}", shown.summary(), if shown.problems.is_empty() { &note } else { "" });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -118,10 +127,19 @@ fn state(job: &v1::Job) -> &'static str {
     }
 }
 
-fn line(job: &v1::Job, state: &str) -> String {
+fn line(job: &v1::Job, state: &str, over_host_budget: Option<u64>) -> String {
     let counts = job.counts.unwrap_or_default();
+    let failed = match over_host_budget.map(|over| over.min(counts.dead)) {
+        Some(0) => format!("{} failed", HumanCount(counts.dead)),
+        Some(over) => format!(
+            "{} failed, {} over their host's budget",
+            HumanCount(counts.dead - over),
+            HumanCount(over)
+        ),
+        None => format!("{} failed or over their host's budget", HumanCount(counts.dead)),
+    };
     format!(
-        "{} {}: {} pages, {}, {} URLs known, {} queued, {} leased, {} failed, {} hosts{}",
+        "{} {}: {} pages, {}, {} URLs known, {} queued, {} leased, {failed}, {} hosts{}",
         job.name,
         state,
         HumanCount(counts.pages),
@@ -129,7 +147,6 @@ fn line(job: &v1::Job, state: &str) -> String {
         HumanCount(counts.urls),
         HumanCount(counts.ready + counts.delayed),
         HumanCount(counts.leased),
-        HumanCount(counts.dead),
         HumanCount(counts.hosts),
         crate::cli::progress::blocked(job.open_breakers.len() as u64),
     )
@@ -200,6 +217,7 @@ pub(super) fn json(shown: &JobView) -> Value {
         "leased": counts.leased,
         "done": counts.done,
         "dead": counts.dead,
+        "over_host_budget": shown.over_host_budget,
         "retries": counts.retries,
         "lost": counts.lost,
         "hosts": counts.hosts,
@@ -213,8 +231,10 @@ pub(super) fn json(shown: &JobView) -> Value {
     })
 }
 
-pub(super) fn list(jobs: Vec<v1::Job>, problems: &[v1::Problem], as_json: bool) -> anyhow::Result<String> {
-    let jobs: Vec<JobView> = jobs.into_iter().map(|job| JobView::of(job, problems)).collect();
+pub(super) async fn list(client: &Client, as_json: bool) -> anyhow::Result<String> {
+    let (jobs, problems) = (client.list_jobs().await?, problems::fetch(client).await.problems);
+    let views = stream::iter(jobs).map(|job| JobView::of(client, job, &problems));
+    let jobs: Vec<JobView> = views.buffered(CONCURRENT_CALLS).collect().await;
     if as_json {
         return Ok(serde_json::to_string(&jobs.iter().map(json).collect::<Value>())?);
     }

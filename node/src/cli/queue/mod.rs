@@ -244,7 +244,7 @@ async fn execute(command: QueueCommand) -> anyhow::Result<Exit> {
             loop {
                 let page = client.dead_letters(&queue, last).await?;
                 for letter in &page {
-                    say(&Format::of(json).dead(letter))?;
+                    say(&Format::of(json).dead(&queue, letter))?;
                 }
                 let Some(letter) = page.last() else { break };
                 last = letter.id;
@@ -316,8 +316,9 @@ async fn redrive(client: &Client, request: v1::RedriveRequest) -> anyhow::Result
     if left > 0 {
         let found = client.describe_queue(&request.queue).await?;
         let (rules, counts) = (found.rules.unwrap_or_default(), found.counts.unwrap_or_default());
+        // The queue of a job with shards has no capacity of its own.
         ensure!(
-            counts.ready + counts.delayed + counts.leased < rules.capacity,
+            rules.capacity == 0 || counts.ready + counts.delayed + counts.leased < rules.capacity,
             full_after_requeue(&request.queue, moved)
         );
     }

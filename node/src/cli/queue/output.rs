@@ -4,7 +4,10 @@ use std::io::Write as _;
 
 use anyhow::Context as _;
 use data_encoding::BASE64;
+use dolomedes_crawl::crawl::Task;
 use dolomedes_netproto::wire::v1;
+use dolomedes_options::redact;
+use dolomedes_server::jobs::PREFIX;
 use serde_json::{Value, json};
 
 use crate::cli::time::span;
@@ -175,13 +178,19 @@ impl Format {
         }
     }
 
-    pub(super) fn dead(self, letter: &v1::DeadLetter) -> String {
+    /// A dead letter of `queue`. That of a job is shown as its URL.
+    pub(super) fn dead(self, queue: &str, letter: &v1::DeadLetter) -> String {
+        let task = queue.starts_with(PREFIX).then(|| Task::decode(&letter.payload).ok()).flatten();
+        let url = task.map(|task| redact::url(&task.url));
         match self {
             Self::Json => {
                 let mut object =
                     json!({"id": id(letter.id), "reason": letter.reason, "attempts": letter.attempts});
                 add(&mut object, "key", &letter.key);
                 add(&mut object, "payload", &letter.payload);
+                if let Some(url) = url {
+                    object["url"] = url.into();
+                }
                 object.to_string()
             }
             Self::Text => format!(
@@ -190,7 +199,8 @@ impl Format {
                 key(&letter.key),
                 letter.reason,
                 count(letter.attempts.into(), "attempt"),
-                String::from_utf8_lossy(&letter.payload).replace(char::is_control, " ")
+                url.map_or_else(|| String::from_utf8_lossy(&letter.payload), Into::into)
+                    .replace(char::is_control, " ")
             ),
         }
     }
@@ -203,6 +213,6 @@ mod tests {
     #[test]
     fn a_dead_letter_is_one_line_without_control_characters() {
         let letter = v1::DeadLetter { payload: b"a\n\x1b[2Jb".to_vec().into(), ..v1::DeadLetter::default() };
-        assert!(Format::Text.dead(&letter).ends_with(": a  [2Jb"));
+        assert!(Format::Text.dead("q", &letter).ends_with(": a  [2Jb"));
     }
 }

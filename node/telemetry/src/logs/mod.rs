@@ -29,8 +29,8 @@ use super::{Role, lock, settings::from_env, traces};
 const EVENTS: &str = "error,opentelemetry=warn,dolomedes=info,dolomedes_raft::cluster::controller=warn,\
     dolomedes_raft::group::rpc=error,dolomedes::crawl::open=warn";
 /// The default for commands that report on the terminal themselves.
-const PROBLEMS: &str =
-    "error,opentelemetry=warn,dolomedes::telemetry=warn,dolomedes::s3=warn,dolomedes::sink::check=warn";
+const PROBLEMS: &str = "error,opentelemetry=warn,dolomedes::telemetry=warn,dolomedes::s3=warn,dolomedes::sink::check=warn,\
+    dolomedes_netproto::fetch::shortage=warn";
 
 /// The instance id, if logs are JSON.
 static JSON_INSTANCE: OnceLock<String> = OnceLock::new();

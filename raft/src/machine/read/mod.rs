@@ -287,6 +287,19 @@ impl<'a> State<'a> {
         })
     }
 
+    /// The ready messages of exhausted keys, which the counters include in `dead`. Reads one row for each such key.
+    #[doc(hidden)]
+    pub fn over_key_budget(&self, queue: QueueId) -> Result<u64> {
+        let mut sum = 0_u64;
+        self.list(self.tables.all_of_queue(Table::Exhausted, queue), usize::MAX, |mut parts, _| {
+            parts.u64()?;
+            let key = self.record::<Key>(&self.tables.of_key(Table::Key, queue, &parts.bytes()?))?;
+            sum = sum.saturating_add(key.map_or(0, |key| key.ready));
+            Ok(())
+        })?;
+        Ok(sum)
+    }
+
     /// Keys with ready messages that cannot be leased for at least `min_hold_ms`, with their holds, the shortest first.
     pub fn held_keys(&self, queue: QueueId, min_hold_ms: u64, limit: usize) -> Result<Vec<(Bytes, u64)>> {
         let now = self.log_time()?;

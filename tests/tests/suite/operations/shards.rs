@@ -206,13 +206,75 @@ fn seeds_dead_letters_and_redrives_span_the_shards() {
     letters.sort_by(|a, b| a.key.cmp(&b.key));
     assert!(letters.len() == 20 && letters.is_sorted_by(|a, b| a.key < b.key), "{letters:?}");
 
+    let flaky = site.url("h7.test", "/flaky");
+    prints(&cluster, "queue dead job/a", &format!("after 1 attempt: {flaky}\n"));
+    prints(&cluster, "queue dead job/a --json", &format!(r#""url":"{flaky}""#));
+
     is_fixed.store(true, SeqCst);
     ok(&cluster, "job pause a");
-    prints(&cluster, "queue redrive job/a", "20");
+    prints(&cluster, "queue redrive job/a --reason status_404", "requeued 0");
+    prints(
+        &cluster,
+        &format!("queue redrive job/a --key {}", String::from_utf8_lossy(&letters[0].key)),
+        "requeued 1 ",
+    );
+    prints(&cluster, "queue redrive job/a", "requeued 19");
     assert_eq!(ok(&cluster, "job show a --json").number("ready"), 20);
     ok(&cluster, "job resume a");
     assert_eq!(ok(&cluster, "job wait a --json").number("done"), 40);
     assert_eq!(export(&cluster, "a").0.checked().pages().len(), 40);
+}
+
+#[test]
+fn urls_over_a_host_budget_are_neither_failures_nor_missing_records() {
+    let (cluster, site) = (Cluster::start(1), Site::start());
+    site.hosts_under(".test", |request: &Request| match request.path.as_str() {
+        "/" if request.origin().contains("broken") => Reply::status(500),
+        _ => Reply::page("page", ["/1", "/2", "/3", "/4"]),
+    });
+    let seeds = ["a", "b", "c", "d", "broken"].map(|host| site.url(&format!("{host}.test"), "/")).join(" ");
+    for (job, shards) in [("one", 1), ("four", 4)] {
+        let submit = format!("job submit --name {job} --shards {shards} {LOCAL} --max-pages-per-host 2");
+        prints(&cluster, &format!("{submit} --wait --seed {seeds}"), "1 failed, 12 over their host's budget");
+        let shown = ok(&cluster, &format!("job show {job} --json"));
+        assert_eq!((shown.number("dead"), shown.number("over_host_budget")), (13, 12));
+        let (records, out) = export(&cluster, job);
+        assert_eq!(records.all.len(), 9);
+        let again = format!("job export {job} --json --replace --out {}", out.path().display());
+        prints(&cluster, &again, r#""complete":true"#);
+        let request = &v1::ReadResultsRequest { name: job.into(), ..Default::default() };
+        let call =
+            |connection| async move { ResultsClient::new(connection).read_results(request.clone()).await };
+        let reply =
+            block_on(async { cluster.client(TIMEOUT).with_members(call).await }).unwrap().into_inner();
+        assert_eq!((reply.is_final, reply.missing_records), (true, 0));
+
+        let requests = site.log().hits("broken.test", "/");
+        let queues = ok(&cluster, "queue list").stdout;
+        let names = queues.lines().filter_map(|line| line.split(' ').next());
+        for shard in names.filter(|name| name.starts_with(&format!("job/{job}#"))) {
+            ok(&cluster, &format!("queue redrive {shard}"));
+        }
+        ok(&cluster, &format!("job wait {job}"));
+        assert_eq!(site.log().hits("broken.test", "/"), requests + usize::from(shards > 1));
+
+        ok(&cluster, &format!("job update {job} --unset max-pages-per-host"));
+        let shown = ok(&cluster, &format!("job wait {job} --json"));
+        assert_eq!((shown.number("pages"), shown.number("over_host_budget")), (20, 0));
+    }
+}
+
+#[test]
+fn a_redirect_loop_across_hosts_gets_a_warning() {
+    let (cluster, site) = (Cluster::start(1), Site::start());
+    site.hosts_under(".site.test", |request: &Request| match request.path.as_str() {
+        "/" => Reply::redirect(302, request.origin_of("login.site.test") + "/in"),
+        "/in" => Reply::redirect(302, request.origin_of("app.site.test") + "/"),
+        _ => Reply::not_found(),
+    });
+    let seed = site.url("app.site.test", "/");
+    ok(&cluster, &format!("job submit --name a --shards 2 {LOCAL} --scope domain --wait --seed {seed}"));
+    prints(&cluster, "job logs a", "loop between app.site.test and login.site.test");
 }
 
 #[test]

@@ -49,6 +49,7 @@ pub struct Stats {
     changes: Mutex<BTreeMap<&'static str, u64>>,
     rule_health: Mutex<Health>,
     shells: AtomicU64,
+    pub(crate) over_host_budget: AtomicU64,
 }
 
 impl Stats {
@@ -104,6 +105,12 @@ impl Stats {
     #[doc(hidden)]
     pub fn shells(&self) -> u64 {
         self.shells.load(Relaxed)
+    }
+
+    /// The URLs that an embedded crawl has left at its end, because their host has used up its budget.
+    #[doc(hidden)]
+    pub fn over_host_budget(&self) -> u64 {
+        self.over_host_budget.load(Relaxed)
     }
 
     pub(crate) fn count_change(&self, change: &'static str) {

@@ -81,22 +81,31 @@ pub struct FullSummary<'a> {
     pub skips: SkipCounts,
     /// The pages of this run that seem to need rendering.
     pub shells: u64,
+    /// The part of `dead` that was not requested, because its host has used up its budget.
+    pub over_host_budget: u64,
 }
 
 impl fmt::Display for FullSummary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.summary.write(f, &self.skips, self.shells)
+        self.summary.write(f, &self.skips, self.shells, self.over_host_budget)
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &SkipCounts::new(), 0)
+        self.write(f, &SkipCounts::new(), 0, 0)
     }
 }
 
 impl Summary {
-    fn write(&self, f: &mut fmt::Formatter<'_>, skips: &SkipCounts, shells: u64) -> fmt::Result {
+    fn write(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        skips: &SkipCounts,
+        shells: u64,
+        over_host_budget: u64,
+    ) -> fmt::Result {
+        let given_up = self.dead.saturating_sub(over_host_budget);
         let head = match (self.end, self.already_finished) {
             _ if self.no_seed_reached() => {
                 "failed: no seed could be reached; fix the cause and run the same command again"
@@ -117,7 +126,7 @@ impl Summary {
         writeln!(
             f,
             "  {} URLs known, {} queued, {} given up; {:.1} s, {:.1} pages/s",
-            self.urls, self.queued, self.dead, self.seconds, self.pages_per_second
+            self.urls, self.queued, given_up, self.seconds, self.pages_per_second
         )?;
         if !self.changes.is_empty() {
             let changes: Vec<String> =
@@ -156,7 +165,13 @@ impl Summary {
                 "  pages with scripts but almost no text: {shells} (--render auto --fresh runs their JavaScript)"
             )?;
         }
-        if self.dead > 0 && !self.no_seed_reached() {
+        if over_host_budget > 0 {
+            writeln!(
+                f,
+                "  URLs over their host's budget: {over_host_budget} (run again with a higher limit to fetch them)"
+            )?;
+        }
+        if given_up > 0 && !self.no_seed_reached() {
             writeln!(f, "  --retry-failed retries the URLs that were given up")?;
         }
         for (name, counts) in &self.rules {

@@ -1,5 +1,7 @@
 //! The Rounds service: `job refresh`, and the state of a job's recrawl.
 
+use std::time::Duration;
+
 use dolomedes_netproto::wire::v1::{
     self,
     rounds_client::RoundsClient,
@@ -10,9 +12,13 @@ use dolomedes_raft::{
     command::{
         Extension, QueueId, QueueState,
         rounds::{SINCE, SetRounds},
+        shards::shard_name,
     },
     group::Group,
+    machine::read::QueueInfo,
 };
+use futures_util::future::join_all;
+use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::{cancelled, config_of, find, queue_name};
@@ -21,7 +27,36 @@ use crate::{
     jobs::{Spec, shards::settle},
 };
 
-pub(in crate::api) struct RoundService(Api);
+/// The most hosts at their budget whose URLs one call counts.
+const MAX_COUNTED_HOSTS: u64 = 200_000;
+/// How long a shard may take to count.
+const SHARD_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(in crate::api) struct RoundService(pub(in crate::api) Api);
+
+impl RoundService {
+    /// See [`v1::Round::over_host_budget`].
+    async fn over_host_budget(
+        &self,
+        group: &Group,
+        job: &str,
+        info: &QueueInfo,
+    ) -> Result<Option<u64>, Status> {
+        if info.exhausted_keys == 0 {
+            return Ok(Some(0));
+        }
+        let Some(head) = super::shards::head(group, &info.name).await? else {
+            let (queue, is_countable) = (info.id, info.exhausted_keys <= MAX_COUNTED_HOSTS);
+            return read(group, move |state| is_countable.then(|| state.over_key_budget(queue)).transpose())
+                .await;
+        };
+        let counts = head.state.groups().into_iter().map(|shard| async move {
+            let request = Request::new(v1::ShowRoundRequest { name: shard_name(job, shard) });
+            timeout(SHARD_TIMEOUT, self.show_round(request)).await.ok()?.ok()?.into_inner().over_host_budget
+        });
+        Ok(join_all(counts).await.into_iter().sum())
+    }
+}
 
 pub(in crate::api) fn service(api: Api) -> RoundsServer<RoundService> {
     RoundsServer::new(RoundService(api))
@@ -47,9 +82,10 @@ impl Rounds for RoundService {
         let group = self.0.node.group_of(&queue_name(&request.get_ref().name));
         let here = |group: Group, request: v1::ShowRoundRequest| async move {
             let (info, _) = find(&group, &request.name).await?;
+            let over_host_budget = self.over_host_budget(&group, &request.name, &info).await?;
             let rounds = read(&group, move |state| state.rounds(info.id)).await?.unwrap_or_default();
             let pages = info.counters.units.saturating_sub(rounds.units_before);
-            Ok(v1::Round { number: rounds.round, pages, past_results: rounds.past_results })
+            Ok(v1::Round { number: rounds.round, pages, past_results: rounds.past_results, over_host_budget })
         };
         let there = |channel, request| async move { RoundsClient::new(channel).show_round(request).await };
         self.0.serve(group, request, here, there).await

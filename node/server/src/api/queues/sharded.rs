@@ -5,10 +5,7 @@ use dolomedes_raft::command::shards::{HeadReport, LedgerEntry, shard_name};
 use tonic::{Request, Status};
 
 use super::{QueueService, or, rows::MAX_ROWS};
-use crate::{
-    api::{failed, page},
-    jobs::shards::{reopen, settle},
-};
+use crate::{api::page, jobs::shards::settle};
 
 /// The shard's place is above this bit of an id's ordinal. A log entry has fewer messages than that.
 const SHARD_BIT: u32 = 24;
@@ -101,7 +98,6 @@ impl QueueService {
             }
         }
         if redriven > 0 {
-            reopen(&self.0.node, &request.queue).await.map_err(failed)?;
             settle(&self.0.node, &request.queue).await;
         }
         Ok(v1::RedriveReply { redriven })

@@ -10,7 +10,7 @@ use super::{
     repeats::{Reason, Repeat},
 };
 use crate::crawl::{
-    ErrorCode, LeasedTask,
+    ErrorCode, Frontier, LeasedTask,
     fetch::{
         login,
         redirect::{self, Hop},
@@ -23,6 +23,19 @@ impl Visitor {
     pub(super) fn repeats_with_cookie(&self, work: &LeasedTask, record: &Draft) -> bool {
         self.repeats
             .allow(work, Repeat::new(Reason::Cookie, record.tracking.identity, record.tracking.round()))
+    }
+
+    /// A single sign-on loops in a cluster, where the node that crawls one host may lack the cookie that the other has set.
+    fn report_loop_across_hosts(&self, from: &Url, to: &Url) {
+        let mut hosts = [from, to].map(|url| url.host_str().unwrap_or_default());
+        hosts.sort_unstable();
+        let [one, other] = hosts;
+        if one != other && matches!(self.frontier, Frontier::Cluster(_)) {
+            let text = format!(
+                "pages redirect in a loop between {one} and {other}; if these hosts share a cookie, give it to the job with `cookies-file`"
+            );
+            self.watch.warn("redirect loops", &self.job, self.clock.now_ms(), text);
+        }
     }
 
     pub(super) fn redirect(
@@ -80,6 +93,7 @@ impl Visitor {
                 return Visited::again(0, "cookie".into(), last_attempt);
             }
             Hop::ToItself | Hop::Loop => {
+                self.report_loop_across_hosts(&work.url, &url);
                 return self.complete(
                     work,
                     record,
