@@ -3,7 +3,7 @@
 mod export;
 mod file;
 mod lifecycle;
-mod refresh;
+pub(super) mod refresh;
 mod seeds;
 mod show;
 pub(super) mod sinks;

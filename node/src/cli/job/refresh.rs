@@ -50,7 +50,7 @@ pub(super) async fn run(RefreshArgs { to, name, wait: waits, json }: RefreshArgs
 }
 
 /// The job's current round. In a release without this call, that is the first.
-pub(super) async fn round(client: &Client, name: &str) -> anyhow::Result<v1::Round> {
+pub(in crate::cli) async fn round(client: &Client, name: &str) -> anyhow::Result<v1::Round> {
     let call = |connection| async move {
         RoundsClient::new(connection).show_round(v1::ShowRoundRequest { name: name.to_owned() }).await
     };

@@ -8,9 +8,11 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
 use dolomedes_netproto::wire::{Client, v1};
+use dolomedes_server::jobs::PREFIX;
 
 use super::{
     Exit,
+    job::refresh,
     time::{time, time_or_none},
     to::To,
 };
@@ -302,6 +304,10 @@ fn full_after_requeue(queue: &str, moved: u64) -> String {
 /// Requeues at most as many dead letters as there were at the start, since they may fail again meanwhile.
 async fn redrive(client: &Client, request: v1::RedriveRequest) -> anyhow::Result<u64> {
     let counts = client.describe_queue(&request.queue).await?.counts.unwrap_or_default();
+    let over_host_budget = match request.queue.strip_prefix(PREFIX) {
+        Some(job) => refresh::round(client, job).await.ok().and_then(|round| round.over_host_budget),
+        None => None,
+    };
     let (mut left, mut moved) = (counts.dead, 0);
     while left > 0 {
         let limit = u32::try_from(left).unwrap_or(BATCH).min(BATCH);
@@ -321,8 +327,29 @@ async fn redrive(client: &Client, request: v1::RedriveRequest) -> anyhow::Result
             rules.capacity == 0 || counts.ready + counts.delayed + counts.leased < rules.capacity,
             full_after_requeue(&request.queue, moved)
         );
+        if request.queue.starts_with(PREFIX) {
+            explain_left(&request, moved, over_host_budget.map(|over| left.saturating_sub(over)));
+        }
     }
     Ok(moved)
+}
+
+/// Says why a redrive has `left` dead letters of a job where they were.
+fn explain_left(request: &v1::RedriveRequest, moved: u64, left: Option<u64>) {
+    const ADVICE: &str = "pause the job, raise the budget with `job update`, redrive, and resume";
+    let is_filtered = request.key.is_some() || request.reason.is_some();
+    match left {
+        Some(left @ 1..) if !is_filtered => {
+            eprintln!(
+                "warning: left {} of hosts that have used up their budget; {ADVICE}",
+                count(left, "dead letter")
+            );
+        }
+        _ if is_filtered && moved == 0 => eprintln!(
+            "warning: nothing matches; give the key and reason as `queue dead` lists them. If the host has used up its budget, {ADVICE}"
+        ),
+        _ => {}
+    }
 }
 
 async fn replay(client: &Client, mut request: v1::ReplayRequest) -> anyhow::Result<u64> {

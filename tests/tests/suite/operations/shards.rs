@@ -265,6 +265,26 @@ fn urls_over_a_host_budget_are_neither_failures_nor_missing_records() {
 }
 
 #[test]
+fn a_redrive_says_that_it_skips_hosts_at_their_budget() {
+    let (cluster, site) = (Cluster::start(1), Site::start());
+    site.hosts_under(".test", |request: &Request| match request.path.as_str() {
+        "/" if request.origin().contains("denied") => Reply::status(403),
+        _ => Reply::page("page", ["/1", "/2"]),
+    });
+    let seeds = ["a", "denied"].map(|host| site.url(&format!("{host}.test"), "/")).join(" ");
+    ok(
+        &cluster,
+        &format!("job submit --name a --shards 2 {LOCAL} --max-pages-per-host 1 --wait --seed {seeds}"),
+    );
+    ok(&cluster, "queue redrive job/a").says(&["left 1 dead letter of hosts that have used up their budget"]);
+    ok(&cluster, "queue redrive job/a --key denied.test").says(&["nothing matches"]);
+    ok(&cluster, "job pause a");
+    ok(&cluster, "job update a --max-pages-per-host 2");
+    let redriven = ok(&cluster, "queue redrive job/a");
+    assert_eq!((redriven.stdout.trim(), redriven.stderr.trim()), ("requeued 1 message", ""));
+}
+
+#[test]
 fn a_redirect_loop_across_hosts_gets_a_warning() {
     let (cluster, site) = (Cluster::start(1), Site::start());
     site.hosts_under(".site.test", |request: &Request| match request.path.as_str() {

@@ -81,7 +81,7 @@ pub struct FullSummary<'a> {
     pub skips: SkipCounts,
     /// The pages of this run that seem to need rendering.
     pub shells: u64,
-    /// The part of `dead` that was not requested, because its host has used up its budget.
+    /// The part of `dead` that only waits, because its host has used up its budget.
     pub over_host_budget: u64,
 }
 
@@ -172,7 +172,8 @@ impl Summary {
             )?;
         }
         if given_up > 0 && !self.no_seed_reached() {
-            writeln!(f, "  --retry-failed retries the URLs that were given up")?;
+            let condition = if over_host_budget > 0 { ", if their host has budget left" } else { "" };
+            writeln!(f, "  --retry-failed retries the URLs that were given up{condition}")?;
         }
         for (name, counts) in &self.rules {
             writeln!(f, "  {}", items::describe(name, counts))?;

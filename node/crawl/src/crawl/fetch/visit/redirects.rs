@@ -32,7 +32,7 @@ impl Visitor {
         let [one, other] = hosts;
         if one != other && matches!(self.frontier, Frontier::Cluster(_)) {
             let text = format!(
-                "pages redirect in a loop between {one} and {other}; if these hosts share a cookie, give it to the job with `cookies-file`"
+                "pages redirect in a loop between {one} and {other}; if these hosts share a cookie, give it to the job with `cookies-file` and run `job refresh`"
             );
             self.watch.warn("redirect loops", &self.job, self.clock.now_ms(), text);
         }
