@@ -88,7 +88,9 @@ fn each_page_reaches_every_output_once_through_kills_removals_and_a_restore() {
     assert_eq!((urls(&records), bucket::urls("shards")), (forest.urls(), forest.urls()));
     assert_eq!(warc::violations(&warc::read(out.path()).unwrap(), &records), [""; 0]);
     for host in (0..12).map(|host| format!("h{host}.test")) {
-        assert!(forest.site.log().min_gap(&host).unwrap() >= Duration::from_millis(98), "{host}");
+        let [one, next] = forest.site.log().closest(&host).unwrap();
+        let gap = next.at - one.at;
+        assert!(gap >= Duration::from_millis(98), "{gap:?} between {one:?} and {next:?}");
     }
     assert_eq!(ok(&cluster, "job list").stdout.lines().count(), 1);
 
