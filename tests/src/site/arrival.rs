@@ -70,11 +70,14 @@ impl AsyncRead for Stamped {
     }
 }
 
-/// Converts a Unix time to an `Instant`. A delay between reading the two clocks can only make the result later.
+/// Converts a Unix time to an `Instant`. If the thread is preempted between reading the two clocks, the result is late by
+/// milliseconds and the gap to the next request looks too short, so the quickest of three readings is used.
 fn instant_of(at: Duration) -> Instant {
-    let ago = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(at);
-    let now = Instant::now();
-    now.checked_sub(ago).unwrap_or(now)
+    let read = |_| {
+        let (before, unix, now) = (Instant::now(), SystemTime::UNIX_EPOCH.elapsed(), Instant::now());
+        (now - before, now.checked_sub(unix.unwrap_or_default().saturating_sub(at)).unwrap_or(now))
+    };
+    (0..3).map(read).min().unwrap().1
 }
 
 impl AsyncWrite for Stamped {
