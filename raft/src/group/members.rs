@@ -13,7 +13,7 @@ use openraft::{
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    Group, GroupError, GroupStatus, MembershipId,
+    Group, GroupError, GroupMetrics, MembershipId,
     types::{LeaderTerm, LogId, Types},
 };
 
@@ -141,6 +141,7 @@ impl Group {
             return Err(ChangeError::Refused { detail: format!("node {to} does not vote") });
         }
         let deadline = Instant::now() + HAND_OVER_TIMEOUT;
+        // The status follows the metrics with a lag, so it may still be from before this node's election.
         let mut status = self.watch();
         let close = || {
             let metrics = self.metrics();
@@ -151,7 +152,7 @@ impl Group {
             if timeout_at(deadline, status.changed()).await.is_err() {
                 return Err(ChangeError::NotTaken { to });
             }
-            let GroupStatus { leads, leader, .. } = *status.borrow_and_update();
+            let GroupMetrics { leads, leader, .. } = self.metrics();
             if !leads {
                 return Err(ChangeError::NotLeader { leader });
             }
@@ -160,7 +161,8 @@ impl Group {
         self.on_runtime(async move { raft.trigger().transfer_leader(to).await })
             .await?
             .map_err(|_| ChangeError::Closed)?;
-        let taken = status.wait_for(|status| !status.leads && status.leader.is_some());
+        let taken =
+            status.wait_for(|status| status.term > metrics.term && !status.leads && status.leader.is_some());
         match timeout_at(deadline, taken).await {
             Ok(Ok(status)) if status.leader == Some(to) => Ok(()),
             Ok(Err(_)) => Err(ChangeError::Closed),

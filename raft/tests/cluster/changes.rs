@@ -79,7 +79,8 @@ async fn leadership_transfers_lose_no_writes() {
             })
         })
         .collect();
-    for round in 0..6 {
+    // Each transfer starts as soon as the last has ended, when the new leader's status may still be a follower's.
+    for round in 0..60 {
         let leader = cluster.leader().await;
         let group = cluster.group(leader);
         let handed = if round % 2 == 0 {
