@@ -8,7 +8,7 @@ mod compat;
 mod descriptors;
 mod frozen;
 
-pub use dolomedes_sink::items::EXTRACTION_THREAD;
+pub use dolomedes_rules::EXTRACTION_THREAD;
 
 /// The options of a crawl and their validated form.
 pub mod config {

@@ -1,5 +1,5 @@
 //! Measures rule extraction on generated pages against a plain parse of the same page:
-//! `cargo run --release --workspace --example rules_bench`. Times are the best of 200 runs on one thread.
+//! `node/cargo run --release --workspace --example rules_bench`. Times are the best of 200 runs on one thread.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, missing_docs)]
 

@@ -19,6 +19,7 @@ mod html;
 mod json;
 mod metadata;
 mod output;
+mod pattern;
 mod reading;
 mod render;
 mod request;
@@ -42,7 +43,7 @@ pub use output::{Data, Extraction, FieldError, Follow, Item, Results, RuleCounts
 pub use render::{RenderMode, Rendering, Step, append_reply};
 pub use request::form::{CssSelector, Form};
 pub use request::{Download, Planned, Request, RequestRecord};
-pub use rule::RuleSet;
+pub use rule::{EXTRACTION_THREAD, RuleSet, STACK_BYTES};
 pub use types::{FieldType, ItemTypes, ValueType};
 pub use yaml::MAX_FILE;
 pub use yaml::RuleError;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use regex::Regex;
 use serde_json::Value;
 use url::Url;
 
 use super::convert::Conversion;
 use super::document::{Format, Page};
 use super::json::Projection;
+use super::pattern::Regex;
 use super::render::Rendering;
 use super::request::paginate::Paginate;
 use super::request::plan::{Parameter, Plan, UrlTemplate};
@@ -32,10 +32,26 @@ pub struct RuleSet {
     pub(super) projection: Projection,
 }
 
+/// The name of the threads that run extraction. A panic on one of them is caught and need not end the process.
+pub const EXTRACTION_THREAD: &str = "extract";
+/// The stack of such a thread. The limits on nesting assume at least half of it.
+pub const STACK_BYTES: usize = 16 << 20;
+
 impl RuleSet {
     /// Compiles the YAML text of a rule file.
     pub fn parse(text: &str) -> Result<RuleSet, RuleError> {
-        compile::rule_set(text)
+        // Callers have stacks of any size, and a file that makes a library panic must fail alone.
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name(EXTRACTION_THREAD.into()).stack_size(STACK_BYTES);
+            let compiling = thread.spawn_scoped(scope, || compile::rule_set(text)).map_err(|error| {
+                RuleError::of_file(format!("cannot start a thread to read the rules: {error}"))
+            })?;
+            compiling.join().unwrap_or_else(|_| {
+                Err(RuleError::of_file(
+                    "reading the rules failed with an internal error; please report this file",
+                ))
+            })
+        })
     }
 
     /// The rule names in file order.
@@ -101,7 +117,7 @@ impl RuleSet {
     #[doc(hidden)]
     pub fn start(&self) -> impl Iterator<Item = Planned> {
         // Each was built once when the file was compiled.
-        self.start.iter().flat_map(Start::requests).flatten()
+        self.start.iter().flat_map(|start| start.requests(Start::budget())).flatten()
     }
 
     /// The values of the item's key, if its rule has one and none is missing.

@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use regex::Regex;
 use serde_json::Value;
 
 use super::convert::Type;
 use super::document::{Document, Format, Node};
 use super::output::json_size;
+use super::pattern::Regex;
 use super::reading::Reading;
 use super::select::{Flow, visit_all};
 use super::{content, html};
@@ -94,7 +94,9 @@ impl Reader<'_> {
             None if self.trim == Some(true) && text.is_empty() => Ok(Flow::Continue),
             None => visit(0..text.len()),
             Some(regex) => visit_all(regex.captures_iter(text), |groups| {
-                visit(groups.iter().skip(1).flatten().next().unwrap_or_else(|| groups.get_match()).range())
+                let first_group = groups.iter().skip(1).flatten().next();
+                let span = first_group.or(groups.get_group(0));
+                span.map_or(Ok(Flow::Continue), |span| visit(span.range()))
             }),
         }
     }

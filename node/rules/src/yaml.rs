@@ -10,6 +10,8 @@ use serde_saphyr::{Location, Spanned};
 /// The largest rule file, in bytes.
 pub const MAX_FILE: usize = 256 << 10;
 const MAX_DEPTH: usize = 24;
+/// The text of all keys and values, with each alias replaced by what it stands for.
+const MAX_EXPANDED: usize = 16 * MAX_FILE;
 
 /// An invalid rule file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,6 +26,11 @@ impl RuleError {
     /// Another error at the same position.
     pub(super) fn with_message(&self, message: String) -> Self {
         Self { message, ..*self }
+    }
+
+    /// An error without a position.
+    pub(super) fn of_file(message: impl Into<String>) -> Self {
+        Self::new(None, message)
     }
 
     fn new(location: Option<Location>, message: impl Into<String>) -> Self {
@@ -47,21 +54,22 @@ enum Shape {
 impl Yaml {
     pub(super) fn parse(text: &str) -> Result<Self> {
         if text.len() > MAX_FILE {
-            return Err(RuleError::new(None, "the rule file is larger than 256 KiB; remove some rules"));
+            return Err(RuleError::of_file("the rule file is larger than 256 KiB; remove some rules"));
         }
         let text = text.trim_start_matches('\u{feff}');
         if text.lines().map(str::trim).all(|line| line.is_empty() || line == "---" || line.starts_with('#')) {
-            return Err(RuleError::new(None, "the rule file is empty; add a `rules:` list"));
+            return Err(RuleError::of_file("the rule file is empty; add a `rules:` list"));
         }
         // Otherwise `locale: no` and `attr: y` would be booleans.
-        let options = serde_saphyr::options! { strict_booleans: true, budget: serde_saphyr::budget! { max_depth: MAX_DEPTH } };
+        let options = serde_saphyr::options! { strict_booleans: true, budget: serde_saphyr::budget! { max_depth: MAX_DEPTH, max_total_scalar_bytes: MAX_EXPANDED } };
         serde_saphyr::from_str_with_options(text, options).map_err(|error| {
             let cause = error.without_snippet().render_with_formatter(&serde_saphyr::UserMessageFormatter);
             let cause = cause.split(" at line ").next().unwrap_or_default();
-            RuleError::new(
-                error.location(),
-                format!("invalid YAML: {cause}; check the indentation, and put selectors and regexes in single quotes"),
-            )
+            let remedy = match error.without_snippet() {
+                serde_saphyr::Error::Budget { .. } => "use fewer aliases, or less nesting",
+                _ => "check the indentation, and put selectors and regexes in single quotes",
+            };
+            RuleError::new(error.location(), format!("invalid YAML: {cause}; {remedy}"))
         })
     }
 

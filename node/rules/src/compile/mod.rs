@@ -8,12 +8,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use regex::Regex;
-
 use super::RuleError;
 use super::convert::{Conversion, Locale, Type, date_format};
 use super::document::Format;
 use super::json::Projection;
+use super::pattern::Patterns;
 use super::render::reply_selector;
 use super::rule::{Field, Filter, Rule, RuleSet, Source};
 use super::select::{Attribute, Css, EmbeddedJson, JsonLd, JsonPath, Selector, skips_tbody};
@@ -29,6 +28,10 @@ const FIELD_KEYS: &[&str] = &[
 const RULE_KEYS: &[&str] = &["name", "match", "each", "fields", "follow", "namespaces", "locale"];
 /// The keys of a rule that need cluster version 3.
 const NEWER_RULE_KEYS: &[&str] = &["within", "when", "emit", "key", "paginate", "render", "steps"];
+/// Of one object and those around it. Each field's templates can name all fields above it.
+const MAX_FIELDS: usize = 2_000 + PAGE_NAMES.len();
+/// Each is copied for every item.
+const MAX_KEY_FIELDS: usize = 64;
 /// What every template of a rule sees.
 const PAGE_NAMES: [&str; 3] = ["url", "page_url", "carried"];
 
@@ -67,13 +70,14 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
 /// Settings that rules and fields inherit.
 #[derive(Clone, Default)]
 struct Scope {
-    namespaces: BTreeMap<String, String>,
+    namespaces: Rc<BTreeMap<String, String>>,
     locale: Option<Locale>,
     /// The variables of templates, and the fields of `parent`.
     names: Vec<String>,
     parent_names: Vec<String>,
     /// Those of the file.
     lines: Rc<[Vec<char>]>,
+    patterns: Rc<Patterns>,
     findings: Rc<RefCell<Findings>>,
 }
 
@@ -116,7 +120,8 @@ impl Scope {
                 return Err(namespaces.error("expected a mapping such as `{prefix: URI}`"));
             }
             for (prefix, uri) in namespaces.entries() {
-                scope.namespaces.insert(prefix.to_owned(), uri.compile(|uri| Ok(uri.to_owned()))?);
+                Rc::make_mut(&mut scope.namespaces)
+                    .insert(prefix.to_owned(), uri.compile(|uri| Ok(uri.to_owned()))?);
             }
         }
         Ok(scope)
@@ -126,7 +131,8 @@ impl Scope {
         yaml.check_keys(&[RULE_KEYS, NEWER_RULE_KEYS].concat())?;
         self.extended_if(yaml.entries().any(|(key, _)| NEWER_RULE_KEYS.contains(&key)));
         let name = yaml.string_at("name")?.ok_or_else(|| yaml.error("the rule has no name; add `name:`"))?;
-        let filter = yaml.get("match").map(filter).transpose()?.unwrap_or_default();
+        let filter =
+            yaml.get("match").map(|yaml| filter(yaml, &self.patterns)).transpose()?.unwrap_or_default();
         let (mut in_item, mut within, mut parent_fields) = (self.clone(), Vec::new(), Vec::new());
         if let Some(enclosing) = yaml.get("within") {
             within = self.sources(enclosing, &["fields"])?;
@@ -168,6 +174,13 @@ impl Scope {
         let field = |name: &str| {
             known.contains(&name).then(|| name.to_owned()).ok_or_else(|| unknown("field", name, &known))
         };
+        let mut key: Vec<String> = Vec::new();
+        for name in yaml.list_at("key")? {
+            key.push(name.compile(field)?);
+            if key.len() > MAX_KEY_FIELDS {
+                return Err(name.error(format!("the key has over {MAX_KEY_FIELDS} fields; remove some")));
+            }
+        }
         Ok(Rule {
             name,
             filter,
@@ -177,7 +190,7 @@ impl Scope {
             each,
             when: in_item.with_names(&names).condition(yaml)?,
             emits,
-            key: yaml.list_at("key")?.iter().map(|name| name.compile(field)).collect::<Result<_>>()?,
+            key,
             fields,
             follow,
             paginate: yaml.get("paginate").map(|paginate| self.paginate(paginate)).transpose()?,
@@ -193,6 +206,9 @@ impl Scope {
         }
         if context.iter().any(|source| source.regex.is_some()) {
             return Err(yaml.error("fields cannot select from the result of a `regex`; move it into a field"));
+        }
+        if self.names.len() + yaml.entries().count() > MAX_FIELDS {
+            return Err(yaml.error("the rule has over 2,000 fields; split it into several rules"));
         }
         let mut scope = self.clone();
         let compile = |(name, yaml): (&str, &Yaml)| {
@@ -298,8 +314,10 @@ impl Scope {
             self.review(css, Css::is_extended)?;
         }
         for xpath in yaml.list_at("xpath")? {
-            let compile =
-                |text: &str| XPath::compile(text, &self.namespaces).map_err(|error| error.to_string());
+            let compile = |text: &str| {
+                XPath::compile_within(text, &self.namespaces, &self.patterns)
+                    .map_err(|error| error.to_string())
+            };
             selectors.push(Box::new(xpath.compile(compile)?));
             self.review(xpath, |text| text.contains("re:test"))?;
         }
@@ -308,7 +326,7 @@ impl Scope {
             .iter()
             .map(|path| path.compile(JsonPath::compile))
             .collect::<Result<_>>()?;
-        let regex = yaml.compile_at("regex", regex)?;
+        let regex = yaml.compile_at("regex", |text| self.patterns.compile(text))?;
         let source = |selector: Box<dyn Selector>| Source { selector, regex: regex.clone() };
         if let Some(text) = yaml.string_at("reply")? {
             forbid(
@@ -372,17 +390,17 @@ fn forbid(yaml: &Yaml, keys: &[&str], reason: &str) -> Result<()> {
     }
 }
 
-fn filter(yaml: &Yaml) -> Result<Filter> {
+fn filter(yaml: &Yaml, patterns: &Patterns) -> Result<Filter> {
     fn list<T>(
         yaml: &Yaml,
         key: &str,
-        compile: fn(&str) -> std::result::Result<T, String>,
+        compile: impl Fn(&str) -> std::result::Result<T, String>,
     ) -> Result<Vec<T>> {
-        yaml.list_at(key)?.iter().map(|value| value.compile(compile)).collect()
+        yaml.list_at(key)?.iter().map(|value| value.compile(&compile)).collect()
     }
     yaml.check_keys(&["url", "host", "content-type"])?;
     Ok(Filter {
-        urls: list(yaml, "url", regex)?,
+        urls: list(yaml, "url", |text| patterns.compile(text))?,
         hosts: list(yaml, "host", |text| match url::Host::parse(text) {
             Ok(host) if !text.contains('*') && !text.starts_with('.') => Ok(host.to_string()),
             _ => {
@@ -392,13 +410,5 @@ fn filter(yaml: &Yaml) -> Result<Filter> {
         content_types: list(yaml, "content-type", |text| {
             Ok(text.split(';').next().unwrap_or(text).trim().trim_matches('*').to_ascii_lowercase())
         })?,
-    })
-}
-
-pub(super) fn regex(pattern: &str) -> std::result::Result<Regex, String> {
-    Regex::new(pattern).map_err(|error| {
-        let error = error.to_string();
-        let cause = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        format!("invalid regex: {cause}; escape literal punctuation with a backslash")
     })
 }

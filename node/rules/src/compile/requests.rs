@@ -1,6 +1,9 @@
 //! Validates `follow`, `paginate` and `start`.
 
+use prost::Message as _;
+
 use super::{Scope, forbid, non_empty};
+use crate::budget::Budget;
 use crate::request::paginate::{Counter, Paginate};
 use crate::request::plan::{Parameter, Plan, Tree, UrlTemplate};
 use crate::request::start::{MAX_REQUESTS, Start, Values};
@@ -11,6 +14,7 @@ use crate::yaml::{Result, Yaml, unknown};
 const PLAN_KEYS: &[&str] = &["method", "headers", "form", "json", "rule", "priority"];
 const METHODS: &[&str] = &["GET", "POST", "PUT", "PATCH"];
 const MAX_PRIORITY: i64 = 9;
+const MAX_START_BYTES: usize = 256 << 20;
 
 impl Scope {
     /// `fields` are the names that only an item has.
@@ -168,17 +172,24 @@ impl Scope {
     }
 
     pub(super) fn starts(&self, list: &[Yaml]) -> Result<Vec<Start>> {
+        let work = Start::budget();
+        let room = Budget::new(MAX_START_BYTES, "the requests of `start` have over 256 MiB; split the crawl");
         let mut total = 0_usize;
-        let start = |yaml: &Yaml| {
+        let mut starts = Vec::new();
+        for yaml in list {
             let start = self.start(yaml)?;
             total = total.saturating_add(start.len());
             if total > MAX_REQUESTS {
                 return Err(yaml.error("`start` has over 100,000 requests; split the crawl, or use --seeds"));
             }
-            let failure = start.requests().find_map(std::result::Result::err);
-            failure.map_or(Ok(start), |cause| Err(yaml.error(cause)))
-        };
-        list.iter().map(start).collect()
+            for planned in start.requests(&work) {
+                let planned = planned.map_err(|cause| yaml.error(cause))?;
+                let bytes = planned.url.as_str().len() + planned.request.encoded_len();
+                room.spend(bytes).map_err(|cause| yaml.error(cause))?;
+            }
+            starts.push(start);
+        }
+        Ok(starts)
     }
 
     fn start(&self, yaml: &Yaml) -> Result<Start> {

@@ -9,7 +9,11 @@ pub(crate) use super::parameter::Parameter;
 use super::{MAX_BODY, MAX_CARRIED, MAX_HEADERS, Planned, Request};
 use crate::Data;
 use crate::budget::Budget;
+use crate::output::json_size;
 use crate::template::{self, Template, Variables};
+
+/// The values of one request while it is built. The limits on its body and headers are checked afterwards.
+const MAX_VALUE_BYTES: usize = 4 << 20;
 
 /// What a request is built from.
 #[derive(Clone, Copy)]
@@ -88,16 +92,22 @@ pub(crate) enum Tree {
 }
 
 impl Tree {
-    fn render(&self, context: &Context<'_>, what: &str) -> Result<Value, String> {
-        Ok(match self {
+    /// Charges each value to `room`.
+    fn render(&self, context: &Context<'_>, what: &str, room: &Budget) -> Result<Value, String> {
+        let leaf = match self {
             Self::Constant(value) => value.clone(),
             Self::Template(template) => context.require(template, what)?,
-            Self::List(trees) => trees.iter().map(|it| it.render(context, what)).collect::<Result<_, _>>()?,
+            Self::List(trees) => return trees.iter().map(|tree| tree.render(context, what, room)).collect(),
             Self::Object(members) => {
-                let member = |(name, tree): &(String, Self)| Ok((name.clone(), tree.render(context, what)?));
-                Value::Object(members.iter().map(member).collect::<Result<_, String>>()?)
+                let mut object = Map::new();
+                for (name, tree) in members {
+                    object.insert(name.clone(), tree.render(context, what, room)?);
+                }
+                return Ok(Value::Object(object));
             }
-        })
+        };
+        room.spend(json_size(&leaf))?;
+        Ok(leaf)
     }
 }
 
@@ -122,6 +132,7 @@ impl Plan {
         form: Option<Form>,
         context: &Context<'_>,
     ) -> Result<Planned, String> {
+        let room = Budget::new(MAX_VALUE_BYTES, "the request's values are larger than 4 MiB");
         let has_body = self.json.is_some() || form.as_ref().map_or(self.form.is_some(), |form| form.is_post);
         let method = self.method.as_deref().unwrap_or(if has_body { "POST" } else { "GET" });
         let mut request = Request {
@@ -131,21 +142,21 @@ impl Plan {
             body: self
                 .json
                 .as_ref()
-                .map(|it| it.render(context, "`json`"))
+                .map(|it| it.render(context, "`json`", &room))
                 .transpose()?
                 .map(|it| it.to_string()),
             ..Request::default()
         };
         if form.is_some() || self.form.is_some() {
             let kept_query = url.query().filter(|_| form.is_none()).map(|query| format!("{query}&"));
-            let fields = self.fields(form, context)?;
+            let fields = self.fields(form, context, &room)?;
             match request.method {
                 Some(_) => request.body = Some(fields),
                 None => url.set_query(Some(&(kept_query.unwrap_or_default() + &fields))),
             }
         }
         for (name, tree) in &self.headers {
-            let value = scalar(&tree.render(context, "`headers`")?, "`headers`")?;
+            let value = scalar(&tree.render(context, "`headers`", &room)?, "`headers`")?;
             if value.chars().any(char::is_control) {
                 return Err(format!("the value of the header {name} has a control character"));
             }
@@ -161,15 +172,17 @@ impl Plan {
         Ok(Planned { url, priority: self.priority, request })
     }
 
-    fn fields(&self, form: Option<Form>, context: &Context<'_>) -> Result<String, String> {
+    fn fields(&self, form: Option<Form>, context: &Context<'_>, room: &Budget) -> Result<String, String> {
         let (mut fields, encoding) =
             form.map_or((Vec::new(), encoding_rs::UTF_8), |it| (it.fields, it.encoding));
         for (name, tree) in self.form.iter().flatten() {
-            let values = match tree.render(context, "`form`")? {
+            let values = match tree.render(context, "`form`", room)? {
                 Value::Null => Vec::new(),
                 Value::Array(values) => values,
                 value => vec![value],
             };
+            // The name is sent once for each value.
+            room.spend(name.len().saturating_mul(values.len()))?;
             let values = values.iter().map(|value| scalar(value, "`form`")).collect::<Result<Vec<_>, _>>()?;
             form::set(&mut fields, name, values);
         }
@@ -186,8 +199,11 @@ impl Plan {
             _ => None,
         };
         let value = |name: &str| context.variables.get(name).map(|data| serde_json::json!(data));
-        let carried = self.carry.iter().map(|it| (it.clone(), value(it).or_else(|| earlier(it)).into()));
-        let text = Value::Object(carried.collect::<Map<_, _>>()).to_string();
+        let mut carried = Map::new();
+        for name in &self.carry {
+            carried.entry(name).or_insert_with(|| value(name).or_else(|| earlier(name)).into());
+        }
+        let text = Value::Object(carried).to_string();
         if text.len() > MAX_CARRIED {
             return Err("the carried values are larger than 16 KiB; carry fewer or shorter ones".into());
         }

@@ -1,5 +1,6 @@
 //! `start`: the first requests of a crawl, with one for each combination of the values in `for`.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -50,10 +51,16 @@ impl Start {
         self.variables.iter().fold(1, |count, (_, values)| count.saturating_mul(values.len()))
     }
 
+    /// The work that all entries of a file may do.
+    pub(crate) fn budget() -> Budget {
+        Budget::new(10 * crate::budget::MAX_WORK, "the templates in `start` exceeded the work limit")
+    }
+
     /// The last variable changes fastest.
-    pub(crate) fn requests(&self) -> impl Iterator<Item = Result<Planned, String>> {
-        let work =
-            Budget::new(10 * crate::budget::MAX_WORK, "the templates in `start` exceeded the work limit");
+    pub(crate) fn requests(
+        &self,
+        work: impl Borrow<Budget>,
+    ) -> impl Iterator<Item = Result<Planned, String>> {
         (0..self.len()).map(move |mut rest| {
             let value = |(name, values): &(Arc<str>, Values)| {
                 let at = rest.checked_rem(values.len()).unwrap_or(0);
@@ -64,7 +71,8 @@ impl Start {
             // Only an absolute URL can be resolved against this.
             let base = &Url::parse("about:blank").map_err(|error| error.to_string())?;
             let variables = Variables { own: &own, outer: None };
-            let context = Context { url: base, base, request: &Request::default(), variables, work: &work };
+            let context =
+                Context { url: base, base, request: &Request::default(), variables, work: work.borrow() };
             let url = self.url.render(&context)?.ok_or("the URL is missing")?;
             if !url.username().is_empty() || url.password().is_some() {
                 return Err("a rule file is no place for a login; use `basic-auth` in the middleware".into());

@@ -8,6 +8,14 @@ use crate::budget::Budget;
 use crate::document::{Document, Format, Node};
 use crate::json::Projection;
 
+/// Steps that are walked here. Each adds a level to the projection, which is dropped recursively.
+const MAX_STEPS: usize = 32;
+/// Bounds on a pattern of `match()` or `search()`. The library's memory grows with its length times its groups.
+const MAX_PATTERN_BYTES: usize = 64 << 10;
+const MAX_PATTERN_GROUPS: usize = 32;
+/// Steps for a match that a list of selectors repeats, which is its size in the result.
+const REPEAT_STEPS: usize = 8;
+
 #[derive(Clone, Debug)]
 pub(crate) struct JsonPath {
     steps: Vec<Step>,
@@ -29,7 +37,9 @@ impl JsonPath {
             return Ok(Self { steps: Vec::new(), remainder: Some(whole) });
         };
         let mut steps = Vec::new();
-        while let Some((step, after)) = Step::parse(rest) {
+        while steps.len() < MAX_STEPS
+            && let Some((step, after)) = Step::parse(rest)
+        {
             steps.push(step);
             rest = after;
         }
@@ -125,7 +135,10 @@ struct Query {
     descents: u32,
     /// Searches from `$`. Each one inside a filter is repeated for every candidate.
     scans: u32,
-    regex_steps: usize,
+    /// How often lists of selectors, as in `[*,*]`, can select one value.
+    repeats: usize,
+    has_regex: bool,
+    takes_pattern_from_page: bool,
 }
 
 impl Query {
@@ -137,25 +150,35 @@ impl Query {
         })?;
         let inner_scans =
             shape.split('$').skip(2).filter(|query| query.contains(['*', '?', ':']) || query.contains(".."));
-        // The library compiles a regex for every candidate. A pattern taken from the page can be very large.
         let has_regex = shape.contains("match(") || shape.contains("search(");
-        let regex_steps = match has_regex {
-            true if [",$", ",@", ",value("].iter().any(|argument| shape.contains(argument)) => 2_000_000,
-            true => 1000,
-            false => 0,
-        };
+        let has_query_argument = [",$", ",@", ",value("].iter().any(|argument| shape.contains(argument));
+        let groups = text.matches('(').count() - shape.matches('(').count() + text.matches("\\u0028").count();
+        if has_regex && groups > MAX_PATTERN_GROUPS {
+            return Err(format!("the query's patterns have over {MAX_PATTERN_GROUPS} groups; simplify them"));
+        }
         Ok(Self {
             path,
             descents: shape.matches("..").count() as u32,
             scans: 1 + inner_scans.count() as u32,
-            regex_steps,
+            repeats: repeats(&shape),
+            has_regex,
+            takes_pattern_from_page: has_regex && has_query_argument,
         })
     }
 
     fn run<'a>(&self, value: &'a Value, work: &Budget) -> Result<Vec<&'a Value>, String> {
         let visits = self.visits(value, 1);
         work.spend(visits.saturating_pow(self.scans).saturating_mul(2))?;
-        work.spend(visits.saturating_mul(self.regex_steps))?;
+        work.spend(visits.saturating_mul(self.repeats - 1).saturating_mul(REPEAT_STEPS))?;
+        // The library compiles a regex for every candidate. A pattern taken from the page can be very large.
+        if self.takes_pattern_from_page {
+            work.spend(visits.saturating_mul(2_000_000))?;
+            if has_large_pattern(value) {
+                return Err("a text is too large to be a pattern; write the pattern into the query".into());
+            }
+        } else if self.has_regex {
+            work.spend(visits.saturating_mul(1_000))?;
+        }
         Ok(self.path.query(value).all())
     }
 
@@ -163,5 +186,35 @@ impl Query {
         children(value)
             .map(|child| self.visits(child, depth + 1))
             .fold(depth.saturating_pow(self.descents), usize::saturating_add)
+    }
+}
+
+/// The product of the lengths of all selector lists in `shape`, which is a query without its strings.
+fn repeats(shape: &str) -> usize {
+    let mut product = 1_usize;
+    let mut open: Vec<usize> = Vec::new();
+    for symbol in shape.chars() {
+        match symbol {
+            '[' | '(' => open.push(1),
+            ',' => {
+                if let Some(selectors) = open.last_mut() {
+                    *selectors += 1;
+                }
+            }
+            ']' => product = product.saturating_mul(open.pop().unwrap_or(1)),
+            // The arguments of a function.
+            ')' => _ = open.pop(),
+            _ => {}
+        }
+    }
+    product
+}
+
+fn has_large_pattern(value: &Value) -> bool {
+    match value {
+        Value::String(text) => {
+            text.len() > MAX_PATTERN_BYTES || text.matches('(').count() > MAX_PATTERN_GROUPS
+        }
+        _ => children(value).any(has_large_pattern),
     }
 }

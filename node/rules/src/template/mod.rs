@@ -1,32 +1,44 @@
 //! Jinja templates and expressions. They have no loader, so no access to files, and their fuel counts towards the page's work.
 
+mod code;
+mod guard;
 pub(super) mod usage;
 
 use std::sync::{Arc, LazyLock};
 
-use minijinja::machinery::get_compiled_template;
 use minijinja::value::ValueKind;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
+use self::code::Code;
 use self::usage::{Path, Usage};
 use super::Data;
 use super::budget::Budget;
 use super::convert::json_number;
 use super::yaml::unknown;
 
-/// For one evaluation: about as many instructions, or 64 times as many bytes.
-const FUEL: u64 = 200_000;
-const STEPS_PER_FUEL: usize = 32;
-const MAX_DEPTH: usize = 64;
-const NAME: &str = "template";
+/// For one evaluation: about as many instructions, or 64 times as many bytes. Up to half of it goes to the checks of [`guard`].
+const FUEL: u64 = 400_000;
+const STEPS_PER_FUEL: usize = 16;
+/// For each value that is passed in.
+const STEPS_PER_VALUE: usize = 32;
+/// The elements of an expression's value, where 64 bytes of text count as one.
+const MAX_ELEMENTS: usize = 200_000;
+const MAX_RESULT_DEPTH: usize = 64;
+/// Of any value. A field can hold JSON of 127 levels, inside other fields.
+const MAX_DEPTH: usize = 160;
 /// The variable that receives an expression's value.
 const RESULT: &str = "__result";
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 static TEXT: LazyLock<Environment<'static>> = LazyLock::new(|| environment(false));
 static URL: LazyLock<Environment<'static>> = LazyLock::new(|| environment(true));
+static CONDITION: LazyLock<Environment<'static>> = LazyLock::new(|| {
+    let mut environment = environment(false);
+    environment.set_undefined_behavior(UndefinedBehavior::Chainable);
+    environment
+});
 
 fn environment(for_url: bool) -> Environment<'static> {
     let mut environment = Environment::new();
@@ -35,6 +47,7 @@ fn environment(for_url: bool) -> Environment<'static> {
     environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.remove_global("debug");
+    guard::register(&mut environment);
     // Null is passed in as undefined, so that it is never printed as a word.
     environment.add_test("none", |value: &minijinja::Value| value.is_none() || value.is_undefined());
     environment.set_formatter(move |out, _, value| {
@@ -94,8 +107,11 @@ pub(super) struct Template {
 #[derive(Debug)]
 enum Program {
     Constant(String),
-    Expression(Box<Environment<'static>>),
-    Text(Box<Environment<'static>>),
+    Expression(Code),
+    /// An expression in which a missing value is no error.
+    Condition(Code),
+    Text(Code),
+    Url(Code),
 }
 
 impl Template {
@@ -103,17 +119,16 @@ impl Template {
         if text.trim_start().starts_with("{{") {
             return Err("this is an expression already; remove the `{{ }}`".into());
         }
-        TEXT.compile_expression_owned(text.to_owned()).map_err(|error| describe(&error))?;
-        Self::compile(&TEXT, format!("{{% set {RESULT} = ({text}) %}}"), Program::Expression)
+        code::check_expression(text).map_err(|error| describe(&error))?;
+        Self::compile(format!("{{% set {RESULT} = ({text}) %}}"), Program::Expression)
     }
 
     /// In a condition, a missing value equals nothing and contains nothing. It still has no order.
     pub(super) fn into_condition(mut self) -> Self {
-        if let Program::Expression(environment) = &mut self.program
-            && !self.usage.orders
-        {
-            environment.set_undefined_behavior(UndefinedBehavior::Chainable);
-        }
+        self.program = match self.program {
+            Program::Expression(code) if !self.usage.orders => Program::Condition(code),
+            program => program,
+        };
         self
     }
 
@@ -121,32 +136,25 @@ impl Template {
     pub(super) fn value(text: &str) -> Result<Self, String> {
         match leading_expression(text) {
             Some((expression, "")) => Self::expression(expression),
-            _ => Self::text(&TEXT, text),
+            _ => Self::text(text, Program::Text),
         }
     }
 
     /// Text in which values are percent-encoded.
     pub(super) fn url(text: &str) -> Result<Self, String> {
-        Self::text(&URL, text)
+        Self::text(text, Program::Url)
     }
 
-    fn text(base: &Environment<'static>, text: &str) -> Result<Self, String> {
+    fn text(text: &str, program: fn(Code) -> Program) -> Result<Self, String> {
         if !text.contains("{{") && !text.contains("{%") {
             return Ok(Self { program: Program::Constant(text.to_owned()), usage: Usage::default() });
         }
-        Self::compile(base, text.to_owned(), Program::Text)
+        Self::compile(text.to_owned(), program)
     }
 
-    fn compile(
-        base: &Environment<'static>,
-        source: String,
-        program: fn(Box<Environment<'static>>) -> Program,
-    ) -> Result<Self, String> {
-        let mut environment = Box::new(base.clone());
-        environment.add_template_owned(NAME, source).map_err(|error| describe(&error))?;
-        let template = environment.get_template(NAME).map_err(|error| describe(&error))?;
-        let usage = Usage::of(&get_compiled_template(&template).instructions, base)?;
-        Ok(Self { program: program(environment), usage })
+    fn compile(source: String, program: fn(Code) -> Program) -> Result<Self, String> {
+        let (code, usage) = Code::compile(source, &TEXT)?;
+        Ok(Self { program: program(code), usage })
     }
 
     /// Refuses a variable that is not among `names`.
@@ -161,14 +169,14 @@ impl Template {
 
     /// `None` if a value that it needs is missing.
     pub(super) fn evaluate(&self, variables: &Variables<'_>, work: &Budget) -> Result<Option<Value>, String> {
-        let environment = match &self.program {
+        let (code, environment): (_, &Environment<'_>) = match &self.program {
             Program::Constant(text) => return Ok(Some(text.as_str().into())),
-            Program::Expression(environment) | Program::Text(environment) => environment,
+            Program::Expression(code) | Program::Text(code) => (code, &TEXT),
+            Program::Condition(code) => (code, &CONDITION),
+            Program::Url(code) => (code, &URL),
         };
         work.check()?;
-        let names = self.usage.paths.iter().filter_map(|path| path.first());
-        let context = names.filter_map(|name| Some((name.as_str(), from_data(variables.get(name)?, work))));
-        let context = minijinja::Value::from_pairs(context);
+        let context = self.context(variables, work);
         let at = |path: &Path| {
             path.iter().fold(context.clone(), |outer, name| outer.get_attr(name).unwrap_or_default())
         };
@@ -181,26 +189,44 @@ impl Template {
         // The engine makes an empty list of a slice of nothing.
         let slices_nothing =
             self.usage.has_slice && self.usage.paths.iter().any(|path| at(path).is_undefined());
-        let rendered = match environment.get_template(NAME).and_then(|it| it.render_captured(context)) {
-            Ok(rendered) => rendered,
+        let mut output = String::new();
+        let state = match code.run(environment, context, &mut output) {
+            Ok(state) => state,
             Err(error) if error.kind() == ErrorKind::OutOfFuel => {
                 work.spend(FUEL as usize * STEPS_PER_FUEL)?;
-                return Err("the template exceeded its limit of work and memory; simplify it".into());
+                return Err(match error.detail() {
+                    Some(cause) => format!("in the template: {cause}"),
+                    None => "the template exceeded its limit of work and memory; simplify it".into(),
+                });
             }
             Err(error) if is_missing(&error) => return Ok(None),
             Err(error) => return Err(describe(&error)),
         };
-        let used = rendered.state().fuel_levels().map_or(0, |(used, _)| used);
+        let used = state.fuel_levels().map_or(0, |(used, _)| used);
         work.spend((used as usize + 1) * STEPS_PER_FUEL)?;
-        if matches!(self.program, Program::Text(_)) {
-            return Ok(Some(rendered.into_output().into()));
+        if matches!(self.program, Program::Text(_) | Program::Url(_)) {
+            return Ok(Some(output.into()));
         }
-        let result = rendered.state().lookup(RESULT).unwrap_or_default();
-        let size = Budget::new(FUEL as usize, "the expression's value is too large");
-        let value = to_json(&result, MAX_DEPTH, &size);
-        work.spend(FUEL as usize - size.left())?;
+        let result = state.lookup(RESULT).unwrap_or_default();
+        let size = Budget::new(MAX_ELEMENTS, "the expression's value is too large");
+        let value = to_json(&result, MAX_RESULT_DEPTH, &size);
+        work.spend(MAX_ELEMENTS - size.left())?;
         Ok(Some(value?)
             .filter(|it| !(it.is_null() || slices_nothing && it.as_array().is_some_and(Vec::is_empty))))
+    }
+
+    /// The variables that it reads.
+    fn context(&self, variables: &Variables<'_>, work: &Budget) -> minijinja::Value {
+        let mut context: Vec<(&str, minijinja::Value)> = Vec::new();
+        for name in self.usage.paths.iter().filter_map(|path| path.first()) {
+            // The paths are sorted, so those of one variable follow each other.
+            if context.last().is_none_or(|(last, _)| last != name)
+                && let Some(data) = variables.get(name)
+            {
+                context.push((name, from_data(data, work)));
+            }
+        }
+        minijinja::Value::from_pairs(context)
     }
 
     /// Whether the value is present and true in Jinja's sense.
@@ -215,7 +241,7 @@ pub(super) fn leading_expression(text: &str) -> Option<(&str, &str)> {
     let ends = inner.match_indices('}').filter(|(at, _)| inner[*at..].starts_with("}}")).take(16);
     let mut splits = ends.map(|(at, _)| (&inner[..at], &inner[at + 2..]));
     splits.find(|(expression, _)| {
-        !expression.starts_with(['-', '+']) && TEXT.compile_expression_owned((*expression).to_owned()).is_ok()
+        !expression.starts_with(['-', '+']) && code::check_expression(expression).is_ok()
     })
 }
 
@@ -242,7 +268,7 @@ fn from_data(data: &Data, work: &Budget) -> minijinja::Value {
 
 fn from_json(value: &Value, work: &Budget) -> minijinja::Value {
     // An exhausted budget fails the evaluation afterwards.
-    let _ = work.spend(STEPS_PER_FUEL + value.as_str().map_or(0, str::len));
+    let _ = work.spend(STEPS_PER_VALUE + value.as_str().map_or(0, str::len));
     match value {
         Value::Null => minijinja::Value::UNDEFINED,
         Value::Bool(flag) => (*flag).into(),
@@ -258,7 +284,6 @@ fn from_json(value: &Value, work: &Budget) -> minijinja::Value {
     }
 }
 
-/// A sequence may be lazy and share its parts, so its fuel says nothing about its size.
 fn to_json(value: &minijinja::Value, depth: usize, size: &Budget) -> Result<Value, String> {
     size.spend(1 + value.as_str().map_or(0, |text| text.len() / 64))?;
     let depth = depth.checked_sub(1).ok_or("the expression's value is nested too deeply")?;

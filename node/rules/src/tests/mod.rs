@@ -1,3 +1,4 @@
+mod bounds;
 mod content;
 mod draft;
 mod embedded;

@@ -7,6 +7,7 @@ use super::eval::{ALL, Evaluator, Focus, Scalar};
 use super::expr::{Expr, Type};
 use super::tree::{Node, qualified};
 use super::{Result, is_space};
+use crate::pattern::{Patterns, Regex};
 
 #[derive(Debug, Clone)]
 pub(super) enum Function {
@@ -23,7 +24,7 @@ pub(super) enum Function {
     Lang,
     HasClass,
     /// EXSLT's `re:test()`.
-    Test(regex::Regex),
+    Test(Regex),
     /// sxd-xpath rounds tiny negative numbers to -1.
     Round,
     /// The start of a `substring()` without a length, where sxd-xpath mishandles negative infinity.
@@ -63,14 +64,14 @@ pub(super) fn signature(name: &str) -> Option<(RangeInclusive<usize>, Type, Type
 }
 
 /// Compiles `re:test(text, pattern, flags)`.
-pub(super) fn regex_test(mut arguments: Vec<Expr>) -> Result<Expr, String> {
+pub(super) fn regex_test(mut arguments: Vec<Expr>, patterns: &Patterns) -> Result<Expr, String> {
     let (pattern, flags) = match &arguments[..] {
         [_, Expr::Literal(pattern)] => (pattern, ""),
         [_, Expr::Literal(pattern), Expr::Literal(flags)] => (pattern, &**flags),
         _ => return Err("re:test() takes a string, a pattern in quotes, and optional flags in quotes".into()),
     };
     let flags = flags.replace('g', "");
-    let regex = crate::compile::regex(&if flags.is_empty() {
+    let regex = patterns.compile(&if flags.is_empty() {
         pattern.to_string()
     } else {
         format!("(?{flags}){pattern}")
@@ -114,7 +115,7 @@ impl Evaluator {
             Function::Test(regex) => {
                 let text = self.string(&arguments[0], focus)?;
                 self.charge(text.len())?;
-                Scalar::Boolean(regex.is_match(&text))
+                Scalar::Boolean(regex.is_match(text.as_bytes()))
             }
             Function::Round => Scalar::Number(round(number()?)),
             Function::SubstringStart => Scalar::Number(round(number()?).clamp(1.0, f64::INFINITY)),

@@ -31,6 +31,8 @@ use eval::Evaluator;
 pub use tree::Node;
 use tree::Tree;
 
+use crate::pattern::Patterns;
+
 /// Why an expression or a document was rejected, or an evaluation stopped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -81,7 +83,16 @@ pub struct XPath(expr::Expr);
 impl XPath {
     /// Parses and type-checks `expr`. `namespaces` maps its prefixes to URIs; `xml` is predefined.
     pub fn compile(expr: &str, namespaces: &BTreeMap<String, String>) -> Result<Self> {
-        parse::parse(expr, namespaces).map(Self)
+        Self::compile_within(expr, namespaces, &Patterns::default())
+    }
+
+    /// As [`Self::compile`], where `re:test()` shares the memory limit of `patterns`.
+    pub(crate) fn compile_within(
+        expr: &str,
+        namespaces: &BTreeMap<String, String>,
+        patterns: &Patterns,
+    ) -> Result<Self> {
+        parse::parse(expr, namespaces, patterns).map(Self)
     }
 
     /// Evaluates the expression with `node` as the context node. The work counts against the document's limit.

@@ -9,6 +9,7 @@ use super::expr::{Expr, NodeSet, Step};
 use super::rewrite::{self, Rewriter};
 use super::tree::Kind;
 use super::{Result, XPathError, is_space};
+use crate::pattern::Patterns;
 
 const MAX_BYTES: usize = 8192;
 // Together, these two bound all recursion over an expression, here and in sxd-xpath.
@@ -19,11 +20,22 @@ pub(super) const MAX_OPERATORS: usize = 256;
 const OPERATORS: [&[&str]; 6] =
     [&["or"], &["and"], &["=", "!="], &["<=", "<", ">=", ">"], &["+", "-"], &["*", "div", "mod"]];
 
-pub(super) fn parse(source: &str, namespaces: &BTreeMap<String, String>) -> Result<Expr> {
+pub(super) fn parse(
+    source: &str,
+    namespaces: &BTreeMap<String, String>,
+    patterns: &Patterns,
+) -> Result<Expr> {
     check_limit(source.len(), MAX_BYTES, "bytes")?;
     let rest = source.trim_start_matches(is_space);
-    let mut parser =
-        Parser { source, rest, namespaces, nesting: 0, operators: 0, rewriter: Rewriter::default() };
+    let mut parser = Parser {
+        source,
+        rest,
+        namespaces,
+        patterns,
+        nesting: 0,
+        operators: 0,
+        rewriter: Rewriter::default(),
+    };
     let expr = parser.binary(0)?;
     if parser.rest.is_empty() { Ok(expr) } else { Err(parser.expected("an operator")) }
 }
@@ -60,6 +72,7 @@ struct Parser<'a> {
     /// The unread input, without leading white space.
     rest: &'a str,
     namespaces: &'a BTreeMap<String, String>,
+    patterns: &'a Patterns,
     nesting: usize,
     operators: usize,
     rewriter: Rewriter,
@@ -293,6 +306,6 @@ impl<'a> Parser<'a> {
             }
             arguments.push(self.nested()?);
         }
-        self.rewriter.call(name, arguments).map_err(|message| self.error_at(start, message))
+        self.rewriter.call(name, arguments, self.patterns).map_err(|message| self.error_at(start, message))
     }
 }

@@ -9,6 +9,7 @@ use super::axes::Axis;
 use super::compare::Comparison;
 use super::expr::{Expr, Input, NodeSet, Program, Step, Type};
 use super::functions::{Function, signature};
+use crate::pattern::Patterns;
 
 #[derive(Default)]
 pub(super) struct Rewriter {
@@ -53,9 +54,14 @@ impl Rewriter {
         self.program("(", operator, sides.map(|side| (side, operands)), Type::Boolean)
     }
 
-    pub(super) fn call(&mut self, name: &str, mut arguments: Vec<Expr>) -> Result<Expr, String> {
+    pub(super) fn call(
+        &mut self,
+        name: &str,
+        mut arguments: Vec<Expr>,
+        patterns: &Patterns,
+    ) -> Result<Expr, String> {
         if name == "re:test" {
-            return super::functions::regex_test(arguments);
+            return super::functions::regex_test(arguments, patterns);
         }
         let (arity, parameter, result, function) = signature(name).ok_or_else(|| {
             format!(

@@ -25,7 +25,7 @@ use self::changes::Change;
 pub use self::changes::Digests;
 pub use self::health::{Health, describe};
 pub use self::held::Held;
-pub use self::pool::{EXTRACTION_THREAD, submit as on_pool};
+pub use self::pool::submit as on_pool;
 
 /// The name of the output file.
 pub const FILE: &str = "items.jsonl";

@@ -7,12 +7,8 @@ use std::{
     thread,
 };
 
+use dolomedes_rules::{EXTRACTION_THREAD, STACK_BYTES};
 use tokio::sync::oneshot;
-
-/// The name of the threads that run extraction. A panic on one of them is caught and need not end the process.
-pub const EXTRACTION_THREAD: &str = "extract";
-/// The engine's nesting limits assume at least 8 MiB.
-const STACK_BYTES: usize = 16 << 20;
 
 type Task = Box<dyn FnOnce() + Send>;
 
