@@ -1,6 +1,6 @@
 //! What one fetch costs: CPU time per page of 20 KB over kept connections, from a server in another process.
 //!
-//!     cargo run --release --workspace --example fetch_cost [URL [FETCHES [CONCURRENCY]]]
+//!     node/cargo run --release --workspace --example fetch_cost [URL [FETCHES [CONCURRENCY]]]
 //!
 //! Without a URL it starts itself a second time as the server and measures plain, gzip, brotli and zstd pages. The CPU
 //! time is that of this process alone.

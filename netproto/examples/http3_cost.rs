@@ -1,6 +1,6 @@
 //! Requests per CPU-second over HTTP/3: the fetcher against a bare `h3` loop.
 //!
-//!     cargo run --release --workspace --example http3_cost [REQUESTS [PAGE_BYTES]]
+//!     node/cargo run --release --workspace --example http3_cost [REQUESTS [PAGE_BYTES]]
 //!
 //! The server is a child process, whose time is not counted. Both clients send the same headers, 32 requests at a time
 //! on one connection. The fetcher discovers HTTP/3 as in a crawl; the bare loop discards the bodies.

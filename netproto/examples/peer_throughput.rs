@@ -1,5 +1,5 @@
 //! Measures the throughput of the peer transport over loopback, with both ends in one process:
-//! `cargo run --release -p dolomedes-netproto --example peer_throughput`.
+//! `node/cargo run --release --workspace --example peer_throughput`.
 
 #![allow(clippy::print_stdout, reason = "a program that is run by hand")]
 

@@ -491,6 +491,34 @@ async fn a_shutdown_finishes_calls_in_flight_and_rejects_new_ones() {
 }
 
 #[tokio::test]
+async fn peers_are_served_while_the_runtime_of_clients_stands_still() {
+    // Nothing runs on it until `block_on`.
+    let clients = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let handle = Some(clients.handle().clone());
+    let node = Node::with_clients_on(handle, listener, member(2), Security::Insecure, |_| Ok(()));
+
+    let tcp = TokioIo::new(TcpStream::connect(node.address).await.unwrap());
+    let (mut sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), tcp).await.unwrap();
+    tokio::spawn(connection);
+    let request =
+        || http::Request::post("http://node/dolomedes.v1.Cluster/Status").body(Empty::<Bytes>::new());
+    let waiting = tokio::spawn(sender.send_request(request().unwrap()));
+
+    let peer = client_to(node.address);
+    for _ in 0..20 {
+        assert_eq!(ask(&peer, 2, "x").await.unwrap(), "x");
+    }
+    assert!(!waiting.is_finished());
+
+    let (_running, stopped) = tokio::sync::oneshot::channel::<()>();
+    std::thread::spawn(move || clients.block_on(stopped));
+    assert!(soon("the client is answered", waiting).await.unwrap().is_ok());
+    assert!(soon("its connection still works", sender.send_request(request().unwrap())).await.is_ok());
+}
+
+#[tokio::test]
 async fn without_tls_only_the_loopback_is_listened_on() {
     let listener = TcpListener::bind("0.0.0.0:0").await.unwrap();
     let routes = tonic::service::Routes::default();

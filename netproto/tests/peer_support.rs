@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dolomedes_netproto::peer::{
     Handler, Lane, Member, NodeNumber, PeerClient, PeerError, PeerStream, Pending, Security, Transport,
-    serve, service,
+    serve, serve_apart, service,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -108,6 +108,17 @@ impl Node {
         security: Security,
         membership: impl Fn(NodeNumber) -> Result<(), String> + Send + Sync + 'static,
     ) -> Self {
+        Self::with_clients_on(None, listener, local, security, membership)
+    }
+
+    /// With `clients`, that runtime serves every request that is not a peer's.
+    pub(crate) fn with_clients_on(
+        clients: Option<Handle>,
+        listener: TcpListener,
+        local: Member,
+        security: Security,
+        membership: impl Fn(NodeNumber) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
         let address = listener.local_addr().unwrap();
         let (sender, streams) = mpsc::channel(100);
         let handler = Arc::new(ScriptedHandler {
@@ -121,7 +132,11 @@ impl Node {
         let serving = tokio::spawn(async move {
             let routes = tonic::service::Routes::new(peers);
             let stopped = async { stopped.await.unwrap_or(()) };
-            serve(listener, routes, security, stopped).await.unwrap();
+            let served = match clients {
+                Some(clients) => serve_apart(listener, routes, security, clients, Default::default()).await,
+                None => serve(listener, routes, security, stopped).await,
+            };
+            served.unwrap();
         });
         Self { address, handler, streams, shutdown: Some(shutdown), serving }
     }

@@ -13,6 +13,7 @@ mod leaders;
 mod links;
 mod load;
 mod machines;
+mod neighbour;
 mod page;
 mod plan;
 mod report;

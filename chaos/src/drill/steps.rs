@@ -204,6 +204,7 @@ impl Rig {
             Step::Thaw(target) => self.each(target, Healed, "resumes", Machines::thaw)?,
             Step::Starve(target) => self.each(target, Fault, "is throttled to 5% CPU", Machines::starve)?,
             Step::Feed(target) => self.each(target, Healed, "is no longer throttled", Machines::feed)?,
+            Step::BusyNeighbour(time) => self.busy_neighbour(time.0)?,
             Step::NoDescriptors(target) => {
                 let act = |machines: &mut Machines, node| machines.limit(node, Limit::Descriptors);
                 self.each(target, Fault, "runs out of file descriptors", act)?;

@@ -19,6 +19,7 @@ mod reconnect;
 pub(crate) mod security;
 mod server;
 mod service;
+mod socket;
 mod status;
 mod stream;
 mod version;
@@ -34,7 +35,7 @@ pub use bounds::{MAX_CLUSTER_VERSION, MAX_FRAME, PROTOCOL_VERSION};
 pub use client::{PeerClient, SNAPSHOT_RATE};
 pub use hello::Member;
 pub use security::{MutualTls, Security, SecurityError};
-pub use server::serve;
+pub use server::{serve, serve_apart};
 pub use service::{PeerEndpoint, PeerService, ResponseStream, service};
 pub use version::VersionMismatch;
 

@@ -1,4 +1,5 @@
-//! The accept loop: TLS, one [`PeerConnection`] per connection, HTTP/2 and graceful shutdown.
+//! The accept loop: TLS, one [`PeerConnection`] per connection, HTTP/2 and graceful shutdown. Peers and clients share the port,
+//! but can be served by different runtimes.
 
 use std::future::Future;
 use std::io;
@@ -6,20 +7,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes;
 use tower::ServiceExt;
 
 use super::bounds::{CONNECTION_WINDOW, HTTP2_FRAME, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW};
+use super::socket::Socket;
 use super::{PeerConnection, Security};
 
 /// Concurrent connections from peers and clients. Further ones wait in the listen backlog.
@@ -49,6 +54,9 @@ const TLS_HANDSHAKE: u8 = 0x16;
 const WITHOUT_TLS: &str =
     "this node speaks TLS only: connect with a token from its cluster, without --insecure";
 
+/// The start of every path of the peer service.
+const PEER_PATHS: &str = "/dolomedes.peer.";
+
 /// Maximum size of a header list, in bytes.
 const MAX_HEADERS: u32 = 16 << 10;
 
@@ -64,6 +72,41 @@ pub async fn serve(
     security: Security,
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
+    let stop = CancellationToken::new();
+    let mut serving = serve_apart(listener, routes, security, Handle::current(), stop.clone());
+    tokio::select! {
+        result = &mut serving => return result,
+        () = shutdown => stop.cancel(),
+    }
+    serving.await
+}
+
+/// As [`serve`], until `shutdown` is cancelled. The runtime that polls the future accepts connections and serves peers. Any other
+/// connection moves to the runtime `clients` with its first request, so a peer never waits for a thread of that runtime.
+///
+/// # Errors
+/// As [`serve`].
+#[doc(hidden)]
+pub fn serve_apart(
+    listener: TcpListener,
+    routes: Routes,
+    security: Security,
+    clients: Handle,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
+    // Boxing compiles the future in this crate and not in its caller, which is optimized less.
+    Box::pin(accept_all(listener, routes, security, clients, shutdown))
+}
+
+async fn accept_all(
+    listener: TcpListener,
+    routes: Routes,
+    security: Security,
+    clients: Handle,
+    shutdown: CancellationToken,
+) -> io::Result<()> {
+    // It may have been bound on another runtime.
+    let listener = TcpListener::from_std(listener.into_std()?)?;
     let address = listener.local_addr()?;
     if !security.suffices_for(address.ip()) {
         let text = format!(
@@ -71,23 +114,22 @@ pub async fn serve(
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
-    let routes = routes.prepare();
+    let services = Services { routes: routes.prepare(), clients };
     let stopping = CancellationToken::new();
     let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = JoinSet::new();
-    let mut shutdown = std::pin::pin!(shutdown);
     loop {
         let accepted = tokio::select! {
-            () = &mut shutdown => break,
+            () = shutdown.cancelled() => break,
             // Reaps finished connections.
             Some(_) = connections.join_next() => continue,
             accepted = accept(&listener, &room) => accepted,
         };
         let Some((tcp, permit)) = accepted else { continue };
-        let (routes, security, stopping) = (routes.clone(), security.clone(), stopping.clone());
+        let serving = serve_connection(tcp, services.clone(), security.clone(), stopping.clone());
         connections.spawn(async move {
             let _permit = permit;
-            serve_connection(tcp, routes, security, stopping).await;
+            serving.await;
         });
     }
     drop(listener);
@@ -96,6 +138,31 @@ pub async fn serve(
     // Dropping the set aborts the remaining connections.
     let _ = tokio::time::timeout(SHUTDOWN_GRACE, ended).await;
     Ok(())
+}
+
+/// What answers the requests of every connection.
+#[derive(Clone)]
+struct Services {
+    routes: Routes,
+    clients: Handle,
+}
+
+/// Spawns each request's task on the runtime for its kind.
+#[derive(Clone)]
+struct Executor {
+    clients: Handle,
+    /// Of the latest request. hyper spawns a request's task right after it has called the service.
+    is_from_client: Arc<AtomicBool>,
+}
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, task: F) {
+        if self.is_from_client.load(Ordering::Relaxed) {
+            self.clients.spawn(task);
+        } else {
+            tokio::spawn(task);
+        }
+    }
 }
 
 async fn accept(
@@ -112,11 +179,16 @@ async fn accept(
     }
 }
 
-async fn serve_connection(tcp: TcpStream, routes: Routes, security: Security, stopping: CancellationToken) {
+async fn serve_connection(
+    tcp: TcpStream,
+    services: Services,
+    security: Security,
+    stopping: CancellationToken,
+) {
     // The connection also works without TCP_NODELAY.
     let _ = tcp.set_nodelay(true);
     let Security::Mutual(tls) = security else {
-        return serve_http2(tcp, routes, PeerConnection::new(None), stopping).await;
+        return serve_http2(Socket::new(tcp), services, PeerConnection::new(None), stopping).await;
     };
     match tokio::time::timeout(HANDSHAKE_DEADLINE, speaks_tls(&tcp)).await {
         Ok(Ok(true)) => {}
@@ -127,7 +199,7 @@ async fn serve_connection(tcp: TcpStream, routes: Routes, security: Security, st
         Ok(Err(_)) | Err(_) => return,
     }
     let epoch = tls.epoch();
-    let handshake = TlsAcceptor::from(tls.server).accept(tcp).into_fallible();
+    let handshake = TlsAcceptor::from(tls.server).accept(Socket::new(tcp)).into_fallible();
     match tokio::time::timeout(HANDSHAKE_DEADLINE, handshake).await {
         Ok(Ok(stream)) => {
             let certificates = stream.get_ref().1.peer_certificates();
@@ -136,7 +208,7 @@ async fn serve_connection(tcp: TcpStream, routes: Routes, security: Security, st
             tokio::select! {
                 biased;
                 () = epoch.drain(&draining), if has_certificate => {}
-                () = serve_http2(stream, routes, PeerConnection::new(shown), draining.clone()) => {}
+                () = serve_http2(stream, services, PeerConnection::new(shown), draining.clone()) => {}
             }
         }
         Ok(Err((_, tcp))) => {
@@ -162,15 +234,15 @@ async fn reject_plaintext(tcp: TcpStream, stopping: CancellationToken) {
         let refusal = tonic::Status::unauthenticated(WITHOUT_TLS);
         Ok::<_, std::convert::Infallible>(refusal.into_http::<tonic::body::Body>())
     });
-    let mut serving = std::pin::pin!(http2().serve_connection(TokioIo::new(tcp), answer));
+    let mut serving = std::pin::pin!(http2(TokioExecutor::new()).serve_connection(TokioIo::new(tcp), answer));
     tokio::select! {
         _ = serving.as_mut() => {}
         () = stopping.cancelled() => {}
     }
 }
 
-fn http2() -> http2::Builder<TokioExecutor> {
-    let mut http2 = http2::Builder::new(TokioExecutor::new());
+fn http2<E>(executor: E) -> http2::Builder<E> {
+    let mut http2 = http2::Builder::new(executor);
     http2
         .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_REQUESTS)
@@ -183,43 +255,54 @@ fn http2() -> http2::Builder<TokioExecutor> {
     http2
 }
 
-async fn linger(mut tcp: TcpStream) -> io::Result<()> {
+async fn linger(mut tcp: Socket) -> io::Result<()> {
     tcp.shutdown().await?;
     tokio::io::copy(&mut tcp.take(LINGER_BYTES), &mut tokio::io::sink()).await?;
     Ok(())
 }
 
-async fn serve_http2<S>(stream: S, routes: Routes, connection: PeerConnection, stopping: CancellationToken)
-where
+async fn serve_http2<S>(
+    stream: S,
+    services: Services,
+    connection: PeerConnection,
+    stopping: CancellationToken,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let asked = Arc::new(AtomicBool::new(false));
-    let asks = Arc::clone(&asked);
-    let answer = service_fn(move |mut request: hyper::Request<Incoming>| {
-        asks.store(true, Ordering::Relaxed);
-        request.extensions_mut().insert(connection.clone());
-        routes.clone().oneshot(request)
+    let Services { routes, clients } = services;
+    let executor = Executor { clients, is_from_client: Arc::default() };
+    let requested = Arc::new(Notify::new());
+    let answer = service_fn({
+        let is_from_client = Arc::clone(&executor.is_from_client);
+        let requested = Arc::clone(&requested);
+        move |mut request: hyper::Request<Incoming>| {
+            is_from_client.store(!request.uri().path().starts_with(PEER_PATHS), Ordering::Relaxed);
+            requested.notify_one();
+            request.extensions_mut().insert(connection.clone());
+            routes.clone().oneshot(request)
+        }
     });
-    let mut serving = std::pin::pin!(http2().serve_connection(TokioIo::new(stream), answer));
-    let first = tokio::time::timeout(HANDSHAKE_DEADLINE, async {
-        tokio::select! {
-            _ = serving.as_mut() => true,
-            () = stopping.cancelled() => false,
-        }
-    })
-    .await;
-    match first {
-        Ok(true) => return,
-        Ok(false) => {}
-        Err(_) if !asked.load(Ordering::Relaxed) => return,
-        Err(_) => {
-            tokio::select! {
-                _ = serving.as_mut() => return,
-                () = stopping.cancelled() => {}
-            }
-        }
+    let mut serving = Box::pin(http2(executor.clone()).serve_connection(TokioIo::new(stream), answer));
+    tokio::select! {
+        biased;
+        _ = serving.as_mut() => return,
+        () = requested.notified() => {}
+        () = stopping.cancelled() => {}
+        () = tokio::time::sleep(HANDSHAKE_DEADLINE) => return,
     }
-    serving.as_mut().graceful_shutdown();
-    // The client sees any error through its requests.
-    let _ = serving.await;
+    let rest = async move {
+        tokio::select! {
+            _ = serving.as_mut() => return,
+            () = stopping.cancelled() => {}
+        }
+        serving.as_mut().graceful_shutdown();
+        // The client sees any error through its requests.
+        let _ = serving.await;
+    };
+    if executor.is_from_client.load(Ordering::Relaxed) {
+        // It fails only if that runtime shuts down.
+        let _ = AbortOnDropHandle::new(executor.clients.spawn(rest)).await;
+    } else {
+        rest.await;
+    }
 }

@@ -2,6 +2,7 @@
 
 mod config;
 pub(super) mod serve;
+mod threads;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -26,7 +27,10 @@ use dolomedes_server::{
     web,
 };
 use dolomedes_storage::rocks::RocksOptions;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::{
+    runtime::Handle,
+    signal::unix::{SignalKind, signal},
+};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::config::arguments;
@@ -36,8 +40,6 @@ use super::{
     time::time,
 };
 
-/// The `nice` value of all threads outside consensus. On a saturated machine, all other work waits for consensus.
-const NICENESS: i32 = 10;
 /// A healthy worker can be silent for a few seconds during an election.
 const MIN_EVICTION_MS: u64 = 5_000;
 
@@ -182,20 +184,10 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
         ))
         .into());
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .thread_name("node")
-        // On Linux, a thread inherits its creator's priority. The main thread keeps its own and creates the consensus
-        // threads.
-        .on_thread_start(|| _ = rustix::process::setpriority_process(None, NICENESS))
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
-    let ending = runtime.block_on(serve(args));
-    runtime.shutdown_timeout(Duration::from_secs(2));
-    ending
+    threads::run(async |peer_runtime| serve(args, peer_runtime).await)
 }
 
-async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
+async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
     let mut policy = Policy::new(&args.job_policy).map_err(Usage)?;
@@ -231,7 +223,7 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
             ..GroupOptions::default()
         },
         engine: RocksOptions {
-            niceness: NICENESS,
+            niceness: threads::NICENESS,
             cache_bytes: args.cache_size.unwrap_or(engine.cache_bytes),
             ..engine
         },
@@ -264,8 +256,13 @@ async fn serve(args: NodeArgs) -> anyhow::Result<Exit> {
         http.attach(if args.without_tokens { backend.without_tokens(node.dir().path())? } else { backend });
     }
     let stopping = CancellationToken::new();
-    let stopped = stopping.clone().cancelled_owned();
-    let serving = tokio::spawn(peer::serve(listener, routes, security, stopped));
+    let serving = peer_runtime.spawn(peer::serve_apart(
+        listener,
+        routes,
+        security,
+        Handle::current(),
+        stopping.clone(),
+    ));
     dolomedes_telemetry::notice!(
         "node {} of cluster {:032x} is up, advertised at {advertise}",
         node.number(),

@@ -30,6 +30,7 @@ const BUILT_IN: &[(&str, &str)] = plans![
     "random-kills",
     "leader-freeze",
     "starvation",
+    "busy-neighbour",
     "rolling-restart",
     "rolling-upgrade",
     "long-absence",

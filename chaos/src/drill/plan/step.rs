@@ -50,6 +50,8 @@ pub(in crate::drill) enum Step {
     Starve(Selector),
     /// Ends the throttling.
     Feed(Selector),
+    /// Runs two busy loops per core for this long, and expects no election meanwhile.
+    BusyNeighbour(Time),
     /// Denies processes new file descriptors until they restart.
     NoDescriptors(Selector),
     /// Caps the memory of processes near their current use until they restart.
@@ -271,6 +273,7 @@ impl Step {
             | Self::BroadCrawl(_)
             | Self::SlowLinks(_)
             | Self::Storm(_)
+            | Self::BusyNeighbour(_)
             | Self::LateConsumers(_) => Vec::new(),
             Self::ResetLinks(()) | Self::FlipBytes(_) | Self::Heal(()) | Self::Join(_) => Vec::new(),
             Self::Ended(target)
