@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use futures_util::future::BoxFuture;
 use tokio::{sync::Semaphore, time::Instant};
 
@@ -30,6 +30,8 @@ const MAX_DEFAULT_SIZE: u64 = 32;
 /// The machine's memory for each browser of the default pool. A browser typically uses a quarter of it.
 const MEMORY_PER_BROWSER: u64 = 1 << 30;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long [`Pool::failure`] believes a failed start before it tries again.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Starts browsers when pages need them. Clones share them.
 #[derive(Clone)]
@@ -40,11 +42,23 @@ struct Shared {
     slots: Semaphore,
     /// Each with the time since when.
     idle: Mutex<Vec<(Browser, Instant)>>,
+    last_start: Mutex<Option<LastStart>>,
+    /// Held while [`Pool::failure`] starts the first browser.
+    first_start: tokio::sync::Mutex<()>,
+}
+
+enum LastStart {
+    Succeeded(PathBuf),
+    Failed { error: String, retry_at: Instant },
 }
 
 impl Shared {
     fn idle(&self) -> MutexGuard<'_, Vec<(Browser, Instant)>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn last_start(&self) -> MutexGuard<'_, Option<LastStart>> {
+        self.last_start.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -52,30 +66,70 @@ impl Pool {
     /// `program` is searched on `PATH` unless it has a directory. By default, `size` follows from cores and memory.
     pub fn new(program: Option<PathBuf>, size: Option<u32>) -> Self {
         let slots = Semaphore::new(size.map_or_else(default_size, |size| size as usize).max(1));
-        Self(Arc::new(Shared { program, slots, idle: Mutex::default() }))
+        Self(Arc::new(Shared {
+            program,
+            slots,
+            idle: Mutex::default(),
+            last_start: Mutex::default(),
+            first_start: tokio::sync::Mutex::default(),
+        }))
     }
 
-    /// The browser's executable.
-    pub fn program(&self) -> anyhow::Result<PathBuf> {
+    /// Checks that a browser is installed.
+    pub fn find(&self) -> anyhow::Result<()> {
+        self.programs().map(drop)
+    }
+
+    /// The executables to try, in order; at least one.
+    fn programs(&self) -> anyhow::Result<Vec<PathBuf>> {
         const REMEDY: &str = "install the package chromium-headless-shell, or name a Chromium with --browser";
         match self.0.program.as_deref() {
             Some(name) if name == Path::new(NONE) => {
                 bail!("rendering needs a browser, but this process has --browser {NONE}")
             }
-            Some(name) => find(name)
-                .with_context(|| format!("--browser: `{}` is not a program; {REMEDY}", name.display())),
-            None => (PROGRAMS.iter().find_map(|name| find(Path::new(name))))
-                .with_context(|| format!("rendering needs a browser, but none is on PATH; {REMEDY}")),
+            Some(name) => {
+                let program = find(name)
+                    .with_context(|| format!("--browser: `{}` is not a program; {REMEDY}", name.display()))?;
+                Ok(vec![program])
+            }
+            None => {
+                let programs: Vec<PathBuf> =
+                    PROGRAMS.iter().filter_map(|name| find(Path::new(name))).collect();
+                ensure!(!programs.is_empty(), "rendering needs a browser, but none is on PATH; {REMEDY}");
+                Ok(programs)
+            }
         }
     }
 
     /// Checks that a browser starts.
     pub fn check(&self) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async {
-            self.program()?;
+            self.find()?;
             let _slot = self.0.slots.acquire().await?;
             self.put(self.take("").await?);
             Ok(())
+        })
+    }
+
+    /// Why no browser can be started, going by the last attempt. Only the first call waits for one.
+    pub fn failure(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async {
+            if let Err(error) = self.find() {
+                return Some(format!("{error:#}"));
+            }
+            let _first = self.0.first_start.lock().await;
+            if self.0.last_start().is_none() {
+                // Its result is in `last_start`.
+                let _ = self.check().await;
+            }
+            let mut last_start = self.0.last_start();
+            let Some(LastStart::Failed { error, retry_at }) = &mut *last_start else { return None };
+            if Instant::now() >= *retry_at {
+                *retry_at = Instant::now() + RETRY_DELAY;
+                let pool = self.clone();
+                tokio::spawn(async move { pool.check().await });
+            }
+            Some(error.clone())
         })
     }
 
@@ -107,10 +161,36 @@ impl Pool {
         if let Some(browser) = found {
             return Ok(browser);
         }
-        let mut browser =
-            Browser::start(&self.program().map_err(|error| Error::Start(error.to_string()))?).await?;
+        let mut browser = self.start().await?;
         browser.keep(tokio::spawn(close_idle(Arc::downgrade(&self.0))));
         Ok(browser)
+    }
+
+    /// Starts the first program that works, beginning with the one that worked last. A name on `PATH` may be only a stub, such as
+    /// Ubuntu's for its snap.
+    async fn start(&self) -> Result<Browser, Error> {
+        let mut programs = self.programs().map_err(|error| Error::Start(error.to_string()))?;
+        if let Some(LastStart::Succeeded(last)) = &*self.0.last_start() {
+            programs.sort_by_key(|program| program != last);
+        }
+        let mut causes = Vec::new();
+        for program in programs {
+            match Browser::start(&program).await {
+                Ok(browser) => {
+                    for cause in causes {
+                        tracing::warn!("using `{}`, because {cause}", program.display());
+                    }
+                    *self.0.last_start() = Some(LastStart::Succeeded(program));
+                    return Ok(browser);
+                }
+                Err(Error::Start(cause)) => causes.push(cause),
+                Err(error) => causes.push(error.to_string()),
+            }
+        }
+        let error = Error::Start(causes.join(". "));
+        *self.0.last_start() =
+            Some(LastStart::Failed { error: error.to_string(), retry_at: Instant::now() + RETRY_DELAY });
+        Err(error)
     }
 
     fn put(&self, browser: Browser) {

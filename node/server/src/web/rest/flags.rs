@@ -28,9 +28,9 @@ pub struct ApiFlags {
     /// Maximum concurrent requests per host in its crawls [default: 1]
     #[arg(long, value_name = "N", help_heading = HEADING)]
     per_host: Option<u32>,
-    /// When it runs JavaScript, unless a request says so [default: auto if this node has a browser]
+    /// When it runs JavaScript, unless a request says so [default: auto if a browser starts on this node]
     #[arg(long, value_name = "WHEN", help_heading = HEADING)]
-    render: Option<RenderMode>,
+    pub(super) render: Option<RenderMode>,
     /// Its User-Agent header
     #[arg(long, value_name = "TEXT", help_heading = HEADING)]
     user_agent: Option<String>,

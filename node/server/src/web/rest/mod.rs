@@ -1,6 +1,7 @@
 //! The HTTP API for programs: a subset of Firecrawl's under `/v2`, and our own under `/v1`. Like the dashboard, it calls the node's
 //! gRPC services in process with the caller's token.
 
+mod browser;
 mod crawls;
 mod document;
 mod error;
@@ -37,8 +38,8 @@ use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status, service::Routes};
 
-use self::error::Error;
 pub use self::flags::ApiFlags;
+use self::{browser::Browser, error::Error};
 use super::{
     backend::Caller,
     guard::{self, Transport},
@@ -69,8 +70,7 @@ pub struct Api {
     /// Keeps callers within those.
     policy: Policy,
     scraper: Scraper,
-    /// Why pages cannot be rendered here.
-    no_browser: Option<String>,
+    browser: Browser,
     requests: Arc<Semaphore>,
     /// Bounds their memory.
     downloads: Semaphore,
@@ -87,8 +87,8 @@ impl Api {
         node: &Arc<ClusterNode>,
         clock: Clock,
     ) -> anyhow::Result<Self> {
-        let no_browser = node_policy.browsers.program().err().map(|error| format!("{error:#}"));
-        let (defaults, mut config) = flags.resolve(no_browser.is_none())?;
+        let has_browser = node_policy.browsers.find().is_ok();
+        let (defaults, mut config) = flags.resolve(has_browser)?;
         config.render.pool = node_policy.browsers.clone();
         let send = |secret: &String| {
             let requester = Requester::new(&config.network, false, 0, clock)?;
@@ -110,7 +110,7 @@ impl Api {
             defaults,
             policy: flags.policy()?,
             scraper: Scraper::new(&config, clock)?,
-            no_browser,
+            browser: Browser::new(node_policy.browsers.clone(), has_browser && flags.render.is_none()),
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
         })
     }
@@ -181,7 +181,11 @@ impl Call {
 
     /// Submits a job within the operator's limits, and returns whether it is new.
     async fn submit(&self, name: &str, seeds: Vec<String>, options: JobOptions) -> Result<bool, Error> {
-        let options = flags::within(options, &self.api.defaults, &self.api.policy)?;
+        let mut defaults = self.api.defaults.clone();
+        if options.rendering.render.is_none() && self.api.browser.reason_to_skip().await.is_some() {
+            defaults.rendering.render = None;
+        }
+        let options = flags::within(options, &defaults, &self.api.policy)?;
         let options = serde_json::to_string(&crate::jobs::spec::set_options(&options).map_err(Error::bad)?)
             .map_err(Error::bad)?;
         let request = v1::SubmitJobRequest { name: name.to_owned(), seeds, options, ca: String::new() };

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use axum::{Extension, Json};
 use dolomedes_crawl::crawl::{Refusal, Scrape, SinglePage};
+use dolomedes_document::outline;
 use dolomedes_options::redact;
+use dolomedes_rules::RenderMode;
 use dolomedes_sink::items::on_pool;
 use http::StatusCode;
 use serde::Serialize;
@@ -19,6 +21,8 @@ use super::{
 
 const DEFAULT_TIMEOUT_MS: u64 = 60_000;
 const MAX_TIMEOUT_MS: u64 = 300_000;
+/// A larger page is not searched for its text.
+const MAX_SHELL_BYTES: usize = 1 << 20;
 
 #[derive(Serialize)]
 pub(super) struct Scraped {
@@ -58,6 +62,14 @@ pub(super) fn deadline(timeout_ms: Option<u64>) -> Result<Instant, Error> {
     }
 }
 
+fn may_need_scripts(body: &[u8]) -> bool {
+    if body.len() > MAX_SHELL_BYTES {
+        return false;
+    }
+    let html = String::from_utf8_lossy(body);
+    outline::scripts(&html).is_some() && outline::is_bare(&html)
+}
+
 /// Runs CPU-bound work on the extraction pool.
 pub(super) async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
@@ -77,7 +89,9 @@ impl Call {
         let compiles = ["rules", "includeTags", "excludeTags"].iter().any(|key| options.0.contains_key(*key));
         let read = move || PageOptions::take(&mut options).and_then(|page| options.finish().map(|()| page));
         let page = if compiles { compute(read).await? } else { read() }?;
-        if let Some(reason) = self.api.no_browser.as_ref().filter(|_| page.needs_browser()) {
+        if page.needs_browser()
+            && let Some(reason) = self.api.browser.failure().await
+        {
             return Err(Error::bad(format!(
                 "`waitFor`, `render` and rules that render are not available on this node: {reason}"
             )));
@@ -85,16 +99,30 @@ impl Call {
         Ok(page)
     }
 
-    pub(super) async fn fetch(&self, scrape: Scrape) -> Result<SinglePage, Error> {
+    pub(super) async fn fetch(&self, mut scrape: Scrape) -> Result<SinglePage, Error> {
+        let mut no_browser = None;
+        if scrape.mode.is_none() {
+            no_browser = self.api.browser.reason_to_skip().await;
+        }
+        if no_browser.is_some() {
+            scrape.mode = Some(RenderMode::Never);
+        }
         let fetched = tokio::time::timeout_at(scrape.deadline, self.api.scraper.scrape(scrape)).await;
         let fetched = fetched.map_err(|_| {
             Error::new(StatusCode::REQUEST_TIMEOUT, "the page did not arrive in time; raise `timeout`")
         })?;
-        fetched.map_err(|error| match error.downcast_ref() {
+        let mut page = fetched.map_err(|error| match error.downcast_ref() {
             Some(Refusal::Busy(_, wait)) => Error::busy(&error, *wait),
             Some(Refusal::Disallowed(_)) => Error::new(StatusCode::FORBIDDEN, error),
             // Clients repeat a request after 502, and take 500 for a fault of ours.
             None => Error::new(StatusCode::FAILED_DEPENDENCY, error),
-        })
+        })?;
+        if let Some(reason) = no_browser
+            && may_need_scripts(&page.response.body)
+        {
+            page.notes
+                .push(format!("the page has scripts but almost no text, and was not rendered: {reason}"));
+        }
+        Ok(page)
     }
 }
