@@ -453,8 +453,18 @@ mod tests {
 
         #[test]
         fn garbage_is_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
-            let _ = request(&mut Decoder::new("test", &bytes));
-            let _ = response(&mut Decoder::new("test", &bytes));
+            type Decode = fn(&mut Decoder<'_>) -> bool;
+            let decoders: [Decode; 2] = [|from| request(from).is_ok(), |from| response(from).is_ok()];
+            for decodes in decoders {
+                let unknown_type = [&[200][..], &bytes].concat();
+                prop_assert!(!decodes(&mut Decoder::new("test", &unknown_type)));
+                // Random bytes can start with a message. Without its last byte, that is none.
+                let mut from = Decoder::new("test", &bytes);
+                if decodes(&mut from) {
+                    let cut = &bytes[..bytes.len() - from.remaining() - 1];
+                    prop_assert!(!decodes(&mut Decoder::new("test", cut)));
+                }
+            }
         }
     }
 }

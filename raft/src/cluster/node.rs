@@ -23,6 +23,7 @@ use dolomedes_storage::{
     rocks::{RocksEngine, RocksOptions},
     watermark::Watermark,
 };
+use futures_util::future::BoxFuture;
 use tokio::{
     runtime::{Builder, Runtime},
     sync::{Semaphore, watch},
@@ -36,7 +37,7 @@ use super::{
     groups::Groups,
     heartbeat::{self, Heartbeats},
     node_config::NodeConfig,
-    plan::{GroupState, PlanRules},
+    plan::{GroupState, PlanRules, Step},
     rejection::Rejection,
     secret::SecretStore,
     view, wire,
@@ -206,7 +207,7 @@ impl ClusterNode {
             .enable_all()
             .build()
             .map_err(|error| Error::Engine(format!("cannot start the consensus threads: {error}")))?;
-        let opening = runtime.spawn(open::open(dir, config, start, options));
+        let opening = open::spawn(&runtime, dir, config, start, options);
         let opened = opening
             .await
             .unwrap_or_else(|error| Err(ClusterError::Start(format!("opening the node failed: {error}"))));
@@ -348,7 +349,12 @@ impl ClusterNode {
     /// # Errors
     /// Why the transfer failed.
     pub async fn move_leader(&self, group: u32, to: u64) -> std::result::Result<(), String> {
-        controller::execute(&self.shared, super::plan::Step::MoveLeader { group, to }).await
+        self.execute(Step::MoveLeader { group, to }).await
+    }
+
+    /// Boxed, so that callers in other crates do not compile openraft's membership changes again.
+    fn execute(&self, step: Step) -> BoxFuture<'_, std::result::Result<(), String>> {
+        Box::pin(controller::execute(&self.shared, step))
     }
 
     /// Returns, with the reason, once the node has to stop: a group has failed, or the node was removed from the cluster.

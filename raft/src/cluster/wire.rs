@@ -370,11 +370,14 @@ mod tests {
 
         #[test]
         fn garbage_is_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = decode_request(&bytes);
-            let _ = decode_response(&bytes);
+            if !bytes.starts_with(&[TAG, VERSION]) {
+                prop_assert!(decode_request(&bytes).is_err() && decode_response(&bytes).is_err());
+            }
+            // Behind the header, a few random bytes are a message. With more bytes after it, it is none.
             let tagged = [&[TAG, VERSION][..], &bytes].concat();
-            let _ = decode_request(&tagged);
-            let _ = decode_response(&tagged);
+            let longer = [&tagged[..], &[0]].concat();
+            prop_assert!(decode_request(&tagged).is_err() || decode_request(&longer).is_err());
+            prop_assert!(decode_response(&tagged).is_err() || decode_response(&longer).is_err());
         }
     }
 }

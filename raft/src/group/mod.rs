@@ -44,6 +44,7 @@ use dolomedes_storage::{
     log::{LogOptions, LogStore, LogSync},
     watermark::Watermark,
 };
+use futures_util::future::BoxFuture;
 use openraft::{
     EmptyNode, ReadPolicy, ServerState,
     async_runtime::watch::WatchReceiver,
@@ -193,6 +194,15 @@ impl Group {
     /// If the storage fails or is damaged, if the log and the rows contradict each other, or if others vote in the
     /// group and there is no transport.
     pub async fn open(start: GroupStart) -> Result<Self, GroupError> {
+        Self::open_boxed(start).await
+    }
+
+    /// An async function is compiled in each crate that polls it, and this one holds all of openraft. A box keeps it here.
+    fn open_boxed(start: GroupStart) -> BoxFuture<'static, Result<Self, GroupError>> {
+        Box::pin(Self::start(start))
+    }
+
+    async fn start(start: GroupStart) -> Result<Self, GroupError> {
         let GroupStart { group, node, engine, sync, snapshots, floor, clock, transport, bootstrap, options } =
             start;
         let refused = |detail: String| GroupError::Consensus { group, detail };
@@ -309,12 +319,16 @@ impl Group {
     /// # Errors
     /// See [`SubmitError`]; after [`SubmitError::Unknown`] the command may be applied or not.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
+        self.submit_boxed(command).await
+    }
+
+    fn submit_boxed(&self, command: Command) -> BoxFuture<'_, Result<Reply, SubmitError>> {
         let candidates = self.duplicate_candidates(&command);
-        let prepare = |command| match candidates {
+        let prepare = move |command| match candidates {
             Some(candidates) => Prepared::Running(self.without_duplicates(command, candidates)),
             None => Prepared::Ready(command),
         };
-        self.inner.queue.submit(command, prepare).await
+        Box::pin(self.inner.queue.submit(command, prepare))
     }
 
     /// Like [`submit`](Self::submit), but fails if the queue is full. The command is queued on return, and the future
@@ -339,17 +353,21 @@ impl Group {
         if !self.inner.leadership_switch.is_allowed() {
             return Err(SubmitError::NotLeader { leader: None });
         }
+        self.spawn_read_index().await.unwrap_or(Err(SubmitError::Closed))
+    }
+
+    fn spawn_read_index(&self) -> JoinHandle<Result<(), SubmitError>> {
         let raft = self.inner.raft.clone();
-        let barrier =
-            self.on_runtime(async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await }).await;
-        match barrier {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error @ RaftError::APIError(_))) => {
-                let leader = error.forward_to_leader().and_then(|forward| forward.leader_id);
-                Err(SubmitError::NotLeader { leader })
+        self.inner.runtime.spawn(async move {
+            match raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
+                Ok(_) => Ok(()),
+                Err(error @ RaftError::APIError(_)) => {
+                    let leader = error.forward_to_leader().and_then(|forward| forward.leader_id);
+                    Err(SubmitError::NotLeader { leader })
+                }
+                Err(RaftError::Fatal(_)) => Err(SubmitError::Closed),
             }
-            Ok(Err(RaftError::Fatal(_))) | Err(_) => Err(SubmitError::Closed),
-        }
+        })
     }
 
     /// Runs `work` on the consensus runtime.

@@ -28,7 +28,7 @@ async fn fill(group: &Group, commands: usize, bytes: usize) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_new_node_catches_up_by_log_and_votes() {
     let mut cluster = Cluster::new(3, GroupOptions::default()).await;
     let first = cluster.group(1);
@@ -60,6 +60,7 @@ async fn a_new_node_catches_up_by_log_and_votes() {
     cluster.agree().await;
 }
 
+// On real threads, because it looks for a race between them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfers_lose_no_writes() {
     let cluster = Arc::new(Cluster::new(3, GroupOptions::default()).await);
@@ -116,7 +117,7 @@ async fn leave_behind(cluster: &Cluster) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lagging_node_gets_a_snapshot_that_resumes_after_an_interruption() {
     let mut cluster = Cluster::new(3, short_log()).await;
     let leader = cluster.group(1);
@@ -148,6 +149,7 @@ async fn a_lagging_node_gets_a_snapshot_that_resumes_after_an_interruption() {
 }
 
 /// openraft's issue 2116: entries that are to be applied while a snapshot is installed under a high rate of writes.
+// On real threads, because it looks for a race between them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_can_be_installed_during_writes() {
     let cluster = Arc::new(Cluster::new(3, short_log()).await);
@@ -191,7 +193,7 @@ async fn a_snapshot_can_be_installed_during_writes() {
     cluster.agree().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn requests_that_are_lost_or_late_do_no_harm() {
     let cluster = Cluster::new(3, GroupOptions::default()).await;
     cluster.net.lose(100);

@@ -29,7 +29,7 @@ async fn discard_on_node_3(cluster: &Cluster) {
     assert!(cluster.group(3).discard(index).await.unwrap());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_discarded_replica_stays_empty_after_a_crash_and_is_refilled_from_a_snapshot() {
     let mut cluster = written().await;
     assert_eq!(cluster.group(1).excluded_at(3).await, Ok(None));
@@ -49,7 +49,7 @@ async fn a_discarded_replica_stays_empty_after_a_crash_and_is_refilled_from_a_sn
     assert!(!cluster.group(3).is_discarded());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_was_taken_back_is_not_discarded() {
     let mut cluster = written().await;
     move_to_node_4(&mut cluster).await;
@@ -60,7 +60,7 @@ async fn a_replica_that_was_taken_back_is_not_discarded() {
     cluster.agree().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_learner_that_only_a_deposed_leader_has_added_is_discarded() {
     let mut cluster = written().await;
     cluster.start(4, false).await;

@@ -11,7 +11,7 @@ use crate::group_harness::GROUP;
 
 const PAYLOAD: usize = 1_000;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn duplicates_are_counted_and_answered_but_not_logged() {
     let cluster = Cluster::new(3, GroupOptions::default()).await;
     let group = cluster.group(cluster.leader().await);

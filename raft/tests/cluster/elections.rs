@@ -1,13 +1,14 @@
 //! Acknowledged writes survive leader changes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dolomedes_raft::group::{GroupOptions, GroupTimeouts, SubmitError};
+use tokio::time::Instant;
 
 use super::nodes::Cluster;
 use crate::group_harness::{GROUP, count, counted, version};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn three_nodes_elect_and_replicate() {
     let cluster = Cluster::new(3, GroupOptions::default()).await;
     assert_eq!(cluster.leader().await, 1);
@@ -26,19 +27,19 @@ async fn three_nodes_elect_and_replicate() {
     assert!(metrics.followers.values().all(|follower| follower.matched == metrics.last));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_is_replaced_and_its_command_is_not_lost_twice() {
     cut_off(|cluster| cluster.net.isolate(1, 1..=3)).await;
 }
 
 /// An asymmetric partition: the old leader can receive but not send.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_cannot_send_leaves_no_caller_waiting() {
     cut_off(|cluster| (2..=3).for_each(|other| cluster.net.cut(1, other))).await;
 }
 
 /// As with a stalled disk: the process and the network are healthy.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_gives_up_leadership_is_replaced_without_writes() {
     let cluster = Cluster::new(3, GroupOptions::default()).await;
     assert_eq!(cluster.leader().await, 1);
@@ -80,7 +81,7 @@ async fn cut_off(cut: impl Fn(&Cluster)) {
 }
 
 /// The election timeout is longer than the test's deadline.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_whose_process_has_ended_is_not_waited_for() {
     let minutes = |n: u64| Duration::from_secs(n * 60);
     let times =
@@ -97,7 +98,7 @@ async fn a_leader_whose_process_has_ended_is_not_waited_for() {
 }
 
 /// An unreachable node is retried with a backoff, not in a busy loop.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_down_is_retried_with_backoff() {
     let mut cluster = Cluster::new(3, GroupOptions::default()).await;
     let leader = cluster.leader().await;
@@ -111,7 +112,7 @@ async fn a_node_that_is_down_is_retried_with_backoff() {
     assert!(tried < 100, "{tried} times within some hundred milliseconds");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn crashes_of_any_node_lose_nothing_that_was_acknowledged() {
     let mut cluster = Cluster::new(3, GroupOptions::default()).await;
     let (mut submitted, mut acknowledged) = (0, 0);
@@ -141,7 +142,7 @@ async fn crashes_of_any_node_lose_nothing_that_was_acknowledged() {
     cluster.agree().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn two_groups_over_one_transport_do_not_disturb_each_other() {
     let cluster = Cluster::of_groups(3, vec![GROUP, GROUP + 1], GroupOptions::default()).await;
     let (one, other) = (cluster.group_of(1, GROUP), cluster.group_of(1, GROUP + 1));
@@ -158,30 +159,25 @@ async fn two_groups_over_one_transport_do_not_disturb_each_other() {
     assert_eq!(cluster.group_of(3, GROUP + 1).metrics().leader, Some(2));
 }
 
-/// Prints how long it takes from the crash of a leader to the next acknowledged write.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_is_elected_soon_after_a_crash() {
-    let kills = std::env::var("KILLS").map_or(5, |kills| kills.parse().unwrap());
     let mut cluster = Cluster::new(3, GroupOptions::default()).await;
-    let mut took = Vec::new();
-    for _ in 0..kills {
+    for _ in 0..5 {
         let leader = cluster.leader().await;
         cluster.count_somehow("n", &[leader]).await;
         cluster.caught_up(GROUP, cluster.ids()).await;
         let left = cluster.crash(leader, |_| 0);
         let start = Instant::now();
         cluster.count_somehow("n", &cluster.ids()).await;
-        took.push(start.elapsed());
+        // In simulated time, which does not depend on the machine.
+        assert!(start.elapsed() < GroupTimeouts::default().election_max, "{:?}", start.elapsed());
         cluster.restart(leader, left).await;
     }
-    took.sort();
-    let at = |part: usize| took[(took.len() - 1) * part / 100];
-    eprintln!("{kills} kills: p50 {:?}, p90 {:?}, p99 {:?}, most {:?}", at(50), at(90), at(99), at(100));
     cluster.agree().await;
 }
 
 /// A backup from the last surviving node depends on this.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_crashed_node_has_its_applied_rows_again_without_a_quorum() {
     let mut cluster = Cluster::new(3, GroupOptions::default()).await;
     for _ in 0..5 {

@@ -1,8 +1,9 @@
 //! An idle group suspends its ticks, but still keeps its leader and detects failures.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dolomedes_raft::group::{GroupOptions, GroupTimeouts};
+use tokio::time::Instant;
 
 use super::nodes::Cluster;
 
@@ -19,7 +20,7 @@ async fn idle_for(cluster: &Cluster, duration: Duration) -> u64 {
     cluster.until("the group is idle", idle).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_idle_group_keeps_its_leader_and_a_write_changes_its_index() {
     let (cluster, lease) =
         (Cluster::new(3, GroupOptions::default()).await, GroupTimeouts::default().election_max);
@@ -30,7 +31,7 @@ async fn an_idle_group_keeps_its_leader_and_a_write_changes_its_index() {
     assert!(idle_for(&cluster, lease).await > before);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_idle_leader_is_replaced_after_a_partition_or_a_disk_stall() {
     let faults: [fn(&Cluster); 2] = [
         |cluster| cluster.net.isolate(1, 1..=3),
@@ -46,7 +47,7 @@ async fn an_idle_leader_is_replaced_after_a_partition_or_a_disk_stall() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn groups_that_share_a_heartbeat_fail_separately() {
     let cluster = Cluster::of_groups(3, vec![1, 2, 3], GroupOptions::default()).await;
     let lease = GroupTimeouts::default().election_max;

@@ -17,12 +17,35 @@ use dolomedes_storage::{
     memory::MemoryEngine,
 };
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    time::{Instant, sleep},
+};
 
 use crate::group_harness::{GROUP, clock, count, version};
 
 /// How long anything may take.
 const DEADLINE: Duration = Duration::from_secs(60);
+
+/// The latency of a disk under the paused clock.
+const SYNC_TIME: Duration = Duration::from_millis(1);
+
+/// A paused clock does not wait for other threads, so there a task takes the place of the sync thread.
+fn log_sync(engine: Arc<dyn Engine>) -> Arc<LogSync> {
+    if Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread {
+        return LogSync::start(engine).unwrap();
+    }
+    let sync = LogSync::stepped(engine);
+    let weak = Arc::downgrade(&sync);
+    tokio::spawn(async move {
+        loop {
+            sleep(SYNC_TIME).await;
+            let Some(sync) = weak.upgrade() else { return };
+            sync.step();
+        }
+    });
+    sync
+}
 
 pub(crate) struct Node {
     pub(crate) engine: MemoryEngine,
@@ -76,7 +99,7 @@ impl Cluster {
         clock: Clock,
     ) {
         let shared: Arc<dyn Engine> = Arc::new(engine.clone());
-        let sync = LogSync::start(shared.clone()).unwrap();
+        let sync = log_sync(shared.clone());
         let handler = Arc::new(GroupHandler::new());
         let transport = batch_heartbeats(self.net.transport(node));
         let mut groups = BTreeMap::new();

@@ -201,7 +201,13 @@ mod tests {
 
         #[test]
         fn garbage_is_an_error_and_never_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
-            let _ = Task::decode(&bytes);
+            // A task starts with 1, and the forms that wrap one with 2 or 3.
+            let is_error = Task::decode(&bytes).is_err();
+            prop_assert!(is_error || matches!(bytes.first(), Some(1..=3)));
+            let whole = Task::page(String::from_utf8_lossy(&bytes).into_owned(), 1).encode();
+            for length in 0..whole.len() {
+                prop_assert!(Task::decode(&whole[..length]).is_err(), "cut to {length} bytes");
+            }
         }
     }
 

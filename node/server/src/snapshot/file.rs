@@ -54,8 +54,12 @@ mod tests {
 
         #[test]
         fn garbage_is_an_error(garbage in prop::collection::vec(any::<u8>(), 1..100)) {
-            let mut file = Bytes::from(garbage);
-            while !file.is_empty() && take_first(&mut file).is_ok() {}
+            // Four zeros are the length of an empty chunk.
+            prop_assume!(!garbage.starts_with(&[0; HEAD]));
+            prop_assert!(take_first(&mut Bytes::from(garbage.clone())).is_err());
+            let mut framed = Vec::new();
+            append(&mut framed, &garbage).unwrap();
+            prop_assert!(take_first(&mut Bytes::from(framed)).is_err());
         }
     }
 }

@@ -39,8 +39,20 @@ use crate::{
 /// A node's shared part, its directory, and its tasks.
 pub(super) type Opened = (Arc<Shared>, Arc<DataDir>, Vec<JoinHandle<()>>);
 
+/// Runs [`open`] on the consensus runtime. This function is not async, so the node's tasks are compiled in this crate and not in
+/// its caller, which is optimized less.
+pub(super) fn spawn(
+    runtime: &tokio::runtime::Runtime,
+    dir: DataDir,
+    config: NodeConfig,
+    start: ClusterStart,
+    options: ClusterOptions,
+) -> JoinHandle<std::result::Result<Opened, ClusterError>> {
+    runtime.spawn(open(dir, config, start, options))
+}
+
 /// Opens storage and groups, and starts the background tasks.
-pub(super) async fn open(
+async fn open(
     mut dir: DataDir,
     mut config: NodeConfig,
     start: ClusterStart,
