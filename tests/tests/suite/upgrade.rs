@@ -3,6 +3,7 @@
 //! This module tests the first release, and has a submodule for each later one.
 
 mod version_2;
+mod version_3;
 
 use std::{
     path::{Path, PathBuf},

@@ -21,16 +21,16 @@ use super::{FETCHED, HOST, PAGES, assert_replicated_state, job_counts, json, sta
 const REVISITED: [usize; FETCHED] = [0, 11, 10, 9, 8, 7];
 
 /// A URL and the title found there, which is empty if the visit brought no content.
-type Visit = (String, String);
+pub(super) type Visit = (String, String);
 
-fn sorted<T: Ord>(values: impl IntoIterator<Item = T>) -> Vec<T> {
+pub(super) fn sorted<T: Ord>(values: impl IntoIterator<Item = T>) -> Vec<T> {
     let mut values: Vec<T> = values.into_iter().collect();
     values.sort();
     values
 }
 
 /// Two columns of all files in `dir` with this extension.
-fn columns(dir: &Path, extension: &str, names: [&str; 2]) -> Vec<Visit> {
+pub(super) fn columns(dir: &Path, extension: &str, names: [&str; 2]) -> Vec<Visit> {
     let mut rows = Vec::new();
     for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
         if path.extension().is_none_or(|found| found != extension) {
@@ -104,7 +104,7 @@ fn finish_job(cluster: &Cluster, out: &Path) -> Vec<Visit> {
     queued.chain([(seed, "new".to_owned())]).collect()
 }
 
-fn assert_fencing_token_grows(cluster: &Cluster) {
+pub(super) fn assert_fencing_token_grows(cluster: &Cluster) {
     let old: u64 = stdout(cluster, "registry get import/fence").parse().unwrap();
     let new: u64 = stdout(cluster, "lock run import -- printenv DOLOMEDES_FENCE").parse().unwrap();
     assert!(new > old, "{new} after {old}");
