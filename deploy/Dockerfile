@@ -1,9 +1,8 @@
-# From the repository's root: docker build -f deploy/Dockerfile -t dolomedes:0.1.0 .
+# From the repository's root: docker build -f deploy/Dockerfile -t dolomedes:0.1.1 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN .ci/setup build \
-    && cargo build --profile lto --locked --bin dolomedes \
+RUN node/cargo build --profile lto --locked --bin dolomedes \
     && install --strip target/lto/dolomedes /dolomedes
 
 FROM debian:bookworm-slim

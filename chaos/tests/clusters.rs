@@ -1,14 +1,15 @@
 //! Simulated clusters keep every promise, are deterministic, and detect planted bugs.
 
-use std::process::Command;
+use std::{ops::RangeInclusive, process::Command};
 
 use dolomedes_chaos::{
     cluster::{self, Coverage, Layout, Sabotage, ShardBug},
     shrink::{Faults, shrink},
 };
 
-/// Enough for everything to happen many times.
-const SEEDS: u64 = 200;
+/// Enough for everything to happen.
+const SEEDS: u64 = 40;
+const LONG_SEEDS: u64 = 200;
 
 /// The faults and rare paths that the seeds must cover.
 const REQUIRED_COVERAGE: [&str; 23] = [
@@ -39,8 +40,19 @@ const REQUIRED_COVERAGE: [&str; 23] = [
 
 #[test]
 fn the_promises_are_kept() {
+    check_seeds(1..=SEEDS);
+}
+
+#[test]
+#[ignore = "runs with `tests/run --long`"]
+fn the_promises_are_kept_for_further_seeds() {
+    check_seeds(SEEDS + 1..=LONG_SEEDS);
+}
+
+#[allow(clippy::unwrap_used, reason = "it is the body of two tests")]
+fn check_seeds(seeds: RangeInclusive<u64>) {
     let mut coverage = Coverage::default();
-    for seed in 1..=SEEDS {
+    for seed in seeds {
         let ended = cluster::run(seed, Sabotage::None).unwrap();
         let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
         assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");

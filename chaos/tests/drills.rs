@@ -1,4 +1,5 @@
-//! Short drills, run through the `dolomedes-chaos` command line.
+//! Short drills, run through the `dolomedes-chaos` command line. `tests/run --long` also runs every drill at its full size, and
+//! `rolling-upgrade` from the latest release.
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
@@ -27,11 +28,13 @@ fn is_kept(args: &[&str]) {
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn a_cluster_survives_its_leader() {
     is_kept(&["leader-kill"]);
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn a_frozen_leader_resumes_safely() {
     is_kept(&["leader-freeze"]);
 }
@@ -42,11 +45,13 @@ fn a_leader_that_is_cut_off_is_replaced() {
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn a_cluster_survives_one_way_partitions() {
     is_kept(&["one-way"]);
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn a_lost_node_is_replaced() {
     is_kept(&["node-lost"]);
 }
@@ -62,19 +67,20 @@ fn a_node_with_an_old_disk_is_refused() {
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn a_node_with_a_damaged_log_is_refused() {
     is_kept(&["damaged-log"]);
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn all_nodes_can_be_restarted_one_after_the_other() {
     is_kept(&["rolling-restart"]);
 }
 
-/// The test suite has no older release, so this upgrades the current one to itself.
 #[test]
-fn nodes_can_be_upgraded_one_by_one() {
-    is_kept(&["rolling-upgrade", "--old-binary", binary().to_str().unwrap()]);
+fn a_busy_neighbour_causes_no_election() {
+    is_kept(&["busy-neighbour"]);
 }
 
 #[test]
@@ -101,11 +107,13 @@ fn a_power_cut_loses_nothing_needs_root() {
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn a_failed_disk_stops_only_its_own_node_needs_root() {
     is_kept(&["dead-disk"]);
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn a_stalled_disk_does_not_block_the_cluster_needs_root() {
     is_kept(&["hung-disk"]);
 }
@@ -116,6 +124,7 @@ fn full_disks_are_survived_needs_root() {
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn messages_complete_after_consumers_overrun_their_leases() {
     is_kept(&["late-consumers"]);
 }

@@ -22,7 +22,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: node
-          image: dolomedes:0.1.0
+          image: dolomedes:0.1.1
           args:
             - node
             - --worker

@@ -92,7 +92,7 @@ def main() -> None:
     parser.add_argument("--json", action="store_true", help="print one JSON object per run")
     args, options = parser.parse_known_args()
     if not os.access(args.binary, os.X_OK):
-        parser.error(f"{args.binary} is not executable; build it with `cargo build --release`")
+        parser.error(f"{args.binary} is not executable; build it with `node/run --version`")
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda received, _: sys.exit(128 + received))
     options += [f"--seeds={args.seeds}", f"--seconds={args.seconds}"]

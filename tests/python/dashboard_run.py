@@ -1,12 +1,12 @@
 """Runs a crawl from the dashboard of `dolomedes serve` in headless Chromium, from the empty page to a downloaded CSV.
 
-Usage: dashboard_run.py BINARY
 With DOLOMEDES_SCREENSHOTS set to a directory, a screenshot of each state is saved there.
 """
 
 import csv
 import html
 import json
+import os
 import re
 import subprocess
 import sys
@@ -22,8 +22,7 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
 
-sys.dont_write_bytecode = True
-from dashboard import Browser, card  # noqa: E402
+from dashboard import Browser, card
 
 MARKUP = '<img src=/ran onerror="window.ran=1"><script>window.ran=1</script>'
 # More than the 50 rows that the dashboard reads at a time.
@@ -248,7 +247,8 @@ def serve(binary: str, directory: Path, user: User) -> Iterator[str]:
         server.wait()
 
 
-def main(binary: str) -> None:
+def test_the_dashboard_runs_a_crawl() -> None:
+    binary = os.environ["DOLOMEDES_BIN"]
     shop = ThreadingHTTPServer(("127.0.0.1", 0), Shop)
     threading.Thread(target=shop.serve_forever, daemon=True).start()
     site = f"http://127.0.0.1:{shop.server_port}"
@@ -265,7 +265,3 @@ def main(binary: str) -> None:
         delete_job(user)
         problems = [entry for entry in user.get_log("browser") if entry["source"] != "network"]
         assert not problems, f"script errors or CSP violations: {problems}"
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])

@@ -39,7 +39,7 @@ pub fn binary() -> PathBuf {
     let found = own.ancestors().skip(1).take(2).map(|dir| dir.join("dolomedes")).find(|path| path.is_file());
     found.unwrap_or_else(|| {
         panic!(
-            "cannot find `dolomedes` next to `{}`; build it with `cargo build --release --workspace --bins`, or set DOLOMEDES_BIN",
+            "cannot find `dolomedes` next to `{}`; build it with `node/cargo build --release --workspace --bins`, or set DOLOMEDES_BIN",
             own.display()
         )
     })

@@ -7,7 +7,7 @@ use clap::{Arg, Command, CommandFactory as _};
 const INTRODUCTION: &str = "\
 # Command reference
 
-<!-- Generated from the clap definitions. Update with: UPDATE_DOCS=1 cargo test --release --lib cli::reference -->
+<!-- Generated from the clap definitions. Update with: UPDATE_DOCS=1 tests/run -E 'test(cli::reference)' -->
 
 [Configuration](configuration.md) describes units and options files.
 ";

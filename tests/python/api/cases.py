@@ -1,10 +1,6 @@
-"""End-to-end tests of the HTTP API in docs/api.md. Needs firecrawl-py, langchain-community and Chromium.
-
-Usage: python cases.py BINARY [CASE...] [--site URL]
-"""
+"""End-to-end tests of the HTTP API in docs/api.md. Needs firecrawl-py, langchain-community and Chromium."""
 
 import json
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -13,8 +9,8 @@ from urllib.parse import quote, urlsplit
 
 from firecrawl import Firecrawl
 from firecrawl.v2.types import ScrapeOptions
-from harness import (
-    TIMEOUT, Gate, Response, Site, case, cleanup, contains, dolomedes, each_once, equal, html, links, main, redirect,
+from .harness import (
+    TIMEOUT, Gate, Response, Site, cleanup, contains, dolomedes, each_once, equal, html, links, redirect,
     serve, settings, temporary_directory, three_nodes, wait_for,
 )  # fmt: skip
 from langchain_community.document_loaders import FireCrawlLoader
@@ -68,8 +64,7 @@ def load(api, url, mode, **params):
     return FireCrawlLoader(url, api_key="unused", api_url=api.url, mode=mode, params=params).load()
 
 
-@case
-def scrape():
+def test_scrape():
     api, site = serve(), manual()
     url = site.url("/docs/a")
     page = api.client.scrape(url)
@@ -91,8 +86,7 @@ def scrape():
     equal(len(site.requests("/docs/a")), 3)
 
 
-@case
-def tags_and_rules():
+def test_tags_and_rules():
     api, site = serve(), manual()
     url = site.url("/docs/a")
     for options, present, absent in [
@@ -114,8 +108,7 @@ def tags_and_rules():
     api.scrape(url, rules={"rules": [{"name": "x", "feilds": {}}]}).refused(400, "feilds")
 
 
-@case
-def map_site():
+def test_map_site():
     api, site = serve(), manual()
     site.routes["/"] = html(links("/docs/a", "/docs/a#top", "/blog?page=1", "/blog?page=2", site.url("/", "other.test")))
 
@@ -132,8 +125,7 @@ def map_site():
     equal(site.requests("/docs/a"), [])
 
 
-@case
-def crawl():
+def test_crawl():
     api, site = serve(), manual()
     job = api.client.crawl(site.url("/docs/"), **POLL)
     each_once(urls(job), site.urls(*DOCS))
@@ -146,8 +138,7 @@ def crawl():
     each_once(page.links, site.urls("/docs/", "/docs/b"))
 
 
-@case
-def crawl_options():
+def test_crawl_options():
     api, site = serve(), manual()
     variants = [
         ({"sitemap": "skip"}, DOCS[:4]),
@@ -162,15 +153,13 @@ def crawl_options():
         equal((options, sorted(urls(api.finished(job)))), (options, sorted(site.urls(*paths))))
 
 
-@case
-def crawl_limit():
+def test_crawl_limit():
     api, site = serve(), manual()
     job = api.client.crawl(site.url("/docs/"), limit=3, **POLL)
     equal((len(urls(job)), job.completed, job.total), (3, 3, 3))
 
 
-@case
-def batch():
+def test_batch():
     api, site = serve(), manual()
     site.routes["/old"] = redirect("/blog")
     job = api.client.start_batch_scrape(site.urls("/docs/a", "/docs/b", "/old", "/gone", "/private")).id
@@ -184,8 +173,7 @@ def batch():
     equal(site.requests("/docs/deep/c"), [])
 
 
-@case
-def batch_accounts_for_every_url():
+def test_batch_accounts_for_every_url():
     api, site, other = serve(), Site({}), Site({"/target": html("<p>Moved here</p>")})
     paths = ["/a/b/a/b/a/b/a/b/a/b", "/noindex", "/data.json", "/notes.txt", "/empty", "/copy1", "/copy2", "/logo.png"]
     site.routes.update(dict.fromkeys(paths, html("<p>Same text</p>")))
@@ -203,8 +191,7 @@ def batch_accounts_for_every_url():
     each_once(found, [*site.urls(*paths, "/loop"), other.url("/target", "other.test")])
 
 
-@case
-def batch_keeps_the_given_urls():
+def test_batch_keeps_the_given_urls():
     api, site = serve(), Site({"/offer": lambda request: html(f"<p>{request.url}</p>")})
     given = site.urls("/offer?utm_source=mail", "/offer?utm_source=feed")
     job = api.client.start_batch_scrape(given).id
@@ -212,8 +199,7 @@ def batch_keeps_the_given_urls():
     each_once(found + [error.url for error in api.client.get_batch_scrape_errors(job).errors], given)
 
 
-@case
-def langchain():
+def test_langchain():
     api, site = serve(), manual()
     [page] = load(api, site.url("/docs/a"), "scrape")
     contains(page.page_content, "# Spiders")
@@ -223,8 +209,7 @@ def langchain():
     equal(mapped - {site.url("/docs/")}, set(site.urls("/docs/a", "/docs/b", "/blog", "/docs/unlinked")))
 
 
-@case
-def headers_and_cookies():
+def test_headers_and_cookies():
     api, other = serve(), Site({"/": html("Other")})
     site = Site({
         "/": html("Home", headers={"Set-Cookie": "visit=1"}),
@@ -248,8 +233,7 @@ def headers_and_cookies():
         contains(json.dumps(api.get(path)), job, but_not=["Bearer secret", "mine=secret"])
 
 
-@case
-def scrape_errors():
+def test_scrape_errors():
     api, site = serve(), manual()
     site.routes["/slow"] = Gate(ARTICLE)
     site.routes["/to-private"] = redirect("/private")
@@ -267,8 +251,7 @@ def scrape_errors():
         api.call(method, path).refused(404)
 
 
-@case
-def crawl_errors_and_robots():
+def test_crawl_errors_and_robots():
     api, site = serve(), manual()
     site.routes["/"] = html(links("/gone", "/private"))
     site.routes["/private"] = html("Private")
@@ -283,8 +266,7 @@ def crawl_errors_and_robots():
     equal((job.completed, job.total), (3, 3))
 
 
-@case
-def cancel_and_active():
+def test_cancel_and_active():
     api, (site, gate) = serve(), chain(6, held=3)
     job = api.client.start_crawl(site.url("/0")).id
     gate.wait()
@@ -301,8 +283,7 @@ def cancel_and_active():
     equal(api.client.get_active_crawls().crawls, [])
 
 
-@case
-def paging():
+def test_paging():
     api = serve()
     site = Site({f"/{n}": html(f"<p>Page {n}</p><!--{'x' * 250_000}-->") for n in range(24)})
     job = api.client.start_batch_scrape(site.urls(*site.routes), formats=["rawHtml"]).id
@@ -319,8 +300,7 @@ def paging():
     each_once([page["metadata"]["url"] for reply in replies for page in reply["data"]], site.urls(*site.routes))
 
 
-@case
-def unsupported_options():
+def test_unsupported_options():
     api, site = serve(), manual()
     url = site.url("/docs/a")
     for options, name in [
@@ -341,8 +321,7 @@ def unsupported_options():
     api.scrape(url, mobile=False, actions=[], maxAge=1000, blockAds=True).ok()
 
 
-@case
-def shared_delay():
+def test_shared_delay():
     api, site = serve(delay="500ms"), manual()
     start = time.monotonic()
     with ThreadPoolExecutor() as pool:
@@ -357,8 +336,7 @@ def shared_delay():
         api.call("PUT", "/v1/jobs/fast", {"seeds": site.urls("/"), "options": options}).refused(403, *options)
 
 
-@case
-def retry_after():
+def test_retry_after():
     api = serve()
     site = Site({"/": html("Home"), "/busy": Response("Busy", status=429, headers={"Retry-After": "600"})})
     equal(api.scrape(site.url("/busy")).ok()["data"]["metadata"]["statusCode"], 429)
@@ -372,8 +350,7 @@ def retry_after():
     assert len(site.requests("/")) <= 1
 
 
-@case
-def request_limit():
+def test_request_limit():
     api, gate = serve(), Gate(html("Held"))
     site = Site({"/": gate})
     connections = [api.open("POST", "/v2/scrape", {"url": site.url("/", f"host{n}.test")}) for n in range(96)]
@@ -387,8 +364,7 @@ def request_limit():
     api.scrape(site.url()).ok()
 
 
-@case
-def keep_alive_after_refusal():
+def test_keep_alive_after_refusal():
     """A refusal keeps the connection usable. If the body does not arrive, it says that the connection closes."""
     api, gate = serve(), Gate(html("Held"))
     site = Site({"/": gate})
@@ -406,8 +382,7 @@ def keep_alive_after_refusal():
         equal(connection.getresponse().status, 200)
 
 
-@case
-def bad_requests():
+def test_bad_requests():
     api, site = serve(), manual()
     body = json.dumps({"url": site.url("/blog")}).encode()
     api.call("POST", "/v2/scrape", body.ljust((2 << 20) + 1)).refused(413)
@@ -417,8 +392,7 @@ def bad_requests():
     api.call("POST", "/v2/scrape", body.ljust(2 << 20)).ok()
 
 
-@case
-def cross_site():
+def test_cross_site():
     api, site = serve(), manual()
     body = {"url": site.url("/blog")}
     for content_type in ["text/plain", "application/x-www-form-urlencoded", "text/plain; application/json"]:
@@ -431,8 +405,7 @@ def cross_site():
     equal(site.log, [])
 
 
-@case
-def tokens():
+def test_tokens():
     api, site = serve("--require-token"), manual()
     read, write = (dolomedes("cluster", "token", "create", "--role", role, "--data-dir", api.data) for role in ["read", "write"])
     url = site.url("/blog")
@@ -463,8 +436,7 @@ def tokens():
     wait_for("the revocation", lambda: call(write, "GET", "/v1/jobs").status == 401)
 
 
-@case
-def private_addresses():
+def test_private_addresses():
     api, refused = serve(), Site({"/": html("Internal")}, "127.0.0.2")
     site = Site({"/": redirect(refused.url())})
     for url in [refused.url(), site.url()]:
@@ -485,8 +457,7 @@ def private_addresses():
     equal(refused.connections, 0)
 
 
-@case
-def jobs():
+def test_jobs():
     api, site = serve(), manual()
     job = {"seeds": site.urls("/docs/"), "options": {"content": "markdown", "rules-text": json.dumps(RULES), "max-depth": 1}}
     for _ in range(2):
@@ -509,8 +480,7 @@ def jobs():
     api.call("GET", "/v1/jobs/docs/pages").refused(404)
 
 
-@case
-def pause_and_follow():
+def test_pause_and_follow():
     api, (site, gate) = serve(), chain(6, held=3)
     api.call("PUT", "/v1/jobs/chain", {"seeds": site.urls("/0")}).ok()
     with closing(api.open("GET", "/v1/jobs/chain/pages?follow=true")) as connection:
@@ -526,8 +496,7 @@ def pause_and_follow():
     each_once([line["data"]["url"] for line in first + rest], site.urls(*site.routes))
 
 
-@case
-def restart():
+def test_restart():
     api, (site, gate) = serve(), chain(20, held=10)
     job = api.client.start_crawl(site.url("/0")).id
     gate.wait()
@@ -541,8 +510,7 @@ def restart():
         contains(page.markdown, f"Page {path[1:]}.")
 
 
-@case
-def failover():
+def test_failover():
     nodes, (site, gate) = three_nodes(), chain(8, held=4)
     hosts = ["site.test", *[f"host{n}.site.test" for n in range(23)]]
     site.routes["/0"] = html(f"<p>Home</p>{links(1, *[site.url('/0', host) for host in hosts])}")
@@ -574,8 +542,7 @@ def failover():
     each_once([line["data"]["url"] for line in before + after], expected)
 
 
-@case
-def browser():
+def test_browser():
     api = serve(browser=True)
     script = "<script>document.getElementById('app').innerHTML = '<h1>Filled ' + 'by script</h1>'</script>"
     site = Site({"/": html(f'<div id="app"></div>{script}')})
@@ -585,8 +552,7 @@ def browser():
     contains(api.client.crawl(site.url(), **POLL).data[0].markdown, "# Filled by script")
 
 
-@case
-def without_browser():
+def test_without_browser():
     api, site = serve(), manual()
     api.scrape(site.url("/blog"), waitFor=1).refused(400, "browser")
     api.call("POST", "/v2/crawl", {"url": site.url("/blog"), "scrapeOptions": {"waitFor": 1}}).refused(400, "browser")
@@ -608,7 +574,7 @@ def reference():
     return pages
 
 
-def site_clients():
+def test_site_clients():
     pages, api = reference(), serve("--per-host", "4")
     url = max(pages, key=lambda url: len(pages[url] or ""))
     equal(api.client.scrape(url).markdown, pages[url])
@@ -621,7 +587,7 @@ def site_clients():
     equal([page.metadata["url"] for page in crawled if page.page_content != pages[page.metadata["url"]]], [])
 
 
-def site_failover():
+def test_site_failover():
     pages, nodes = reference(), three_nodes("--per-host", "4")
     job = nodes[0].client.start_crawl(settings.site).id
 
@@ -638,7 +604,3 @@ def site_failover():
     nodes[2].start()
     each_once(urls(nodes[0].client.wait_crawl(job, poll_interval=5, timeout=SITE_TIMEOUT)), pages)
     each_once(urls(nodes[2].finished(job)), pages)
-
-
-if __name__ == "__main__":
-    sys.exit(main([site_clients, site_failover]))

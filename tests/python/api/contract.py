@@ -1,7 +1,4 @@
-"""Checks the OpenAPI document, webhooks, and the routes that the dashboard builds on.
-
-Usage: contract.py BINARY [CASE...]
-"""
+"""Checks the OpenAPI document, webhooks, and the routes that the dashboard builds on."""
 
 import csv
 import hmac
@@ -12,18 +9,16 @@ import sys
 from contextlib import closing
 
 import pyarrow.parquet
-from harness import (
+from .harness import (
     Gate,
     Handler,
     Response,
     Site,
-    case,
     contains,
     dolomedes,
     equal,
     html,
     links,
-    main,
     serve,
     temporary_directory,
     three_nodes,
@@ -56,8 +51,7 @@ def shop(server, **more):
     return site
 
 
-@case
-def openapi():
+def test_openapi():
     # Every URL that the fuzzer makes up goes to this proxy.
     proxy = Site({})
     server = serve("--proxy", proxy.url(""), "--webhook-secret", SECRET)
@@ -76,8 +70,7 @@ def openapi():
     equal(server.call("GET", "/v1/jobs/shop").status, 404)
 
 
-@case
-def a_webhook_is_signed_and_survives_a_crash():
+def test_a_webhook_is_signed_and_survives_a_crash():
     gate = Gate(Response())
     hook, server = receiver(gate), serve("--webhook-secret", SECRET)
     shop(server, webhook={"url": hook.url("/hook"), "metadata": {"order": 7}})
@@ -94,8 +87,7 @@ def a_webhook_is_signed_and_survives_a_crash():
     equal(event["counts"]["pages"], 7)
 
 
-@case
-def a_webhook_passes_the_address_guard():
+def test_a_webhook_passes_the_address_guard():
     hook, server = receiver(Response(), "127.0.0.2"), serve("--webhook-secret", SECRET)
     shop(server, webhook=hook.url("/hook"))
     contains(wait_for("the error", lambda: server.get("/v1/jobs/shop")["webhook"]["error"]), "127.0.0.2")
@@ -106,8 +98,7 @@ def a_webhook_passes_the_address_guard():
     serve().call("POST", "/v2/crawl", {"url": hook.url(), "webhook": hook.url()}).refused(400, "WEBHOOK_SECRET")
 
 
-@case
-def a_deleted_job_takes_its_webhook_along():
+def test_a_deleted_job_takes_its_webhook_along():
     hook, server = receiver(Response(status=500)), serve("--webhook-secret", SECRET)
     shop(server, webhook=hook.url("/hook"))
     wait_for("the first attempt", lambda: hook.posts)
@@ -116,8 +107,7 @@ def a_deleted_job_takes_its_webhook_along():
     equal(server.get("/v1/jobs/shop")["webhook"], None)
 
 
-@case
-def records_of_a_removed_node_are_reported_missing():
+def test_records_of_a_removed_node_are_reported_missing():
     nodes, site = three_nodes(), Site({"/": html("Text")})
     first = nodes[0].announced(r"advertised at (\S+)\n")
     cluster = ["--to", first, "--insecure"]
@@ -142,8 +132,7 @@ def records_of_a_removed_node_are_reported_missing():
     nodes[0].call("GET", f"/v1/jobs/{name}/download").refused(409, "removed")
 
 
-@case
-def results_are_filtered_and_downloaded():
+def test_results_are_filtered_and_downloaded():
     server = serve()
     site = shop(server)
     contains(json.dumps(server.get("/v1/jobs")), "token=REDACTED", but_not=["hunter2"])
@@ -164,8 +153,7 @@ def results_are_filtered_and_downloaded():
         equal(sorted(file.read(use_threads=False)[column].to_pylist()), expected)
 
 
-@case
-def a_job_is_edited_within_the_limits():
+def test_a_job_is_edited_within_the_limits():
     server = serve(delay="5")
     shop(server)
     update = {"options": {"delay": "2s", "max-pages": 99}}
@@ -181,7 +169,3 @@ def a_job_is_edited_within_the_limits():
     server.call("PUT", "/v1/jobs/shop/rules", {"text": "rules: ["}).refused(400, "line")
     rendering = RULES.replace("name: product", "name: product, render: always")
     server.call("PUT", "/v1/jobs/shop/rules", {"text": rendering}).refused(409, "browser")
-
-
-if __name__ == "__main__":
-    sys.exit(main([]))

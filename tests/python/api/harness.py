@@ -1,4 +1,4 @@
-"""What the API tests share: a logging website, a running server and the case runner."""
+"""What the API tests share: a logging website and a running server."""
 
 import argparse
 import http.client
@@ -12,7 +12,6 @@ import sys
 import tempfile
 import threading
 import time
-import traceback
 from collections import Counter
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
@@ -24,9 +23,8 @@ from urllib.parse import urlsplit
 from firecrawl import Firecrawl
 
 TIMEOUT = 90
-CASES = {}
 cleanup = ExitStack()  # Unwound after each case.
-settings = argparse.Namespace()
+settings = argparse.Namespace()  # conftest.py sets `binary` and `site`.
 
 
 def wait_for(what, condition, timeout=TIMEOUT):
@@ -194,7 +192,8 @@ class Reply:
 class Server:
     """A `serve` or `node` process, and a plain HTTP client for it."""
 
-    def __init__(self, *arguments):
+    def __init__(self, *arguments, environment=None):
+        self.environment = environment or {}
         self.directory = temporary_directory()
         self.data = self.directory / "data"
         self.arguments = [*arguments, "--data-dir", self.data]
@@ -208,7 +207,7 @@ class Server:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env={**os.environ, "TMPDIR": str(self.directory)},
+                env={**os.environ, "TMPDIR": str(self.directory), **self.environment},
                 start_new_session=True,
             )
         try:
@@ -272,8 +271,8 @@ def api_flags(delay="0", browser=False):
     return flags if browser else [*flags, "--browser", "none"]
 
 
-def serve(*more, **options):
-    return Server("serve", "--listen", "127.0.0.1:0", *api_flags(**options), *more)
+def serve(*more, environment=None, **options):
+    return Server("serve", "--listen", "127.0.0.1:0", *api_flags(**options), *more, environment=environment)
 
 
 def three_nodes(*more):
@@ -288,36 +287,3 @@ def three_nodes(*more):
 
     wait_for("three voters", has_three_voters)
     return nodes
-
-
-def case(function):
-    CASES[function.__name__] = function
-    return function
-
-
-def main(site_cases):
-    parser = argparse.ArgumentParser(epilog=f"cases: {' '.join(CASES)}")
-    parser.add_argument("binary", type=os.path.abspath)
-    parser.add_argument("names", nargs="*", metavar="CASE")
-    parser.add_argument("--site", metavar="URL", help="compare the API with `crawl` on this loopback site instead")
-    parser.parse_intermixed_args(namespace=settings)
-    cases = {function.__name__: function for function in site_cases} if settings.site else CASES
-    if unknown := set(settings.names) - cases.keys():
-        parser.error(f"unknown cases: {' '.join(sorted(unknown))}")
-    for name in list(os.environ):
-        if name.lower().endswith("_proxy") or name.startswith(("FIRECRAWL_", "DOLOMEDES_TOKEN")):
-            del os.environ[name]
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    failures = 0
-    for name in settings.names or cases:
-        start = time.monotonic()
-        verdict = "ok"
-        try:
-            with cleanup:
-                cases[name]()
-        except Exception:
-            traceback.print_exc()
-            verdict = "FAILED"
-            failures += 1
-        print(f"{verdict:6} {name} ({time.monotonic() - start:.1f} s)", flush=True)
-    return int(failures > 0)

@@ -1,12 +1,8 @@
-"""Checks rendering on pages that behave as real applications do.
-
-Usage: applications.py BINARY [CASE...]
-"""
+"""Checks rendering on pages that behave as real applications do."""
 
 import json
-import sys
 
-from harness import (
+from .harness import (
     ALWAYS,
     CORS,
     TWO_BROWSERS,
@@ -14,13 +10,11 @@ from harness import (
     Response,
     Server,
     app,
-    case,
     crawl,
     dolomedes,
     equal,
     html,
     json_response,
-    main,
     redirect,
     rule_file,
 )
@@ -36,16 +30,14 @@ def names(result: Crawl) -> list[str]:
     return [item["name"] for item in result.data("row")]
 
 
-@case
-def scroll_above_a_tall_footer() -> None:
+def test_scroll_above_a_tall_footer() -> None:
     script = "new IntersectionObserver(([it]) => it.isIntersecting && rows < 50 && more()).observe(end);"
     site = Server({"/": app(MORE + script, '<p id="end">end</p><footer style="height: 1500px">Footer</footer>')})
     result = crawl(site.url(), "--rules", rule_file(ROWS | {"steps": [{"scroll": "end"}]}))
     equal(names(result), [str(n) for n in range(50)])
 
 
-@case
-def click_waits_for_a_disabled_button() -> None:
+def test_click_waits_for_a_disabled_button() -> None:
     script = """const button = document.querySelector('button');
     button.onpointerdown = () => {
       more();
@@ -61,8 +53,7 @@ def click_waits_for_a_disabled_button() -> None:
     assert "`click: .misspelt` has found nothing" in warnings and "load more" not in warnings, warnings
 
 
-@case
-def the_tree_and_the_forms_are_those_of_the_browser() -> None:
+def test_the_tree_and_the_forms_are_those_of_the_browser() -> None:
     script = """for (const chain of ['p div', 'a a', 'table div', 'div tr td', 'p span ul li']) {
       let parent = document.body;
       for (const tag of chain.split(' ')) parent = parent.appendChild(document.createElement(tag));
@@ -80,15 +71,13 @@ def the_tree_and_the_forms_are_those_of_the_browser() -> None:
     equal(len(names(result)), len(chains))
 
 
-@case
-def links_keep_the_encoding_of_their_page() -> None:
+def test_links_keep_the_encoding_of_their_page() -> None:
     page = Response('<a href="/find?q=é">a</a>'.encode("cp1252"), "text/html; charset=windows-1252")
     site = Server({"/": page})
     equal(sorted(crawl(site.url(), *ALWAYS).urls()), [site.url(), site.url("/find?q=%E9")])
 
 
-@case
-def routes_are_paginated_and_explained() -> None:
+def test_routes_are_paginated_and_explained() -> None:
     script = """const page = Number(location.hash.split('page=')[1]);
     if (page < 4) show(`<b class="row">${page}</b>`);"""
     site = Server({"/": app(script, '<a href="#/hidden">a</a>')})
@@ -100,15 +89,13 @@ def routes_are_paginated_and_explained() -> None:
     assert "--exclude" in answer, answer
 
 
-@case
-def a_reply_is_named_by_its_first_url() -> None:
+def test_a_reply_is_named_by_its_first_url() -> None:
     site = Server({"/": app("fetch('/products')"), "/products": redirect("/v2"), "/v2": json_response(["a", "b"])})
     rule = {"name": "row", "each": {"reply": "/products", "json": "$[*]"}, "fields": {"name": {"json": "$"}}}
     equal(names(crawl(site.url(), "--rules", rule_file(rule))), ["a", "b"])
 
 
-@case
-def a_failing_api_makes_no_item_gone_and_can_be_retried() -> None:
+def test_a_failing_api_makes_no_item_gone_and_can_be_retried() -> None:
     site = Server({"/login": html("Sign in")})
     faults = {"own": Response(status=503), "other": Response(status=503, headers=CORS), "login": redirect("/login")}
     for name in [*faults, "empty"]:
@@ -125,7 +112,3 @@ def a_failing_api_makes_no_item_gone_and_can_be_retried() -> None:
     site.routes["/api/own"] = json_response(["a", "b"])
     result.run("--retry-failed")
     equal([(item["data"], item["change"]) for item in result.items()[5:]], [({"name": "b"}, "new")])
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,15 +1,11 @@
-"""Checks the options, rule keys and output of JavaScript rendering.
-
-Usage: features.py BINARY [CASE...]
-"""
+"""Checks the options, rule keys and output of JavaScript rendering."""
 
 import json
 import re
 import struct
-import sys
 from collections.abc import Callable
 
-from harness import (
+from .harness import (
     ALWAYS,
     CORS,
     LOCAL,
@@ -24,7 +20,7 @@ from harness import (
     Response,
     Server,
     app,
-    case,
+    binary,
     crawl,
     dolomedes,
     equal,
@@ -32,7 +28,6 @@ from harness import (
     javascript,
     json_lines,
     json_response,
-    main,
     rule_file,
     temporary_directory,
 )
@@ -65,8 +60,7 @@ def names(data: list[Json]) -> list[str]:
     return [item["name"] for item in data]
 
 
-@case
-def record() -> None:
+def test_record() -> None:
     site = shop()
     site.routes["/api/other"] = Response(status=404)
     site.routes["/start"] = app(
@@ -88,15 +82,13 @@ def record() -> None:
     equal((len(site.requests("/start")), len(site.requests("/"))), (1, 1))
 
 
-@case
-def legacy_encoding() -> None:
+def test_legacy_encoding() -> None:
     page = "<meta charset=windows-1252><p>Crème</p><script>document.write('Größe ' + '\\u6771')</script>"
     site = Server({"/": Response(page.encode("cp1252"), "text/html")})
     crawl(site.url(), *ALWAYS).record(site.url()).shows("Crème", "Größe 東")
 
 
-@case
-def readiness() -> None:
+def test_readiness() -> None:
     site = Server(
         {
             "/timer": app("setTimeout(() => show('late content'), 2000)"),
@@ -113,8 +105,7 @@ def readiness() -> None:
     result.record(site.url("/chain")).shows("end of the chain").has(notes=[])
 
 
-@case
-def url_patterns() -> None:
+def test_url_patterns() -> None:
     site = Server(default=app("show('from the script')"))
     urls = [site.url("/app/page"), site.url("/static/page")]
     for options in [["--render-url", "/app/"], ["--render", "always", "--no-render-url", "/static/"]]:
@@ -123,8 +114,7 @@ def url_patterns() -> None:
         result.record(urls[1]).is_not_rendered().lacks("from the script")
 
 
-@case
-def render_key_of_rules() -> None:
+def test_render_key_of_rules() -> None:
     site = Server(default=app("show('<b class=row>Kettle</b>')"))
     urls = [site.url("/matched"), site.url("/other")]
     rule = {"name": "rows", "match": {"url": "/matched"}, **ROWS}
@@ -136,8 +126,7 @@ def render_key_of_rules() -> None:
     result.record(urls[1]).shows("Kettle")
 
 
-@case
-def hash_routes() -> None:
+def test_hash_routes() -> None:
     script = """
     const links = ['#/', '#/guide', '#!legacy', '#section'].map(href => `<a href="${href}">Link</a>`).join(' ');
     const route = location.hash.slice(1) || '/';
@@ -153,8 +142,7 @@ def hash_routes() -> None:
     equal(crawl(site.url("/#/guide")).urls(), [site.url()])
 
 
-@case
-def script_navigation() -> None:
+def test_script_navigation() -> None:
     site = Server(
         {
             "/": app("show('the source'); setTimeout(() => location.replace('/target'), 100)", title="Source"),
@@ -167,8 +155,7 @@ def script_navigation() -> None:
     equal(len(site.requests("/target")), 1)
 
 
-@case
-def reload_with_cookie() -> None:
+def test_reload_with_cookie() -> None:
     def page(request: Request) -> Response:
         if "consent=yes" in request.headers.get("Cookie", ""):
             return app("show('the content')", title="Content")
@@ -178,8 +165,7 @@ def reload_with_cookie() -> None:
     crawl(site.url(), *ALWAYS).record(site.url()).shows("the content").has(title="Content", redirect_to=None, attempt=1)
 
 
-@case
-def failed_data_request() -> None:
+def test_failed_data_request() -> None:
     def failing(*failures: Response | None) -> Callable[[Request], Response | None]:
         remaining = iter(failures)
         return lambda _: next(remaining, Response("the content"))
@@ -207,8 +193,7 @@ def failed_data_request() -> None:
     result.record(site.url("/foreign")).shows("Paragraph 39").has(attempt=1)
 
 
-@case
-def request_headers_and_cookies() -> None:
+def test_request_headers_and_cookies() -> None:
     site = Server(
         {
             "/first.txt": Response("", status=302, headers={"Set-Cookie": "earlier=1; Path=/", "Location": "/page"}),
@@ -235,8 +220,7 @@ def request_headers_and_cookies() -> None:
     equal(sorted(last.headers.get("Cookie", "").split("; ")), ["api=1", "earlier=1", "page=1"])
 
 
-@case
-def shared_cache() -> None:
+def test_shared_cache() -> None:
     body = """<link rel="stylesheet" href="/style.css">
     <script defer src="/shared.js"></script><script defer src="/no-store.js"></script>"""
     paths = ["/a", "/b", "/c"]
@@ -256,8 +240,7 @@ def shared_cache() -> None:
     equal({path: len(site.requests(path)) for path in expected}, expected)
 
 
-@case
-def request_limit() -> None:
+def test_request_limit() -> None:
     script = "Promise.allSettled(Array.from({length: 520}, (_, n) => get(`/data?n=${n}`))).then(() => show('settled'))"
     site = Server({"/": app(script), "/data": Response("data")})
     crawl(site.url(), *ALWAYS, "--render-timeout", "80s").record(site.url()).shows("settled").has(attempt=1)
@@ -265,8 +248,7 @@ def request_limit() -> None:
     assert 490 < count <= 500, f"{count} requests"
 
 
-@case
-def images_fonts_and_media() -> None:
+def test_images_fonts_and_media() -> None:
     body = """<style>@font-face { font-family: f; src: url(/font.woff2) } p { font-family: f }</style>
     <img src="/image.svg"><audio src="/sound.mp3" preload="auto"></audio>"""
     site = Server({"/": app("show('the content')", body), "/image.svg": IMAGE})
@@ -277,8 +259,7 @@ def images_fonts_and_media() -> None:
     equal([path for path in paths[:2] if site.requests(path)], paths[:2])
 
 
-@case
-def screenshot() -> None:
+def test_screenshot() -> None:
     site = Server({"/": app("show('the content')", '<img src="/image.svg">'), "/image.svg": IMAGE})
     result = crawl(site.url(), "--screenshot", *TEXT)
     path = result.out / result.record(site.url()).shows("the content")["render"]["screenshot"]
@@ -316,8 +297,7 @@ def rows(count: int) -> list[str]:
     return [f"Row {n}" for n in range(count)]
 
 
-@case
-def wait_step() -> None:
+def test_wait_step() -> None:
     # The worker's timer is hidden from the page, which therefore looks ready before the row exists.
     site = Server(
         {
@@ -330,16 +310,14 @@ def wait_step() -> None:
     result.record(site.url("/late")).has(notes=[])
 
 
-@case
-def wait_step_without_match() -> None:
+def test_wait_step_without_match() -> None:
     site = Server({"/never": app("show('<b class=row>Early</b>')")})
     result = crawl_with_steps(site, {"never": {"wait": "#absent"}}, *SHORT_DEADLINE)
     result.record(site.url("/never")).has_note("#absent").has(attempt=1, error=None)
     equal(names(result.data("never")), ["Early"])
 
 
-@case
-def scroll_step() -> None:
+def test_scroll_step() -> None:
     script = """let idle = false;
     const load = () => { idle = false; more().then(left => idle = left) };
     addEventListener('scroll', () => idle && scrollY + innerHeight > document.body.scrollHeight - 200 && load());
@@ -352,8 +330,7 @@ def scroll_step() -> None:
     result.record(site.url("/endless")).has_note("max").has_no_note("recycles")
 
 
-@case
-def click_step() -> None:
+def test_click_step() -> None:
     def page(batches: int, at_end: str) -> Response:
         script = f"""const button = document.querySelector('#more');
         button.onclick = () => more().then(left => left || {at_end})"""
@@ -387,8 +364,7 @@ REPLY_RULES = [
 ]
 
 
-@case
-def reply_selector() -> None:
+def test_reply_selector() -> None:
     site = shop()
     result = crawl(site.url(), "--rules", rule_file(*REPLY_RULES))
     result.record(site.url()).shows()
@@ -396,8 +372,7 @@ def reply_selector() -> None:
     equal(result.data("page"), [{"title": "Products", "total": 2}])
 
 
-@case
-def auto() -> None:
+def test_auto() -> None:
     fill = f"show({json.dumps(PROSE)})"
     pages = {
         "shell": app(fill),
@@ -420,8 +395,7 @@ def auto() -> None:
         result.record(urls[name]).is_not_rendered().has(error=None)
 
 
-@case
-def auto_samples_few_pages() -> None:
+def test_auto_samples_few_pages() -> None:
     paths = [f"/article/{n}" for n in range(30)]
     site = Server({path: app("get('/ran')", f"<h1>{path}</h1>{PROSE}") for path in paths})
     site.routes["/ran"] = Response()
@@ -435,8 +409,7 @@ def auto_samples_few_pages() -> None:
     result.record(site.url("/shell")).shows("Paragraph 39")
 
 
-@case
-def suggestion() -> None:
+def test_suggestion() -> None:
     shells = shop()
     result = crawl(shells.url())
     assert "--render auto" in result.stderr, result.stderr
@@ -446,8 +419,7 @@ def suggestion() -> None:
     assert "--render" not in stderr, stderr
 
 
-@case
-def refresh() -> None:
+def test_refresh() -> None:
     def shell(request: Request) -> Response:
         headers = {"ETag": '"shell"'}
         if request.headers["If-None-Match"] == headers["ETag"]:
@@ -462,8 +434,7 @@ def refresh() -> None:
     equal((len(result.records()), len(site.requests("/data"))), (3, 3))
 
 
-@case
-def warc_and_extract() -> None:
+def test_warc_and_extract() -> None:
     site = shop()
     # The same shell and the same replies, but another DOM.
     site.routes["/"] = site.routes["/copy"] = app(
@@ -494,16 +465,14 @@ def warc_and_extract() -> None:
     equal(site.log, [])
 
 
-@case
-def fetch_command() -> None:
+def test_fetch_command() -> None:
     site = shop()
     body = dolomedes("fetch", site.url(), *LOCAL, "--render", "always", "--body").finish().stdout
     assert '<b class="row">Größe L</b>' in body, body
     equal(dolomedes("fetch", site.url(), *LOCAL, "--body").finish().stdout, site.routes["/"].body)
 
 
-@case
-def rules_try() -> None:
+def test_rules_try() -> None:
     site = shop()
 
     def extracted(rule: Json, *options: str) -> list[str]:
@@ -517,11 +486,10 @@ def rules_try() -> None:
     equal(extracted(REPLY_RULES[0]), names(PRODUCTS))
 
 
-@case
-def missing_browser() -> None:
+def test_missing_browser() -> None:
     site = shop()
     missing = ["--browser", temporary_directory() / "missing"]
-    without_path = ["env", f"PATH={temporary_directory()}", sys.argv[1]]
+    without_path = ["env", f"PATH={temporary_directory()}", binary()]
     for child in [
         Crawl(site.url(), *ALWAYS, *missing).start(),
         Crawl(site.url(), "--rules", rule_file(*REPLY_RULES), *missing).start(),
@@ -538,8 +506,7 @@ def start_node(*options: str) -> tuple[Child, str]:
     return node, match[1]
 
 
-@case
-def cluster() -> None:
+def test_cluster() -> None:
     without_browser, address = start_node("--browser", "none")
     others = [start_node("--join", address, "--browsers", "1")[0] for _ in range(2)]
     to = ["--to", address, "--insecure"]
@@ -564,7 +531,3 @@ def cluster() -> None:
     equal(len(site.requests("/")), len(seeds))
     equal(without_browser.seen, set())
     assert any(node.seen for node in others), "no node started a browser"
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,20 +1,17 @@
 """Checks that a rendered page has no network besides the crawler's fetcher.
 
 Each case has a control, which shows that the request arrives without the guard.
-
-Usage: guards.py BINARY [CASE...]
 """
 
 import shlex
 import shutil
 import socket
-import sys
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from harness import (
+from .harness import (
     ALWAYS,
     CORS,
     REFUSED_ADDRESS,
@@ -25,12 +22,10 @@ from harness import (
     Route,
     Server,
     app,
-    case,
     cleanup,
     crawl,
     equal,
     javascript,
-    main,
     redirect,
     temporary_directory,
     write_file,
@@ -127,33 +122,27 @@ def expect_refused(name: str) -> Record:
     return channel.record.shows().has(attempt=1, error=None).has_note("--allow-net")
 
 
-@case
-def fetch() -> None:
+def test_fetch() -> None:
     expect_refused("fetch").shows("request failed")
 
 
-@case
-def redirected_fetch() -> None:
+def test_redirected_fetch() -> None:
     expect_refused("redirect").shows("request failed")
 
 
-@case
-def iframe() -> None:
+def test_iframe() -> None:
     expect_refused("iframe")
 
 
-@case
-def nested_cross_site_iframe() -> None:
+def test_nested_cross_site_iframe() -> None:
     expect_refused("nested_iframe").shows("request failed")
 
 
-@case
-def dedicated_worker() -> None:
+def test_dedicated_worker() -> None:
     expect_refused("dedicated_worker").shows("request failed")
 
 
-@case
-def shared_worker() -> None:
+def test_shared_worker() -> None:
     expect_refused("shared_worker").shows("request failed")
 
 
@@ -238,53 +227,44 @@ def expect_closed(name: str, browsers: list[str] = BROWSERS) -> None:
         channels.record.shows("all opened")
 
 
-@case
-def service_worker() -> None:
+def test_service_worker() -> None:
     expect_closed("service_worker")
 
 
-@case
-def popup() -> None:
+def test_popup() -> None:
     expect_closed("popup")
 
 
-@case
-def beacon() -> None:
+def test_beacon() -> None:
     expect_closed("beacon")
 
 
-@case
-def event_source() -> None:
+def test_event_source() -> None:
     expect_closed("event_source")
 
 
-@case
-def websocket() -> None:
+def test_websocket() -> None:
     expect_closed("websocket")
     for browser in BROWSERS:
         closed_channels(browser).record.has_note("WebSocket")
 
 
-@case
-def webrtc() -> None:
+def test_webrtc() -> None:
     expect_closed("stun")
     expect_closed("turn")
 
 
-@case
-def preconnect() -> None:
+def test_preconnect() -> None:
     if "chromium" not in BROWSERS:
         raise AssertionError("needs chromium, because the headless shell ignores preconnect hints")
     expect_closed("preconnect", ["chromium"])
 
 
-@case
-def speculation_rules() -> None:
+def test_speculation_rules() -> None:
     expect_closed("speculation_rules")
 
 
-@case
-def robots_txt() -> None:
+def test_robots_txt() -> None:
     robots = Response("User-agent: *\nDisallow: /private\n")
     other = Server({"/robots.txt": robots}, default=Response("data", headers=CORS))
     script = f"""attempt('own', get('/private')); attempt('redirected', get('/away'));
@@ -299,8 +279,7 @@ def robots_txt() -> None:
     equal((len(site.requests("/private")), len(other.requests("/private"))), (2, 1))
 
 
-@case
-def credentials() -> None:
+def test_credentials() -> None:
     site = Server(default=Response("data", headers=CORS))
     other_port = Server(default=Response("data", headers=CORS))
     seed = site.url("/", "a.test")
@@ -337,8 +316,7 @@ def credentials() -> None:
     equal({path: control.get(path) for path in foreign}, dict.fromkeys(foreign, secret))
 
 
-@case
-def proxy() -> None:
+def test_proxy() -> None:
     site = Server()
     site.routes = {
         "/": app(
@@ -358,7 +336,3 @@ def proxy() -> None:
 
     crawl(seed, *ALWAYS)
     equal([path for path in site.routes if not site.requests(path)], [])
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -9,7 +9,6 @@ import sys
 import tempfile
 import threading
 import time
-import traceback
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
@@ -30,7 +29,6 @@ TWO_BROWSERS = ["--browsers", "2", "--per-host", "2"]
 REFUSED_ADDRESS = "127.0.0.2"
 CORS = {"Access-Control-Allow-Origin": "*"}
 
-CASES: dict[str, Callable[[], None]] = {}
 cleanup = ExitStack()  # Unwound after each case.
 
 
@@ -329,8 +327,12 @@ class Child:
         wait_for("killed processes to end", lambda: not any(map(Process.is_alive, self.seen)))
 
 
+def binary() -> str:
+    return os.environ["DOLOMEDES_BIN"]
+
+
 def dolomedes(*arguments: Any) -> Child:
-    return Child(os.path.abspath(sys.argv[1]), *arguments)
+    return Child(binary(), *arguments)
 
 
 class Record(dict):
@@ -417,29 +419,3 @@ class Crawl(Output):
 
 def crawl(*arguments: Any) -> Crawl:
     return Crawl(*arguments).run()
-
-
-def case(function: Callable[[], None]) -> Callable[[], None]:
-    CASES[function.__name__] = function
-    return function
-
-
-def main() -> int:
-    names = sys.argv[2:] or list(CASES)
-    if len(sys.argv) < 2 or not CASES.keys() >= set(names):
-        print(f"usage: {sys.argv[0]} BINARY [CASE...]\ncases: {' '.join(CASES)}", file=sys.stderr)
-        return 2
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    failures = 0
-    for name in names:
-        start = time.monotonic()
-        verdict = "ok"
-        try:
-            with cleanup:
-                CASES[name]()
-        except Exception:
-            traceback.print_exc()
-            verdict = "FAILED"
-            failures += 1
-        print(f"{verdict:6} {name} ({time.monotonic() - start:.1f} s)", flush=True)
-    return int(failures > 0)

@@ -1,13 +1,9 @@
-"""Situations from the bug reports of other crawlers, in which rendering hung, leaked or lost pages.
-
-Usage: situations.py BINARY [CASE...]
-"""
+"""Situations from the bug reports of other crawlers, in which rendering hung, leaked or lost pages."""
 
 import signal
-import sys
 from collections.abc import Callable
 
-from harness import (
+from .harness import (
     ALWAYS,
     CORS,
     REFUSED_ADDRESS,
@@ -20,12 +16,10 @@ from harness import (
     Response,
     Server,
     app,
-    case,
     crawl,
     equal,
     html,
     javascript,
-    main,
     redirect,
     rule_file,
 )
@@ -39,8 +33,7 @@ def expect_next_page(result: Crawl, site: Server) -> None:
     result.record(site.url("/next")).shows("next page").has(attempt=1, error=None)
 
 
-@case
-def cross_site_iframe_with_worker() -> None:
+def test_cross_site_iframe_with_worker() -> None:
     site = Server()
     site.routes = {
         "/": app("hold(message(window).then(show))", f'<iframe src="{site.url("/frame", "b.test")}"></iframe>'),
@@ -52,8 +45,7 @@ def cross_site_iframe_with_worker() -> None:
     crawl(url, *ALWAYS).record(url).shows("from the worker").has(attempt=1).has_no_note("--render-timeout")
 
 
-@case
-def event_source() -> None:
+def test_event_source() -> None:
     site = Server(
         {
             "/": app("new EventSource('/events'); get('/data').then(show)"),
@@ -64,8 +56,7 @@ def event_source() -> None:
     crawl(site.url(), *ALWAYS).record(site.url()).shows("the content").has(attempt=1).has_no_note("--render-timeout")
 
 
-@case
-def endless_polling() -> None:
+def test_endless_polling() -> None:
     site = Server(
         {
             "/": app("show('the content'); let n = 0; setInterval(() => get(`/poll?n=${n++}`), 100)"),
@@ -79,8 +70,7 @@ def endless_polling() -> None:
     result.record(site.url("/long")).shows("the content").has(attempt=1, error=None).has_note("--render-timeout")
 
 
-@case
-def navigation_while_the_dom_is_read() -> None:
+def test_navigation_while_the_dom_is_read() -> None:
     # Animation frames are not timers, so these pages look ready at about the time that they navigate.
     delays = [450, 520, 590, 660, 730]
     site = Server({"/target": html("the target", "Target")})
@@ -104,16 +94,14 @@ def navigation_while_the_dom_is_read() -> None:
     equal(len(site.requests("/target")), len(targets))
 
 
-@case
-def endless_script() -> None:
+def test_endless_script() -> None:
     site = Server({"/": app("show('before the loop'); for (;;);", NEXT_LINK), "/next": NEXT_PAGE})
     result = crawl(site.url(), *ALWAYS, *SHORT_DEADLINE, *ONE_BROWSER)
     result.record(site.url()).shows("before the loop").has_note("--render-timeout").has(attempt=1)
     expect_next_page(result, site)
 
 
-@case
-def alert_in_a_loop() -> None:
+def test_alert_in_a_loop() -> None:
     site = Server(
         {
             "/": app("show('before the loop'); for (;;) alert('again');", NEXT_LINK),
@@ -147,23 +135,19 @@ def survives_signal(wanted: Callable[[Process], bool], number: int, *options: st
     crawler.expect_no_survivors()
 
 
-@case
-def renderer_killed() -> None:
+def test_renderer_killed() -> None:
     survives_signal(Process.is_renderer, signal.SIGKILL)
 
 
-@case
-def browser_killed() -> None:
+def test_browser_killed() -> None:
     survives_signal(Process.is_browser, signal.SIGKILL)
 
 
-@case
-def browser_frozen() -> None:
+def test_browser_frozen() -> None:
     survives_signal(Process.is_browser, signal.SIGSTOP, *SHORT_DEADLINE)
 
 
-@case
-def browser_killed_at_every_attempt() -> None:
+def test_browser_killed_at_every_attempt() -> None:
     gates = [Gate(Response()), Gate(Response())]
     waiting = iter(gates)
     site = Server({"/": app("get('/data')"), "/data": lambda request: next(waiting)(request)})
@@ -186,24 +170,21 @@ def crawl_with_large_body(size: int, max_body: str) -> tuple[Crawl, Server]:
     return crawl(site.url(), *ALWAYS, *ONE_BROWSER, "--max-body", max_body), site
 
 
-@case
-def huge_sub_resource() -> None:
+def test_huge_sub_resource() -> None:
     result, site = crawl_with_large_body(4 << 20, "1MiB")
     result.record(site.url()).shows("small", "large failed").has_note("--max-body").has(attempt=1, truncated=False)
     equal(result.record(site.url())["render"]["failed"], 1)
     expect_next_page(result, site)
 
 
-@case
-def sub_resource_too_large_for_the_pipe() -> None:
+def test_sub_resource_too_large_for_the_pipe() -> None:
     # Chromium stops reading its pipe after a message of 100 MiB, which this body exceeds in Base64.
     result, site = crawl_with_large_body(80 << 20, "128MiB")
     result.record(site.url()).shows("small", "large").has(attempt=1, error=None)
     expect_next_page(result, site)
 
 
-@case
-def aborted_navigation() -> None:
+def test_aborted_navigation() -> None:
     pages = {
         "/to-empty": app("show('kept'); location = '/empty'"),
         "/to-file": app("show('kept'); location = '/file'"),
@@ -254,13 +235,11 @@ def resumes_after_kill(pages: int, before_kill: Callable[[Child, Gate], None]) -
         result.record(site.url(path)).shows(f"content of {path}.")
 
 
-@case
-def crawler_killed() -> None:
+def test_crawler_killed() -> None:
     resumes_after_kill(20, lambda *_: None)
 
 
-@case
-def crawler_killed_with_frozen_browser() -> None:
+def test_crawler_killed_with_frozen_browser() -> None:
     def freeze(crawler: Child, _: Gate) -> None:
         browsers = signal_all(crawler, Process.is_browser, signal.SIGSTOP)
         crawler.wait_for("the browsers to stop", lambda: any(map(Process.is_stopped, browsers)))
@@ -268,8 +247,7 @@ def crawler_killed_with_frozen_browser() -> None:
     resumes_after_kill(2, freeze)
 
 
-@case
-def crawler_killed_with_endless_script() -> None:
+def test_crawler_killed_with_endless_script() -> None:
     def start_loop(crawler: Child, gate: Gate) -> None:
         before = {process: process.cpu_seconds() for process in crawler.descendants() if process.is_renderer()}
         gate.opened.set()
@@ -278,8 +256,7 @@ def crawler_killed_with_endless_script() -> None:
     resumes_after_kill(2, start_loop)
 
 
-@case
-def worker_or_redirect_to_refused_address() -> None:
+def test_worker_or_redirect_to_refused_address() -> None:
     refused = Server(address=REFUSED_ADDRESS, default=Response("private", headers=CORS))
     site = Server(
         {
@@ -298,8 +275,7 @@ def worker_or_redirect_to_refused_address() -> None:
     equal(refused.connections, 0)
 
 
-@case
-def shadow_dom() -> None:
+def test_shadow_dom() -> None:
     script = """
     const attach = (host, mode, markup) => Object.assign(host.attachShadow({mode}), {innerHTML: markup});
     attach(document.querySelector('#open'), 'open',
@@ -319,8 +295,7 @@ def shadow_dom() -> None:
     expect_next_page(result, site)
 
 
-@case
-def list_that_recycles_rows() -> None:
+def test_list_that_recycles_rows() -> None:
     script = """
     const list = document.querySelector('#list');
     const draw = () => {
@@ -336,7 +311,3 @@ def list_that_recycles_rows() -> None:
         {"name": "rows", "steps": [{"scroll": "end", "max": 20}], "fields": {"rows": {"css": ".row", "all": True}}}
     )
     crawl(site.url(), "--content", "text", "--rules", rules).record(site.url()).shows("Row number").has_note("recycles")
-
-
-if __name__ == "__main__":
-    sys.exit(main())

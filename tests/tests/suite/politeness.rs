@@ -62,12 +62,14 @@ fn hosts_do_not_wait_for_each_other() {
     for name in &names {
         site.host(name, |_: &Request| Reply::page("A page", ["/1", "/2"]));
     }
-    let begun = Instant::now();
     crawl(&site, names.iter().map(|name| site.url(name, "/")), |job| {
         job.set("--delay", "1000");
     });
-    // One after the other they would need 40 seconds for robots.txt and three pages each.
-    assert!(begun.elapsed() < Duration::from_secs(25), "{:?}", begun.elapsed());
+    // Every host was started before any had finished.
+    let requests: Vec<_> = names.iter().map(|name| site.log().of(name)).collect();
+    let last_start = requests.iter().map(|seen| seen[0].at).max().unwrap();
+    let first_end = requests.iter().map(|seen| seen[seen.len() - 1].at).min().unwrap();
+    assert!(last_start < first_end, "{requests:#?}");
     for name in &names {
         assert_gap(&site, name, Duration::from_millis(600));
     }

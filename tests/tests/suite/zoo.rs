@@ -32,8 +32,13 @@ fn misbehaving_hosts_do_not_block_a_healthy_one() {
     }
     assert!(done.finished.peak_memory <= 500 << 20, "{} MiB", done.finished.peak_memory >> 20);
 
-    // At full rate: the good host was done long before the bad ones had used up their deadlines.
-    let seen = site.log().of(good);
-    let took = seen.last().unwrap().at - seen[0].at;
-    assert!(took < Duration::from_secs(20), "the good host took {took:?}");
+    // The good host was crawled beside the bad ones: it started early, and finished before they did.
+    let (good, bad): (Vec<_>, Vec<_>) = site.log().all().into_iter().partition(|seen| seen.host == *good);
+    let before_start = bad.iter().filter(|seen| seen.at < good[0].at).count();
+    assert!(
+        before_start < bad.len() / 2,
+        "the good host started after {before_start} of {} requests",
+        bad.len()
+    );
+    assert!(good[good.len() - 1].at < bad[bad.len() - 1].at, "the good host finished last");
 }

@@ -76,7 +76,7 @@ fn a_stalled_upload_is_repeated() {
 }
 
 #[test]
-#[ignore = "takes four minutes"]
+#[ignore = "runs with `tests/run --long`"]
 fn a_crawl_of_100_mib_reaches_a_store_that_accepts_500_kb_per_second() {
     const FILES: usize = 400;
     let site = Site::start();

@@ -339,7 +339,7 @@ fn a_refresh_yields_what_a_fresh_crawl_would() {
 }
 
 #[test]
-#[ignore = "takes minutes; see docs/drills.md"]
+#[ignore = "runs with `tests/run --long`"]
 fn a_refresh_yields_what_a_fresh_crawl_would_for_1000_seeds() {
     check_all(0..1_000);
 }

@@ -1,0 +1,1 @@
+"""Tests of rendering in a real Chromium."""
