@@ -13,6 +13,8 @@ pub(crate) type Regex = Arc<meta::Regex>;
 
 /// For all patterns of a file. A pattern of ten bytes, such as `\w{200}`, can take 10 MiB.
 const MAX_BYTES: usize = 256 << 20;
+/// Parsing takes over a hundred times the length of a pattern.
+const MAX_TEXT_BYTES: usize = 1 << 20;
 /// What any pattern takes beyond the size that it reports.
 const OVERHEAD_BYTES: usize = 8 << 10;
 /// The slowest search engine keeps two sets of states, each state with an offset for either end of every group.
@@ -42,12 +44,23 @@ impl Patterns {
         let config = meta::Config::new().hybrid_cache_capacity(cache_bytes);
         let regex =
             meta::Builder::new().configure(config).build(pattern).map_err(|error| describe(&error))?;
-        let automaton = NFA::new(pattern).map_err(|error| format!("invalid regex: {error}"))?;
-        let slots = automaton.states().len().saturating_mul(automaton.group_info().slot_len());
-        self.memory.spend(slots.saturating_mul(BYTES_PER_STATE_AND_SLOT))?;
+        self.memory.spend(search_bytes(pattern))?;
         self.memory.spend(regex.memory_usage() + OVERHEAD_BYTES)?;
         Ok(Arc::new(regex))
     }
+}
+
+/// Whether a text that another library is about to compile could take more memory than a file may.
+pub(crate) fn is_too_large(text: &str) -> bool {
+    text.len() > MAX_TEXT_BYTES || text.contains('(') && search_bytes(text) > MAX_BYTES
+}
+
+/// What a search can take; 0 for a pattern that does not compile.
+fn search_bytes(pattern: &str) -> usize {
+    let config = NFA::config().nfa_size_limit(meta::Config::new().get_nfa_size_limit());
+    let Ok(automaton) = NFA::compiler().configure(config).build(pattern) else { return 0 };
+    let slots = automaton.states().len().saturating_mul(automaton.group_info().slot_len());
+    slots.saturating_mul(BYTES_PER_STATE_AND_SLOT)
 }
 
 fn describe(error: &meta::BuildError) -> String {

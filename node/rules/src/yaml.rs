@@ -65,7 +65,11 @@ impl Yaml {
         serde_saphyr::from_str_with_options(text, options).map_err(|error| {
             let cause = error.without_snippet().render_with_formatter(&serde_saphyr::UserMessageFormatter);
             let cause = cause.split(" at line ").next().unwrap_or_default();
-            let remedy = match error.without_snippet() {
+            let mut original = error.without_snippet();
+            while let serde_saphyr::Error::AliasError { error, .. } = original {
+                original = error.without_snippet();
+            }
+            let remedy = match original {
                 serde_saphyr::Error::Budget { .. } => "use fewer aliases, or less nesting",
                 _ => "check the indentation, and put selectors and regexes in single quotes",
             };

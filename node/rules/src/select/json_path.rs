@@ -4,14 +4,13 @@
 use serde_json::Value;
 
 use super::{Flow, Selector, Visit, structure, visit_all};
-use crate::budget::Budget;
 use crate::document::{Document, Format, Node};
 use crate::json::Projection;
+use crate::pattern;
 
 /// Steps that are walked here. Each adds a level to the projection, which is dropped recursively.
 const MAX_STEPS: usize = 32;
-/// Bounds on a pattern of `match()` or `search()`. The library's memory grows with its length times its groups.
-const MAX_PATTERN_BYTES: usize = 64 << 10;
+/// For the patterns of `match()` and `search()` in a query. The library's memory grows with their length times their groups.
 const MAX_PATTERN_GROUPS: usize = 32;
 /// Steps for a match that a list of selectors repeats, which is its size in the result.
 const REPEAT_STEPS: usize = 8;
@@ -51,17 +50,17 @@ impl JsonPath {
         &self,
         steps: &[Step],
         value: &'a Value,
-        work: &Budget,
+        document: &Document<'_>,
         visit: Visit<'_, 'a>,
     ) -> Result<Flow, String> {
-        work.spend(1)?;
+        document.work.spend(1)?;
         let Some((step, rest)) = steps.split_first() else {
             return match &self.remainder {
-                Some(query) => visit_all(query.run(value, work)?, |value| visit(Node::Json(value))),
+                Some(query) => visit_all(query.run(value, document)?, |value| visit(Node::Json(value))),
                 None => visit(Node::Json(value)),
             };
         };
-        let descend = |child| self.walk(rest, child, work, visit);
+        let descend = |child| self.walk(rest, child, document, visit);
         match step {
             Step::Name(name) => visit_all(value.get(name), descend),
             Step::Index(index) => visit_all(value.get(index), descend),
@@ -109,7 +108,7 @@ impl Selector for JsonPath {
         visit: Visit<'_, 'a>,
     ) -> Result<Flow, String> {
         match context {
-            Node::Json(value) => self.walk(&self.steps, value, &document.work, visit),
+            Node::Json(value) => self.walk(&self.steps, value, document, visit),
             _ => Ok(Flow::Continue),
         }
     }
@@ -166,7 +165,8 @@ impl Query {
         })
     }
 
-    fn run<'a>(&self, value: &'a Value, work: &Budget) -> Result<Vec<&'a Value>, String> {
+    fn run<'a>(&self, value: &'a Value, document: &Document<'_>) -> Result<Vec<&'a Value>, String> {
+        let work = &document.work;
         let visits = self.visits(value, 1);
         work.spend(visits.saturating_pow(self.scans).saturating_mul(2))?;
         work.spend(visits.saturating_mul(self.repeats - 1).saturating_mul(REPEAT_STEPS))?;
@@ -174,7 +174,11 @@ impl Query {
         if self.takes_pattern_from_page {
             work.spend(visits.saturating_mul(2_000_000))?;
             if has_large_pattern(value) {
-                return Err("a text is too large to be a pattern; write the pattern into the query".into());
+                // A JSON page on which nothing is found has no item that could show the error.
+                let cause =
+                    "a text on the page would be too large to be a pattern; write the pattern into the query";
+                document.note(cause);
+                return Err(cause.into());
             }
         } else if self.has_regex {
             work.spend(visits.saturating_mul(1_000))?;
@@ -210,11 +214,10 @@ fn repeats(shape: &str) -> usize {
     product
 }
 
+/// Any text may turn out to be the pattern, since the library does not tell which it reads.
 fn has_large_pattern(value: &Value) -> bool {
     match value {
-        Value::String(text) => {
-            text.len() > MAX_PATTERN_BYTES || text.matches('(').count() > MAX_PATTERN_GROUPS
-        }
+        Value::String(text) => pattern::is_too_large(text),
         _ => children(value).any(has_large_pattern),
     }
 }

@@ -4,21 +4,15 @@
 //! itself, and printing, comparing or dropping it then takes memory and stack that no fuel has paid for. So a check follows each
 //! instruction that builds a list or an object, and every value that a template can reach is small when written out in full.
 
-use std::collections::BTreeMap;
-
 use minijinja::machinery::{Instruction, Instructions};
 use minijinja::value::{Rest, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, State, Value};
 
 use super::MAX_DEPTH;
+use super::size::{ELEMENT_BYTES, Size, check_bytes, evaluated};
 
-/// Of one value. A page's output has the same limit, so no field is larger.
-const MAX_BYTES: usize = 16 << 20;
-/// What an element adds to the size of a value, apart from its text.
-const ELEMENT_BYTES: usize = 16;
-/// How many elements one unit of fuel pays for.
-const MEASURED_PER_FUEL: usize = 32;
-const COPIED_PER_FUEL: usize = 8;
+/// The engine charges nothing for the tuples that `zip` and `items` make. This many of their elements cost one unit of fuel.
+const TUPLE_ELEMENTS_PER_FUEL: usize = 8;
 /// The indentation of `pprint`.
 const PRETTY_INDENT: usize = 4;
 
@@ -49,7 +43,7 @@ const FILTERS: [&str; 16] = [
 /// Adds what the instructions from [`insert`] call.
 pub(super) fn register(environment: &mut Environment<'static>) {
     environment.add_function(BUILT, built);
-    environment.add_function(STORED, |state: &State<'_, '_>, value: &Value| {
+    environment.add_function(STORED, |state: &mut State<'_, '_>, value: &Value| {
         Size::of_element(state, value).map(drop)
     });
     // The engine divides by the number of arguments, of which the first is the loop.
@@ -74,7 +68,15 @@ pub(super) fn insert<'s>(plain: &Instructions<'s>) -> Instructions<'s> {
     let mut starts = Vec::new();
     while let Some(instruction) = plain.get(starts.len() as u32) {
         starts.push(code.len() as u32);
-        push_checked(&mut code, instruction.clone());
+        // `loop.cycle(*list)` passes the loop in a list of its own. Any value that holds that list is still refused.
+        if matches!(
+            (code.last(), instruction),
+            (Some(Instruction::Lookup("loop")), Instruction::BuildList(Some(1)))
+        ) {
+            code.push(instruction.clone());
+        } else {
+            push_checked(&mut code, instruction.clone());
+        }
     }
     starts.push(code.len() as u32);
 
@@ -139,106 +141,11 @@ fn wrapper_of(filter: &str) -> Option<&'static str> {
     FILTERS.into_iter().find(|wrapper| wrapper[1..] == *filter)
 }
 
-fn exceeded(cause: &'static str) -> Error {
-    Error::new(ErrorKind::OutOfFuel, cause)
-}
-
-fn check_bytes(bytes: usize) -> Result<(), Error> {
-    if bytes > MAX_BYTES {
-        return Err(exceeded("a value is too large; the limit is 16 MiB"));
-    }
-    Ok(())
-}
-
-/// Checks a new value. A lazy one is replaced by its elements, because lazy values can wrap each other to any depth.
-fn built(state: &State<'_, '_>, mut value: Value) -> Result<Value, Error> {
-    if value.as_object().is_none() {
-        return Ok(value);
-    }
-    match value.kind() {
-        ValueKind::Iterable => {
-            let elements = elements(state, &value)?;
-            value = Value::make_object_iterable(elements, |elements| Box::new(elements.iter().cloned()));
-        }
-        ValueKind::Seq if !is_plain_list(&value) => value = elements(state, &value)?.into(),
-        _ => {}
-    }
+/// Checks a new value.
+fn built(state: &mut State<'_, '_>, value: Value) -> Result<Value, Error> {
+    let value = evaluated(state, value)?;
     Size::of(state, &value)?;
     Ok(value)
-}
-
-fn elements(state: &State<'_, '_>, value: &Value) -> Result<Vec<Value>, Error> {
-    check_bytes(value.len().unwrap_or(0).saturating_mul(ELEMENT_BYTES))?;
-    let mut elements = Vec::new();
-    for element in value.try_iter()? {
-        elements.push(element);
-        check_bytes(elements.len() * ELEMENT_BYTES)?;
-    }
-    state.consume_fuel((elements.len() / COPIED_PER_FUEL) as u64)?;
-    Ok(elements)
-}
-
-fn is_plain_list(value: &Value) -> bool {
-    let is_group = || value.get_attr("list").is_ok_and(|list| !list.is_undefined());
-    value.downcast_object_ref::<Vec<Value>>().is_some() || value.is_tuple() || is_group()
-}
-
-/// Whether it is a namespace, a loop or a macro. These can change after they were measured, or refer to themselves.
-fn is_mutable(value: &Value) -> bool {
-    value.kind() == ValueKind::Map && value.downcast_object_ref::<BTreeMap<Value, Value>>().is_none()
-}
-
-/// The size of a value when it is written out, so a shared part counts each time.
-#[derive(Default)]
-struct Size {
-    bytes: usize,
-    elements: usize,
-    /// The sum of the elements' depths.
-    levels: usize,
-}
-
-impl Size {
-    fn of(state: &State<'_, '_>, value: &Value) -> Result<Self, Error> {
-        Self::at_depth(state, value, 0)
-    }
-
-    fn of_element(state: &State<'_, '_>, value: &Value) -> Result<Self, Error> {
-        Self::at_depth(state, value, 1)
-    }
-
-    fn at_depth(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<Self, Error> {
-        let mut size = Self::default();
-        size.add(value, depth)?;
-        state.consume_fuel((size.elements / MEASURED_PER_FUEL) as u64)?;
-        Ok(size)
-    }
-
-    fn add(&mut self, value: &Value, depth: usize) -> Result<(), Error> {
-        self.bytes += ELEMENT_BYTES + value.as_str().map_or(0, str::len);
-        self.elements += 1;
-        self.levels += depth;
-        check_bytes(self.bytes)?;
-        let Some(object) = value.as_object() else { return Ok(()) };
-        if depth > MAX_DEPTH {
-            return Err(exceeded("a value is nested too deeply; the limit is 160 levels"));
-        }
-        if depth > 0 && is_mutable(value) {
-            return Err(exceeded(
-                "a namespace, loop or macro cannot be stored in another value; store its attributes",
-            ));
-        }
-        if value.kind() == ValueKind::Map {
-            for (key, member) in object.try_iter_pairs().into_iter().flatten() {
-                self.add(&key, depth + 1)?;
-                self.add(&member, depth + 1)?;
-            }
-        } else {
-            for element in object.try_iter().into_iter().flatten() {
-                self.add(&element, depth + 1)?;
-            }
-        }
-        Ok(())
-    }
 }
 
 fn apply_filter(state: &mut State<'_, '_>, name: &str, mut arguments: Vec<Value>) -> Result<Value, Error> {
@@ -260,11 +167,16 @@ fn apply_filter(state: &mut State<'_, '_>, name: &str, mut arguments: Vec<Value>
         let pairs = result.as_object().and_then(|object| object.try_iter_pairs());
         result = Value::from_pairs(pairs.into_iter().flatten());
     }
-    built(state, result)
+    let result = built(state, result)?;
+    if name == "zip" || name == "items" {
+        let width = arguments.len().max(2);
+        state.consume_fuel((result.len().unwrap_or(0) * width / TUPLE_ELEMENTS_PER_FUEL) as u64)?;
+    }
+    Ok(result)
 }
 
 /// An upper bound on what a filter adds to its input, for those that allocate it before the engine asks for fuel.
-fn predicted_bytes(state: &State<'_, '_>, filter: &str, arguments: &[Value]) -> Result<usize, Error> {
+fn predicted_bytes(state: &mut State<'_, '_>, filter: &str, arguments: &[Value]) -> Result<usize, Error> {
     let Some(input) = arguments.first() else { return Ok(0) };
     let text = input.as_str().unwrap_or_default();
     let positional = |at: usize| arguments.get(at).filter(|value| !value.is_kwargs() && !value.is_none());
@@ -314,7 +226,7 @@ fn predicted_bytes(state: &State<'_, '_>, filter: &str, arguments: &[Value]) -> 
     })
 }
 
-fn sort_key_bytes(state: &State<'_, '_>, input: &Value, names: &str) -> Result<usize, Error> {
+fn sort_key_bytes(state: &mut State<'_, '_>, input: &Value, names: &str) -> Result<usize, Error> {
     let names: Vec<&str> = names.split(',').take(MAX_DEPTH + 1).map(str::trim).collect();
     if names.len() > MAX_DEPTH {
         return Err(ErrorKind::TooManyArguments.into());

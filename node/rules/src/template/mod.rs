@@ -2,6 +2,7 @@
 
 mod code;
 mod guard;
+mod size;
 pub(super) mod usage;
 
 use std::sync::{Arc, LazyLock};

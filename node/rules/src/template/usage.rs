@@ -77,6 +77,10 @@ impl Usage {
                         "values have no method `{name}`; use a filter, as in `value | trim`"
                     ));
                 }
+                // The checks of `guard` need to know its arguments.
+                Instruction::CallMethod("changed", None) => {
+                    return Err("`changed` takes a list as it is; remove the `*`".into());
+                }
                 Instruction::CallFunction(name, _) => usage.paths.push(vec![name.to_owned()]),
                 _ => {}
             }

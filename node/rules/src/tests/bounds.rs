@@ -86,7 +86,11 @@ fn a_value_that_is_small_only_until_it_is_used_is_an_error() {
         (repeated("ns.v + ns.v"), "too large"),
         (repeated("[ns.v]"), "nested too deeply"),
         (repeated("ns.v | zip"), "nested too deeply"),
-        (repeated("ns.v | chain([])"), "limit of work"),
+        (repeated("ns.v | chain([]) | chain([])"), "limit of work"),
+        (
+            "{% macro m(l) %}{{ m(l[1:]) }}{% endmacro %}{{ m(tags * 400000) }}".to_owned(),
+            "2 million elements",
+        ),
         (repeated("ns.v[0:] * 1"), "limit of work"),
         (repeated("ns"), "namespace"),
         (repeated("ns | items"), "nested too deeply"),
@@ -105,7 +109,7 @@ fn the_checks_change_no_result() {
     let mut engine = minijinja::Environment::new();
     engine.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
     for template in [
-        "{% for t in tags + ['z'] if t != 'y' %}{{ loop.index }}{{ t }}{{ loop.cycle('-', '+') }}{% else %}none{% endfor %}",
+        "{% for t in tags + ['z'] if t != 'y' %}{{ loop.index }}{{ t }}{{ loop.cycle('-', '+') }}{{ loop.cycle(*tags) }}{% else %}none{% endfor %}",
         "{% for n in [1, 1, 2] %}{% if loop.changed(n, 0) %}{{ n }}{% elif n + 1 > 1 %}={% else %}?{% endif %}{% endfor %}",
         "{% for n in [[1, [2]], 3] recursive %}{% if n is sequence %}({{ loop(n) ~ '' }}){% else %}{{ n * 2 }}{% endif %}{% endfor %}",
         "{% macro m(n, d=[1] + tags) %}{{ n + 1 }}{{ d | join }}{{ caller() }}{% endmacro %}{% call m(1) %}c{{ 2 * 3 }}{% endcall %}",
@@ -122,6 +126,25 @@ fn the_checks_change_no_result() {
 }
 
 #[test]
+fn loops_over_thousands_of_objects_are_within_the_limits() {
+    let products =
+        "{% set p = range(3000) | batch(1) | map('zip', [{'id': 1, 'name': url}]) | map('first') | list %}";
+    for template in [
+        "{% set s = namespace(v=[]) %}{% for x in p %}{% set s.v = s.v + [x[1]] %}{% endfor %}{{ s.v | length }}",
+        "{% for x in p %}{% if loop.last and p[:loop.index] | length == 3000 %}{{ loop.index }}{% else %}{{ p[loop.index:] and '' }}{% endif %}{% endfor %}",
+        "{% for x in p %}{% set both = {'all': p, 'one': x} %}{% endfor %}{{ p | length }}",
+    ] {
+        assert_eq!(evaluated(&format!("{products}{template}")), Ok(json!("3000")), "{template}");
+    }
+}
+
+#[test]
+fn prose_beside_a_pattern_from_the_page_is_no_obstacle() {
+    let page = json!({"pattern": "a.*", "names": ["abc"], "text": "word (remark) ".repeat(40)}).to_string();
+    assert_eq!(super::field("json: '$.names[?match(@, $.pattern)]'", JSON, page), Ok(json!("abc")));
+}
+
+#[test]
 fn a_small_file_that_stands_for_a_huge_one_is_refused() {
     let aliased = |key: &str, value: &str, count: usize| {
         let fields: String = (0..count).map(|n| format!(", f{n}: *f")).collect();
@@ -129,10 +152,10 @@ fn a_small_file_that_stands_for_a_huge_one_is_refused() {
     };
     let start = "{url: 'http://a.example/{{ n }}', for: {n: {to: 100000}}, json: {v: \"{{ 'x' * 30000 }}\"}}";
     for (text, says) in [
-        (aliased("template", &"{{ url }}".repeat(10_000), 500), "fewer aliases"),
+        (aliased("template", &"{{ url }}".repeat(10_000), 90), "fewer aliases"),
         (aliased("css: a, regex", &"(a)".repeat(5_000), 1), "256 MiB"),
-        (aliased("xpath", &format!("re:test(., \"{}\")", "(a)".repeat(600)), 100), "256 MiB"),
-        (aliased("css", "a", 5_000), "2,000 fields"),
+        (aliased("xpath", &format!("re:test(., \"{}\")", "(a)".repeat(600)), 90), "256 MiB"),
+        (file((0..5_000).map(|n| (format!("f{n}"), json!({"css": "a"}))).collect()), "2,000 fields"),
         (aliased("json", &format!("$[?match(@, \"{}\")]", "()".repeat(500)), 0), "32 groups"),
         (
             format!("rules: [{{name: r, fields: {{a: {{css: a}}}}, key: [{}a]}}]", "a,".repeat(999)),
@@ -149,7 +172,7 @@ fn a_small_file_that_stands_for_a_huge_one_is_refused() {
 fn a_query_or_request_that_multiplies_its_page_is_reported() {
     let nested = "[".repeat(9) + &"]".repeat(9);
     let union = format!("[{}*]", "*,".repeat(99)).repeat(8);
-    let groups = json!([{"text": "a", "pattern": "(a)".repeat(999)}]).to_string();
+    let groups = json!([{"text": "a", "pattern": "(a)".repeat(5_000)}]).to_string();
     let values = vec!["{{ 'x' * 5000000 }}"; 999];
     for (keys, page, says) in [
         (json!({"fields": {"f": {"json": format!("${union}")}}}), nested.as_str(), "work limit"),
