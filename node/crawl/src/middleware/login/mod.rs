@@ -15,7 +15,7 @@ use dolomedes_sink::items::on_pool;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use tokio::{
     sync::Mutex,
-    time::{Instant, sleep},
+    time::{Instant, sleep, sleep_until},
 };
 use url::{Position, Url};
 
@@ -30,15 +30,34 @@ const REFUSAL_KEPT: Duration = Duration::from_secs(15 * 60);
 const LOCKS: usize = 64;
 const MAX_REFUSALS: usize = 256;
 
-/// The cause and time of the last refusal, by origin.
-type Refusals = HashMap<String, (String, Instant)>;
+/// What is known of the origins that share a lock.
+#[derive(Default)]
+struct Origins {
+    /// The cause and time of the last refusal.
+    refusals: HashMap<String, (String, Instant)>,
+    /// When the politeness delay ends after a request that waited here. The host scheduler knows only when that one was due.
+    delayed_until: HashMap<String, Instant>,
+}
+
+impl Origins {
+    /// Notes a request that is sent now, later than it was due.
+    fn delay(&mut self, origin: &str, pause: Duration) {
+        let now = Instant::now();
+        self.delayed_until.retain(|_, until| *until > now);
+        self.delayed_until.insert(origin.to_owned(), now + pause);
+    }
+
+    fn end_of_delay(&self, origin: &str) -> Option<Instant> {
+        self.delayed_until.get(origin).copied().filter(|until| *until > Instant::now())
+    }
+}
 
 pub(super) struct Login {
     settings: Arc<Settings>,
     /// The hosts that may get the password, besides that of the login page.
     hosts: Vec<String>,
     /// A host's lock is held during its login.
-    locks: Vec<Mutex<Refusals>>,
+    locks: Vec<Mutex<Origins>>,
 }
 
 /// Why there is no session.
@@ -206,18 +225,25 @@ impl Login {
         // The session that the site has just refused. Each turn that does not return has seen another request log in.
         let mut expired = None;
         for _ in 0..MAX_REDIRECTS {
-            let mut refusals = match lock.try_lock().ok().filter(|_| expired.is_none()) {
-                Some(refusals) => refusals,
+            let mut origins = match lock.try_lock().ok().filter(|_| expired.is_none()) {
+                Some(mut origins) => {
+                    if let Some(until) = origins.end_of_delay(&origin) {
+                        sleep_until(until).await;
+                        origins.delay(&origin, call.pause);
+                    }
+                    origins
+                }
                 None => {
                     // Under the lock, so that no other request starts meanwhile, and those that waited leave one by one.
-                    let refusals = lock.lock().await;
+                    let mut origins = lock.lock().await;
                     sleep(call.pause).await;
-                    refusals
+                    origins.delay(&origin, call.pause);
+                    origins
                 }
             };
             let session = self.session(&url, next);
             if session.is_some() && session != expired {
-                drop(refusals);
+                drop(origins);
                 let reply = next.run(call.clone()).await;
                 let is_suspect = expired.is_none() && leads_to_sign_in(&url, &reply);
                 if !(is_suspect || self.is_bounced(&url, &login, &reply).await) {
@@ -226,26 +252,31 @@ impl Login {
                 expired = session;
                 continue;
             }
-            refusals.retain(|_, (_, at)| at.elapsed() < REFUSAL_KEPT);
-            if let Some((message, _)) = refusals.get(&origin) {
+            origins.refusals.retain(|_, (_, at)| at.elapsed() < REFUSAL_KEPT);
+            if let Some((message, _)) = origins.refusals.get(&origin) {
                 return failed(message.clone());
             }
             match self.log_in(&call, &login, next).await {
                 Ok(()) => self.set_session(&url, session.map_or(1, |last| last.wrapping_add(1)), next),
-                Err(Failure::Passing(reply)) => return *reply,
+                Err(Failure::Passing(reply)) => {
+                    origins.delay(&origin, call.pause);
+                    return *reply;
+                }
                 Err(Failure::Refused(cause)) => {
                     let message = format!("cannot log in at {}: {cause}", &login[..Position::AfterPath]);
                     next.announce(format!(
                         "warning: {message}; then use --retry-failed, or `queue redrive` for a job"
                     ));
-                    if refusals.len() < MAX_REFUSALS {
-                        refusals.insert(origin, (message.clone(), Instant::now()));
+                    if origins.refusals.len() < MAX_REFUSALS {
+                        origins.refusals.insert(origin, (message.clone(), Instant::now()));
                     }
                     return failed(message);
                 }
             }
             // Still under the lock, so that no other request can end the new session first.
+            let pause = call.pause;
             let reply = next.run(call).await;
+            origins.delay(&origin, pause);
             if self.is_bounced(&url, &login, &reply).await {
                 return failed(
                     "the page asks for a login right after one; the account may lack access to it".into(),
