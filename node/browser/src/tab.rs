@@ -139,7 +139,7 @@ impl Browser {
             let log = process.into_log().await;
             let remedy = match log.contains("sandbox") {
                 true => "its sandbox needs user namespaces, or the package chromium-sandbox",
-                false => "check that --browser names a Chromium",
+                false => "install a Chromium that starts, or name one with --browser",
             };
             return Err(failed(format!("does not answer on its pipe; {remedy}. Its output: {log}")));
         }

@@ -48,7 +48,9 @@ def test_a_template_that_needs_all_memory_fails_only_its_field():
 def test_plain_requests_need_no_working_browser():
     api = serve(browser=True, environment={"PATH": str(programs(chromium_browser=STUB))})
     site = Site({"/": PLAIN, "/shell": SHELL})
-    equal(api.finished(api.client.start_crawl(site.url()).id).status, "completed")
+    job = api.client.start_crawl(site.url()).id
+    equal(api.finished(job).status, "completed")
+    contains(api.get(f"/v2/crawl/{job}")["warning"], "without running their scripts", "the snap is not installed")
     equal(api.scrape(site.url()).ok()["data"].get("warning"), None)
     contains(api.scrape(site.url("/shell")).ok()["data"]["warning"], "not rendered", "the snap is not installed")
     api.scrape(site.url("/shell"), render="always").refused(400, "the snap is not installed")

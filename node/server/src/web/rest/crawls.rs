@@ -184,6 +184,11 @@ pub(super) async fn status(
     } else if counts.dead > 0 || status == "failed" {
         warnings.push(format!("some URLs failed; see {}/errors", uri.path()));
     }
+    let has_mode =
+        serde_json::from_str::<Value>(&job.options).is_ok_and(|options| options.get("render").is_some());
+    if !has_mode && let Some(reason) = call.api.browser.reason_to_skip().await {
+        warnings.push(format!("pages are read without running their scripts: {reason}"));
+    }
     let waiting = if has_ended { 0 } else { counts.ready + counts.delayed + counts.leased };
     let next = reply.has_more.then(|| format!("{}{}?cursor={cursor}", call.origin, uri.path()));
     Ok(Json(Progress {
