@@ -109,6 +109,7 @@ fn shards_keep_the_promises() {
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn planted_bugs_of_shards_are_caught() {
     for (bug, promises) in [
         (ShardBug::OutboxCompletedEarly, &["2", "6"][..]),
@@ -150,6 +151,7 @@ fn a_seed_determines_the_trace() {
 
 /// Planted bugs, and the promises that each of them may break.
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn planted_bugs_are_caught() {
     for (sabotage, promises) in [
         (Sabotage::LyingDisks, &["1", "2", "4", "5", "7", "8", "9", "10", "11"][..]),

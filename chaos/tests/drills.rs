@@ -57,6 +57,7 @@ fn a_lost_node_is_replaced() {
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn a_node_that_was_away_for_long_is_sent_a_snapshot() {
     is_kept(&["long-absence"]);
 }
@@ -119,6 +120,7 @@ fn a_stalled_disk_does_not_block_the_cluster_needs_root() {
 }
 
 #[test]
+#[ignore = "runs with `tests/run --long`"]
 fn full_disks_are_survived_needs_root() {
     is_kept(&["full-disk"]);
 }

@@ -149,6 +149,24 @@ pub mod extract {
 }
 
 /// The chain that every request passes through.
+///
+/// ```
+/// use dolomedes::middleware::{BoxFuture, Call, Middleware, Next, Reply};
+///
+/// struct Sign;
+///
+/// impl Middleware for Sign {
+///     fn handle<'a>(&'a self, mut call: Call<'a>, next: Next<'a>) -> BoxFuture<'a, Reply> {
+///         let length = call.request.url.as_str().len();
+///         call.request.headers.insert("x-url-length", length.into());
+///         next.run(call)
+///     }
+/// }
+///
+/// fn install(config: &mut dolomedes::config::CrawlConfig) {
+///     config.network.middleware.push(Sign);
+/// }
+/// ```
 pub mod middleware {
     pub use dolomedes_crawl::middleware::{BoxFuture, Call, Chain, Middleware, Next, Reply};
 }

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use dolomedes_tests::site::zoo::{self, Fixture};
 use dolomedes_tests::site::{Reply, Request, Scope, Site, Web, WebShape};
 
-/// Sends one request by hand and reads at most `limit` bytes, until a second has brought none or five have passed.
+/// Sends one request by hand and reads at most `limit` bytes, until a second has brought no more or five have passed.
 fn get(site: &Site, host: &str, path: &str, limit: usize) -> Vec<u8> {
     let mut stream = TcpStream::connect(("127.0.0.1", site.port())).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     let port = site.port();
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}:{port}\r\nConnection: close\r\n\r\n").unwrap();
     let until = Instant::now() + Duration::from_secs(5);
@@ -22,6 +22,7 @@ fn get(site: &Site, host: &str, path: &str, limit: usize) -> Vec<u8> {
             Ok(n) if n > 0 => answer.extend_from_slice(&buffer[..n]),
             _ => break,
         }
+        stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
     }
     answer
 }

@@ -2,24 +2,6 @@
 //!
 //! The chain runs after the robots.txt and politeness checks. The address guard, cookies and `--header` credentials apply
 //! after it, to the URL that is really requested.
-//!
-//! ```
-//! use dolomedes::middleware::{BoxFuture, Call, Middleware, Next, Reply};
-//!
-//! struct Sign;
-//!
-//! impl Middleware for Sign {
-//!     fn handle<'a>(&'a self, mut call: Call<'a>, next: Next<'a>) -> BoxFuture<'a, Reply> {
-//!         let length = call.request.url.as_str().len();
-//!         call.request.headers.insert("x-url-length", length.into());
-//!         next.run(call)
-//!     }
-//! }
-//!
-//! fn install(config: &mut dolomedes::config::CrawlConfig) {
-//!     config.network.middleware.push(Sign);
-//! }
-//! ```
 
 mod cookie_file;
 mod delay;

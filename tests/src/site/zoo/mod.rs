@@ -70,6 +70,8 @@ pub fn theme(name: &str) -> impl Iterator<Item = &'static Fixture> {
 
 /// Serves all of them on one host. Its `/` links to each, `/THEME` to those of one theme.
 pub fn install(site: &Site, host: &str) {
+    // Compressing takes seconds on a busy machine, which a request would count against its timeout.
+    bombs::brotli_zeros(2);
     site.host(host, answer);
 }
 

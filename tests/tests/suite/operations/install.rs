@@ -53,7 +53,8 @@ fn the_packages_crawl_outside_the_checkout_needs_servers() {
     mini::serve(&site, "a.test", [("/", "<a href=/b>b</a>"), ("/b", "b")]);
     let mut package = Command::new("../deploy/package");
     package.arg("--binaries").arg(binary().parent().unwrap()).arg("--out").arg(dist.path());
-    Process::start(package).wait(DEADLINE).expect_code(0);
+    // It compresses both binaries twice.
+    Process::start(package).wait(3 * DEADLINE).expect_code(0);
     let mut check = Command::new("../deploy/check-package");
     check.arg(dist.path()).arg(site.url("a.test", "/"));
     check.args(words("--resolve a.test=127.0.0.1 --allow-net 127.0.0.0/8 --delay 0"));
