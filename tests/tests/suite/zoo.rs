@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dolomedes_tests::site::zoo;
-use dolomedes_tests::site::{Scope, Site};
+use dolomedes_tests::site::{Scope, Seen, Site};
 
 use crate::mini::{self, crawl};
 
@@ -32,7 +32,7 @@ fn misbehaving_hosts_do_not_block_a_healthy_one() {
     }
     assert!(done.finished.peak_memory <= 500 << 20, "{} MiB", done.finished.peak_memory >> 20);
 
-    // The good host was crawled beside the bad ones: it started early, and finished before they did.
+    // The good host did not wait for the bad ones: it started early, and went on while they stalled.
     let (good, bad): (Vec<_>, Vec<_>) = site.log().all().into_iter().partition(|seen| seen.host == *good);
     let before_start = bad.iter().filter(|seen| seen.at < good[0].at).count();
     assert!(
@@ -40,5 +40,12 @@ fn misbehaving_hosts_do_not_block_a_healthy_one() {
         "the good host started after {before_start} of {} requests",
         bad.len()
     );
-    assert!(good[good.len() - 1].at < bad[bad.len() - 1].at, "the good host finished last");
+    let end = good[good.len() - 1].at;
+    let stalls: Vec<_> = bad.iter().filter(|seen| seen.path.starts_with("/stalls/")).collect();
+    // No stall times out within a second.
+    let went_on = |stall: &&Seen| {
+        let during = stall.at..stall.at + Duration::from_secs(1);
+        end < stall.at || good.iter().any(|seen| during.contains(&seen.at))
+    };
+    assert!(stalls.iter().any(went_on), "the good host waited for each of {stalls:#?}");
 }
