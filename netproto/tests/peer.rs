@@ -334,10 +334,9 @@ async fn a_peer_that_falls_silent_is_noticed_on_an_open_stream_by_both() {
 
 #[tokio::test]
 async fn a_call_to_a_closed_port_fails_at_once() {
-    let address = {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        listener.local_addr().unwrap()
-    };
+    let refusing = tokio::net::TcpSocket::new_v4().unwrap();
+    refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = refusing.local_addr().unwrap();
     let client = client_to(address);
     // The second call and the stream fall within the backoff.
     for _ in 0..2 {

@@ -58,7 +58,9 @@ async fn a_request_is_reported_sent_once_connected() {
 async fn a_request_is_not_reported_sent_without_a_connection() {
     let sent = AtomicUsize::new(0);
     let tell = || _ = sent.fetch_add(1, Ordering::SeqCst);
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let refusing = tokio::net::TcpSocket::new_v4().unwrap();
+    refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let free = refusing.local_addr().unwrap();
     let request = get(&format!("http://{free}/"));
     assert_eq!(kind(fetcher().fetch_notifying(request, &tell).await), "connect");
     assert_eq!(sent.load(Ordering::SeqCst), 0);

@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    net::TcpListener,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -42,8 +41,7 @@ impl ClickHouse {
     /// Starts an empty server and waits until it answers.
     pub fn start() -> Self {
         let dir = tempfile::Builder::new().prefix("dolomedes-test-").tempdir().unwrap();
-        let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [port, tls_port, http_port] = listeners.map(|listener| listener.local_addr().unwrap().port());
+        let [port, tls_port, http_port] = [(); 3].map(|()| crate::port::reserve().port());
         let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         fs::write(dir.path().join("cert.pem"), identity.cert.pem()).unwrap();
         fs::write(dir.path().join("key.pem"), identity.signing_key.serialize_pem()).unwrap();
@@ -84,17 +82,10 @@ impl ClickHouse {
 
     /// Starts it on the same ports and data.
     pub fn restart(&mut self) {
-        let launch = || {
-            let mut command = Command::new(Self::program().expect("install clickhouse-server"));
-            command.arg(format!("--config-file={}/config.xml", self.dir().display())).current_dir(self.dir());
-            Process::start(command)
-        };
-        let mut process = launch();
+        let mut command = Command::new(Self::program().expect("install clickhouse-server"));
+        command.arg(format!("--config-file={}/config.xml", self.dir().display())).current_dir(self.dir());
+        let process = Process::start(command);
         eventually("ClickHouse answers", TIMEOUT, || {
-            // An outgoing connection may have taken a port for the moment.
-            if !process.is_running() {
-                return Err(std::mem::replace(&mut process, launch()).stderr());
-            }
             self.try_query("SELECT 1").map_err(|error| format!("{error}\n{}", process.stderr()))
         });
         self.process = Some(process);

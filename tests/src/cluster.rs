@@ -144,7 +144,7 @@ impl Cluster {
         let dir = self.next_dir();
         self.started += 1;
         let mut command = self.node_command(&dir);
-        command.args(place);
+        command.args(with_reserved_ports(place));
         if !self.nodes.is_empty() {
             if !self.insecure {
                 command.args(["--token", &self.join_token()]);
@@ -333,7 +333,7 @@ impl Cluster {
     #[track_caller]
     pub fn restart_at(&mut self, place: usize, flags: &[&str]) -> &Node {
         let mut command = self.node_command(&self.nodes[place].dir);
-        command.args(flags);
+        command.args(with_reserved_ports(flags));
         let node = &mut self.nodes[place];
         let (id, address) = up(node.process.insert(Process::start(command)));
         assert_eq!(id, node.id);
@@ -424,6 +424,15 @@ impl Node {
     pub fn dir(&self) -> &PathBuf {
         &self.dir
     }
+}
+
+/// Replaces port 0 in `flags`. Another test could otherwise get the port of a node that is down.
+fn with_reserved_ports(flags: &[&str]) -> Vec<String> {
+    let replace = |flag: &&str| match *flag {
+        "127.0.0.1:0" => crate::port::reserve().to_string(),
+        other => other.to_owned(),
+    };
+    flags.iter().map(replace).collect()
 }
 
 /// `dolomedes node` on a directory.

@@ -12,6 +12,7 @@ pub mod failover;
 pub mod kill_loop;
 pub mod operations;
 pub mod outcome;
+pub mod port;
 pub mod process;
 mod say;
 pub mod shop;

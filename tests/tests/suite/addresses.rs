@@ -94,7 +94,7 @@ fn nodes_that_all_moved_meet_through_any_join_address() {
 
         let _old = kill_all(&mut cluster);
         // A chain through the worker and the spare. The first voter names a node that starts later.
-        let late = TcpListener::bind(ANY_PORT).unwrap();
+        let late = TcpListener::bind(dolomedes_tests::port::reserve()).unwrap();
         let spare = late.local_addr().unwrap().to_string();
         cluster.restart_at(0, &["--listen", ANY_PORT, "--join", &spare]);
         let worker = cluster.restart_at(4, &["--listen", ANY_PORT]).address.clone();

@@ -317,7 +317,7 @@ fn invalid_operations_are_rejected_with_a_reason() {
     start("a", &["--listen", "127.0.0.1:0", "--voters", "2"]).expect_code(2).says(&["--voters"]);
     start("a", &["--listen", "127.0.0.1:0", "--groups", "0"]).expect_code(2).says(&["--groups"]);
     start("a", &["--listen", "127.0.0.1:0", "--join", "x"]).expect_code(2).says(&["--join"]);
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = dolomedes_tests::port::reserve();
     let itself = format!("localhost:{}", free.port());
     start("b", &["--listen", &free.to_string(), "--insecure", "--join", &itself])
         .expect_code(2)

@@ -124,13 +124,15 @@ fn health_has_the_age_of_the_last_snapshot_and_the_reason_for_failures() {
     let store = cluster.next_dir().with_extension("store");
     cluster.join();
     wait_until_printed(&cluster, "cluster health", &["last snapshot: ", " ago"]);
+    // Not later: a node that lists the store while it is empty has no age to report.
+    wait_for_metric(&mut cluster, "crawler_snapshot_age_seconds");
 
     // A snapshot in progress can create the directory again.
     eventually("a file replaces the store", TIMEOUT, || {
         std::fs::remove_dir_all(&store).and_then(|()| std::fs::write(&store, ""))
     });
     wait_until_printed(&cluster, "cluster health", &["warning: scheduled snapshots are not being saved: "]);
-    for metric in ["age_seconds", "interval_seconds", "failing"] {
+    for metric in ["interval_seconds", "failing"] {
         wait_for_metric(&mut cluster, &format!("crawler_snapshot_{metric}"));
     }
     let health = ok(&cluster, "cluster health --json").summary();
