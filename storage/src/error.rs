@@ -27,7 +27,8 @@ pub enum Error {
     },
     /// Stored bytes fail their checksum or cannot be decoded. A node that finds this in its own state must stop.
     #[error(
-        "damaged data in {place}: {detail}; restore it from a snapshot, or start over with an empty data directory"
+        "damaged data in {place}: {detail}; put back any file that was moved, replace the node if it is one of a \
+         cluster, or restore a backup; as a last resort, start over with an empty data directory"
     )]
     Corrupt {
         /// The file or the family and key.

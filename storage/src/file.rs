@@ -1,8 +1,8 @@
-//! Atomic, durable replacement of small files.
+//! File operations that survive a power cut.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
-    io::{ErrorKind, Write},
+    io::{self, ErrorKind, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
     path::Path,
 };
@@ -16,10 +16,50 @@ pub(crate) fn sync_dir(dir: &Path) -> Result<()> {
 
 /// Makes the name of `path` in its directory durable.
 pub(crate) fn sync_parent(path: &Path) -> Result<()> {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => sync_dir(parent),
-        _ => sync_dir(Path::new(".")),
+    sync_dir(parent(path))
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Makes the name of `path` durable where that is possible. A user may name a path in a directory that cannot be read, or
+/// on a file system that cannot sync directories.
+pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
+    use ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    match File::open(parent(path)).and_then(|dir| dir.sync_all()) {
+        Err(error)
+            if matches!(error.kind(), InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported) =>
+        {
+            Ok(())
+        }
+        synced => synced,
     }
+}
+
+/// Makes a file or directory durable, with its name.
+pub fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()?;
+    sync_name(path)
+}
+
+/// As [`fs::create_dir_all`], and durable on return.
+pub fn create_dirs(path: &Path) -> io::Result<()> {
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.is_dir();
+    let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
+    fs::create_dir_all(path)?;
+    missing.into_iter().try_for_each(sync_name)
+}
+
+/// As [`fs::write`], and durable on return. It suits a path that the user names, which may be a link, a pipe or a device.
+pub fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(bytes)?;
+    if file.metadata()?.is_file() {
+        file.sync_all()?;
+        sync_name(path)?;
+    }
+    Ok(())
 }
 
 /// Atomically replaces `path` with `bytes`. After a crash it has either the old or the new content.

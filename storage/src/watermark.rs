@@ -134,17 +134,18 @@ impl Watermark {
         self.body.groups.get(&group).copied()
     }
 
-    /// Compares the engine's position for `group` with the recorded one.
+    /// Compares the engine's position for `group` with the recorded one. A store with a later term has all earlier
+    /// writes, although a new leader may have shortened its log.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if durable state was lost.
     pub fn check(&self, group: u32, store: Position) -> Result<()> {
         let floor = self.get(group).unwrap_or_default();
-        if floor.term <= store.term && floor.log_end <= store.log_end {
+        if (floor.term, floor.log_end) <= (store.term, store.log_end) {
             return Ok(());
         }
         Err(Error::corrupt(
-            format!("the store of group {group}"),
+            format!("the store of group {group} in `{}`", self.path.with_file_name("db").display()),
             format!(
                 "durable state was lost: it ends at term {}, log end {}, where term {}, log end {} had been synced",
                 store.term, store.log_end, floor.term, floor.log_end
@@ -152,8 +153,8 @@ impl Watermark {
         ))
     }
 
-    /// Records positions that the engine has synced. Durable on return. Before a log is truncated below its watermark the
-    /// lower position has to be recorded. After an I/O error the process has to end, as with an engine.
+    /// Records positions that the engine has synced. Durable on return. A position must not include entries that can be
+    /// truncated within its term. After an I/O error the process has to end, as with an engine.
     pub fn record(&mut self, positions: impl IntoIterator<Item = (u32, Position)>) -> Result<()> {
         let mut groups = self.body.groups.clone();
         groups.extend(positions);

@@ -43,7 +43,7 @@ pub(super) fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
         serde_json::to_string(&report)?
     } else {
         let path = args.file.clone().unwrap_or_else(|| args.out.join("report.html"));
-        std::fs::write(&path, report.to_html()?)
+        dolomedes_storage::file::write_synced(&path, report.to_html()?.as_bytes())
             .with_context(|| format!("cannot write `{}`; choose another --file", path.display()))?;
         format!("{}\n  report: {}", report.headline(), path.display())
     };

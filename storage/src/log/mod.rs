@@ -268,8 +268,13 @@ impl LogStore {
 
     /// Saves the vote; durable on return, together with everything written before. Blocks for a sync.
     pub fn save_vote(&self, vote: &[u8]) -> Result<()> {
-        self.write_meta(MetaField::Vote, vote)?;
+        self.write_vote(vote)?;
         self.inner.sync.wait()
+    }
+
+    /// Writes the vote. Unsynced: durable with whatever is synced next.
+    pub fn write_vote(&self, vote: &[u8]) -> Result<()> {
+        self.write_meta(MetaField::Vote, vote)
     }
 
     /// The vote saved last.

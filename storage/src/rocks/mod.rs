@@ -5,11 +5,13 @@
 mod compact;
 mod cpu;
 mod host_memory;
+mod marks;
 mod options;
+mod recovery;
 mod write_stats;
 
 use std::{
-    fs,
+    fs::{self, File, TryLockError},
     ops::ControlFlow,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
@@ -18,11 +20,12 @@ use std::{
 };
 
 use rocksdb::{
-    Cache, ColumnFamily, DBWithThreadMode, ErrorKind, IngestExternalFileOptions, ReadOptions, SingleThreaded,
-    SnapshotWithThreadMode, SstFileWriter, WriteBatch, WriteBufferManager, WriteOptions,
+    Cache, ColumnFamily, DBRecoveryMode, DBWithThreadMode, ErrorKind, IngestExternalFileOptions, ReadOptions,
+    SingleThreaded, SnapshotWithThreadMode, SstFileWriter, WriteBatch, WriteBufferManager, WriteOptions,
     checkpoint::Checkpoint,
 };
 
+use self::marks::{Mark, Marks};
 use crate::{
     engine::{Batch, Change, Durability, Engine, Family, Reader, SyncObserver, Visit},
     error::{Error, Result},
@@ -38,6 +41,8 @@ type DB = DBWithThreadMode<SingleThreaded>;
 
 /// The subdirectory of the database for files to ingest. Files left there by a crash are removed.
 const INGEST_DIR: &str = "ingest";
+/// The file that is locked while the database is open.
+const LOCK_FILE: &str = "IN_USE";
 /// A file to be ingested ends after this many bytes.
 const INGEST_FILE_BYTES: u64 = 128 << 20;
 
@@ -49,13 +54,17 @@ pub struct RocksEngine {
     cache: Cache,
     buffered: WriteOptions,
     synced: WriteOptions,
-    unlogged: WriteOptions,
+    /// `None` if every write is logged.
+    unlogged: Option<WriteOptions>,
+    marks: Marks,
     work: Arc<WriteStats>,
     on_sync: OnceLock<SyncObserver>,
+    /// Last, so that it is released after the database has closed.
+    _lock: File,
 }
 
 impl RocksEngine {
-    /// Opens the database in `dir`, or creates it there.
+    /// Opens the database in `dir`, or creates it if `dir` holds none of its files. Removes what a crash has torn.
     ///
     /// # Errors
     /// [`Error::InUse`] if it is open elsewhere, [`Error::Corrupt`] if the write-ahead log is damaged before its end or
@@ -73,7 +82,8 @@ impl RocksEngine {
 
     fn open_as(dir: PathBuf, bounds: RocksOptions, allows_unlogged: bool) -> Result<Self> {
         cpu::check()?;
-        fs::create_dir_all(&dir).map_err(|error| Error::io("create", &dir, error))?;
+        file::create_dirs(&dir).map_err(|error| Error::io("create", &dir, error))?;
+        let lock = lock(&dir)?;
         let ingest = dir.join(INGEST_DIR);
         if ingest.exists() {
             fs::remove_dir_all(&ingest).map_err(|error| Error::io("clear", &ingest, error))?;
@@ -90,16 +100,18 @@ impl RocksEngine {
             database.set_atomic_flush(allows_unlogged);
             DB::open_cf_descriptors(&database, &dir, options::families(&bounds, &cache))
         };
-        let opened =
-            thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, open).map(|it| it.join()));
-        let opened = opened.map_err(|error| Error::io("start a thread to open", &dir, error))?;
-        let db = opened
-            .map_err(|_| Error::Engine(format!("opening `{}` panicked", dir.display())))?
-            .map_err(|error| translate(&dir, error))?;
+        let db = recovery::open_repaired(&dir, || {
+            let opened =
+                thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, open).map(|it| it.join()));
+            let opened = opened.map_err(|error| Error::io("start a thread to open", &dir, error))?;
+            opened
+                .map_err(|_| Error::Engine(format!("opening `{}` panicked", dir.display())))?
+                .map_err(|error| translate(&dir, error))
+        })?;
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
         let mut unlogged = WriteOptions::default();
-        unlogged.disable_wal(allows_unlogged);
+        unlogged.disable_wal(true);
         Ok(Self {
             db,
             dir,
@@ -107,9 +119,11 @@ impl RocksEngine {
             cache,
             buffered: WriteOptions::default(),
             synced,
-            unlogged,
+            unlogged: allows_unlogged.then_some(unlogged),
+            marks: Marks::new(),
             work: Arc::default(),
             on_sync: OnceLock::new(),
+            _lock: lock,
         })
     }
 
@@ -121,7 +135,13 @@ impl RocksEngine {
     pub fn inspect(dir: &Path) -> Result<Box<dyn Reader>> {
         cpu::check()?;
         let bounds = RocksOptions::default();
-        open_read_only(dir, &bounds, &Cache::new_lru_cache(bounds.cache_bytes))
+        let cache = Cache::new_lru_cache(bounds.cache_bytes);
+        match open_read_only(dir, &bounds, &cache, None) {
+            Err(Error::Corrupt { .. }) if !recovery::torn_tails(dir)?.is_empty() => {
+                open_read_only(dir, &bounds, &cache, Some(DBRecoveryMode::PointInTime))
+            }
+            opened => opened,
+        }
     }
 
     /// The counters of writes and syncs.
@@ -137,10 +157,13 @@ impl RocksEngine {
         translate(&self.dir, error)
     }
 
-    fn write_with(&self, batch: &Batch, options: &WriteOptions) -> Result<()> {
+    fn write_with(&self, batch: &Batch, mark: Option<Mark>, options: &WriteOptions) -> Result<()> {
         let view = self.view();
-        let size = batch.changes().iter().map(|change| 32 + payload_bytes(change)).sum();
-        let mut native = WriteBatch::with_capacity_bytes(size);
+        let size: usize = batch.changes().iter().map(|change| 32 + payload_bytes(change)).sum();
+        let mut native = WriteBatch::with_capacity_bytes(64 + size);
+        if let Some(mark) = mark {
+            native.put_log_data(mark.encode());
+        }
         for change in batch.changes() {
             match change {
                 Change::Put(family, key, value) => native.put_cf(view.handle(*family)?, key, value),
@@ -196,10 +219,30 @@ impl RocksEngine {
     }
 }
 
-fn open_read_only(dir: &Path, bounds: &RocksOptions, cache: &Cache) -> Result<Box<dyn Reader>> {
+/// Locks `dir` for the repair of its files. RocksDB's own lock comes too late for that.
+fn lock(dir: &Path) -> Result<File> {
+    let path = dir.join(LOCK_FILE);
+    let file = File::create(&path).map_err(|error| Error::io("open", &path, error))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(Error::InUse { path: dir.to_owned(), pid: None }),
+        Err(TryLockError::Error(error)) => Err(Error::io("lock", path, error)),
+    }
+}
+
+fn open_read_only(
+    dir: &Path,
+    bounds: &RocksOptions,
+    cache: &Cache,
+    mode: Option<DBRecoveryMode>,
+) -> Result<Box<dyn Reader>> {
     // RocksDB would create the directory for its info log, which would block a later checkpoint there.
     fs::metadata(dir).map_err(|error| Error::io("open", dir, error))?;
-    let (database, families) = (options::database(bounds, None), options::families(bounds, cache));
+    let mut database = options::database(bounds, None);
+    if let Some(mode) = mode {
+        database.set_wal_recovery_mode(mode);
+    }
+    let families = options::families(bounds, cache);
     let db = DB::open_cf_descriptors_read_only(&database, dir, families, false);
     Ok(Box::new(Frozen { db: db.map_err(|error| translate(dir, error))?, dir: dir.to_owned() }))
 }
@@ -224,19 +267,29 @@ impl Reader for RocksEngine {
 
 impl Engine for RocksEngine {
     fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
-        match durability {
-            Durability::Buffered => self.write_with(&batch, &self.buffered),
-            Durability::Synced => self.write_with(&batch, &self.synced),
+        let options = match durability {
+            Durability::Buffered => &self.buffered,
+            Durability::Synced => &self.synced,
+        };
+        let number = self.marks.write(|mark| self.write_with(&batch, Some(mark), options))?;
+        if durability == Durability::Synced {
+            self.marks.on_synced(number);
         }
+        Ok(())
     }
 
     fn write_unlogged(&self, batch: Batch) -> Result<()> {
-        self.write_with(&batch, &self.unlogged)
+        match &self.unlogged {
+            Some(options) => self.write_with(&batch, None, options),
+            None => self.write(batch, Durability::Buffered),
+        }
     }
 
     fn sync(&self) -> Result<()> {
         let started = Instant::now();
+        let written = self.marks.written();
         self.work.during(|| self.db.flush_wal(true)).map_err(|error| self.translate(error))?;
+        self.marks.on_synced(written);
         if let Some(observer) = self.on_sync.get() {
             observer(started.elapsed());
         }
@@ -263,7 +316,7 @@ impl Engine for RocksEngine {
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Box<dyn Reader>> {
-        open_read_only(dir, &self.bounds, &self.cache)
+        open_read_only(dir, &self.bounds, &self.cache, None)
     }
 
     fn ingest(&self, family: Family, rows: &mut dyn Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<()> {

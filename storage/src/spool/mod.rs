@@ -5,6 +5,7 @@
 //! failed write or sync, appends and syncs fail until the spool is reopened, because the state on disk is unknown.
 
 mod reader;
+mod recovery;
 mod segment;
 #[cfg(test)]
 mod tests;
@@ -116,7 +117,7 @@ impl Spool {
         // The last segment cannot be released, so it must be smaller than a full spool.
         let segment_bytes = options.segment_bytes.min(options.max_bytes / 4).max(1);
         let options = SpoolOptions { segment_bytes, ..options };
-        create_dir(dir)?;
+        crate::file::create_dirs(dir).map_err(|source| Error::io("create the directory", dir, source))?;
         let mut state = State::default();
         let mut cut_bytes = 0;
         let firsts = list_segments(dir)?;
@@ -129,14 +130,18 @@ impl Spool {
                     format!("records {} to {} are missing", state.last_seq + 1, first.saturating_sub(1)),
                 ));
             }
-            let checked = check_segment(&path, first, is_last)?;
+            let checked = if is_last {
+                recovery::recover_last(&path, first)?
+            } else {
+                recovery::check_closed(&path, first)?
+            };
             state.last_seq = checked.last;
             state.total_bytes += checked.span.bytes;
             state.segments.push_back(checked.span);
             cut_bytes = checked.cut;
         }
         let (file, span) = match state.segments.back().copied() {
-            Some(span) => (reopen(&dir.join(file_name(span.first)), span.bytes)?, span),
+            Some(span) => (reopen(&dir.join(file_name(span.first)))?, span),
             None => {
                 let (file, span) = create_segment(dir, 1)?;
                 state.segments = VecDeque::from([span]);
@@ -214,6 +219,7 @@ impl Spool {
         if self.synced < self.last_seq() {
             self.flush()?;
             if let Err(source) = self.file.sync() {
+                self.drop_unsynced();
                 return Err(self.fail("sync the segment", source));
             }
             self.synced = self.last_seq();
@@ -280,6 +286,15 @@ impl Spool {
         Error::io(action, self.shared.path(self.header.first), source)
     }
 
+    /// Cuts off what a failed sync did not write, if the disk still allows it. Once those pages leave the cache, reading them
+    /// can fail until the next reboot.
+    fn drop_unsynced(&self) {
+        let Some(synced) = self.shared.state().segments.back().copied() else { return };
+        if let Ok(file) = reopen(&self.shared.path(synced.first)) {
+            let _ = file.set_len(synced.bytes);
+        }
+    }
+
     fn flush(&mut self) -> Result<()> {
         if let Err(source) = self.file.append(&self.buffer) {
             return Err(self.fail("write to the segment", source));
@@ -311,52 +326,8 @@ impl Spool {
     }
 }
 
-/// A verified segment, without any torn write at its end.
-struct Checked {
-    span: Span,
-    last: u64,
-    cut: u64,
-}
-
-fn check_segment(path: &Path, first: u64, is_last: bool) -> Result<Checked> {
-    let bytes = fs::read(path).map_err(|source| Error::io("read the segment", path, source))?;
-    let header = Header::decode(&bytes, path)?;
-    if header.first != first || first == 0 {
-        return Err(Error::corrupt(
-            format!("spool segment `{}`", path.display()),
-            format!("it begins with record {}, which does not match its name", header.first),
-        ));
-    }
-    let (mut at, mut next) = (HEADER, first);
-    while at < bytes.len() {
-        match segment::parse_record(&bytes[at..], header.salt, next) {
-            Ok(size) => {
-                at += size;
-                next += 1;
-            }
-            Err(_) if is_last && !segment::proves_damage(&bytes[at..], header.salt, next) => break,
-            Err(detail) => {
-                return Err(Error::corrupt(
-                    format!("spool segment `{}` at byte {at}", path.display()),
-                    format!("record {next}: {detail}"),
-                ));
-            }
-        }
-    }
-    let span = Span { first, salt: header.salt, bytes: at as u64 };
-    Ok(Checked { span, last: next - 1, cut: (bytes.len() - at) as u64 })
-}
-
-/// Truncates the last segment to `bytes` and opens it for appending.
-fn reopen(path: &Path, bytes: u64) -> Result<File> {
-    let open = || -> io::Result<File> {
-        let file = OpenOptions::new().append(true).open(path)?;
-        file.set_len(bytes)?;
-        // A killed process may have left writes in the page cache, which count as synced from here on.
-        file.sync_all()?;
-        Ok(file)
-    };
-    open().map_err(|source| Error::io("open the segment", path, source))
+fn reopen(path: &Path) -> Result<File> {
+    OpenOptions::new().append(true).open(path).map_err(|source| Error::io("open the segment", path, source))
 }
 
 /// Creates an empty segment. It is renamed once its header is durable, so that no segment has a torn header.
@@ -378,17 +349,6 @@ fn create_segment(dir: &Path, first: u64) -> Result<(File, Span)> {
 
 fn temporary_path(path: &Path) -> PathBuf {
     path.with_extension("spool-new")
-}
-
-fn create_dir(dir: &Path) -> Result<()> {
-    if dir.is_dir() {
-        return Ok(());
-    }
-    fs::create_dir_all(dir).map_err(|source| Error::io("create the directory", dir, source))?;
-    match dir.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => sync_dir(parent),
-        _ => Ok(()),
-    }
 }
 
 /// The first sequence number of each segment in `dir`, ascending. Removes temporary files left by a crash.

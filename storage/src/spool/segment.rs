@@ -96,6 +96,11 @@ pub(super) fn record_size(bytes: &[u8]) -> Result<usize, &'static str> {
     if body > MAX_BODY { Err("a record has an invalid length") } else { Ok(RECORD_HEADER + body) }
 }
 
+/// Whether all earlier records had been synced when this intact record was appended.
+pub(super) fn follows_sync(record: &[u8]) -> bool {
+    u64_at(record, 16).checked_add(1) == Some(u64_at(record, 8))
+}
+
 /// Whether a later record shows that the invalid record `seq` had been synced, which rules out a torn write. `bytes`
 /// start at the invalid record.
 pub(super) fn proves_damage(bytes: &[u8], salt: u32, seq: u64) -> bool {

@@ -6,9 +6,11 @@ mod codec;
 mod conformance;
 mod damage;
 mod directory;
+mod failed_sync;
 mod kill;
 mod log;
 mod memory;
+mod torn;
 mod unlogged;
 mod watermark;
 

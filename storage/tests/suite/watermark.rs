@@ -24,7 +24,9 @@ fn a_store_below_its_watermark_is_refused() {
     let floor = Watermark::open(&path, 7).unwrap();
     assert_eq!(floor.epoch(), 2);
     assert_eq!(floor.get(2), Some(at(1, 5)));
-    for (store, sound) in [(at(3, 100), true), (at(4, 200), true), (at(2, 100), false), (at(3, 99), false)] {
+    for (store, sound) in
+        [(at(3, 100), true), (at(4, 200), true), (at(4, 90), true), (at(2, 100), false), (at(3, 99), false)]
+    {
         assert_eq!(floor.check(1, store).is_ok(), sound, "{store:?}");
     }
     floor.check(9, at(0, 0)).unwrap();

@@ -84,6 +84,16 @@ fn job_counts(cluster: &Cluster) -> (usize, usize) {
 
 #[test]
 fn a_killed_crawl_of_the_first_release_resumes() {
+    resume_first_release(&[]);
+}
+
+#[test]
+fn a_crawl_of_the_first_release_resumes_with_torn_logs() {
+    resume_first_release(&["000004.log", "MANIFEST-000005"]);
+}
+
+/// Each of the `torn` files gets a last record whose middle did not reach the disk.
+fn resume_first_release(torn: &[&str]) {
     let site = Site::start();
     site.host(HOST, |request: &Request| match request.path_only() {
         "/robots.txt" => Reply::not_found(),
@@ -92,13 +102,34 @@ fn a_killed_crawl_of_the_first_release_resumes() {
     });
     let mut job = Job::new(&site);
     unpack(1, "crawl.tar.gz", job.dir());
+    for name in torn {
+        let path = job.data().join("db").join(name);
+        let intact = std::fs::read(&path).unwrap();
+        std::fs::write(path, [&intact[..], &[1, 2, 3, 4, 0, 5, 1], &[0; 1_200], &[9; 80]].concat()).unwrap();
+    }
     let delivered = Records::read(&job.out()).unwrap().len();
     assert!((1..FETCHED).contains(&delivered), "some records must be in the spool only");
     job.seed(format!("http://{HOST}/0")).set("--proxy", site.url("127.0.0.1", "")).flag("--warc");
-    job.complete(TIMEOUT);
+    job.run(TIMEOUT).expect_code(0).says(torn);
     assert_output(&job.out(), PAGES);
     for page in 0..PAGES {
         assert_eq!(site.log().hits(HOST, &format!("/{page}")), usize::from(page >= FETCHED), "page {page}");
+    }
+}
+
+#[test]
+fn a_frontier_that_is_behind_its_output_is_refused() {
+    let site = Site::start();
+    let mut job = Job::new(&site);
+    unpack(1, "crawl.tar.gz", job.dir());
+    // This release's log does not say what was synced, and its watermark is from the start of the crawl.
+    let log = job.data().join("db/000004.log");
+    let mut bytes = std::fs::read(&log).unwrap();
+    bytes[1_024..1_536].fill(0);
+    std::fs::write(log, bytes).unwrap();
+    job.seed(format!("http://{HOST}/0")).set("--proxy", site.url("127.0.0.1", "")).flag("--warc");
+    for _ in 0..2 {
+        job.run(TIMEOUT).expect_code(1).says(&["damaged data", "are in the output"]);
     }
 }
 

@@ -129,6 +129,7 @@ async fn run_embedded(
     let run = async {
         let groups = vec![node.group()];
         let _metrics = crate::observe::observe_storage(move || groups.clone(), node.dir().path());
+        open::check_not_behind_output(&frontier, &dirs, node.dir()).await?;
         let (attached, refreshes) = open::take_job(&node.group(), &config, &watch).await?;
         let queue = attached.queue;
         status::blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;

@@ -117,6 +117,24 @@ pub(super) async fn embedded(config: &CrawlConfig, clock: Clock) -> anyhow::Resu
     Ok(Embedded::open(&config.data_dir, options).await?)
 }
 
+/// Refuses a frontier that has forgotten delivered records. It has lost synced writes, too recent for the watermark, and would
+/// skip or repeat pages.
+pub(super) async fn check_not_behind_output(
+    frontier: &Frontier,
+    dirs: &JobDirs,
+    data: &DataDir,
+) -> anyhow::Result<()> {
+    let delivered = CommittedOffsets::open(&dirs.sinks)?.start();
+    let decided = frontier.judged_upto(dirs.worker).await?.unwrap_or(0);
+    ensure!(
+        delivered <= decided,
+        "damaged data in `{}`: it knows of {decided} records, but {delivered} are in the output; restore a backup of the data \
+         and output directories, or start over with another --data-dir and --out",
+        data.db().display()
+    );
+    Ok(())
+}
+
 /// Opens the sinks, recovers the spool, attaches to the job and enqueues its seeds.
 pub(super) async fn open(
     frontier: &Frontier,
@@ -320,7 +338,7 @@ async fn resubmit_undecided(
 ) -> anyhow::Result<()> {
     let decided_upto = frontier.judged_upto(dirs.worker).await?.unwrap_or(0);
     let undecided = recovery::undecided(decided_upto, last_seq)
-        .map_err(|error| anyhow!("the data directory is damaged: {error}; start over with --fresh"))?;
+        .map_err(|error| anyhow!("the data directory is damaged: {error}; put back its `spool` directory, or start over with --fresh"))?;
     let mut next = *undecided.start();
     while next <= last_seq {
         let entries = reader.read(next, last_seq, RECOVERY_BYTES)?;

@@ -177,9 +177,10 @@ pub(super) fn open_out(out: &Path) -> Result<PathBuf> {
     fs::canonicalize(out).map_err(|source| SinkError::io("resolve", out, source))
 }
 
-/// Creates the directory `dir` if needed.
+/// Creates the directory `dir` if needed, durably.
 pub(super) fn create_dir(dir: &Path) -> Result<()> {
-    fs::create_dir_all(dir).map_err(|source| SinkError::io("create the directory", dir, source))
+    dolomedes_storage::file::create_dirs(dir)
+        .map_err(|source| SinkError::io("create the directory", dir, source))
 }
 
 /// Makes creations, renames and removals in `dir` survive a crash.
@@ -206,10 +207,7 @@ pub(super) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<(
 
 /// Creates the directories that lead to the file `name` below `out`, durably.
 pub(super) fn create_parents(out: &Path, name: &str) -> Result<()> {
-    let path = out.join(name);
-    let Some(parent) = path.parent().filter(|parent| !parent.is_dir()) else { return Ok(()) };
-    create_dir(parent)?;
-    parent.ancestors().skip(1).take_while(|dir| dir.starts_with(out)).try_for_each(sync_dir)
+    out.join(name).parent().map_or(Ok(()), create_dir)
 }
 
 /// Writes the file `name` below `out` atomically and durably. It is staged directly in `out` under the name of `sink`,

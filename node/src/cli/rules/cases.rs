@@ -2,7 +2,6 @@
 
 use std::{
     collections::HashSet,
-    fs,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -92,12 +91,14 @@ impl Case {
 }
 
 fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    fs::write(path, bytes).with_context(|| format!("cannot write `{}`", path.display()))
+    dolomedes_storage::file::write_synced(path, bytes)
+        .with_context(|| format!("cannot write `{}`", path.display()))
 }
 
 /// Writes a page and its case file, and returns the page's path. The same request replaces its earlier case.
 pub(super) async fn save(dir: &Path, input: Input, version: &Arc<RuleVersion>) -> anyhow::Result<PathBuf> {
-    fs::create_dir_all(dir).with_context(|| format!("cannot create `{}`", dir.display()))?;
+    dolomedes_storage::file::create_dirs(dir)
+        .with_context(|| format!("cannot create `{}`", dir.display()))?;
     let essence = input.content_type.as_ref().map_or("", |it| &it.essence);
     let extension = ["html", "json", "xml"].into_iter().find(|it| essence.contains(it)).unwrap_or("txt");
     let words = input.url.path().split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());

@@ -2,7 +2,7 @@
 //! looks complete.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::Write as _,
     path::{Component, Path, PathBuf},
@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use dolomedes_sink::sink::{files_below, merge_indexes};
+use dolomedes_storage::file;
 
 use super::{COMBINED, PAGES, superseded};
 
@@ -47,7 +48,7 @@ impl Files {
             "a node sent the file name `{name}`, which is outside --out"
         );
         let path = self.staged(name);
-        let created = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create(&path));
+        let created = path.parent().map_or(Ok(()), file::create_dirs).and_then(|()| File::create(&path));
         created.with_context(|| format!("cannot create `{}`", path.display()))?;
         self.lengths.insert(name.to_owned(), 0);
         Ok(())
@@ -76,15 +77,17 @@ impl Files {
             r"[/.]{}-n\d+([-.][^/]*)?\.(parquet|csv|jsonl|warc\.gz|cdxj)$",
             regex::escape(job)
         ))?;
+        let mut removed = Vec::new();
         for dir in ["parquet", "csv", "rejected", "warc"] {
             for path in files_below(&self.out.join(dir))? {
                 let name = path.strip_prefix(&self.out)?.to_string_lossy();
                 if pattern.is_match(&name) && !self.lengths.contains_key(&*name) {
                     remove(&path)?;
+                    removed.push(path);
                 }
             }
         }
-        Ok(())
+        sync_parents(removed)
     }
 
     /// Removes the superseded records and returns the number of records before and after.
@@ -117,6 +120,7 @@ impl Files {
                 indexes.push(path);
             }
         }
+        sync_parents(self.lengths.keys().map(|name| self.out.join(name)))?;
         if let Some(dir) = indexes.first().and_then(|index| index.parent()) {
             merge_indexes(&indexes, &dir.join(INDEX))?;
         }
@@ -145,6 +149,16 @@ impl Drop for Files {
             let _ = fs::remove_file(self.staged(name));
         }
     }
+}
+
+/// Makes the renaming or removal of these files durable.
+fn sync_parents(files: impl IntoIterator<Item = PathBuf>) -> anyhow::Result<()> {
+    let dirs: BTreeSet<PathBuf> =
+        files.into_iter().filter_map(|path| path.parent().map(Path::to_owned)).collect();
+    for dir in dirs {
+        file::sync(&dir).with_context(|| format!("cannot sync `{}`", dir.display()))?;
+    }
+    Ok(())
 }
 
 fn remove(path: &Path) -> anyhow::Result<()> {

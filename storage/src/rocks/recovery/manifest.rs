@@ -1,0 +1,72 @@
+//! What recovery needs from a MANIFEST: which write-ahead logs are live, and whether its end may be cut off. A core.
+
+use crate::{
+    codec::{DecodeError, Decoder},
+    engine::Family,
+};
+
+/// RocksDB starts a new database with this MANIFEST, and replaces it before the first write.
+pub(super) const PROVISIONAL: u64 = 1;
+/// The one that replaces it.
+const FIRST: u64 = 5;
+
+// The tags that can precede `OLDEST_LOG` in an edit (`VersionEdit::EncodeTo`).
+const COMPARATOR: u64 = 1;
+const LOG: u64 = 2;
+const NEXT_FILE: u64 = 3;
+const PREVIOUS_LOG: u64 = 9;
+const MAX_FAMILY: u64 = 203;
+const DATABASE_ID: u64 = 8193;
+const OLDEST_LOG: u64 = 10;
+
+/// The state after the intact edits of a MANIFEST.
+pub(super) struct Manifest {
+    number: u64,
+    /// The write-ahead logs below this number are obsolete.
+    pub(super) oldest_log: u64,
+    /// The edits that give a family a new log number. Opening a database writes one for each, and syncs it before any write.
+    family_edits: usize,
+}
+
+impl Manifest {
+    pub(super) fn new(number: u64) -> Self {
+        Self { number, oldest_log: 0, family_edits: 0 }
+    }
+
+    /// Takes the start of the next edit.
+    pub(super) fn apply(&mut self, edit: &[u8]) {
+        // An edit may end after any field.
+        let _ = self.read_fields(Decoder::new("MANIFEST", edit));
+    }
+
+    fn read_fields(&mut self, mut edit: Decoder<'_>) -> Result<(), DecodeError> {
+        let mut has_log = false;
+        loop {
+            match edit.uint()? {
+                COMPARATOR | DATABASE_ID => _ = edit.bytes()?,
+                PREVIOUS_LOG | MAX_FAMILY => _ = edit.uint()?,
+                LOG => {
+                    edit.uint()?;
+                    has_log = true;
+                }
+                // The edits that only copy the previous MANIFEST have no next file number.
+                NEXT_FILE => {
+                    edit.uint()?;
+                    self.family_edits += usize::from(has_log);
+                }
+                OLDEST_LOG => self.oldest_log = self.oldest_log.max(edit.uint()?),
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// Whether these edits and the `logs` still hold every write. If a lost edit had taken effect, RocksDB has deleted the
+    /// log or the tables that it replaced. RocksDB itself notices only the tables.
+    pub(super) fn is_sufficient(&self, logs: &[u64]) -> bool {
+        // The first log of an opening has no exact number here, but it is created before the MANIFEST.
+        let oldest = self.oldest_log..=self.oldest_log.max(self.number);
+        // RocksDB's default family has such an edit too, except in a new database.
+        let families = Family::ALL.len() + usize::from(self.number != FIRST);
+        self.family_edits >= families && logs.iter().any(|log| oldest.contains(log))
+    }
+}
