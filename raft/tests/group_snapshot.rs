@@ -116,6 +116,24 @@ async fn what_an_interrupted_installation_left_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_from_before_an_interrupted_installation_is_rebuilt() {
+    let (from_dir, to_dir, lost_dir) =
+        (TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap());
+    let engine = MemoryEngine::new();
+    let (from, to): (Arc<dyn Engine>, Arc<dyn Engine>) = (Arc::new(engine.neighbour()), Arc::new(engine));
+    let mut source = state(&from, from_dir.path());
+    apply(&mut source, 0..20).await;
+    let sent = source.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    let mut target = state(&to, to_dir.path());
+    apply(&mut target, 0..10).await;
+    target.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    // The rows are installed, but their snapshot does not reach the node's directory.
+    state(&to, lost_dir.path()).install_snapshot(&sent.meta, sent.snapshot).await.unwrap();
+    let current = state(&to, to_dir.path()).get_current_snapshot().await.unwrap().unwrap();
+    assert_eq!(current.meta, sent.meta);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn superseded_snapshots_go_with_their_last_handle() {
     let dir = TempDir::new().unwrap();
     let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());

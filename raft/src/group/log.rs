@@ -13,8 +13,10 @@ use openraft::{
     LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
 };
+use tokio::sync::oneshot;
 
 use super::{
+    election::Election,
     format,
     types::{LogEntry, LogId, Types, Vote},
 };
@@ -26,12 +28,26 @@ const READ_BYTES: usize = 1 << 20;
 #[derive(Clone)]
 pub struct GroupLog {
     store: log::LogStore,
+    election: Election,
+    /// The term of the last vote that this handle has synced.
+    synced_term: Option<u64>,
 }
 
 impl GroupLog {
     /// The log over `store`, which must be the only one opened for its group.
     pub fn new(store: log::LogStore) -> Self {
-        Self { store }
+        Self { store, election: Election::default(), synced_term: None }
+    }
+
+    pub(super) fn election(&self) -> Election {
+        self.election.clone()
+    }
+
+    /// Waits for a sync without blocking the thread, which other groups need.
+    async fn sync(&self) -> io::Result<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.store.sync().submit(Box::new(move |synced| _ = sender.send(synced)));
+        receiver.await.map_err(io::Error::other)?.map_err(fatal)
     }
 
     fn read(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
@@ -121,7 +137,17 @@ impl RaftLogStorage<Types> for GroupLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.store.save_vote(&format::encode_vote(vote)).map_err(fatal)
+        self.store.write_vote(&format::encode_vote(vote)).map_err(fatal)?;
+        let term = Some(vote.leader_id.term);
+        // Raft needs only the term and the ballot on disk. openraft also saves who won, which the next sync may cover.
+        if !vote.committed || self.synced_term != term {
+            self.election.while_voting(self.sync()).await?;
+            self.synced_term = term;
+        }
+        if vote.committed {
+            self.election.on_decided();
+        }
+        Ok(())
     }
 
     /// With this, openraft applies again at startup what the state machine has lost in a crash, even if there is no leader.

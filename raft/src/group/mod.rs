@@ -8,6 +8,7 @@ mod barrier;
 pub mod chunks;
 pub(crate) mod discard;
 mod duplicates;
+mod election;
 pub mod format;
 mod generation;
 mod idle;
@@ -16,6 +17,7 @@ pub mod log;
 mod members;
 mod names;
 mod network;
+mod progress;
 mod queue;
 pub(crate) mod restored;
 mod retention;
@@ -26,6 +28,7 @@ pub mod snapshot;
 mod stamper;
 pub mod state;
 mod status;
+mod timeout;
 mod trim;
 pub mod types;
 mod watermark;
@@ -171,7 +174,7 @@ struct Inner {
     stopping: watch::Sender<bool>,
     failure: watch::Receiver<Option<String>>,
     proposer: Mutex<Option<JoinHandle<()>>>,
-    background: [JoinHandle<()>; 5],
+    background: [JoinHandle<()>; 6],
     status: watch::Receiver<GroupStatus>,
     /// Changes less often than `status`.
     leader: watch::Receiver<Option<u64>>,
@@ -179,6 +182,7 @@ struct Inner {
     endpoint: Arc<Endpoint>,
     outdated: watch::Sender<Outdated>,
     mark: GroupWatermark,
+    progress: progress::Progress,
     /// The source of log time.
     stamper: Arc<Stamper>,
     /// The runtime that consensus runs on; callers may be on another.
@@ -210,7 +214,7 @@ impl Group {
         let config = settings::settings(group, times).map_err(|error| refused(error.to_string()))?;
         let log = LogStore::open(&sync, group, LogOptions::default())?;
         let mark = GroupWatermark::open(floor, log.clone(), group)?;
-        let state = GroupState::open(engine.clone(), group, Snapshots::open(&snapshots, group)?)?;
+        let state = GroupState::open(engine, group, Snapshots::open(&snapshots, group)?)?;
         let shared = state.shared();
         let log_view = self::log::GroupLog::new(log.clone());
         let reaches_others = transport.is_some();
@@ -219,17 +223,19 @@ impl Group {
         let stamper = Arc::new(Stamper::new(clock));
         let contact = Arc::new(idle::Contact::new(times));
         let (refusals, refused_entries) = watch::channel(());
+        let progress = progress::Progress::default();
         let peers = Peers {
-            discarded: shared.discarded.clone(),
+            shared: shared.clone(),
+            election: log_view.election(),
+            progress: progress.clone(),
             refusals,
             contact: contact.clone(),
             group,
             transport: transport.clone(),
-            engine,
             outdated: outdated.clone(),
             stamper: stamper.clone(),
         };
-        let raft = Consensus::new(node, config, peers, log_view, state)
+        let raft = Consensus::new(node, config, peers.clone(), log_view, state)
             .await
             .map_err(|error| refused(error.to_string()))?;
 
@@ -280,16 +286,9 @@ impl Group {
         }));
         let idling = tokio::spawn(idle::run(raft.clone(), contact.clone(), leadership_switch.clone()));
         let purging = tokio::spawn(discard::purge_on_refusal(raft.clone(), refused_entries));
+        let watching = tokio::spawn(progress.clone().watch(raft.clone(), group));
         let inner = Inner {
-            endpoint: Arc::new(Endpoint::new(
-                group,
-                raft.clone(),
-                transport.clone(),
-                snapshots,
-                stamper.clone(),
-                contact,
-                shared.discarded.clone(),
-            )),
+            endpoint: Arc::new(Endpoint::new(peers, raft.clone(), snapshots, leadership_switch.clone())),
             transport,
             leader,
             outdated,
@@ -302,7 +301,8 @@ impl Group {
             stopping,
             failure,
             proposer: Mutex::new(Some(proposer)),
-            background: [retention, raising, following, idling, purging],
+            background: [retention, raising, following, idling, purging, watching],
+            progress,
             status,
             mark,
             stamper,

@@ -44,6 +44,7 @@ pub struct SnapshotData {
 struct Guard {
     dir: PathBuf,
     superseded: AtomicBool,
+    unreadable: AtomicBool,
     /// Counted by [`Snapshots::room`].
     _alive: Arc<()>,
 }
@@ -63,13 +64,23 @@ impl Drop for Guard {
 impl SnapshotData {
     /// A snapshot received into `dir`, which is removed with the last handle.
     pub(super) fn received(dir: PathBuf, pieces: u64) -> Self {
-        let guard = Guard { dir, superseded: AtomicBool::new(true), _alive: Arc::default() };
+        let guard = Guard {
+            dir,
+            superseded: AtomicBool::new(true),
+            unreadable: AtomicBool::new(false),
+            _alive: Arc::default(),
+        };
         Self { guard: Arc::new(guard), pieces: Some(pieces) }
     }
 
     /// The directory and number of chunks, for a received snapshot.
     pub(super) fn pieces(&self) -> Option<(PathBuf, u64)> {
         self.pieces.map(|pieces| (self.guard.dir.clone(), pieces))
+    }
+
+    /// Lets the next build replace this snapshot, even at the same position.
+    pub(super) fn mark_unreadable(&self) {
+        self.guard.unreadable.store(true, Ordering::Release);
     }
 
     /// Where the checkpoint is; for [`Engine::open_checkpoint`].
@@ -142,6 +153,11 @@ impl Snapshots {
         self.lock().as_ref().map(described)
     }
 
+    /// Whether the newest snapshot has rows that an installation has since replaced with `generation`.
+    pub(super) fn predates(&self, generation: u64) -> bool {
+        self.lock().as_ref().is_some_and(|current| current.position.generation < generation)
+    }
+
     /// Whether [`MAX_KEPT`] allows another one.
     pub fn room(&self) -> bool {
         Arc::strong_count(&self.alive) - 1 < MAX_KEPT
@@ -173,7 +189,9 @@ impl Snapshots {
         sync_dir(&self.root)?;
 
         let mut current = self.lock();
-        if let Some(newer) = current.as_ref().filter(|newer| newer.position.applied >= position.applied) {
+        if let Some(newer) = current.as_ref().filter(|newer| newer.position.applied >= position.applied)
+            && !newer.data.guard.unreadable.load(Ordering::Acquire)
+        {
             return Ok(described(newer));
         }
         Ok(publish(&mut current, Current { position, data }))
@@ -195,7 +213,12 @@ fn publish(current: &mut Option<Current>, newest: Current) -> Snapshot {
 }
 
 fn handle(dir: PathBuf, alive: &Arc<()>) -> SnapshotData {
-    let guard = Guard { dir, superseded: AtomicBool::new(false), _alive: alive.clone() };
+    let guard = Guard {
+        dir,
+        superseded: AtomicBool::new(false),
+        unreadable: AtomicBool::new(false),
+        _alive: alive.clone(),
+    };
     SnapshotData { guard: Arc::new(guard), pieces: None }
 }
 
@@ -219,11 +242,13 @@ fn read_meta(path: &Path, group: u32) -> Result<Option<Position>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Error::io("read", path, error)),
     };
-    let place = || path.display().to_string();
-    let (sum, body) =
-        bytes.split_first_chunk::<4>().ok_or_else(|| Error::corrupt(place(), "it is too short"))?;
+    let damaged = |fault: &str| {
+        let detail = format!("{fault} (to repair it, delete that file; the node then builds a new snapshot)");
+        Error::corrupt(format!("`{}`", path.display()), detail)
+    };
+    let (sum, body) = bytes.split_first_chunk::<4>().ok_or_else(|| damaged("it is too short"))?;
     if u32::from_le_bytes(*sum) != checksum(group, body) {
-        return Err(Error::corrupt(place(), "the checksum does not match"));
+        return Err(damaged("the checksum does not match"));
     }
     Ok(Some(Position::decode(body)?))
 }

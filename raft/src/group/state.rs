@@ -115,8 +115,8 @@ impl GroupState {
         let seen_filter = Mutex::new(machine.seen_filter());
         let applier = Mutex::new(Applier { machine, records: Records::default() });
         let discarded = Discarded::new(is_discarded(&*engine, group, position.generation)?);
-        if discarded.get() {
-            // Removes a snapshot that has survived a crash.
+        if discarded.get() || snapshots.predates(position.generation) {
+            // A crash has left a snapshot of deleted rows, or one from which the log no longer continues.
             snapshots.build(&*engine)?;
         }
         let shared = Arc::new(Shared {

@@ -47,10 +47,22 @@ impl GroupWatermark {
         })
     }
 
+    /// The position that the log cannot fall below. A leader may replace the entries of earlier terms, but not those in
+    /// front of one of its own.
+    fn lasting_position(&self) -> Result<Position> {
+        let term = self.position()?.term;
+        if let Some((index, entry)) = self.log.last()?
+            && format::decode_entry(index, entry)?.log_id.leader_id.term == term
+        {
+            return Ok(Position { term, log_end: index + 1 });
+        }
+        Ok(Position { term, log_end: self.log.purged().map_or(0, |(upto, _)| upto + 1) })
+    }
+
     /// Syncs the log and records its position. Blocks.
     pub(super) fn raise(&self) -> Result<()> {
         let Some(watermark) = &self.watermark else { return Ok(()) };
-        let position = self.position()?;
+        let position = self.lasting_position()?;
         let lock = || watermark.lock().unwrap_or_else(PoisonError::into_inner);
         if lock().get(self.group) == Some(position) {
             return Ok(());

@@ -7,3 +7,4 @@ mod duplicates;
 mod elections;
 mod idle;
 mod nodes;
+mod recovery;

@@ -3,7 +3,8 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::ControlFlow,
-    sync::Arc,
+    path::PathBuf,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -15,6 +16,7 @@ use dolomedes_storage::{
     engine::{Engine, Family},
     log::LogSync,
     memory::MemoryEngine,
+    watermark::Watermark,
 };
 use tempfile::TempDir;
 use tokio::{
@@ -31,7 +33,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const SYNC_TIME: Duration = Duration::from_millis(1);
 
 /// A paused clock does not wait for other threads, so there a task takes the place of the sync thread.
-fn log_sync(engine: Arc<dyn Engine>) -> Arc<LogSync> {
+fn log_sync(engine: Arc<dyn Engine>, sync_time: Arc<Mutex<Duration>>) -> Arc<LogSync> {
     if Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread {
         return LogSync::start(engine).unwrap();
     }
@@ -39,7 +41,8 @@ fn log_sync(engine: Arc<dyn Engine>) -> Arc<LogSync> {
     let weak = Arc::downgrade(&sync);
     tokio::spawn(async move {
         loop {
-            sleep(SYNC_TIME).await;
+            let time = *sync_time.lock().unwrap();
+            sleep(time).await;
             let Some(sync) = weak.upgrade() else { return };
             sync.step();
         }
@@ -58,6 +61,7 @@ pub(crate) struct Cluster {
     pub(crate) options: GroupOptions,
     numbers: Vec<u32>,
     nodes: BTreeMap<u64, Node>,
+    sync_times: BTreeMap<u64, Arc<Mutex<Duration>>>,
 }
 
 pub(crate) type Row = (Family, Vec<u8>, Vec<u8>);
@@ -69,7 +73,13 @@ impl Cluster {
     }
 
     pub(crate) async fn of_groups(voters: u64, numbers: Vec<u32>, options: GroupOptions) -> Self {
-        let mut cluster = Self { net: Net::new(voters), options, numbers, nodes: BTreeMap::new() };
+        let mut cluster = Self {
+            net: Net::new(voters),
+            options,
+            numbers,
+            nodes: BTreeMap::new(),
+            sync_times: BTreeMap::new(),
+        };
         for node in 1..=voters {
             cluster.start(node, node == 1).await;
         }
@@ -99,7 +109,13 @@ impl Cluster {
         clock: Clock,
     ) {
         let shared: Arc<dyn Engine> = Arc::new(engine.clone());
-        let sync = log_sync(shared.clone());
+        let sync_time = self.sync_times.entry(node).or_insert_with(|| Arc::new(Mutex::new(SYNC_TIME)));
+        let sync = log_sync(shared.clone(), sync_time.clone());
+        let watermark = dir.path().join("FLOOR");
+        if !watermark.exists() {
+            Watermark::create(&watermark, node).unwrap();
+        }
+        let watermark = Arc::new(Mutex::new(Watermark::open(watermark, node).unwrap()));
         let handler = Arc::new(GroupHandler::new());
         let transport = batch_heartbeats(self.net.transport(node));
         let mut groups = BTreeMap::new();
@@ -110,7 +126,7 @@ impl Cluster {
                 engine: shared.clone(),
                 sync: sync.clone(),
                 snapshots: dir.path().join("snapshots"),
-                floor: None,
+                floor: Some(watermark.clone()),
                 clock: clock.clone(),
                 transport: Some(transport.clone()),
                 bootstrap,
@@ -145,6 +161,14 @@ impl Cluster {
         }
         self.net.leave(node);
         self.nodes.remove(&node);
+    }
+
+    pub(crate) fn set_sync_time(&self, node: u64, time: Duration) {
+        *self.sync_times[&node].lock().unwrap() = time;
+    }
+
+    pub(crate) fn snapshots(&self, node: u64) -> PathBuf {
+        self.nodes[&node].dir.path().join("snapshots")
     }
 
     pub(crate) fn ids(&self) -> Vec<u64> {

@@ -11,6 +11,7 @@ use dolomedes_netproto::wire::v1::{
 };
 use dolomedes_options::redact;
 use dolomedes_raft::{
+    cluster::META,
     command::{
         QueueState,
         shards::{LedgerEntry, Query, split_name},
@@ -25,7 +26,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Api, queues::QueueService};
 use crate::{
-    health::problems::{MAX_PROBLEMS, SHARD, SINK, SNAPSHOT, merge},
+    health::problems::{MAX_PROBLEMS, MEMBER, SHARD, SINK, SNAPSHOT, merge},
     jobs::{Jobs, PREFIX},
     snapshot::Snapshotter,
 };
@@ -54,10 +55,32 @@ pub(super) fn service(api: Api, jobs: Arc<Jobs>, snapshots: Snapshotter) -> Prob
 impl Local {
     fn report(&self) -> v1::ProblemReport {
         let mut report = self.snapshots.schedule_report();
+        report.problems.extend(self.stuck_members());
         report.problems.extend(self.jobs.problems());
         report.problems.sort_by_key(|problem| problem.kind != SNAPSHOT && problem.kind != SINK);
         report.problems.truncate(MAX_PROBLEMS);
         report
+    }
+
+    /// The members that do not catch up with the groups that this node leads.
+    fn stuck_members(&self) -> Vec<v1::Problem> {
+        let node = self.snapshots.node();
+        let mut problems = Vec::new();
+        for number in [META].into_iter().chain(node.queue_groups()) {
+            let Some(group) = node.group(number) else { continue };
+            for member in group.stuck_members() {
+                let cause = format!(
+                    "node {member} answers but does not catch up with group {number}; check its disk and its log, or replace it"
+                );
+                problems.push(v1::Problem {
+                    kind: MEMBER.to_owned(),
+                    cause,
+                    nodes: vec![node.number()],
+                    ..Default::default()
+                });
+            }
+        }
+        problems
     }
 }
 

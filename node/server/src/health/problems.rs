@@ -12,6 +12,8 @@ pub const NO_SEED: &str = "no_seed";
 pub const SHARD: &str = "shard";
 /// Scheduled snapshots fail or are overdue.
 pub const SNAPSHOT: &str = "snapshot";
+/// A member of a Raft group answers but does not catch up.
+pub const MEMBER: &str = "member";
 /// Problems in one report.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
 
@@ -31,7 +33,7 @@ pub(crate) fn merge(
         }
         let same =
             |old: &&mut v1::Problem| (&old.kind, &old.job, &old.sink) == (&new.kind, &new.job, &new.sink);
-        let Some(old) = problems.iter_mut().find(same) else {
+        let Some(old) = problems.iter_mut().find(same).filter(|_| new.kind != MEMBER) else {
             problems.push(new);
             continue;
         };
@@ -66,6 +68,7 @@ pub fn describe(problem: &v1::Problem) -> String {
         SHARD => "the hosts of some shards wait".to_owned(),
         NO_SEED => "no seed could be reached".to_owned(),
         SNAPSHOT => "scheduled snapshots are not being saved".to_owned(),
+        MEMBER => "a member makes no progress".to_owned(),
         other => other.to_owned(),
     };
     if cause.is_empty() { what } else { format!("{what}: {cause}") }

@@ -8,9 +8,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use dolomedes_netproto::peer::{Handler, Lane, NodeNumber, PeerStream, Pending, Transport};
+use dolomedes_netproto::peer::{Handler, Lane, NodeNumber, PeerStream, Pending};
 use futures_util::{StreamExt, future::join_all, stream};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, VoteResponse};
 use tokio::{
     runtime::Handle,
     sync::{OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, mpsc},
@@ -19,14 +19,16 @@ use tokio::{
 
 use super::{
     super::{
-        Consensus, Group,
+        Consensus, Group, LeadershipSwitch,
         discard::{Discarded, NEEDS_SNAPSHOT},
+        election::{Election, IN_PROGRESS},
         idle::Contact,
         runtime::blocking,
         stamper::Stamper,
         types::{Snapshot, SnapshotMeta, Types, Vote},
     },
     failover::Failover,
+    peer::Peers,
     receive::{Transfer, remove_chunks},
     wire::{self, Chunk, Install, Received, Request},
 };
@@ -40,6 +42,8 @@ const PIPELINED: usize = 128;
 const QUIET_TIMEOUT: Duration = Duration::from_secs(5);
 /// Poll interval during that wait.
 const QUIET_CHECK: Duration = Duration::from_millis(2);
+/// How long the answer to a heartbeat waits for a running sync.
+const HEARTBEAT_WAIT: Duration = Duration::from_millis(10);
 const UNKNOWN: &str = "this snapshot was not offered";
 
 /// Dispatches RPCs to a node's groups.
@@ -145,6 +149,9 @@ pub(in crate::group) struct Endpoint {
     /// Held for reading by every request with entries until it is answered.
     gate: Arc<RwLock<()>>,
     discarded: Discarded,
+    election: Election,
+    /// Off while the disk is stalled.
+    switch: LeadershipSwitch,
     /// One stream per peer: a new one replaces the one before.
     streams: Mutex<BTreeMap<NodeNumber, AbortHandle>>,
 }
@@ -166,14 +173,12 @@ impl Paused {
 
 impl Endpoint {
     pub(in crate::group) fn new(
-        group: u32,
+        peers: Peers,
         raft: Consensus,
-        transport: Arc<dyn Transport>,
         snapshots: PathBuf,
-        stamper: Arc<Stamper>,
-        contact: Arc<Contact>,
-        discarded: Discarded,
+        switch: LeadershipSwitch,
     ) -> Self {
+        let Peers { group, transport, stamper, contact, shared, election, .. } = peers;
         Self {
             group,
             failover: Failover { group, raft: raft.clone(), transport },
@@ -181,7 +186,9 @@ impl Endpoint {
             snapshots,
             stamper,
             contact,
-            discarded,
+            discarded: shared.discarded.clone(),
+            election,
+            switch,
             incoming: Arc::default(),
             runtime: Handle::current(),
             gate: Arc::new(RwLock::new(())),
@@ -223,7 +230,10 @@ impl Endpoint {
                 if pass.is_some() && self.discarded.get() {
                     return Err(NEEDS_SNAPSHOT.to_owned());
                 }
-                let response = self.raft.append_entries(request).await.map_err(|error| error.to_string())?;
+                let response = match pass {
+                    Some(_) => self.raft.append_entries(request).await.map_err(stopped)?,
+                    None => self.heartbeat(request).await?,
+                };
                 let answer = response.into_stream_result(prev, last);
                 if answer.is_ok() {
                     self.stamper.hear(log_time);
@@ -233,6 +243,7 @@ impl Endpoint {
                 Ok(wire::encode_appended(&answer))
             }
             Request::Vote(request) => Self::voted(self.raft.vote(request).await),
+            Request::PreVote(_) if self.election.is_in_progress() => Err(IN_PROGRESS.to_owned()),
             Request::PreVote(request) => Self::voted(self.raft.pre_vote(request).await),
             Request::Transfer(request) => {
                 self.contact.on_transfer();
@@ -242,6 +253,25 @@ impl Endpoint {
             Request::Offer(offer) => self.receive(offer.vote, Step::Offer(offer.meta)).await,
             Request::Piece(chunk) => self.receive(chunk.vote, Step::Chunk(chunk)).await,
             Request::Install(install) => self.receive(install.vote, Step::Install(install)).await,
+        }
+    }
+
+    /// openraft answers a heartbeat only after all earlier entries are synced, so slow disks would end the leader's lease.
+    /// The answer acknowledges no entries. It only has to say that this node still follows that leader.
+    async fn heartbeat(
+        &self,
+        request: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<Types>, String> {
+        let leader = request.vote;
+        let follows = async {
+            tokio::time::sleep(HEARTBEAT_WAIT).await;
+            let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+            vote.is_ok_and(|vote| vote == leader) && self.switch.is_allowed()
+        };
+        tokio::select! {
+            biased;
+            response = self.raft.append_entries(request) => response.map_err(stopped),
+            true = follows => Ok(AppendEntriesResponse::Success),
         }
     }
 

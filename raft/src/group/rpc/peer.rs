@@ -4,7 +4,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_netproto::peer::{Lane, PeerError, Transport};
-use dolomedes_storage::{codec::DecodeError, engine::Engine};
+use dolomedes_storage::codec::DecodeError;
 use futures_util::Stream;
 use openraft::{
     EmptyNode, RaftNetworkFactory, RaftNetworkV2,
@@ -20,10 +20,14 @@ use tokio::sync::watch;
 
 use super::{
     super::{
-        discard::{Discarded, NEEDS_SNAPSHOT},
+        discard::NEEDS_SNAPSHOT,
+        election::{Election, IN_PROGRESS, VOTE_TIMEOUT},
         idle::Contact,
+        progress::Progress,
         snapshot::SnapshotData,
         stamper::Stamper,
+        state::Shared,
+        timeout,
         types::{Snapshot, Types, Vote},
     },
     appends::{Appends, Outdated},
@@ -36,16 +40,15 @@ use super::{
 pub(in crate::group) struct Peers {
     pub(in crate::group) group: u32,
     pub(in crate::group) transport: Arc<dyn Transport>,
-    /// Opens the checkpoints that snapshots are read from.
-    pub(in crate::group) engine: Arc<dyn Engine>,
+    pub(in crate::group) shared: Arc<Shared>,
     /// Reports followers that have lost acknowledged entries.
     pub(in crate::group) outdated: watch::Sender<Outdated>,
     pub(in crate::group) stamper: Arc<Stamper>,
     pub(in crate::group) contact: Arc<Contact>,
     /// Reports that a discarded replica has refused entries.
     pub(in crate::group) refusals: watch::Sender<()>,
-    /// Whether this replica is discarded.
-    pub(in crate::group) discarded: Discarded,
+    pub(in crate::group) election: Election,
+    pub(in crate::group) progress: Progress,
 }
 
 impl Peers {
@@ -58,9 +61,7 @@ impl Peers {
             self.refusals.clone(),
             self.stamper.clone(),
         );
-        let (engine, contact, discarded) =
-            (self.engine.clone(), self.contact.clone(), self.discarded.clone());
-        Peer { appends, engine, contact, discarded, heartbeats }
+        Peer { appends, peers: self.clone(), heartbeats }
     }
 }
 
@@ -79,9 +80,7 @@ impl RaftNetworkFactory<Types> for Peers {
 /// Another node of the group.
 pub(in crate::group) struct Peer {
     appends: Appends,
-    engine: Arc<dyn Engine>,
-    contact: Arc<Contact>,
-    discarded: Discarded,
+    peers: Peers,
     /// Whether this connection carries only heartbeats, which must not wait behind entries.
     heartbeats: bool,
 }
@@ -94,12 +93,12 @@ impl Peer {
         read: impl FnOnce(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<T, RPCError<Types>> {
         // Its requests for votes go nowhere, so it cannot become the leader.
-        if self.discarded.get() {
+        if self.peers.shared.discarded.get() {
             return Err(Unreachable::from_string(NEEDS_SNAPSHOT).into());
         }
         let Appends { group, target, transport, .. } = &self.appends;
         let request = wire::encode_request(*group, request);
-        let call = if self.heartbeats && self.contact.is_idle_heartbeat() {
+        let call = if self.heartbeats && self.peers.contact.is_idle_heartbeat() {
             transport.call_batched(*target, request, deadline)
         } else {
             transport.call(*target, Lane::Control, request, deadline)
@@ -157,9 +156,9 @@ impl RaftNetworkV2<Types> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(&Request::Vote(request), option.hard_ttl(), wire::decode_voted).await
+        timeout::waived(self.ask(&Request::Vote(request), VOTE_TIMEOUT, wire::decode_voted)).await
     }
 
     async fn pre_vote(
@@ -167,6 +166,9 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        if self.peers.election.is_in_progress() {
+            return Err(Unreachable::from_string(IN_PROGRESS).into());
+        }
         self.ask(&Request::PreVote(request), option.hard_ttl(), wire::decode_voted).await
     }
 
@@ -185,13 +187,11 @@ impl RaftNetworkV2<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let Appends { group, target, transport, .. } = &self.appends;
-        let sending =
-            SnapshotSender { group: *group, target: *target, transport, engine: &self.engine, vote };
+        let sending = SnapshotSender { peers: &self.peers, target: self.appends.target, vote };
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
-            sent = sending.run(snapshot) => sent.map_err(StreamingError::from),
+            sent = sending.run(snapshot) => sent,
         }
     }
 }
