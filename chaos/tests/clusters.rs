@@ -12,7 +12,11 @@ const SEEDS: u64 = 40;
 const LONG_SEEDS: u64 = 200;
 
 /// The faults and rare paths that the seeds must cover.
-const REQUIRED_COVERAGE: [&str; 23] = [
+const REQUIRED_COVERAGE: [&str; 27] = [
+    "crashes in a truncation",
+    "crashes in a purge",
+    "crashes in an installation",
+    "elections on slow disks",
     "power cuts",
     "kills",
     "lost writes",

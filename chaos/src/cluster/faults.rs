@@ -10,7 +10,9 @@ use fastrand::Rng;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    CRAWL_GROUP, Sabotage, placement,
+    CRAWL_GROUP, Sabotage,
+    crash_points::Operation,
+    placement,
     world::{DiskContents, LINK_LATENCY, SYNC_LATENCY, TIMEOUT, World, stuck},
 };
 use crate::invariant::Violation;
@@ -85,6 +87,7 @@ async fn inject_one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> 
             world.trace(format!("node {node} is isolated"));
             world.net.isolate(node, up);
             world.count("partitions", 1);
+            maybe_arm_crash(world, node, rng);
         }
         60..66 => {
             for (from, to) in links(&up).filter(|_| rng.u8(..3) == 0) {
@@ -194,8 +197,21 @@ fn links(nodes: &[u64]) -> impl Iterator<Item = (u64, u64)> {
 async fn start_one(world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> {
     if let Some(node) = rng.choice(world.down()) {
         world.start_again(node).await?;
+        maybe_arm_crash(world, node, rng);
     }
     Ok(())
+}
+
+/// Sometimes prepares a second crash for a node that will have to catch up.
+fn maybe_arm_crash(world: &World, node: u64, rng: &mut Rng) {
+    let Some(crash_points) = world.crash_points(node).filter(|_| rng.bool()) else { return };
+    let mut points = vec![(Operation::Truncation, rng.u8(..4)), (Operation::Installation, rng.u8(..10))];
+    // Purges are far more frequent.
+    if rng.u8(..3) == 0 {
+        points.push((Operation::Purge, rng.u8(..4)));
+    }
+    world.trace(format!("node {node} is going to lose power at one of these steps: {points:?}"));
+    crash_points.arm(points);
 }
 
 /// Replaces a node that has lost its disk.
@@ -253,6 +269,26 @@ pub(super) async fn heal(world: &Arc<World>) -> Result<(), Violation> {
     world.wait_for("a leader is elected", all_are_led).await
 }
 
+/// In some healed clusters, slows all disks and restarts the leader. A new one must commit an entry while they stay slow.
+pub(super) async fn fail_over_on_slow_disks(world: &Arc<World>) -> Result<(), Violation> {
+    let mut rng = world.fork_rng();
+    if !world.has_next_fault() || rng.u8(..4) != 0 {
+        return Ok(());
+    }
+    let Some((leader, _)) = world.leader(CRAWL_GROUP) else { return Ok(()) };
+    cut_power(world, leader, &mut rng);
+    world.start_again(leader).await?;
+    let sync = rng.choice([300, 1_000, 2_900]).unwrap_or_default();
+    world.trace(format!("each sync of every node takes {sync} ms"));
+    for node in world.up() {
+        world.slow_down(node, Duration::from_millis(sync));
+    }
+    let has_committed = |world: &World| world.leader(CRAWL_GROUP)?.1.watch().borrow().settled.then_some(());
+    world.wait_for("slow disks have elected a leader", has_committed).await?;
+    world.count("elections on slow disks", 1);
+    heal(world).await
+}
+
 async fn heal_all(world: &Arc<World>) -> Result<(), Violation> {
     world.trace("all faults are healed");
     world.net.heal();
@@ -267,6 +303,9 @@ async fn heal_all(world: &Arc<World>) -> Result<(), Violation> {
     }
     for node in world.up() {
         world.slow_down(node, SYNC_LATENCY);
+        if let Some(crash_points) = world.crash_points(node) {
+            crash_points.disarm();
+        }
     }
     for node in world.down() {
         world.start_again(node).await?;

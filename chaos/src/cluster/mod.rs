@@ -3,10 +3,11 @@
 //! seed determines the trace and half an hour takes seconds.
 //!
 //! Sockets, RocksDB, the API, the shell of the membership controller, HTML and the real spool and sink files are left to the
-//! [drills](crate::drill). Votes are durable immediately, however slow the disk is.
+//! [drills](crate::drill).
 
 mod checks;
 mod client;
+mod crash_points;
 mod faults;
 mod load;
 mod placement;
@@ -225,6 +226,7 @@ async fn simulate(world: &Arc<World>) -> Result<(), Violation> {
     let until = Instant::now() + FAULT_PERIOD;
     faults::inject(world, until).await?;
     faults::heal(world).await?;
+    faults::fail_over_on_slow_disks(world).await?;
     load.finish(world).await?;
     if let Some(controller) = &world.controller {
         controller.settle(world).await?;

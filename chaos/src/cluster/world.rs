@@ -16,6 +16,7 @@ use dolomedes_storage::{
     engine::Engine,
     log::LogSync,
     memory::{Fault, MemoryEngine},
+    watermark::Watermark,
 };
 use fastrand::Rng;
 use tokio::{
@@ -25,6 +26,7 @@ use tokio::{
 
 use super::{
     CRAWL_GROUP, Coverage, Layout, Sabotage, ShardBug, SimResult, checks,
+    crash_points::CrashPoints,
     placement::{self, Controller},
 };
 use crate::{
@@ -50,6 +52,8 @@ const DATE: i64 = 1_700_000_000_000;
 /// What a disk holds.
 #[derive(Default)]
 pub(super) struct DiskContents {
+    /// Whether a node has run on it, and has left its watermark in a real file.
+    is_used: bool,
     engine: MemoryEngine,
     /// The crawler's spool and sink, by the group of their URLs.
     files: BTreeMap<u32, Files>,
@@ -79,6 +83,7 @@ struct Node {
     engine: MemoryEngine,
     files: BTreeMap<u32, Arc<Mutex<Files>>>,
     disk: Arc<Disk>,
+    crash_points: Arc<CrashPoints>,
     tasks: Vec<AbortHandle>,
     /// The incarnation number, unique across nodes.
     incarnation: u64,
@@ -281,11 +286,12 @@ impl World {
         held: DiskContents,
         first: bool,
     ) -> Result<(), Violation> {
-        let DiskContents { engine, mut files } = held;
+        let DiskContents { is_used, engine, mut files } = held;
         if self.sabotage == Sabotage::LyingDisks {
             engine.inject(Fault::Lie);
         }
-        let shared: Arc<dyn Engine> = Arc::new(engine.clone());
+        let crash_points = Arc::new(CrashPoints::new(engine.clone()));
+        let shared: Arc<dyn Engine> = crash_points.clone();
         let sync = LogSync::stepped(shared.clone());
         let disk =
             Arc::new(Disk { sync: sync.clone(), takes_ms: AtomicU64::new(SYNC_LATENCY.as_millis() as u64) });
@@ -300,6 +306,12 @@ impl World {
         let left = snapshots.join(format!("g{CRAWL_GROUP}-{incarnation}"));
         std::fs::create_dir_all(left)
             .map_err(|error| stuck(format!("no directory for snapshots: {error}")))?;
+        let watermark = snapshots.join("FLOOR");
+        if !is_used {
+            Watermark::create(&watermark, number).map_err(|error| cannot_start(number, error))?;
+        }
+        let watermark = Watermark::open(watermark, number).map_err(|error| cannot_start(number, error))?;
+        let watermark = Arc::new(Mutex::new(watermark));
         // Like a real node, read the system clock only at startup.
         let set = self.state().set.remove(&number);
         self.count("clocks set", u64::from(set));
@@ -319,18 +331,13 @@ impl World {
                 engine: shared.clone(),
                 sync: sync.clone(),
                 snapshots: snapshots.clone(),
-                floor: None,
+                floor: Some(watermark.clone()),
                 clock: clock.clone(),
                 transport: Some(transport.clone()),
                 bootstrap: first,
                 options: self.options.clone(),
             };
-            let opened = Group::open(start).await.map_err(|error| {
-                violation(
-                    "11: damage is found, and only damage",
-                    format!("node {number} cannot start: {error}"),
-                )
-            })?;
+            let opened = Group::open(start).await.map_err(|error| cannot_start(number, error))?;
             handler.add(&opened);
             groups.insert(group, opened);
         }
@@ -348,7 +355,8 @@ impl World {
         }
         let open = |group: &u32| (*group, Arc::new(Mutex::new(files.remove(group).unwrap_or_default())));
         let files = self.layout.crawl_groups().iter().map(open).collect();
-        let node = Node { groups, clock, engine, files, disk, tasks, incarnation, failing: false };
+        let node =
+            Node { groups, clock, engine, files, disk, crash_points, tasks, incarnation, failing: false };
         self.state().up.insert(number, node);
         self.trace(format!("node {number} is up"));
         Ok(())
@@ -356,12 +364,16 @@ impl World {
 
     /// Handles a fatal error in a node.
     pub(super) fn died(&self, number: u64, incarnation: u64, reason: &str) {
-        let expected = match self.state().up.get(&number) {
-            Some(node) if node.incarnation == incarnation => node.failing,
+        let (expected, crashed_in) = match self.state().up.get(&number) {
+            Some(node) if node.incarnation == incarnation => (node.failing, node.crash_points.crashed_in()),
             _ => return,
         };
         self.trace(format!("node {number} exits: {reason}"));
-        if expected {
+        if let Some(operation) = crashed_in {
+            self.count(operation.counter(), 1);
+            let mut rng = self.fork_rng();
+            self.crash(number, |unsynced| rng.usize(..=unsynced));
+        } else if expected {
             self.count("failed disks", 1);
             self.crash(number, |unsynced| unsynced);
         } else {
@@ -390,7 +402,7 @@ impl World {
             self.count("lost records", spooled);
             files.insert(*group, detached);
         }
-        self.state().down.insert(number, DiskContents { engine, files });
+        self.state().down.insert(number, DiskContents { is_used: true, engine, files });
         // Other tasks may still hold the groups, but they can no longer reach the disk or the network.
         drop(node.groups);
     }
@@ -479,9 +491,15 @@ impl World {
         }
     }
 
+    /// The crash points of a node that is up.
+    pub(super) fn crash_points(&self, number: u64) -> Option<Arc<CrashPoints>> {
+        self.state().up.get(&number).map(|node| node.crash_points.clone())
+    }
+
     /// Nodes with a pending disk fault.
     pub(super) fn with_disk_faults(&self) -> Vec<u64> {
-        self.state().up.iter().filter(|(_, node)| node.failing).map(|(number, _)| *number).collect()
+        let fails = |node: &Node| node.failing || node.crash_points.crashed_in().is_some();
+        self.state().up.iter().filter(|(_, node)| fails(node)).map(|(number, _)| *number).collect()
     }
 
     /// Sets the clock of a node's machine forward, or back.
@@ -531,6 +549,11 @@ impl World {
             sleep(CHECK_INTERVAL).await;
         }
     }
+}
+
+/// A node whose disk has kept all synced writes always starts.
+fn cannot_start(number: u64, error: impl std::fmt::Display) -> Violation {
+    violation("11: damage is found, and only damage", format!("node {number} cannot start: {error}"))
 }
 
 pub(super) fn stuck(text: String) -> Violation {
