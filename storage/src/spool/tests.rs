@@ -235,7 +235,7 @@ fn a_failed_disk_poisons_the_spool_and_loses_nothing_acknowledged() {
         assert_eq!(spool.reader().synced_upto(), 2);
         drop(spool);
         let (spool, recovered) = Spool::open(dir.path(), SpoolOptions::default()).unwrap();
-        assert_eq!(recovered.last_seq, if only_sync { 3 } else { 2 });
+        assert_eq!(recovered.last_seq, 2, "a record whose sync has failed is dropped");
         assert_eq!(all(&spool)[..2], [(1, b"one".to_vec()), (2, b"two".to_vec())]);
     }
 }
