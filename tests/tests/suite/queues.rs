@@ -269,8 +269,11 @@ fn job_queues_are_read_only() {
     ] {
         cluster.command(&[&["queue"], args].concat()).expect_code(1).says(&["dolomedes job"]);
     }
-    // Reads are allowed.
-    assert_eq!(show(&cluster, "job/docs")["accepted"], 1);
+    // Reads are allowed. A node enqueues the seed when it starts on the job.
+    eventually("the seed is enqueued", TIMEOUT, || {
+        let shown = show(&cluster, "job/docs");
+        if shown["accepted"] == 1 { Ok(()) } else { Err(shown) }
+    });
 }
 
 #[test]
