@@ -415,7 +415,6 @@ def test_tokens():
 
     client = Firecrawl(api_url=api.url, api_key=write)
     contains(client.scrape(url).markdown, "Blog")
-    # The job must still run: cancelling a finished one is a conflict for every role.
     gate = site.routes["/held"] = Gate(html("Held"))
     job = client.start_batch_scrape([site.url("/held")]).id
     reads = ["/v2/crawl/active", f"/v2/crawl/{job}", f"/v2/crawl/{job}/errors", "/v1/jobs", f"/v1/jobs/{job}/pages"]
@@ -433,6 +432,8 @@ def test_tokens():
     for request in writes:
         call(read, *request).refused(403)
     gate.opened.set()
+    wait_for("the end of the job", lambda: client.get_batch_scrape_status(job).status == "completed")
+    call(read, "DELETE", f"/v2/crawl/{job}").refused(403)
     equal({call(read, "GET", path).status for path in reads}, {200})
     contains(str([str(request.headers) for request in site.log]), but_not=[write])
     dolomedes("cluster", "token", "revoke", write, "--data-dir", api.data)

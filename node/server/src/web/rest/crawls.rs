@@ -242,6 +242,7 @@ pub(super) async fn cancel(
     Checked(Path(id)): Checked<Path<String>>,
 ) -> Result<Json<Value>, Error> {
     if call.job(&id).await?.state() == JobState::Finished {
+        call.require_write().await?;
         return Err(Error::new(
             StatusCode::CONFLICT,
             format!("it has already finished; DELETE /v1/jobs/{id} removes its results"),
