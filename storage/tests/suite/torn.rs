@@ -221,6 +221,39 @@ fn a_manifest_that_lost_edits_in_effect_is_refused() {
 }
 
 #[test]
+fn a_manifest_that_is_cut_between_records_loses_no_row() {
+    for (starts, compacts) in [(1, false), (1, true), (2, false), (2, true)] {
+        let mut refusals = 0;
+        for records in 1.. {
+            let dir = tempfile::tempdir().unwrap();
+            for number in 0..starts {
+                let engine = open(dir.path()).unwrap();
+                write(&engine, number, 100, Durability::Synced);
+                if compacts {
+                    engine.compact().unwrap();
+                }
+            }
+            let manifest = manifest(dir.path());
+            let intact = fs::read(&manifest).unwrap();
+            let mut end = 0;
+            for _ in 0..records {
+                end += 7 + usize::from(u16::from_le_bytes([intact[end + 4], intact[end + 5]]));
+            }
+            fs::write(&manifest, &intact[..end]).unwrap();
+            if open(dir.path()).is_err() {
+                refusals += 1;
+                fs::write(&manifest, &intact).unwrap();
+            }
+            assert_eq!(rows(&open(dir.path()).unwrap()), starts, "{starts} {compacts} {records}");
+            if end == intact.len() {
+                break;
+            }
+        }
+        assert!(refusals > 0);
+    }
+}
+
+#[test]
 fn without_current_nothing_is_deleted_and_the_remedy_works() {
     let dir = tempfile::tempdir().unwrap();
     for number in 0..2 {

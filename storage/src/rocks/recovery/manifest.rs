@@ -26,11 +26,12 @@ pub(super) struct Manifest {
     pub(super) oldest_log: u64,
     /// The edits that give a family a new log number. Opening a database writes one for each, and syncs it before any write.
     family_edits: usize,
+    next_file: u64,
 }
 
 impl Manifest {
     pub(super) fn new(number: u64) -> Self {
-        Self { number, oldest_log: 0, family_edits: 0 }
+        Self { number, oldest_log: 0, family_edits: 0, next_file: 0 }
     }
 
     /// Takes the start of the next edit.
@@ -51,7 +52,7 @@ impl Manifest {
                 }
                 // The edits that only copy the previous MANIFEST have no next file number.
                 NEXT_FILE => {
-                    edit.uint()?;
+                    self.next_file = edit.uint()?;
                     self.family_edits += usize::from(has_log);
                 }
                 OLDEST_LOG => self.oldest_log = self.oldest_log.max(edit.uint()?),
@@ -63,10 +64,29 @@ impl Manifest {
     /// Whether these edits and the `logs` still hold every write. If a lost edit had taken effect, RocksDB has deleted the
     /// log or the tables that it replaced. RocksDB itself notices only the tables.
     pub(super) fn is_sufficient(&self, logs: &[u64]) -> bool {
+        self.has_all_families() && self.has_oldest_log(logs)
+    }
+
+    /// Whether a MANIFEST without a torn end was cut between two edits. Such a file is almost always sound, so this takes
+    /// more evidence than to doubt [`Self::is_sufficient`].
+    pub(super) fn has_lost_edits(&self, logs: &[u64]) -> bool {
+        if logs.is_empty() || logs.contains(&self.oldest_log) {
+            return false;
+        }
+        // An opening that found no log writes no edits for the families.
+        let ends_in_opening =
+            self.number == FIRST || self.family_edits > 0 && self.next_file <= self.number.saturating_add(1);
+        !self.has_oldest_log(logs) || ends_in_opening && !self.has_all_families()
+    }
+
+    fn has_oldest_log(&self, logs: &[u64]) -> bool {
         // The first log of an opening has no exact number here, but it is created before the MANIFEST.
         let oldest = self.oldest_log..=self.oldest_log.max(self.number);
+        logs.iter().any(|log| oldest.contains(log))
+    }
+
+    fn has_all_families(&self) -> bool {
         // RocksDB's default family has such an edit too, except in a new database.
-        let families = Family::ALL.len() + usize::from(self.number != FIRST);
-        self.family_edits >= families && logs.iter().any(|log| oldest.contains(log))
+        self.family_edits >= Family::ALL.len() + usize::from(self.number != FIRST)
     }
 }

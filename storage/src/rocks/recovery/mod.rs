@@ -91,6 +91,9 @@ pub(super) fn torn_tails(dir: &Path) -> Result<Vec<TornTail>> {
     })?;
     let is_unused = !listing.has_tables && listing.logs.iter().all(|log| is_empty(&dir.join(log_name(*log))));
     match end {
+        End::Clean if !is_unused && manifest.has_lost_edits(&listing.logs) => {
+            return Err(Error::corrupt(format!("`{}`", path.display()), "its last records are lost"));
+        }
         End::Clean => {}
         End::Torn(offset) if is_unused || manifest.is_sufficient(&listing.logs) => {
             tails.push(TornTail { name, offset })
