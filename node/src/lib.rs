@@ -3,6 +3,8 @@
 //! This crate is the public API of the internal crates under `node/`. It re-exports each item by name, so that nothing
 //! becomes public by accident. Released types are frozen; see `docs/upgrading.md`.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 pub mod cli;
 mod compat;
 mod descriptors;

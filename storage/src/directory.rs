@@ -12,10 +12,10 @@ use std::{
 use crate::{
     codec::{Decoder, Encoder},
     error::{Error, Result},
-    file,
+    file, layout,
 };
 
-const MAGIC: &[u8; 8] = b"DOLOMEID";
+pub(crate) const MAGIC: &[u8; 8] = b"DOLOMEID";
 /// The file with the number of the last group, if the cluster has added any.
 #[doc(hidden)]
 pub const GROUPS_FILE: &str = "GROUPS";
@@ -140,7 +140,11 @@ impl DataDir {
             }
         }
         file::replace(&unfinished_file(&dir.path), b"a node is being made here\n")?;
-        dir.remove_all()?;
+        // The folders were empty when the first attempt began.
+        for folder in dir.folders().into_iter().filter(|folder| folder.exists()) {
+            fs::remove_dir_all(&folder).map_err(|error| Error::io("remove", &folder, error))?;
+        }
+        dir.remove_files()?;
         dir.create_folders()?;
         Ok(dir)
     }
@@ -183,24 +187,18 @@ impl DataDir {
             return Ok(());
         }
         let dir = Self { _lock: lock(&path)?, path, identity: None };
+        layout::check_database(&dir.path)?;
         if dir.sinks().is_dir() {
             before(&dir.sinks())?;
         }
-        dir.remove_all()?;
+        layout::clear_folders(&dir.path)?;
+        dir.remove_files()?;
         remove_file(&unfinished_file(&dir.path))?;
         file::sync_dir(&dir.path)
     }
 
-    /// Deletes a node's files, the identity last.
-    fn remove_all(&self) -> Result<()> {
-        for folder in self.folders() {
-            match fs::remove_dir_all(&folder) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    return Err(Error::io("remove", &folder, error));
-                }
-                _ => {}
-            }
-        }
+    /// Deletes the files beside the folders, the identity last.
+    fn remove_files(&self) -> Result<()> {
         remove_file(&self.part_file())?;
         remove_file(&self.path.join(GROUPS_FILE))?;
         remove_file(&self.floor())?;
@@ -330,6 +328,7 @@ fn holds_files(dir: &Path) -> Result<bool> {
 }
 
 fn lock(dir: &Path) -> Result<File> {
+    layout::claim(dir)?;
     let path = dir.join("LOCK");
     let mut file = OpenOptions::new()
         .read(true)

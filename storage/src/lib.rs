@@ -8,6 +8,8 @@ pub mod directory;
 pub mod engine;
 mod error;
 pub mod file;
+#[doc(hidden)]
+pub mod layout;
 pub mod log;
 pub mod memory;
 pub mod private;

@@ -3,6 +3,8 @@
 //!
 //! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod activity;
 mod drive;
 mod intercept;

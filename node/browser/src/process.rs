@@ -154,6 +154,7 @@ async fn start_of(mut log: ChildStderr) -> Vec<u8> {
 }
 
 /// Removes the profiles that killed crawlers have left.
+#[expect(clippy::disallowed_methods, reason = "directories with our lock file")]
 fn remove_abandoned_profiles() {
     for entry in fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
         let lock = entry.path().join(LOCK);

@@ -2,6 +2,8 @@
 //!
 //! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 pub mod compat;
 pub mod config;
 pub mod crawl;

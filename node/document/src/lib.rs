@@ -2,6 +2,8 @@
 //!
 //! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 #[allow(deprecated, reason = "defines the deprecated items")]
 pub mod compat;
 pub mod outline;

@@ -5,6 +5,8 @@
 //!
 //! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod budget;
 mod compile;
 mod content;

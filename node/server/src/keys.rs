@@ -2,6 +2,8 @@
 //! of group 0, the CA key. The first node also has the initial access token in `operator.token`. Each file is private
 //! to its owner and durable before first use.
 
+#![expect(clippy::disallowed_methods, reason = "files of a claimed data directory")]
+
 mod authority;
 
 use std::{

@@ -57,7 +57,8 @@ pub(super) fn run(args: FetchArgs) -> anyhow::Result<Exit> {
     dom.iter().flat_map(|dom| &dom.notes).for_each(|note| eprintln!("warning: {note}"));
     if let Some(path) = &args.screenshot {
         match dom.and_then(|dom| dom.screenshot.as_ref()) {
-            Some(png) => dolomedes_storage::file::write_synced(path, png)
+            #[expect(clippy::disallowed_methods, reason = "the file that the user names")]
+Some(png) => dolomedes_storage::file::write_synced(path, png)
                 .with_context(|| format!("cannot write `{}`", path.display()))?,
             None => eprintln!("warning: no screenshot was saved, because no page was rendered"),
         }

@@ -1,8 +1,9 @@
 //! `dolomedes report`: one HTML page about a crawl's output.
 
 use std::{
-    io::Write as _,
-    path::PathBuf,
+    fs::File,
+    io::{Read as _, Write as _},
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -43,10 +44,24 @@ pub(super) fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
         serde_json::to_string(&report)?
     } else {
         let path = args.file.clone().unwrap_or_else(|| args.out.join("report.html"));
+        anyhow::ensure!(
+            args.file.is_some() || !path.exists() || is_report(&path),
+            "`{}` exists and is not a crawl report; move it or choose another --file",
+            path.display()
+        );
+        #[expect(clippy::disallowed_methods, reason = "an earlier report, or the file that the user names")]
         dolomedes_storage::file::write_synced(&path, report.to_html()?.as_bytes())
             .with_context(|| format!("cannot write `{}`; choose another --file", path.display()))?;
         format!("{}\n  report: {}", report.headline(), path.display())
     };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
     Ok(Exit::Done)
+}
+
+/// Whether the file is empty, or starts as the reports of all releases do.
+fn is_report(path: &Path) -> bool {
+    let mut start = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(1_024).read_to_end(&mut start));
+    read.is_ok_and(|bytes| bytes == 0)
+        || String::from_utf8_lossy(&start).contains("'unsafe-inline'\">\n<title>Crawl report: ")
 }

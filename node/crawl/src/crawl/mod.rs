@@ -116,7 +116,7 @@ async fn run_embedded(
         checked = Box::pin(dolomedes_sink::sink::check_crawl(config.sink_settings(), offsets.as_deref())) => checked?,
         () = stop.cancelled() => anyhow::bail!("stopped while checking the sinks; nothing was changed"),
     }
-    let node = open::embedded(&config, clock).await?;
+    let node = open::embedded(&config, &watch, clock).await?;
     let failed = node.failed();
     let frontier = Frontier::Embedded(node.group());
     let dirs = JobDirs {
@@ -131,6 +131,7 @@ async fn run_embedded(
         let _metrics = crate::observe::observe_storage(move || groups.clone(), node.dir().path());
         open::check_not_behind_output(&frontier, &dirs, node.dir()).await?;
         let (attached, refreshes) = open::take_job(&node.group(), &config, &watch).await?;
+        open::keep_added_rows(&dirs.sinks, &config.job.out, &watch)?;
         let queue = attached.queue;
         status::blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
         let _attached = watch.control().attach(node.group(), queue);

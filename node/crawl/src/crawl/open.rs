@@ -1,7 +1,7 @@
 //! Opens a job's spool and sinks, and recovers the records that an earlier run left undecided. An embedded crawl also
 //! creates or reconfigures its queue here.
 
-use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::HashSet, path::{Path, PathBuf}, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use dolomedes_raft::{
 use dolomedes_sink::{
     items::RuleVersion,
     sink::{
-        CommittedOffsets, Downloads, JsonLines, Lines, LinesFile, Origin, Outputs, Sink, SkipLog, Warc,
+        CommittedOffsets, Downloads, JsonLines, Lines, LinesFile, Origin, Outputs, Sink, SinkError, SkipLog, Warc,
         WarcOptions,
     },
     totals::Class,
@@ -94,18 +94,21 @@ pub(super) fn check(config: &CrawlConfig, clock: Clock) -> anyhow::Result<()> {
 }
 
 /// Opens the embedded node of `config`.
-pub(super) async fn embedded(config: &CrawlConfig, clock: Clock) -> anyhow::Result<Embedded> {
+pub(super) async fn embedded(config: &CrawlConfig, watch: &Watch, clock: Clock) -> anyhow::Result<Embedded> {
     // Mistakes in patterns and seeds are reported before anything is touched.
     check(config, clock).map_err(dolomedes_options::Usage)?;
+    ensure!(
+        !dolomedes_storage::layout::belongs_to_node(&config.data_dir),
+        "`{}` belongs to a cluster's node, not to a crawl; use another --data-dir",
+        config.data_dir.display()
+    );
     if config.fresh {
+        let out = &config.job.out;
         DataDir::clear(&config.data_dir, |sinks| {
-            CommittedOffsets::discard(sinks, &config.job.out).map_err(|error| match error {
-                dolomedes_sink::sink::SinkError::Storage(error) => error,
-                other => dolomedes_storage::Error::io(
-                    "clear",
-                    &config.job.out,
-                    std::io::Error::other(other.to_string()),
-                ),
+            let saved = keep_added_rows(sinks, out, watch);
+            saved.and_then(|()| CommittedOffsets::discard(sinks, out)).map_err(|error| match error {
+                SinkError::Storage(error) => error,
+                other => dolomedes_storage::Error::io("clear", out, std::io::Error::other(other.to_string())),
             })
         })?;
     }
@@ -115,6 +118,14 @@ pub(super) async fn embedded(config: &CrawlConfig, clock: Clock) -> anyhow::Resu
         engine: RocksOptions::default(),
     };
     Ok(Embedded::open(&config.data_dir, options).await?)
+}
+
+/// Saves the rows that the user has added to the output, and says where.
+pub(super) fn keep_added_rows(sinks: &Path, out: &Path, watch: &Watch) -> Result<(), SinkError> {
+    for warning in dolomedes_sink::sink::save_added_rows(sinks, out)? {
+        watch.notify(warning);
+    }
+    Ok(())
 }
 
 /// Refuses a frontier that has forgotten delivered records. It has lost synced writes, too recent for the watermark, and would

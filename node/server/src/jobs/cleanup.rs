@@ -1,6 +1,8 @@
 //! Deletes a node's files of deleted jobs. A job counts as deleted when a linearizable listing of its group lacks it, so a
 //! node that was down needs no tombstone.
 
+#![expect(clippy::disallowed_methods, reason = "files of a claimed data directory")]
+
 use std::{
     collections::BTreeSet,
     fs, io,
@@ -89,10 +91,16 @@ fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     for entry in entries {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            found.extend(Some(entry.path()).filter(|path| parse(path).is_some()));
+            found.extend(Some(entry.path()).filter(|path| parse(path).is_some() && is_part(path)));
         }
     }
     Ok(found)
+}
+
+/// Whether a directory with the name of a part also has the content of one, which may be half created or half removed.
+fn is_part(path: &Path) -> bool {
+    ["sinks", "spool", "out", "ca.pem"].iter().any(|name| path.join(name).exists())
+        || fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 /// Parses `NAME.GROUP.QUEUE`, which `@ORIGIN` may follow.

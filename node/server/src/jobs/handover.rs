@@ -4,6 +4,8 @@
 //! durable, the receiver makes itself the holder by compare-and-set on that version. Before a node uses a directory that has the
 //! marker, it [settles](Jobs::settle) it. So whatever fails, exactly one copy stays.
 
+#![expect(clippy::disallowed_methods, reason = "files of a claimed data directory")]
+
 use std::{
     fs::{self, File},
     io::{self, Write as _},

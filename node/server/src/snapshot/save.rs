@@ -140,7 +140,12 @@ impl<'a> SnapshotWriter<'a> {
 }
 
 async fn retain(store: &SnapshotStore, saved: &str, newest: &Manifest, keep: usize) -> anyhow::Result<usize> {
-    let mut found = store.find().await?;
+    let mut found = Vec::new();
+    for folder in store.find().await? {
+        if folder.manifest.is_some() || store.is_reserved_by(&folder.name, &newest.cluster).await {
+            found.push(folder);
+        }
+    }
     // A snapshot dated after the one just saved is really older, and had a wrong clock.
     let now = name_at(newest.taken_at_ms.saturating_add(MAX_CLOCK_SKEW_MS));
     found.sort_by(|a, b| (a.name <= now, &a.name).cmp(&(b.name <= now, &b.name)));

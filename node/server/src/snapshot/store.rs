@@ -1,5 +1,7 @@
 //! Snapshot storage: one interface over a directory or an S3-compatible bucket.
 
+#![expect(clippy::disallowed_methods, reason = "folders that this cluster has reserved")]
+
 use std::{fs::Permissions, os::unix::fs::PermissionsExt as _, sync::Arc};
 
 use anyhow::{Context as _, bail, ensure};
@@ -234,16 +236,40 @@ impl SnapshotStore {
         }
     }
 
-    /// Deletes a snapshot. The manifest goes first, so that a partly deleted snapshot never looks complete.
+    /// Whether `cluster` has reserved the folder. Other programs name their backups by time too.
+    pub(super) async fn is_reserved_by(&self, name: &str, cluster: &str) -> bool {
+        self.get(name, OWNER).await.is_ok_and(|owner| owner.trim_ascii_end() == cluster.as_bytes())
+    }
+
+    /// Deletes a snapshot, and leaves any other file in its folder. The manifest goes first, so that a partly deleted snapshot
+    /// never looks complete, and the reservation last, so that it is still known as ours.
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
+        let manifest = self.manifest(name).await?.transpose()?;
+        let is_ours = |file: &str| match &manifest {
+            Some(manifest) => manifest.groups.iter().flat_map(|group| &group.files).any(|it| it.name == file),
+            None => is_data_file(file),
+        };
         let removed = async {
-            match self.store.delete(&self.path(name, MANIFEST)).await {
-                Err(object_store::Error::NotFound { .. }) => {}
-                deleted => deleted?,
-            }
-            let files = self.store.list(Some(&self.path(name, ""))).map_ok(|file| file.location).boxed();
-            self.store.delete_stream(files).try_for_each(|_| std::future::ready(Ok(()))).await
+            self.delete(name, MANIFEST).await?;
+            let mut files = self.store.list_with_delimiter(Some(&self.path(name, ""))).await?.objects;
+            files.retain(|file| file.location.filename().is_some_and(is_ours));
+            let files = futures_util::stream::iter(files).map(|file| Ok(file.location)).boxed();
+            self.store.delete_stream(files).try_for_each(|_| std::future::ready(Ok(()))).await?;
+            self.delete(name, OWNER).await
         };
         removed.await.with_context(|| format!("cannot remove `{}`", self.shown(name, "")))
     }
+
+    async fn delete(&self, name: &str, file: &str) -> object_store::Result<()> {
+        match self.store.delete(&self.path(name, file)).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(()),
+            deleted => deleted,
+        }
+    }
+}
+
+/// `gGROUP-NUMBER`.
+fn is_data_file(file: &str) -> bool {
+    let numbers = file.strip_prefix('g').and_then(|rest| rest.split_once('-'));
+    numbers.is_some_and(|(group, number)| group.parse::<u32>().is_ok() && number.parse::<u32>().is_ok())
 }

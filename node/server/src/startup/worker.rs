@@ -1,6 +1,8 @@
 //! `node --worker`: remembers the mode in the data directory, leaves the cluster on shutdown, and joins again after an
 //! eviction.
 
+#![expect(clippy::disallowed_methods, reason = "files of a claimed data directory")]
+
 use std::{collections::BTreeSet, fs, io::ErrorKind, path::Path, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -128,11 +130,14 @@ fn reset(dir: &Path, marker: &str) -> anyhow::Result<()> {
     if marker == LEFT {
         crate::jobs::remove_directories(dir)?;
     }
-    for removed in [fs::remove_dir_all(dir.join("tls")), fs::remove_file(dir.join("NODE"))] {
-        match removed {
+    for name in dolomedes_storage::layout::TLS_FILES.into_iter().chain(["NODE"]) {
+        match fs::remove_file(dir.join(name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             other => other?,
         }
+    }
+    if dir.join("tls").is_dir() {
+        file::sync(&dir.join("tls"))?;
     }
     fs::File::open(dir)?.sync_all()?;
     fs::remove_file(dir.join(marker))?;

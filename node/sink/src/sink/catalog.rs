@@ -1,6 +1,7 @@
 //! The item types of each version of the rules. They are stored because items in the spool can outlive their version.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{ErrorKind, Write as _},
     path::{Path, PathBuf},
@@ -63,8 +64,7 @@ impl Catalog {
     fn columns_of_earlier_release(&self) -> anyhow::Result<ColumnTypes> {
         let mut versions = Vec::new();
         for path in files_below(&self.0)? {
-            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            if let Some(version) = name.strip_prefix("rules-").and_then(|name| name.strip_suffix(".json")) {
+            if let Some(version) = version_of(&path) {
                 versions.push((fs::metadata(&path)?.modified()?, version.to_owned()));
             }
         }
@@ -74,6 +74,16 @@ impl Catalog {
             columns.add(&self.load(version)?);
         }
         Ok(columns)
+    }
+
+    /// The names of the rules in all readable versions.
+    pub(super) fn rules(&self) -> super::Result<BTreeSet<String>> {
+        let mut rules = BTreeSet::new();
+        for path in files_below(&self.0)? {
+            let types = version_of(&path).and_then(|version| self.load(version).ok()).unwrap_or_default();
+            rules.extend(types.into_keys());
+        }
+        Ok(rules)
     }
 
     /// Empty for an unknown version.
@@ -86,4 +96,8 @@ impl Catalog {
     fn path(&self, version: &str) -> PathBuf {
         self.0.join(format!("rules-{version}.json"))
     }
+}
+
+fn version_of(path: &Path) -> Option<&str> {
+    path.file_name()?.to_str()?.strip_prefix("rules-")?.strip_suffix(".json")
 }

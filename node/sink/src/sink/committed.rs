@@ -14,7 +14,7 @@ use dolomedes_storage::{
 
 use super::{
     LinesFile, OutDir, Result, SinkError, jsonl, offset_file,
-    output::{Output, create_dir, sync_dir},
+    output::{Output, create_dir, remove, sync_dir},
     warc,
 };
 use crate::totals::Totals;
@@ -133,6 +133,7 @@ impl CommittedOffsets {
             return Err(locked.foreign());
         }
         let out = locked.path();
+        super::adopt::adopt_files(&offsets, out)?;
         super::offset::discard(dir, out)?;
         for name in [LinesFile::Items.name(), LinesFile::Skipped.name(), jsonl::NAME, warc::NAME] {
             let paths = [offsets.path(name), offsets.off_path(name)];
@@ -149,6 +150,7 @@ impl CommittedOffsets {
                 remove(path)?;
             }
         }
+        super::Ledger::compact(out)?;
         locked.release(&offsets)
     }
 
@@ -177,6 +179,7 @@ impl CommittedOffsets {
     }
 
     /// Deactivates the offsets of the sinks that this run does not use.
+    #[expect(clippy::disallowed_methods, reason = "an offset in the data directory")]
     pub(super) fn deactivate_others(&self, in_use: &[&str]) -> Result<()> {
         for name in self.active()? {
             if !in_use.contains(&name.as_str()) {
@@ -208,13 +211,6 @@ impl CommittedOffsets {
 
     fn off_path(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.mark.off"))
-    }
-}
-
-pub(super) fn remove(path: &Path) -> Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(SinkError::io("remove", path, error)),
-        _ => Ok(()),
     }
 }
 

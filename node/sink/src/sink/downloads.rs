@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Result, Sink, output::publish};
+use super::{Result, Sink, output::publish_once};
 use crate::record::{Envelope, StoredFile};
 
 const NAME: &str = "downloads";
@@ -35,8 +35,7 @@ impl Sink for Downloads {
     }
 
     fn write_file(&mut self, file: &StoredFile) -> Result<()> {
-        let exists = self.out.join(&file.path).metadata().is_ok_and(|it| it.len() == file.bytes.len() as u64);
-        if exists { Ok(()) } else { publish(&self.out, &file.path, NAME, &file.bytes) }
+        publish_once(&self.out, &file.path, NAME, &file.bytes)
     }
 
     fn sync(&mut self, upto: u64) -> Result<()> {

@@ -31,6 +31,7 @@ impl JsonLines {
     pub fn open(out: &Path, offsets: &CommittedOffsets) -> Result<Self> {
         let out = OutDir::lock(out)?;
         out.check_crawl(offsets)?;
+        super::adopt::adopt_files(offsets, out.path())?;
         let (file, delivered, totals) = match offsets.load(NAME)? {
             Some(committed) if !committed.files.is_empty() => (
                 Output::resume(out.path(), &committed.files[0], &committed)?,

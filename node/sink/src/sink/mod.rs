@@ -7,6 +7,8 @@
 //!
 //! The state machine decides which records are accepted, and [`crate::record`] defines their content.
 
+mod added;
+mod adopt;
 mod batch;
 pub mod bench;
 mod catalog;
@@ -20,6 +22,7 @@ mod downloads;
 mod head;
 mod jsonl;
 mod kinds;
+mod ledger;
 mod lines;
 mod offset;
 mod offset_file;
@@ -39,6 +42,7 @@ mod warc;
 
 use std::path::PathBuf;
 
+pub use added::save_added_rows;
 pub use catalog::Catalog;
 pub use change::replace_sinks;
 pub use check::{check_crawl, check_job};
@@ -48,6 +52,7 @@ pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
 pub use downloads::Downloads;
 pub use head::{request_head, response_head};
 pub use jsonl::JsonLines;
+pub use ledger::{Ledger, LedgerEntry, Stamp};
 pub use lines::{Lines, LinesFile};
 pub use offset::finished_files;
 pub use output::files_below;

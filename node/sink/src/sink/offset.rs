@@ -9,11 +9,11 @@ use std::{
 use prost::Message as _;
 
 use super::{
-    Result, SinkError,
+    Ledger, Result, SinkError,
     batch::stream_tag,
-    committed::{Committed, CommittedFile, remove},
+    committed::{Committed, CommittedFile},
     kinds, offset_file,
-    output::{Output, create_parents, files_below},
+    output::{Output, create_parents, files_below, remove},
     spec::Spec,
 };
 
@@ -69,7 +69,7 @@ impl TableFile {
         Output::resume(out, &file, &offset)
     }
 
-    fn committed_file(&self, out: &Path, seq: u64) -> (CommittedFile, Committed) {
+    pub(super) fn committed_file(&self, out: &Path, seq: u64) -> (CommittedFile, Committed) {
         let file = CommittedFile { name: self.name.clone(), bytes: self.bytes, tail_crc: self.tail_crc };
         (file, Committed { seq, out: out.display().to_string(), ..Committed::default() })
     }
@@ -99,18 +99,17 @@ impl Offset {
         Ok(offsets)
     }
 
-    /// Removes the files below `dir` that end in `suffix` and hold batches past the committed offset. An older copy of the data
+    /// Removes our files below `folder` that end in `suffix` and hold batches past the committed offset. An older copy of the data
     /// directory leaves such files, and their records are delivered again.
-    pub(super) fn truncate_batches(&self, dir: &Path, suffix: &str) -> Result<()> {
+    pub(super) fn truncate_batches(&self, out: &Path, folder: &str, suffix: &str) -> Result<()> {
         let tag = stream_tag(self.state.stream);
-        for path in files_below(dir)? {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let ledger = Ledger::load(out)?;
+        for name in ledger.names().filter(|name| name.starts_with(folder)) {
             let first = name
                 .rsplit_once(&tag)
                 .and_then(|(_, rest)| rest.split(['-', '.']).next()?.parse::<u64>().ok());
-            if name.ends_with(suffix) && first.is_some_and(|first| first > self.state.committed) {
-                tracing::info!(file = %path.display(), "removed a file past the committed offset");
-                remove(&path)?;
+            if name.ends_with(suffix) && first.is_some_and(|first| first > self.state.committed) && ledger.remove(name)? {
+                tracing::info!(file = name, "removed a file past the committed offset");
             }
         }
         Ok(())
@@ -131,10 +130,9 @@ fn batch_files(out: &Path) -> Result<Vec<PathBuf>> {
 pub(super) fn discard(dir: &Path, out: &Path) -> Result<()> {
     for Offset { state, .. } in Offset::load_all(dir)? {
         let tag = stream_tag(state.stream);
-        for path in batch_files(out)? {
-            if path.file_name().is_some_and(|name| name.to_string_lossy().contains(&tag)) {
-                remove(&path)?;
-            }
+        let ledger = Ledger::load(out)?;
+        for name in ledger.names().filter(|name| name.contains(&tag)) {
+            ledger.remove(name)?;
         }
         for file in state.files.iter().filter(|file| file.is_intact(out)) {
             remove(&out.join(&file.name))?;

@@ -1,5 +1,7 @@
 //! Append-only output files that resume at a committed offset, and helpers for durable file operations.
 
+#![expect(clippy::disallowed_methods, reason = "files that an offset or the ledger records")]
+
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
@@ -8,14 +10,14 @@ use std::{
 };
 
 use super::{
-    Result, SinkError,
+    Ledger, LedgerEntry, Result, SinkError, Stamp,
     committed::{Committed, CommittedFile},
 };
 
 /// Bytes collected before they are written.
 const BUFFER: usize = 256 << 10;
 /// The number of bytes before the committed offset that are verified when a file is reopened.
-const TAIL: u64 = 4096;
+pub(super) const TAIL: u64 = 4096;
 
 /// An append-only file with a buffer. Dropping it loses the buffer, as a crash does.
 #[derive(Debug)]
@@ -193,7 +195,7 @@ pub(super) fn sync_dir(dir: &Path) -> Result<()> {
 /// Replaces the file at `path` atomically and durably.
 pub(super) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
     let mut name = path.as_os_str().to_owned();
-    name.push(".new");
+    name.push(".dolomedes-new");
     let temporary = PathBuf::from(name);
     let make = || -> io::Result<()> {
         let mut file = File::create(&temporary)?;
@@ -210,9 +212,39 @@ pub(super) fn create_parents(out: &Path, name: &str) -> Result<()> {
     out.join(name).parent().map_or(Ok(()), create_dir)
 }
 
+/// Removes a file that an offset or the ledger records as ours, if it exists.
+pub(super) fn remove(path: &Path) -> Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(SinkError::io("remove", path, error)),
+        _ => Ok(()),
+    }
+}
+
+/// Records the file `name` below `out` in the ledger, and writes it.
+pub(super) fn publish(out: &Path, name: &str, sink: &str, bytes: &[u8]) -> Result<()> {
+    let path = out.join(name);
+    let stamp = Stamp::of(bytes);
+    if path.exists() && !Ledger::load(out)?.may_write(name, stamp) {
+        return Err(SinkError::Foreign { path });
+    }
+    create_dir(out)?;
+    Ledger::record(out, &[LedgerEntry { name: name.to_owned(), stamp: Some(stamp) }])?;
+    write_whole(out, name, sink, bytes)
+}
+
+/// Writes a file that is named after its content, unless it exists. Such a file is never replaced or removed.
+pub(super) fn publish_once(out: &Path, name: &str, sink: &str, bytes: &[u8]) -> Result<()> {
+    let path = out.join(name);
+    let Ok(found) = path.metadata() else { return write_whole(out, name, sink, bytes) };
+    if found.len() != bytes.len() as u64 {
+        tracing::warn!(file = %path.display(), "kept a download that has been modified");
+    }
+    Ok(())
+}
+
 /// Writes the file `name` below `out` atomically and durably. It is staged directly in `out` under the name of `sink`,
 /// where a reader of the target directory cannot see it.
-pub(super) fn publish(out: &Path, name: &str, sink: &str, bytes: &[u8]) -> Result<()> {
+fn write_whole(out: &Path, name: &str, sink: &str, bytes: &[u8]) -> Result<()> {
     create_parents(out, name)?;
     let (path, staged) = (out.join(name), out.join(format!(".dolomedes-{sink}")));
     let write = || -> io::Result<()> {

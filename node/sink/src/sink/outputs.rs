@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Catalog, CommittedOffsets, Delivery, DeliveryHandle, DeliveryOptions, Progress, Sink, SinkSettings,
     batch::Stream,
-    check, committed,
+    check, output,
     offset::{Offset, State},
     owner,
     pipeline::Pipeline,
@@ -100,7 +100,7 @@ impl Outputs {
             };
             let destination =
                 spec.target.open(&stream, &offset, &ca).with_context(|| format!("--sink `{}`", spec.name))?;
-            offset.truncate_batches(&stream.out.join("rejected"), &format!("-{}.jsonl", spec.file_stem()))?;
+            offset.truncate_batches(&stream.out, "rejected/", &format!("-{}.jsonl", spec.file_stem()))?;
             offset.store()?;
             let (hold, progress) = (spool.hold(offset.state.committed), outputs.progress.clone());
             let pipeline = Pipeline { spec, stream, destination, offset, hold, progress, index };
@@ -203,7 +203,7 @@ fn load_offsets(specs: &[Spec], file_offsets: &CommittedOffsets, start: u64) -> 
             state.name,
             path.display()
         );
-        committed::remove(&path)?;
+        output::remove(&path)?;
     }
     Ok(offsets)
 }

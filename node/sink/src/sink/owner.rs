@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     CommittedOffsets, Result, SinkError,
-    committed::{Committed, remove},
+    committed::Committed,
     jsonl,
-    output::{Output, open_out, replace},
+    output::{Output, open_out, remove, replace},
     warc,
 };
 use crate::record::Envelope;

@@ -172,6 +172,7 @@ pub(super) async fn download(
         !(lacks_records || has_shrunk) || !counts.out.join(PAGES).exists(),
         "the earlier export may be the only copy of records that this one lacks; choose another --out"
     );
+    files.adopt_earlier(name)?;
     counts.bytes = files.complete()?;
     if replace {
         files.remove_stale(name)?;

@@ -90,6 +90,7 @@ impl Case {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "a case that the user asks to save or update")]
 fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     dolomedes_storage::file::write_synced(path, bytes)
         .with_context(|| format!("cannot write `{}`", path.display()))

@@ -50,7 +50,7 @@ impl Target for ParquetFiles {
     }
 
     fn open(&self, stream: &Stream, offset: &Offset, _: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
-        offset.truncate_batches(&stream.out.join("parquet"), "")?;
+        offset.truncate_batches(&stream.out, "parquet/", "")?;
         Ok(Box::new(Parquet { out: stream.out.clone(), catalog: stream.catalog.clone() }))
     }
 }

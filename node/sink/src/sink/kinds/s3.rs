@@ -1,5 +1,7 @@
 //! `--sink s3://…`: each batch as a few objects. A repeated batch overwrites them with the same records.
 
+#![expect(clippy::disallowed_methods, reason = "objects named by the stream's id or their content")]
+
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};

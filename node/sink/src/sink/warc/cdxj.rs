@@ -267,7 +267,7 @@ pub(super) fn merge(parts: &[PathBuf], target: &Path) -> Result<()> {
         }
         let mut sorted: Vec<&[u8]> = lines.split_inclusive(|&byte| byte == b'\n').collect();
         sorted.sort_unstable();
-        let run = part.with_extension("cdxj.sorted");
+        let run = part.with_extension("cdxj.dolomedes-sorted");
         replace(&run, |file| {
             let mut file = BufWriter::new(file);
             sorted.iter().try_for_each(|line| file.write_all(line))?;
@@ -280,7 +280,7 @@ pub(super) fn merge(parts: &[PathBuf], target: &Path) -> Result<()> {
         pass += 1;
         let mut merged = Vec::new();
         for (number, group) in runs.chunks(FAN_IN).enumerate() {
-            let run = target.with_extension(format!("cdxj.{pass}-{number}.sorted"));
+            let run = target.with_extension(format!("cdxj.{pass}-{number}.dolomedes-sorted"));
             merge_runs(group, &run)?;
             merged.push(run);
         }
@@ -309,7 +309,7 @@ fn merge_runs(runs: &[PathBuf], target: &Path) -> Result<()> {
         out.flush()
     })?;
     for run in runs {
-        std::fs::remove_file(run).map_err(|source| SinkError::io("remove", run, source))?;
+        crate::sink::output::remove(run)?;
     }
     Ok(())
 }

@@ -16,8 +16,8 @@ use record::WarcRecord;
 use seen::SeenPayloads;
 
 use super::{
-    Result, Sink, SinkError,
-    committed::{Committed, CommittedFile, CommittedOffsets, remove},
+    Ledger, LedgerEntry, Result, Sink, SinkError,
+    committed::{Committed, CommittedFile, CommittedOffsets},
     output::{Output, create_dir, open_out, refuse_foreign, sync_dir},
 };
 use crate::record::{Capture, Envelope, Rendering};
@@ -106,11 +106,9 @@ impl Warc {
             .first()
             .is_some_and(|file| is_longer(file) && Output::matches(&out, file, &committed))
         {
-            let path = |number, extension| out.join(DIR).join(file_name(&options.name, number, extension));
-            let later: Vec<u32> =
-                (committed.number + 1..u32::MAX).take_while(|it| path(*it, "cdxj").exists()).collect();
-            for number in later.into_iter().rev() {
-                ["warc.gz", "cdxj"].into_iter().try_for_each(|extension| remove(&path(number, extension)))?;
+            let ledger = Ledger::load(&out)?;
+            for name in later_files(&out, &committed) {
+                ledger.remove(&name)?;
             }
         }
         let current = match &committed.files[..] {
@@ -170,6 +168,8 @@ impl Warc {
         for name in &names {
             refuse_foreign(&self.path(name), false)?;
         }
+        let entries = names.each_ref().map(|name| LedgerEntry { name: format!("{DIR}/{name}"), stamp: None });
+        Ledger::record(&self.out, &entries)?;
         let files = names.iter().map(|name| CommittedFile {
             name: format!("{DIR}/{name}"),
             bytes: 0,
@@ -274,6 +274,21 @@ pub(super) fn owned_files(committed: &Committed) -> Vec<String> {
     for number in 1..committed.number {
         files.extend(["warc.gz", "cdxj"].map(|extension| file_name(stem, number, extension)));
     }
+    files
+}
+
+/// The files that continue the numbers of an offset, by path below `out`, the last first.
+pub(super) fn later_files(out: &Path, committed: &Committed) -> Vec<String> {
+    let Some(stem) = stem(committed) else { return Vec::new() };
+    let mut files = Vec::new();
+    for number in committed.number.saturating_add(1)..u32::MAX {
+        let names = ["cdxj", "warc.gz"].map(|extension| file_name(stem, number, extension));
+        if !out.join(&names[0]).exists() {
+            break;
+        }
+        files.extend(names.into_iter().filter(|name| out.join(name).exists()));
+    }
+    files.reverse();
     files
 }
 

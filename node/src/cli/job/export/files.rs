@@ -1,6 +1,8 @@
 //! The files of an export. Each is staged next to its final path, so that an interrupted export leaves no file that
 //! looks complete.
 
+#![expect(clippy::disallowed_methods, reason = "staged files, and those in the ledger")]
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
@@ -9,12 +11,12 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use dolomedes_sink::sink::{files_below, merge_indexes};
+use dolomedes_sink::sink::{Ledger, LedgerEntry, Stamp, files_below, merge_indexes};
 use dolomedes_storage::file;
 
 use super::{COMBINED, PAGES, superseded};
 
-const INDEX: &str = "index.cdxj";
+const INDEX: &str = "warc/index.cdxj";
 
 /// The length of each file, by its path below the output directory.
 pub(super) type Lengths = BTreeMap<String, u64>;
@@ -71,23 +73,36 @@ impl Files {
         Ok(())
     }
 
-    /// Removes the sink files of an earlier export of `job` that this one does not have. They would be read as duplicates.
-    pub(super) fn remove_stale(&self, job: &str) -> anyhow::Result<()> {
-        let pattern = regex::Regex::new(&format!(
-            r"[/.]{}-n\d+([-.][^/]*)?\.(parquet|csv|jsonl|warc\.gz|cdxj)$",
-            regex::escape(job)
-        ))?;
-        let mut removed = Vec::new();
-        for dir in ["parquet", "csv", "rejected", "warc"] {
+    /// Records the files of an export of `job` by a release without a ledger, so that this one can replace them.
+    pub(super) fn adopt_earlier(&self, job: &str) -> anyhow::Result<()> {
+        if Ledger::exists(&self.out) || !self.out.join(PAGES).exists() {
+            return Ok(());
+        }
+        let pattern = sink_files(job)?;
+        let mut names = Vec::new();
+        for dir in ["parquet/pages", "parquet/items", "csv", "rejected", "warc"] {
             for path in files_below(&self.out.join(dir))? {
                 let name = path.strip_prefix(&self.out)?.to_string_lossy();
-                if pattern.is_match(&name) && !self.lengths.contains_key(&*name) {
-                    remove(&path)?;
-                    removed.push(path);
+                if pattern.is_match(&name) || name == INDEX {
+                    names.push(name.into_owned());
                 }
             }
         }
-        sync_parents(removed)
+        Ok(Ledger::adopt(&self.out, names)?)
+    }
+
+    /// Removes the sink files of an earlier export of `job` that this one does not have. They would be read as duplicates.
+    pub(super) fn remove_stale(&self, job: &str) -> anyhow::Result<()> {
+        let pattern = sink_files(job)?;
+        let ledger = Ledger::load(&self.out)?;
+        let mut removed = Vec::new();
+        for name in ledger.names() {
+            if pattern.is_match(name) && !self.lengths.contains_key(name) && ledger.remove(name)? {
+                removed.push(self.out.join(name));
+            }
+        }
+        sync_parents(removed)?;
+        Ok(Ledger::compact(&self.out)?)
     }
 
     /// Removes the superseded records and returns the number of records before and after.
@@ -106,25 +121,42 @@ impl Files {
             .with_context(|| format!("cannot read `{}`", path.display()))
     }
 
-    /// Moves all files into place, durably, and builds the WARC index. Returns the number of bytes.
-    pub(super) fn complete(&self) -> anyhow::Result<u64> {
-        let (mut bytes, mut indexes) = (0, Vec::new());
+    /// Builds the WARC index and moves all files into place, durably. Returns the number of bytes without that index.
+    pub(super) fn complete(&mut self) -> anyhow::Result<u64> {
+        let indexes = self.lengths.keys().filter(|name| name.starts_with("warc/") && name.ends_with(".cdxj"));
+        let indexes: Vec<PathBuf> = indexes.map(|name| self.staged(name)).collect();
+        if !indexes.is_empty() {
+            self.lengths.insert(INDEX.to_owned(), 0);
+            merge_indexes(&indexes, &self.staged(INDEX))?;
+        }
+        self.claim_names()?;
+        let mut bytes = 0;
         for name in self.lengths.keys() {
-            let path = self.out.join(name);
             self.with_file(name, |file| {
-                bytes += file.metadata()?.len();
+                bytes += if name == INDEX { 0 } else { file.metadata()?.len() };
                 file.sync_all()?;
-                fs::rename(self.staged(name), &path)
+                fs::rename(self.staged(name), self.out.join(name))
             })?;
-            if name.ends_with(".cdxj") {
-                indexes.push(path);
-            }
         }
         sync_parents(self.lengths.keys().map(|name| self.out.join(name)))?;
-        if let Some(dir) = indexes.first().and_then(|index| index.parent()) {
-            merge_indexes(&indexes, &dir.join(INDEX))?;
-        }
         Ok(bytes)
+    }
+
+    /// Records all files in the ledger, unless one would overwrite somebody else's.
+    fn claim_names(&self) -> anyhow::Result<()> {
+        let ledger = Ledger::load(&self.out)?;
+        let mut entries = Vec::new();
+        for name in self.lengths.keys() {
+            let stamp = Stamp::read(&self.staged(name))?;
+            // The combined files exist only if the user has passed --replace for them.
+            ensure!(
+                COMBINED.contains(&name.as_str()) || ledger.may_write(name, stamp),
+                "`{}` exists, and is modified or not from an export; move it or choose another --out",
+                self.out.join(name).display()
+            );
+            entries.push(LedgerEntry { name: name.clone(), stamp: Some(stamp) });
+        }
+        Ok(Ledger::record(&self.out, &entries)?)
     }
 
     /// Files are not kept open, because a job can have thousands.
@@ -138,7 +170,7 @@ impl Files {
     }
 
     fn staged(&self, name: &str) -> PathBuf {
-        self.out.join(format!("{name}.part"))
+        self.out.join(format!("{name}.dolomedes-part"))
     }
 }
 
@@ -149,6 +181,13 @@ impl Drop for Files {
             let _ = fs::remove_file(self.staged(name));
         }
     }
+}
+
+/// Matches the paths that the sinks of `job` write to.
+fn sink_files(job: &str) -> anyhow::Result<regex::Regex> {
+    let folder = r"(parquet/(pages|items/[^/]+)/|csv/(pages|items/[^/]+)\.|rejected/|warc/)";
+    let job = regex::escape(job);
+    Ok(regex::Regex::new(&format!(r"^{folder}{job}-n\d+([-.][^/ ]*)?\.(parquet|csv|jsonl|warc\.gz|cdxj)$"))?)
 }
 
 /// Makes the renaming or removal of these files durable.

@@ -1,5 +1,7 @@
 //! Removes the records of failures that were redriven, so that an export has only the last result of such a URL.
 
+#![expect(clippy::disallowed_methods, reason = "a staged file")]
+
 use std::{
     borrow::Cow,
     collections::{HashMap, HashSet},
