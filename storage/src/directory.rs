@@ -107,7 +107,7 @@ impl DataDir {
     }
 
     fn folders(&self) -> [PathBuf; 4] {
-        [self.db(), self.snapshots(), self.spool(), self.sinks()]
+        layout::FOLDERS.map(|name| self.path.join(name))
     }
 
     fn create_folders(&self) -> Result<()> {
@@ -125,6 +125,9 @@ impl DataDir {
     pub fn begin(path: impl Into<PathBuf>) -> Result<Self> {
         let path = path.into();
         crate::private::create_dir(&path).map_err(|error| Error::io("create", &path, error))?;
+        if !layout::is_claimed(&path) {
+            check_vacant(&path)?;
+        }
         let lock = lock(&path)?;
         if !is_unfinished(&path)
             && let Some(own) = read_identity(&path)?
@@ -133,11 +136,7 @@ impl DataDir {
         }
         let dir = Self { path, identity: None, _lock: lock };
         if !is_unfinished(&dir.path) {
-            for folder in dir.folders() {
-                if holds_files(&folder)? {
-                    return Err(Error::Occupied { path: folder });
-                }
-            }
+            check_vacant(&dir.path)?;
         }
         file::replace(&unfinished_file(&dir.path), b"a node is being made here\n")?;
         // The folders were empty when the first attempt began.
@@ -317,6 +316,15 @@ fn read_identity(dir: &Path) -> Result<Option<Identity>> {
         }
         Err(error) => Err(Error::io("read", path, error)),
     }
+}
+
+fn check_vacant(dir: &Path) -> Result<()> {
+    for folder in layout::FOLDERS.map(|name| dir.join(name)) {
+        if holds_files(&folder)? {
+            return Err(Error::Occupied { path: folder });
+        }
+    }
+    Ok(())
 }
 
 fn holds_files(dir: &Path) -> Result<bool> {

@@ -15,7 +15,7 @@ use crate::{
 };
 
 const MARKER: &str = ".dolomedes-data";
-const FOLDERS: [&str; 4] = ["db", "snapshots", "spool", "sinks"];
+pub(crate) const FOLDERS: [&str; 4] = ["db", "snapshots", "spool", "sinks"];
 /// The files that only the directory of a cluster node has.
 const NODE_FILES: [&str; 6] = ["NODE", "PART", "WORKER", "LEAVING", "LEFT", "REMOVED"];
 const OTHER_FILES: [&str; 6] = ["IDENTITY", "FLOOR", "UNFINISHED", "GROUPS", "ADDRESSES", "operator.token"];
@@ -54,6 +54,10 @@ fn collisions(dir: &Path) -> Result<Vec<String>> {
     Ok(found)
 }
 
+pub(crate) fn is_claimed(dir: &Path) -> bool {
+    dir.join(MARKER).exists() || is_from_earlier_release(dir)
+}
+
 /// Those releases wrote no marker, and a node that has not joined yet has no identity.
 fn is_from_earlier_release(dir: &Path) -> bool {
     let mut signs = NODE_FILES.into_iter().chain(["FLOOR", "UNFINISHED", "db/CURRENT", TLS_FILES[0]]);
@@ -67,8 +71,7 @@ fn has_our_lock(dir: &Path) -> bool {
 
 /// Whether `dir` is the data directory of a cluster node.
 pub fn belongs_to_node(dir: &Path) -> bool {
-    (dir.join(MARKER).exists() || is_from_earlier_release(dir))
-        && NODE_FILES.iter().any(|name| dir.join(name).exists())
+    is_claimed(dir) && NODE_FILES.iter().any(|name| dir.join(name).exists())
 }
 
 /// Fails if somebody has put files among those of the database, which has to be deleted as a whole.

@@ -5,7 +5,7 @@ use url::{Host, Url};
 
 use super::redact;
 
-/// Returns `host`, `*.domain`, `host:port` or `scheme://host[:port]`, in lower case and punycode.
+/// Returns `host`, `*.domain`, `http://*.domain`, `host:port` or `scheme://host[:port]`, in lower case and punycode.
 pub fn normalize(text: &str) -> anyhow::Result<String> {
     normalize_for("--credentials-host", text)
 }
@@ -22,7 +22,8 @@ pub fn normalize_for(option: &str, text: &str) -> anyhow::Result<String> {
 }
 
 fn parse(text: &str) -> Option<String> {
-    let prefix = ["http://", "https://", "*."].into_iter().find(|it| text.starts_with(it)).unwrap_or("");
+    let prefix =
+        ["http://*.", "http://", "https://", "*."].into_iter().find(|it| text.starts_with(it)).unwrap_or("");
     let authority = text[prefix.len()..].trim_end_matches('/');
     let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !authority.ends_with(']') => (host, format!(":{}", port.parse::<u16>().ok()?)),
@@ -33,14 +34,17 @@ fn parse(text: &str) -> Option<String> {
         !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let valid = match &host {
-        Host::Domain(name) => name.split('.').all(is_label) && (prefix != "*." || port.is_empty()),
-        Host::Ipv4(_) | Host::Ipv6(_) => prefix != "*.",
+        Host::Domain(name) => name.split('.').all(is_label) && (!prefix.ends_with("*.") || port.is_empty()),
+        Host::Ipv4(_) | Host::Ipv6(_) => !prefix.ends_with("*."),
     };
     valid.then(|| format!("{prefix}{host}{port}"))
 }
 
 /// Whether `[scheme://][*.]host[:port]` covers `url`.
 pub fn matches(pattern: &str, url: &Url) -> bool {
+    if let Some(domain) = pattern.strip_prefix("http://").filter(|rest| rest.starts_with('*')) {
+        return url.scheme() == "http" && matches(domain, url);
+    }
     if pattern.contains("://") {
         return Url::parse(pattern).is_ok_and(|origin| origin.origin() == url.origin());
     }
@@ -50,6 +54,11 @@ pub fn matches(pattern: &str, url: &Url) -> bool {
         Some(suffix) => suffix.starts_with('.') && name.ends_with(suffix),
         None => name == pattern,
     })
+}
+
+/// Whether a pattern names an unencrypted address.
+pub fn is_plain_http(pattern: &str) -> bool {
+    pattern.starts_with("http://") || pattern.ends_with(":80")
 }
 
 #[cfg(test)]

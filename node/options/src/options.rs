@@ -396,6 +396,10 @@ options! {
     #[arg(long, help_heading = "Scope")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     follow_logout: bool [since 3],
+    /// Follow the links that match this regular expression even if they look like actions, such as `/delete`, and the crawl has credentials (repeatable)
+    #[arg(long, value_name = "RE", help_heading = "Scope")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    follow_action: Vec<String> [since 4],
     /// Keep session and tracking parameters in URLs
     #[arg(long, help_heading = "Scope")]
     keep_tracking: bool [since 1],

@@ -1,5 +1,6 @@
 //! Applies rules to a page.
 
+use dolomedes_document::url::action;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -7,8 +8,8 @@ use super::document::{Document, Format, Node, Page, Storage};
 use super::fields::{Members, Outcome};
 use super::follow::Requests;
 use super::output::{Results, string_size};
-use super::request::Request;
 use super::request::paginate::Next;
+use super::request::{Planned, Request};
 use super::rule::{Rule, Source};
 use super::select::Flow;
 use super::template::Variables;
@@ -19,7 +20,10 @@ const ITEM_OVERHEAD: usize = 128;
 
 /// Extracts items, links and content from a page. Problems are reported in the result, on an item or as a note.
 pub fn extract(page: &Page<'_>, rules: Option<&RuleSet>, content: Option<Content>) -> Extraction {
-    let mut extraction = extract_response(page, &Request::default(), rules, content, false).extraction;
+    let Results { mut extraction, requests, .. } =
+        extract_response(page, &Request::default(), rules, content, false);
+    let plain = requests.into_iter().filter(|it| it.request.is_plain());
+    extraction.follow.extend(plain.map(|it| Follow { url: it.url, priority: it.priority }));
     extraction.drop_routes();
     extraction
 }
@@ -125,7 +129,9 @@ impl<'a> Evaluator<'a> {
             results.next_page = results.next_page.or(found.requests.next_page);
             found.requests.list.into_iter().for_each(|planned| _ = requests.add(planned));
         }
-        let (plain, built): (Vec<_>, _) = requests.list.into_iter().partition(|it| it.request.is_plain());
+        // A crawl with credentials requests an action only if it knows that a rule has built it.
+        let is_link = |it: &Planned| it.request.is_plain() && (it.is_link || action::sign(&it.url).is_none());
+        let (plain, built): (Vec<_>, _) = requests.list.into_iter().partition(is_link);
         results.extraction.follow =
             plain.into_iter().map(|it| Follow { url: it.url, priority: it.priority }).collect();
         results.requests = built;

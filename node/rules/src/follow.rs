@@ -100,7 +100,7 @@ impl<'a> Evaluator<'a> {
                 Some(Type::Url),
                 |_, text| {
                     let Some(url) = document.resolve(text).ok().and_then(crawlable) else { return Ok(false) };
-                    add(link.plan.build(url, None, &context)?).map(|()| true)
+                    add(Planned { is_link: true, ..link.plan.build(url, None, &context)? }).map(|()| true)
                 },
             ),
             Target::Cursor(sources, parameter) => {

@@ -26,6 +26,7 @@ mod reading;
 mod render;
 mod request;
 mod rule;
+pub mod secrets;
 mod select;
 mod template;
 mod types;

@@ -63,6 +63,7 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
         &FullSummary {
             summary: &summary,
             skips: watch.stats.skips(),
+            actions: watch.stats.actions(),
             shells: watch.stats.shells(),
             over_host_budget: watch.stats.over_host_budget(),
         },
@@ -72,7 +73,7 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
     Ok(match (summary.end, signal) {
         (End::Stopped, Some(number)) => Exit::Stopped(number),
         (End::Stopped, None) => Exit::Failed,
-        _ if summary.no_seed_reached() => Exit::Failed,
+        _ if summary.no_seed_reached() || summary.login_refused() => Exit::Failed,
         _ => Exit::Done,
     })
 }

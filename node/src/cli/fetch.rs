@@ -58,7 +58,7 @@ pub(super) fn run(args: FetchArgs) -> anyhow::Result<Exit> {
     if let Some(path) = &args.screenshot {
         match dom.and_then(|dom| dom.screenshot.as_ref()) {
             #[expect(clippy::disallowed_methods, reason = "the file that the user names")]
-Some(png) => dolomedes_storage::file::write_synced(path, png)
+            Some(png) => dolomedes_storage::file::write_synced(path, png)
                 .with_context(|| format!("cannot write `{}`", path.display()))?,
             None => eprintln!("warning: no screenshot was saved, because no page was rendered"),
         }

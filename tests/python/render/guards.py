@@ -312,7 +312,7 @@ def test_credentials() -> None:
         return {request.path: request.headers["Authorization"] for request in requests}
 
     equal(authorizations(), dict.fromkeys(own, secret) | dict.fromkeys(foreign + from_frame))
-    control = authorizations("--credentials-host", "b.test", "--credentials-host", other_port.url("", "a.test"))
+    control = authorizations("--credentials-host", site.url("", "b.test"), "--credentials-host", other_port.url("", "a.test"))
     equal({path: control.get(path) for path in foreign}, dict.fromkeys(foreign, secret))
 
 

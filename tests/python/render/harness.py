@@ -153,7 +153,7 @@ class Handler(BaseHTTPRequestHandler):
         if response.endless:
             self.server.closed.wait()
 
-    do_POST = do_OPTIONS = do_GET
+    do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = do_GET
 
     def log_message(self, *_: Any) -> None:
         pass

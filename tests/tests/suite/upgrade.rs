@@ -148,11 +148,11 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
     assert!(stdout(&cluster, "cluster status").ends_with(&format!("upgrade node {old}")));
 
     stdout(&cluster, &format!("cluster remove {old}"));
-    assert_eq!(cluster.status().unwrap()["cluster_version"], 3);
+    assert_eq!(cluster.status().unwrap()["cluster_version"], 4);
     eventually("a worker without a replica learns the version", TIMEOUT, || {
         let local = run(["cluster", "status", "--local", "--json", "--data-dir", &worker]);
         let local = local.expect_code(0).summary();
-        let learned = local["answered_by"] == cluster.nodes[1].id && local["cluster_version"] == 3;
+        let learned = local["answered_by"] == cluster.nodes[1].id && local["cluster_version"] == 4;
         if learned { Ok(()) } else { Err(local) }
     });
     let old_binary = v1::EnrolRequest {
@@ -174,7 +174,7 @@ fn a_snapshot_of_the_first_release_restores_at_the_newest_version() {
     let dir = tempfile::tempdir().unwrap();
     unpack(1, "snapshot.tar.gz", dir.path());
     let cluster = Cluster::restored("latest", &dir.path().join("snapshot"));
-    assert_eq!(json(&cluster, "cluster status --local")["cluster_version"], 3);
+    assert_eq!(json(&cluster, "cluster status --local")["cluster_version"], 4);
     assert_replicated_state(&cluster);
     // A snapshot holds no records, so the fetched pages are queued again.
     assert_eq!(job_counts(&cluster), (0, PAGES));

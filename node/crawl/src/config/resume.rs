@@ -60,6 +60,7 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["max-body"], Warns(|it| format!("{} bytes", it.network.max_body))),
     (&["assets-host"], Warns(|it| format!("[{}]", it.run.assets_hosts.join(", ")))),
     (&["follow-logout"], Warns(|it| switch(it.run.follow_logout))),
+    (&["follow-action"], Warns(|it| format!("[{}]", it.run.follow_actions.patterns().join(", ")))),
     (&["skipped"], Warns(|it| switch(it.run.skipped))),
     (&["traps"], Warns(|it| switch(it.run.traps))),
     (&["render", "render-url", "no-render-url"], Warns(|it| it.render.selection())),

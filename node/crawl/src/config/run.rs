@@ -37,6 +37,8 @@ pub struct RunConfig {
     pub assets_hosts: Vec<String>,
     /// Whether a crawl with credentials follows logout links.
     pub follow_logout: bool,
+    /// The URLs that it requests although they look like actions.
+    pub follow_actions: regex::RegexSet,
     /// Whether skipped.jsonl is written.
     pub skipped: bool,
     /// The size in bytes at which WARC files rotate.
@@ -84,6 +86,8 @@ impl RunConfig {
             retry_statuses: options.retry_status.clone(),
             skipped: options.skipped,
             follow_logout: options.follow_logout,
+            follow_actions: regex::RegexSet::new(&options.follow_action)
+                .map_err(|error| anyhow::anyhow!("--follow-action needs a regular expression: {error}"))?,
             delay_ms: options.delay.unwrap_or(1_000),
             per_host: bounded("--per-host", options.per_host, 1, MAX_CONCURRENCY)?,
             concurrency: bounded("--concurrency", options.concurrency, 64, MAX_CONCURRENCY)?,

@@ -33,6 +33,8 @@ pub enum ErrorCode {
     TooManyRedirects,
     /// No redirect leads to the URL any more, and no link ever did. It is not requested.
     Unlinked,
+    /// It looks like an action, and was queued before the crawl knew that. It is not requested.
+    Action,
     /// No request was made.
     NotRequested(NotRequested),
 }
@@ -58,6 +60,7 @@ impl ErrorCode {
             Self::RedirectScheme => "redirect_scheme",
             Self::RedirectLoop => "redirect_loop",
             Self::TooManyRedirects => "too_many_redirects",
+            Self::Action => "action",
             Self::Unlinked => "unlinked",
             Self::NotRequested(reason) => reason.as_str(),
         })

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use dolomedes_netproto::backoff::Backoff;
 use dolomedes_raft::{
-    cluster::ClusterNode,
+    cluster::{ClusterNode, META},
     command::{
         Command, Extension, QueueId, Reply,
         item_keys::ClaimKeys,
@@ -138,12 +138,43 @@ impl Frontier {
         found.filter(|(info, _)| info.id == queue).context("the job no longer exists")
     }
 
-    /// A checkpoint of the cluster; an embedded crawl has none.
+    /// A checkpoint of the cluster, or of the embedded node.
     #[doc(hidden)]
     pub async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
         match self {
-            Self::Embedded(_) => Ok(None),
+            Self::Embedded(group) => {
+                let found = group.view(|reader, generation| {
+                    State::new(reader, group.number(), generation).checkpoint(name)
+                });
+                Ok(found.map_err(|_| SubmitError::Closed)?.map(|checkpoint| checkpoint.value))
+            }
             Self::Cluster(shared) => shared.with_retries(true, || shared.node.checkpoint(name)).await,
+        }
+    }
+
+    /// Writes or removes a checkpoint if it has this `version`, which is 0 for none. Otherwise returns its version.
+    pub(crate) async fn swap_checkpoint(
+        &self,
+        name: &str,
+        version: u64,
+        value: Option<Bytes>,
+    ) -> Result<Option<u64>, SubmitError> {
+        let set = Command::SetCheckpoint {
+            name: name.to_owned(),
+            expect: Some(version),
+            value,
+            keep: 1,
+            guard: None,
+        };
+        let reply = match self {
+            Self::Embedded(group) => group.submit(set).await?,
+            Self::Cluster(shared) => {
+                shared.with_retries(true, || shared.node.submit(META, set.clone())).await?
+            }
+        };
+        match reply {
+            Reply::Checkpoint { written, version } => Ok((!written).then_some(version)),
+            _ => Err(SubmitError::Unknown),
         }
     }
 

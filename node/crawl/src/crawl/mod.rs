@@ -30,7 +30,11 @@ use dolomedes_raft::{embedded::Embedded, group::Group};
 use dolomedes_sink::{sink::WarcOptions, totals::Totals};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::fetch::{login::may_sign_in, request::JOB as SITE_COOKIES};
+pub(crate) use self::fetch::{
+    attempts::{Attempts, Withheld},
+    login::may_sign_in,
+    request::JOB as SITE_COOKIES,
+};
 use self::{commit::finisher::Finisher, driver::Driver, fetch::visit::Visitor};
 pub use self::{
     error_code::{ErrorCode, NotRequested},
@@ -262,6 +266,13 @@ async fn work_on(
     let mut requester = requester.with_seeds(&seeds, &attached.spec.seeds).for_job(&dirs.job);
     let (listener, job) = (watch.clone(), dirs.job.clone());
     requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
+    let store = fetch::attempts::Store {
+        frontier: frontier.clone(),
+        job: dirs.job.clone(),
+        salt: attached.spec.hash_seed,
+        retries: config.retry_failed,
+    };
+    requester.attempts = Attempts::new(clock, Some(store));
     let mut attached = attached;
     attached.spec.seeds.extend(roots);
     let options_hash = fetch::visit::options_hash(config, &attached.spec.seeds);
@@ -271,6 +282,12 @@ async fn work_on(
     let end = if already_finished {
         Ok(End::Finished)
     } else {
+        if rules.actions.is_some() {
+            requester.credentials.has_others = true;
+            if !config.output.quiet || !embedded {
+                watch.announce(&dirs.job, clock.now_ms(), fetch::actions::ADVICE.to_owned());
+            }
+        }
         let (identity, has_rounds) = (requester.identity, rules.has_rounds);
         let visitor = Visitor {
             requester,

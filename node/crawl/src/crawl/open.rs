@@ -1,7 +1,12 @@
 //! Opens a job's spool and sinks, and recovers the records that an earlier run left undecided. An embedded crawl also
 //! creates or reconfigures its queue here.
 
-use std::{collections::HashSet, path::{Path, PathBuf}, sync::Arc, time::Duration};
+use std::{
+    collections::HashSet,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -15,8 +20,8 @@ use dolomedes_raft::{
 use dolomedes_sink::{
     items::RuleVersion,
     sink::{
-        CommittedOffsets, Downloads, JsonLines, Lines, LinesFile, Origin, Outputs, Sink, SinkError, SkipLog, Warc,
-        WarcOptions,
+        CommittedOffsets, Downloads, JsonLines, Lines, LinesFile, Origin, Outputs, Sink, SinkError, SkipLog,
+        Warc, WarcOptions,
     },
     totals::Class,
 };

@@ -21,6 +21,8 @@ pub use futures_util::future::BoxFuture;
 use http::{HeaderName, HeaderValue};
 use url::Url;
 
+use crate::crawl::{Attempts, Withheld};
+
 /// One step of the chain.
 pub trait Middleware: Send + Sync + 'static {
     /// Handles a request. It may change the call, run `next` any number of times, and change the reply.
@@ -49,6 +51,8 @@ pub struct Call<'a> {
     pub(crate) is_anonymous: bool,
     /// The host's politeness delay, for a step that sends several requests to it.
     pub(crate) pause: Duration,
+    /// The round of the visit, if the response becomes a record of a crawl.
+    pub(crate) round: Option<u64>,
 }
 
 impl Call<'_> {
@@ -58,6 +62,7 @@ impl Call<'_> {
             request,
             body: bytes::Bytes::new(),
             pause: Duration::ZERO,
+            round: None,
             referrer: None,
             is_robots: false,
             proxy: None,
@@ -65,6 +70,18 @@ impl Call<'_> {
             is_mirrored: false,
             is_anonymous: false,
         }
+    }
+
+    /// A GET of another URL on behalf of this call. Another origin gets none of its secret headers.
+    pub(crate) fn sibling(&self, url: Url) -> Self {
+        let is_own = url.origin() == self.request.url.origin();
+        let mut request = Request { deadlines: self.request.deadlines, ..Request::get(url) };
+        for (name, value) in &self.request.headers {
+            if name != http::header::CONTENT_TYPE && (is_own || !value.is_sensitive()) {
+                request.headers.append(name, value.clone());
+            }
+        }
+        Self { request, body: bytes::Bytes::new(), referrer: None, round: None, ..self.clone() }
     }
 
     /// Adds the method, headers and body that a rule has built.
@@ -84,6 +101,15 @@ impl Call<'_> {
     }
 }
 
+/// Why a login gives no access to a page.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LoginFailure {
+    /// The site does not accept the login.
+    Refused,
+    /// The session works, but not for this page.
+    Forbidden,
+}
+
 /// The result of a call.
 #[non_exhaustive]
 pub struct Reply {
@@ -95,7 +121,7 @@ pub struct Reply {
     pub extra_delay: Duration,
     pub(crate) cookies_changed: bool,
     /// The failure is that of a login, which another attempt would only repeat.
-    pub(crate) login_failed: bool,
+    pub(crate) login_failure: Option<LoginFailure>,
     /// An earlier response to this call showed that the session had ended.
     pub(crate) was_bounced: bool,
 }
@@ -108,7 +134,7 @@ impl Reply {
             source: None,
             extra_delay: Duration::ZERO,
             cookies_changed: false,
-            login_failed: false,
+            login_failure: None,
             was_bounced: false,
         }
     }
@@ -116,6 +142,32 @@ impl Reply {
     /// A failure without a request. The kind decides whether the URL is retried.
     pub fn unsent(kind: FailureKind, message: String) -> Self {
         Self::new(Err(FetchFailure { kind, message, timings: Timings::default() }))
+    }
+
+    pub(crate) fn failed_login(failure: LoginFailure, message: String) -> Self {
+        Self { login_failure: Some(failure), ..Self::unsent(FailureKind::InvalidRequest, message) }
+    }
+
+    /// The reply to a request whose password was not sent to `place`.
+    pub(crate) fn withheld(place: &str, cause: &Withheld) -> Self {
+        match cause {
+            Withheld::Paused(_) => Self::failed_login(
+                LoginFailure::Refused,
+                format!("cannot log in at {place}: {cause}; check it"),
+            ),
+            Withheld::Unknown(_) => Self::unsent(FailureKind::Reset, cause.to_string()),
+        }
+    }
+
+    pub(crate) fn status(&self) -> Option<u16> {
+        self.result.as_ref().ok().map(|response| response.status.as_u16())
+    }
+
+    /// Gives back the memory permit of a large body, which the requests that follow may need.
+    pub(crate) fn release_room(&mut self) {
+        if let Ok(response) = &mut self.result {
+            response.room = None;
+        }
     }
 
     /// The time from the request to the response headers, or to the failure.
@@ -130,6 +182,13 @@ impl Reply {
 pub(crate) trait Transport: Sync {
     fn send<'a>(&'a self, call: Call<'a>) -> BoxFuture<'a, Reply>;
     fn announce(&self, text: String);
+    /// Whether `url` must get no credentials, because it is not encrypted. The user is then told.
+    fn withholds_from(&self, _url: &Url) -> bool {
+        false
+    }
+    fn attempts(&self) -> Option<&Attempts> {
+        None
+    }
     fn cookies(&self) -> Option<&CookieJar> {
         None
     }
@@ -175,6 +234,8 @@ pub struct Chain {
     steps: Vec<Step>,
     /// Whether a built-in step sends a login, a token or cookies.
     pub(crate) has_credentials: bool,
+    /// The host patterns of those steps, and the origins of their login pages.
+    pub(crate) named_hosts: Vec<String>,
 }
 
 impl Chain {

@@ -222,8 +222,12 @@ impl Step {
             !hosts.is_empty() || !headers.values().any(HeaderValue::is_sensitive),
             "its credentials would go to every site; name their recipients with `hosts`"
         );
-        chain.has_credentials |= headers.values().any(HeaderValue::is_sensitive)
-            || self.0.keys().any(|key| key.starts_with("cookies-"));
+        if headers.values().any(HeaderValue::is_sensitive)
+            || self.0.keys().any(|key| key.starts_with("cookies-") || key == "login")
+        {
+            chain.has_credentials = true;
+            chain.named_hosts.extend_from_slice(&hosts);
+        }
         if !headers.is_empty() {
             chain.push_for(&hosts, SetHeaders(headers));
         }
@@ -241,7 +245,7 @@ impl Step {
         if let Some(settings) = self.0.get("login") {
             ensure!(!hosts.is_empty(), "the login would be tried on every site; name its sites with `hosts`");
             let settings = login::Settings::parse(settings).context("in `login`")?;
-            chain.has_credentials = true;
+            chain.named_hosts.extend(Url::parse(&settings.url).map(|url| url.origin().ascii_serialization()));
             chain.push_for(&hosts, Login::new(settings, hosts.clone()));
         }
         if self.0.contains_key("random-delay") {

@@ -4,6 +4,7 @@
 //! [`content_type`] classifies the body, [`charset`] decodes it, [`links`] scans it with the [`tokenizer`], and
 //! [`resolve`] makes the links absolute.
 
+pub mod action_links;
 pub mod char_ref;
 pub mod charset;
 pub mod content_type;

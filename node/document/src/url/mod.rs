@@ -1,5 +1,6 @@
 //! URL handling: canonical form, fingerprint, host key and scope. Pure.
 
+pub mod action;
 pub mod canonical;
 pub mod fingerprint;
 pub mod host_key;

@@ -12,6 +12,7 @@ use url::{Url, form_urlencoded};
 use xxhash_rust::xxh3::xxh3_128;
 
 use self::paginate::Paging;
+use crate::secrets;
 
 /// The limits keep a request within a frontier message.
 pub(super) const MAX_BODY: usize = 32 << 10;
@@ -48,6 +49,9 @@ pub struct Request {
     /// The start of the redirects that led here, which is what a listing's next request is made from.
     #[prost(message, optional, tag = "9")]
     pub first: Option<First>,
+    /// Set if a rule has built a URL that looks like an action, so that a crawl with credentials requests it all the same.
+    #[prost(bool, tag = "10")]
+    pub is_deliberate: bool,
 }
 
 /// A request before its redirects.
@@ -82,6 +86,8 @@ pub struct Planned {
     pub priority: Option<u8>,
     /// The default for a plain link.
     pub request: Request,
+    /// Whether the URL is a link that a selector found, and not one that the rule built.
+    pub is_link: bool,
 }
 
 impl Planned {
@@ -201,13 +207,15 @@ impl Request {
         next
     }
 
-    /// For the page's record.
+    /// For the page's record, without passwords.
     pub fn record(&self) -> RequestRecord {
+        let mut carried = self.carried();
+        secrets::mask_fields(&mut carried);
         RequestRecord {
             method: self.method_name().to_owned(),
-            body: self.body.clone(),
+            body: self.body.as_deref().and_then(secrets::mask_body).or_else(|| self.body.clone()),
             rule: self.rules.clone(),
-            carried: self.carried(),
+            carried,
             id: self.identity(),
             download: self.download.is_some(),
             repeats: None,

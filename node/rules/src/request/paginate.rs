@@ -116,7 +116,7 @@ impl Paginate {
                 let url =
                     template.render(&Context { variables: context.variables.with(&page), ..*context })?;
                 let url = url.ok_or("the URL of the next page is missing")?;
-                Planned { url, priority: None, request: Request::clone(request) }
+                Planned { url, priority: None, request: Request::clone(request), is_link: false }
             }
         };
         let first = if state.count == 0 { hashes.clone() } else { state.first };

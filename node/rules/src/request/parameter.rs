@@ -48,7 +48,7 @@ impl Parameter {
 
     /// The same request with another value.
     pub(crate) fn set(&self, url: &Url, request: &Request, value: Value) -> Result<Planned, String> {
-        let mut next = Planned { url: url.clone(), priority: None, request: request.clone() };
+        let mut next = Planned { url: url.clone(), priority: None, request: request.clone(), is_link: false };
         next.request.paging = None;
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         match self.body(url, request) {

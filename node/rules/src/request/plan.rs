@@ -169,7 +169,7 @@ impl Plan {
             return Err("the request's body is larger than 32 KiB".into());
         }
         let url = crawlable(url).ok_or("the request's URL is not an http or https URL of at most 8 KiB")?;
-        Ok(Planned { url, priority: self.priority, request })
+        Ok(Planned { url, priority: self.priority, request, is_link: false })
     }
 
     fn fields(&self, form: Option<Form>, context: &Context<'_>, room: &Budget) -> Result<String, String> {

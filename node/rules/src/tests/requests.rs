@@ -22,6 +22,7 @@ fn requests(keys: &str, body: &str) -> String {
     let rules = RuleSet::parse(&format!("start: http://a.test/d/\nrules: [{{name: r, {keys}}}]")).unwrap();
     let Results { extraction, requests, .. } = respond(&rules, &rules.start().next().unwrap(), body);
     let plain = extraction.follow.into_iter().map(|it| Planned {
+        is_link: true,
         url: it.url,
         priority: None,
         request: Request::default(),

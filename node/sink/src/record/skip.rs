@@ -27,6 +27,8 @@ pub enum SkipReason {
     AssetsHost,
     /// It would probably end the crawl's session.
     Logout,
+    /// It would probably change something on the site.
+    Action,
     /// The rules follow only their own links.
     FollowOnly,
     /// The URL is over the length limit.
@@ -75,6 +77,11 @@ impl SkipReason {
                 "it would probably end the crawl's login",
                 "pass --follow-logout, and refresh the crawl",
             ],
+            Self::Action => [
+                "action",
+                "it looks like an action, which could change the site under the crawl's login",
+                "if it only reads, pass a --follow-action that matches it, and refresh the crawl",
+            ],
             Self::FollowOnly => [
                 "follow_only",
                 "the rules have `follow-only`, and no `follow` selects the link",
@@ -108,7 +115,7 @@ pub struct SkippedLink<'a> {
     pub url: Cow<'a, str>,
     /// Why it was not followed.
     pub reason: SkipReason,
-    /// The pattern of a trap, or where `nofollow` stands.
+    /// The pattern of a trap or an action, or where `nofollow` stands.
     pub detail: Option<Cow<'a, str>>,
     /// The page with the link.
     pub referrer: Cow<'a, str>,

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use super::{Catalog, CommittedOffsets, Ledger, Result, batch::stream_tag, files_below, offset::Offset, warc};
+use super::{
+    Catalog, CommittedOffsets, Ledger, Result, batch::stream_tag, files_below, offset::Offset, warc,
+};
 
 /// Does nothing if `out` has a ledger. The caller holds its lock.
 pub(super) fn adopt_files(offsets: &CommittedOffsets, out: &Path) -> Result<()> {

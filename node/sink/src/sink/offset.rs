@@ -108,7 +108,10 @@ impl Offset {
             let first = name
                 .rsplit_once(&tag)
                 .and_then(|(_, rest)| rest.split(['-', '.']).next()?.parse::<u64>().ok());
-            if name.ends_with(suffix) && first.is_some_and(|first| first > self.state.committed) && ledger.remove(name)? {
+            if name.ends_with(suffix)
+                && first.is_some_and(|first| first > self.state.committed)
+                && ledger.remove(name)?
+            {
                 tracing::info!(file = name, "removed a file past the committed offset");
             }
         }

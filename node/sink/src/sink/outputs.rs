@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Catalog, CommittedOffsets, Delivery, DeliveryHandle, DeliveryOptions, Progress, Sink, SinkSettings,
     batch::Stream,
-    check, output,
+    check,
     offset::{Offset, State},
-    owner,
+    output, owner,
     pipeline::Pipeline,
     progress::SinkProgress,
     spec::Spec,

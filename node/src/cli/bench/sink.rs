@@ -31,7 +31,7 @@ pub(super) async fn run(SinkBench { sink, rows, json }: SinkBench) -> anyhow::Re
         Ok(json!({"rows": rows, "seconds": seconds, "rows_per_second": (rows as f64 / seconds) as u64}))
     };
     #[expect(clippy::disallowed_methods, reason = "the directory created above")]
-let tidy =
+    let tidy =
         async { std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove `{}`", dir.display())) };
     let describe =
         |result: &Value| format!("{} rows, {} per second", result["rows"], result["rows_per_second"]);

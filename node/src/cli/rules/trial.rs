@@ -65,8 +65,12 @@ pub(super) async fn apply(input: Input, version: &Arc<RuleVersion>, seen: &mut H
 /// Plain links too.
 pub(super) fn requests(output: &Output) -> Vec<Planned> {
     let plain = output.rest.follow.iter();
-    let plain =
-        plain.map(|it| Planned { url: it.url.clone(), priority: it.priority, request: Request::default() });
+    let plain = plain.map(|it| Planned {
+        url: it.url.clone(),
+        priority: it.priority,
+        request: Request::default(),
+        is_link: true,
+    });
     output.requests.iter().cloned().chain(plain).collect()
 }
 

@@ -23,7 +23,7 @@ fn site() -> Site {
 fn a_crawl_sends_credentials_to_seeds_and_named_hosts_only() {
     let site = site();
     let done = crawl(&site, [site.url("me:hunter2@a.test", "/")], |job| {
-        job.set("--scope", "any").set("--credentials-host", "named.test").flag("--warc");
+        job.set("--scope", "any").set("--credentials-host", site.url("named.test", "/")).flag("--warc");
         job.add("--header", "Cookie: s=hunter2").add("--header", "X-Api-Key: hunter2");
     });
     let all = r#"got ["authorization", "cookie", "x-api-key"]"#;

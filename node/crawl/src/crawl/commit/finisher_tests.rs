@@ -38,7 +38,7 @@ async fn a_refused_completion_ends_the_wait_for_a_full_spool() {
         ..CrawlOptions::default()
     })
     .unwrap();
-    let node = open::embedded(&config, clock).await.unwrap();
+    let node = open::embedded(&config, &Default::default(), clock).await.unwrap();
     let frontier = Frontier::Embedded(node.group());
     let dirs = JobDirs {
         job: open::JOB.into(),

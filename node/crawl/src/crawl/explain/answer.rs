@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use dolomedes_raft::{command::QueueState, machine::read::Place};
-use dolomedes_sink::record::SkippedLink;
+use dolomedes_sink::record::{SkipReason, SkippedLink};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -146,6 +146,9 @@ fn recorded(facts: &Facts, record: &Value, runner: Runner<'_>) -> Verdict {
             "it matches an --exclude that was added after it was queued",
             "remove that --exclude with `job update`, and refresh the job",
         ),
+        Some("action") => {
+            Verdict::new(State::Skipped, "action", SkipReason::Action.cause(), SkipReason::Action.remedy())
+        }
         Some("unlinked") => {
             Verdict::new(State::Skipped, "unlinked", "no redirect leads to it any more", "add it as a seed")
         }

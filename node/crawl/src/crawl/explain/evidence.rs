@@ -7,12 +7,11 @@ use std::{
 };
 
 use anyhow::Context as _;
-use dolomedes_sink::{
-    record::{SkipReason, SkippedLink},
-    sink::SkipLog,
-};
+use dolomedes_sink::{record::SkippedLink, sink::SkipLog};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use crate::crawl::fetch::actions;
 
 pub(super) const RECORDS: &str = "pages.jsonl";
 
@@ -37,12 +36,14 @@ impl Evidence {
                 found.add_record(record.into());
             }
         })?;
-        // A logout link is stored without its query.
+        // An action is stored without its tokens.
+        let parsed = url::Url::parse(url).ok();
         let bare = url.split('?').next().unwrap_or_default();
         each_line(&SkipLog::path(sinks), bare, "?", |line| {
             let skip = serde_json::from_slice::<SkippedLink<'static>>(line).ok();
             let wanted = |skip: &SkippedLink<'_>| {
-                skip.url == if skip.reason == SkipReason::Logout { bare } else { url }
+                skip.url == url
+                    || parsed.as_ref().is_some_and(|url| skip.url == actions::shown(url, skip.reason))
             };
             skip.filter(wanted).into_iter().for_each(|skip| found.add_skip(skip));
         })?;

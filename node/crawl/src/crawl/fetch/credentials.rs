@@ -2,11 +2,33 @@
 
 use std::collections::{HashMap, HashSet};
 
-use dolomedes_document::url::{CanonicalRules, canonicalize, host_key};
-use dolomedes_options::host_pattern::matches;
+use dolomedes_document::url::{CanonicalRules, canonicalize, host_key, registrable_domain};
+use dolomedes_options::{
+    host_pattern::{is_plain_http, matches},
+    redact,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::percent_decode_str;
 use url::Url;
+
+use crate::config::{CrawlConfig, NetworkConfig};
+
+/// Whether the user has given a login, a token, cookies or a client certificate, in any way.
+pub(crate) fn are_in_crawl(config: &CrawlConfig) -> bool {
+    let mut seeds = config.job.seeds.iter().flat_map(|seed| Url::parse(seed));
+    let rules = config.extract.rules.as_deref().and_then(|text| serde_saphyr::from_str(text).ok());
+    are_in_options(&config.network)
+        || seeds.any(|seed| redact::has_credentials(&seed))
+        || rules.as_ref().is_some_and(dolomedes_rules::secrets::are_in_rules)
+}
+
+fn are_in_options(network: &NetworkConfig) -> bool {
+    let is_for_site =
+        |name: &str| redact::is_credential(name) && !name.eq_ignore_ascii_case("proxy-authorization");
+    network.headers.iter().any(|(name, _)| is_for_site(name))
+        || network.middleware.has_credentials
+        || network.transport.identity.is_some()
+}
 
 /// The user's credentials and their recipients.
 #[derive(Default, Clone)]
@@ -20,11 +42,48 @@ pub(crate) struct Credentials {
     logins: HashMap<String, HeaderValue>,
     /// Plain HTTP requests go to a proxy, which consumes `Proxy-Authorization`.
     http_proxy: bool,
+    /// The host patterns that name an `http://` address.
+    plain_hosts: Vec<String>,
+    /// The sites of the seeds, and whether one of their seeds has https.
+    sites: HashMap<String, bool>,
+    /// Whether there are credentials that this does not hold.
+    pub has_others: bool,
 }
 
 impl Credentials {
-    pub(crate) fn new(named: Vec<String>, http_proxy: bool) -> Self {
-        Self { named, http_proxy, ..Self::default() }
+    pub(crate) fn new(config: &NetworkConfig) -> Self {
+        let named = config.credentials_hosts.clone();
+        let hosts = named.iter().chain(&config.middleware.named_hosts);
+        Self {
+            plain_hosts: hosts.filter(|pattern| is_plain_http(pattern)).cloned().collect(),
+            named,
+            http_proxy: config.proxy.as_ref().is_some_and(|proxy| proxy.scheme().starts_with("http")),
+            has_others: are_in_options(config),
+            ..Self::default()
+        }
+    }
+
+    /// Whether any site gets credentials.
+    pub(crate) fn exist(&self) -> bool {
+        self.has_others
+            || !self.logins.is_empty()
+            || self.headers.keys().any(|name| name != header::PROXY_AUTHORIZATION)
+    }
+
+    /// Whether credentials would travel unencrypted to an address that the user has not named with `http://`.
+    pub(crate) fn would_leak(&self, url: &Url) -> bool {
+        if url.scheme() != "http" || !self.exist() {
+            return false;
+        }
+        let origin = host_key(url);
+        !(self.origins.contains(origin.as_ref())
+            || self.logins.contains_key(origin.as_ref())
+            || self.plain_hosts.iter().any(|pattern| matches(pattern, url)))
+    }
+
+    /// The same for cookies. They belong to a whole site, so it is enough that all its seeds have `http://`.
+    pub(crate) fn would_leak_cookies(&self, url: &Url) -> bool {
+        self.would_leak(url) && self.sites.get(site(url)) != Some(&false)
     }
 
     pub(crate) fn add_header(&mut self, name: HeaderName, mut value: HeaderValue) {
@@ -35,6 +94,7 @@ impl Credentials {
     /// Sends the credential headers, and the seed's own login if it has one, to the seed's origin.
     pub(crate) fn add_seed(&mut self, seed: &Url) {
         self.origins.extend(origins(seed));
+        *self.sites.entry(site(seed).to_owned()).or_default() |= seed.scheme() == "https";
         self.add_login(seed);
     }
 
@@ -90,6 +150,10 @@ impl Credentials {
     }
 }
 
+fn site(url: &Url) -> &str {
+    registrable_domain(url).or(url.host_str()).unwrap_or_default()
+}
+
 /// The seed's origin and, on the default port, its upgrade to https.
 fn origins(seed: &Url) -> Vec<String> {
     let Ok(seed) = canonicalize(seed.clone(), &CanonicalRules::default()) else { return Vec::new() };
@@ -118,7 +182,7 @@ mod tests {
     #[test]
     fn credentials_go_to_seed_origins_and_named_hosts() {
         let named = ["api.test", "*.cdn.test", "port.test:81", "https://tls.test"];
-        let mut credentials = Credentials::new(named.map(String::from).into(), false);
+        let mut credentials = Credentials { named: named.map(String::from).into(), ..Credentials::default() };
         credentials.add_header(header::AUTHORIZATION, HeaderValue::from_static("token"));
         for seed in ["http://a.test/x", "https://b.test/", "http://me:p%40ss@c.test:8080/"] {
             credentials.add_seed(&seed.parse().unwrap());
@@ -153,7 +217,8 @@ mod tests {
         for (url, http_proxy, sent) in
             [("http://a.test", true, true), ("https://a.test", true, false), ("http://a.test", false, false)]
         {
-            let (mut credentials, url) = (Credentials::new(Vec::new(), http_proxy), url.parse().unwrap());
+            let (mut credentials, url) =
+                (Credentials { http_proxy, ..Credentials::default() }, url.parse().unwrap());
             credentials.add_header(header::PROXY_AUTHORIZATION, HeaderValue::from_static("secret"));
             credentials.add_seed(&url);
             assert_eq!(!credentials.headers(&url).is_empty(), sent, "{url}");

@@ -1,4 +1,4 @@
-//! Recognises the URLs that end a login or ask for one. A core.
+//! Recognises the URLs that ask for a login. A core.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -6,18 +6,6 @@ use url::{Position, Url};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Without `-` and `_`.
-const LOGOUT: [&str; 10] = [
-    "logout",
-    "logoff",
-    "signout",
-    "signoff",
-    "abmelden",
-    "ausloggen",
-    "deconnexion",
-    "cerrarsesion",
-    "uitloggen",
-    "dologout",
-];
 const SIGN_IN: [&str; 9] =
     ["login", "logon", "signin", "signon", "wplogin", "authorize", "anmelden", "connexion", "inloggen"];
 /// Redirects to one sign-in page that lead to a warning.
@@ -35,17 +23,6 @@ fn name(url: &Url) -> &str {
     segment.split(['.', ';']).next().unwrap_or_default()
 }
 
-/// Whether the last path segment, a parameter's name, or the value of one that names an action says so.
-pub(crate) fn is_logout(url: &Url) -> bool {
-    let in_query = |parameter: &str| {
-        let (key, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-        is_one_of(&LOGOUT, key)
-            || is_one_of(&["action", "do", "mode", "op", "task", "cmd", "route"], key)
-                && value.split(['/', '.']).any(|it| is_one_of(&LOGOUT, it))
-    };
-    is_one_of(&LOGOUT, name(url)) || url.query().is_some_and(|query| query.split('&').any(in_query))
-}
-
 /// Whether a redirect from `source` may lead to a login: by a segment of its path, or because it takes `source` along.
 pub(crate) fn may_sign_in(target: &Url, source: &Url) -> bool {
     let is_step = |name: &str| {
@@ -54,12 +31,6 @@ pub(crate) fn may_sign_in(target: &Url, source: &Url) -> bool {
     };
     let is_source = |value: &str| value == source.as_str() || value == &source[Position::BeforePath..];
     target.path().split(['/', '.']).any(is_step) || target.query_pairs().any(|(_, value)| is_source(&value))
-}
-
-/// The warning for a skipped logout URL. It hides the query, which often holds a token.
-pub(crate) fn skipped(url: &Url) -> String {
-    let (page, query) = (&url[..Position::AfterPath], if url.query().is_some() { "?…" } else { "" });
-    format!("the logout link {page}{query} is skipped to keep the login; --follow-logout follows it")
 }
 
 /// Counts the redirects to the sign-in page that was last redirected to.
@@ -76,28 +47,5 @@ impl SignIns {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *last = (page, if last.0 == page { last.1.saturating_add(1) } else { 1 });
         last.1 >= REDIRECTS
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn logout_links_are_told_from_pages_about_them() {
-        let is = |path: &str| is_logout(&format!("http://a.test{path}").parse().unwrap());
-        for path in [
-            "/logout",
-            "/u/Sign_Out/",
-            "/log-off.aspx?x=1",
-            "/wp-login.php?action=logout&n=1",
-            "/?logout",
-            "/?route=account/logout",
-        ] {
-            assert!(is(path), "{path}");
-        }
-        for path in ["/", "/help/how-to-logout", "/logout/faq", "/search?q=logout", "/blogout"] {
-            assert!(!is(path), "{path}");
-        }
     }
 }

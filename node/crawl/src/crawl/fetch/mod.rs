@@ -1,5 +1,8 @@
 //! Stage 2: sends requests and classifies the responses.
 
+pub(super) mod actions;
+pub(super) mod attempts;
+mod basic_auth;
 pub(super) mod cause;
 pub(super) mod challenge;
 pub(super) mod classify;

@@ -24,6 +24,16 @@ pub(crate) enum Hop {
     TooMany,
 }
 
+impl Hop {
+    /// Its target as a record shows it.
+    pub(crate) fn shown(&self, target: &Url) -> String {
+        match self {
+            Self::Skipped(reason) => super::actions::shown(target, *reason),
+            _ => target.to_string(),
+        }
+    }
+}
+
 /// Decides on a redirect with `status` from `source` to `target`, and returns the URL of the next hop. `has_cookies`: cookies may make
 /// a URL that the chain has already requested respond differently.
 pub(crate) fn next_hop(
@@ -81,14 +91,18 @@ pub(crate) fn next_hop(
             };
             return Ok((url, Hop::Skipped(reason)));
         }
-        0 if rules.skips_logout && super::login::is_logout(&url) => {
-            return Ok((url, Hop::Skipped(SkipReason::Logout)));
-        }
         0 if has_own_key => identify(&url),
         0 => key_of_repeat(),
         1..MAX_VISITS if has_cookies => key_of_repeat(),
         _ => return Ok((url, Hop::Loop)),
     };
+    // The user has asked for a download, and for a URL that only moves to https or gains a slash.
+    let is_same_page = url.path().trim_end_matches('/') == source.url.path().trim_end_matches('/')
+        && url.query() == source.url.query();
+    let is_wanted = is_same_page || request.download.is_some();
+    if let Some(reason) = rules.action(written.as_ref().unwrap_or(&url)).filter(|_| !is_wanted) {
+        return Ok((url, Hop::Skipped(reason)));
+    }
     if via.len() > MAX_HOPS {
         return Ok((url, Hop::TooMany));
     }

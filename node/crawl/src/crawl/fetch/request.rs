@@ -1,7 +1,11 @@
 //! Sends a crawl's requests: sets up the fetcher, handles cookies, and fetches robots.txt through its
 //! redirects. [`super::classify`] interprets the responses.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::HashSet,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use anyhow::Context as _;
 use dolomedes_netproto::fetch::{
@@ -13,6 +17,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use url::Url;
 
 use super::{
+    attempts::Attempts,
+    basic_auth::Accounts,
     cause::Cause,
     classify,
     credentials::Credentials,
@@ -32,6 +38,7 @@ use crate::{
 
 /// Sites whose cookies are kept at the same time.
 const COOKIE_SITES: usize = 10_000;
+const MAX_REPORTED_ORIGINS: usize = 50;
 /// The window over which a body's minimum rate is measured.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 
@@ -47,6 +54,10 @@ pub struct Requester {
     keep_wire: bool,
     pub(crate) cookies: CookieJar,
     pub(crate) credentials: Credentials,
+    pub(crate) attempts: Attempts,
+    pub(super) accounts: Accounts,
+    /// The origins that credentials were withheld from.
+    withheld_from: Mutex<HashSet<String>>,
     /// The user's headers ask for a 304, or for a 206.
     conditional: bool,
     ranged: bool,
@@ -67,8 +78,7 @@ impl Requester {
         clock: Clock,
     ) -> anyhow::Result<Self> {
         let mut headers = HeaderMap::new();
-        let http_proxy = config.proxy.as_ref().is_some_and(|proxy| proxy.scheme().starts_with("http"));
-        let mut credentials = Credentials::new(config.credentials_hosts.clone(), http_proxy);
+        let mut credentials = Credentials::new(config);
         for (name, value) in &config.headers {
             let (name, value) =
                 (HeaderName::try_from(name.as_str())?, HeaderValue::try_from(value.as_str())?);
@@ -138,6 +148,9 @@ impl Requester {
             keep_wire,
             cookies: CookieJar::new(COOKIE_SITES),
             credentials,
+            attempts: Attempts::new(clock, None),
+            accounts: Accounts::default(),
+            withheld_from: Mutex::default(),
             conditional,
             ranged,
             robots: RobotsPolicy {
@@ -167,8 +180,27 @@ impl Requester {
             announce: Box::new(|text| tracing::warn!("{text}")),
             cookies: CookieJar::new(COOKIE_SITES),
             credentials: self.credentials.clone(),
+            attempts: Attempts::new(self.clock, None),
+            accounts: Accounts::default(),
+            withheld_from: Mutex::default(),
             robots: self.robots.clone(),
             ..*self
+        }
+    }
+
+    pub(crate) fn has_credentials(&self) -> bool {
+        self.credentials.exist()
+    }
+
+    /// Warns once for each origin that it gets no credentials.
+    pub(super) fn report_plain_http(&self, url: &Url) {
+        let origin = url.origin().ascii_serialization();
+        let mut reported = self.withheld_from.lock().unwrap_or_else(PoisonError::into_inner);
+        if reported.len() < MAX_REPORTED_ORIGINS && reported.insert(origin.clone()) {
+            (self.announce)(format!(
+                "warning: {origin} is not encrypted, so it gets no credentials; to send them anyway, name it with http:// \
+                 in a seed, in --credentials-host or in the middleware's `hosts`"
+            ));
         }
     }
 

@@ -5,6 +5,8 @@ mod changes;
 mod downloads;
 mod keys;
 mod listings;
+mod logins;
+mod masking;
 mod record;
 mod redirects;
 mod rendering;
@@ -159,6 +161,13 @@ impl Visitor {
                 ..Box::pin(self.release(self.retire(work, record))).await
             };
         }
+        if let Some(reason) = self.queued_action(work, &record) {
+            sent();
+            return Visited {
+                host: Some(FetchResult::Abandoned),
+                ..self.refuse_action(work, record, reason)
+            };
+        }
         if let Some(file) = self.known_file(work, &record).filter(|_| !record.tracking.is_links_only()) {
             sent();
             return Visited { host: Some(FetchResult::Abandoned), ..self.reuse_file(work, record, file) };
@@ -172,13 +181,14 @@ impl Visitor {
             let mut call = Call {
                 referrer: work.task.referrer_url(),
                 pause: record.tracking.pause(),
+                round: Some(record.tracking.round()),
                 ..self.requester.call(&requested, max_body).built(record.tracking.request())
             };
             call.request.conditional =
                 record.tracking.ask(self.context(work, self.extractor.current().as_deref()));
             let reply = self.requester.send(call, sent).await;
             let feedback = Some(self.requester.feedback(&work.url, &reply));
-            let Reply { result: exchange, source, cookies_changed, login_failed, was_bounced, .. } = reply;
+            let Reply { result: exchange, source, cookies_changed, login_failure, was_bounced, .. } = reply;
             record.optional.source = source.map(String::from);
             if was_bounced && !work.task.via.is_empty() {
                 let path = work.url.path();
@@ -188,9 +198,8 @@ impl Visitor {
                 );
                 self.watch.warn("logins", &self.job, self.clock.now_ms(), text);
             }
-            if login_failed {
-                self.watch.stats.error(&ErrorCode::Login.text());
-                let failed = self.fail(work, record, exchange, UrlOutcome::Failed, ErrorCode::Login);
+            if let Some(failure) = login_failure {
+                let failed = self.fail_login(work, record, exchange, failure);
                 return Visited { host: Some(FetchResult::Abandoned), feedback, ..failed };
             }
             let host = Some(classify::host_result(&exchange, SystemTime::now()));

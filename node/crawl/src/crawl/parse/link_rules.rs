@@ -13,7 +13,7 @@ use dolomedes_document::{
         scope::{OutReason, Scope, ScopeError, ScopeKind, SeedIndex, Verdict},
     },
 };
-use dolomedes_options::{host_pattern, redact};
+use dolomedes_options::host_pattern;
 use dolomedes_raft::{
     command::{NewMessage, rounds::Recurring},
     machine::limits::PAYLOAD_BYTES,
@@ -26,7 +26,7 @@ use crate::{
     config::{CrawlConfig, JobSpec},
     crawl::{
         commit::known::{self, KnownCache},
-        fetch::{hsts::Hsts, login},
+        fetch::{actions::ActionGuard, credentials, hsts::Hsts},
         schedule::scheduler::LeasedTask,
         task::{self, Details, Task, TaskKind},
     },
@@ -72,9 +72,8 @@ pub(crate) struct LinkRules {
     pub agent: String,
     /// Key of the fingerprint hash.
     pub hash_seed: u64,
-    /// Whether the user has given a login, token or cookies.
-    pub has_credentials: bool,
-    pub skips_logout: bool,
+    /// Present if the crawl has credentials.
+    pub actions: Option<ActionGuard>,
     /// Whether the frontier has rounds, and so reads [`Recurring`] payloads.
     pub has_rounds: bool,
     /// Whether a sitemap's `lastmod` makes a URL due.
@@ -134,16 +133,8 @@ impl LinkRules {
             (SkipReason::Include, !job.include.is_empty()),
             (SkipReason::Exclude, !job.exclude.is_empty()),
         ];
-        let has_credentials = config.network.headers.iter().any(|(name, _)| redact::is_credential(name))
-            || config.network.middleware.has_credentials
-            || job
-                .seeds
-                .iter()
-                .filter_map(|seed| Url::parse(seed).ok())
-                .any(|seed| redact::has_credentials(&seed));
         Ok(Self {
-            has_credentials,
-            skips_logout: has_credentials && !config.run.follow_logout,
+            actions: credentials::are_in_crawl(config).then(|| ActionGuard::new(config)),
             scope: scope_of(job, &canonical)?,
             canonical,
             scope_kind: job.scope,
@@ -171,6 +162,11 @@ impl LinkRules {
                 .collect(),
             logged: (!config.run.skipped).then(|| KnownCache::with_bytes(LOGGED_BYTES)),
         })
+    }
+
+    /// Why a discovered URL must not be requested under the crawl's login.
+    pub(crate) fn action(&self, url: &Url) -> Option<SkipReason> {
+        self.actions.as_ref()?.check(url)
     }
 
     /// The canonical form of a page's URL.
@@ -408,9 +404,6 @@ impl<'a> Source<'a> {
             }
             return Err(skipped);
         }
-        if rules.skips_logout && !is_asset && login::is_logout(&url) {
-            return Err(Some(SkipReason::Logout));
-        }
         Ok(rules.hsts.upgrade(url, self.now_ms))
     }
 
@@ -442,6 +435,9 @@ impl<'a> Source<'a> {
             return LinkVerdict::Known;
         }
         let written = (identity != as_written).then(|| Url::parse(link).ok()).flatten();
+        if let Some(reason) = rules.action(written.as_ref().unwrap_or(&url)) {
+            return LinkVerdict::Skipped(reason);
+        }
         let referrer = Some(Task::referrer_of(&self.task.url, self.root.as_ref()));
         let task = Task { kind, referrer, ..Task::page(url.as_str().to_owned(), depth) };
         let mut message = self.message(&url, written.as_ref(), &task, identity);

@@ -3,7 +3,7 @@
 
 mod sitemap;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use dolomedes_document::{
     scan::{
@@ -27,7 +27,7 @@ use super::{
 };
 use crate::crawl::{
     fetch::{
-        login,
+        actions,
         redirect::{self, Hop},
     },
     task::{Task, TaskKind},
@@ -101,6 +101,7 @@ pub(crate) fn parse_response(
             .chain(follow.requests.iter().map(|planned| planned.url.as_str()))
             .filter(|_| follow.only.is_some())
             .collect(),
+        marked_actions: HashMap::new(),
         source,
         rules,
         task,
@@ -184,6 +185,8 @@ struct LinkCollector<'a> {
     follow: RuleResults<'a>,
     /// With `follow-only`, the links that rules selected.
     followed_by_rules: HashSet<&'a str>,
+    /// The links whose markup shows an action.
+    marked_actions: HashMap<String, SkipReason>,
     source: &'a Source<'a>,
     rules: &'a LinkRules,
     task: &'a Task,
@@ -220,7 +223,7 @@ impl LinkCollector<'_> {
 
     /// A note that the user also gets as a warning.
     fn warn(&mut self, topic: &'static str, text: String) {
-        if self.warnings.len() < MAX_NOTES {
+        if self.warnings.len() < MAX_NOTES && self.warnings.iter().all(|(_, known)| *known != text) {
             self.note(|| text.clone());
             self.warnings.push((topic, text));
         }
@@ -294,6 +297,14 @@ impl LinkCollector<'_> {
             }
         }
         self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
+        if let Some(guard) = &self.rules.actions {
+            for url in
+                scan::action_links::find(&text.text, options.syntax).iter().filter_map(|it| absolute(it))
+            {
+                let link = url[..url::Position::AfterQuery].to_owned();
+                self.marked_actions.extend(guard.check_marked(&url).map(|reason| (link, reason)));
+            }
+        }
         self.rule_links();
         let (links, withheld) = (scan::resolve(&page, url, text.encoding), self.withheld());
         if links.counts.too_long > 0 {
@@ -379,6 +390,7 @@ impl LinkCollector<'_> {
             } else {
                 let is_next = self.follow.next_page.is_some_and(|next| next.is_same(planned));
                 let verdict = self.source.built(planned, is_next);
+                let verdict = if planned.is_link { self.unless_marked(link, verdict) } else { verdict };
                 if let (true, LinkVerdict::New(message)) = (is_next, &verdict) {
                     self.leads_to = self.leads_to.or(message.fingerprint);
                 }
@@ -460,7 +472,17 @@ impl LinkCollector<'_> {
         self.has_links = true;
         match withheld {
             Some(reason) => self.withhold(link, reason),
-            None => self.take(link, self.source.link(link, self.task.depth + 1, TaskKind::Page, None)),
+            None => {
+                let verdict = self.source.link(link, self.task.depth + 1, TaskKind::Page, None);
+                self.take(link, self.unless_marked(link, verdict));
+            }
+        }
+    }
+
+    fn unless_marked(&self, link: &str, verdict: LinkVerdict) -> LinkVerdict {
+        match (verdict, self.marked_actions.get(link)) {
+            (LinkVerdict::New(_), Some(reason)) => LinkVerdict::Skipped(*reason),
+            (verdict, _) => verdict,
         }
     }
 
@@ -495,9 +517,9 @@ impl LinkCollector<'_> {
                     format!("the assets on {host} are left out; --assets-host {host} fetches them"),
                 );
             }
-            SkipReason::Logout => {
+            SkipReason::Logout | SkipReason::Action => {
                 if let Ok(url) = dolomedes_document::url::canonical::parse(link, &self.rules.canonical) {
-                    self.warn("logins", login::skipped(&url));
+                    self.warn("actions", actions::warning(&url, reason));
                 }
             }
             _ => {}
@@ -524,6 +546,7 @@ impl LinkCollector<'_> {
                 Ok(next) => next,
                 Err(error) => return self.note(|| error.to_string()),
             };
+        let shown = hop.shown(&url);
         match hop {
             Hop::ToItself => {
                 self.reloads = true;
@@ -539,7 +562,7 @@ impl LinkCollector<'_> {
             Hop::Loop => self.note(|| "the refresh is not followed: redirect loop".into()),
             Hop::TooMany => self.note(|| "the refresh is not followed: too many redirects".into()),
         }
-        self.record.redirect_to = Some(url.into());
+        self.record.redirect_to = Some(shown);
     }
 
     /// `Link` headers (RFC 8288) of the relations that lead to pages.

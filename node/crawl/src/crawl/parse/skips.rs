@@ -1,8 +1,12 @@
 //! Collects the links of one response that are not followed. A core.
 
+use std::collections::BTreeMap;
+
+use dolomedes_document::url::action;
 use dolomedes_sink::record::{SkipCounts, SkipReason, SkippedLink};
 
 use super::link_rules::Source;
+use crate::crawl::fetch::actions;
 
 /// The maximum size of one response's lines. Further links are only counted.
 const MAX_BYTES: usize = 16 << 20;
@@ -16,21 +20,27 @@ pub(crate) struct Skips {
     pub lines: Vec<u8>,
     /// Whether lines were left out.
     pub is_cut: bool,
+    /// The skipped actions by pattern.
+    pub actions: BTreeMap<String, u64>,
 }
 
 impl Skips {
     /// Adds the absolute URL `link` on `source`.
     pub(crate) fn add(&mut self, source: &Source<'_>, link: &str, reason: SkipReason, detail: Option<&str>) {
         *self.counts.entry(reason).or_default() += 1;
+        let action = (reason == SkipReason::Action).then(|| source.rules.parse(link).ok()).flatten();
+        let pattern = action.as_ref().map(action::pattern);
+        if let Some(pattern) = &pattern {
+            *self.actions.entry(pattern.clone()).or_default() += 1;
+        }
+        let detail = pattern.as_deref().or(detail);
         self.is_cut = self.lines.len() >= MAX_BYTES;
         if self.is_cut || !source.rules.logs_skip(link, reason) {
             return;
         }
-        let mut url = source.rules.parse(link).ok();
-        // The query of a logout link often holds a token.
-        url.iter_mut().filter(|_| reason == SkipReason::Logout).for_each(|url| url.set_query(None));
         let start = || dolomedes_options::redact::url(&link[..link.floor_char_boundary(MAX_URL_BYTES)]);
-        let url = url.map_or_else(start, String::from).into();
+        let url =
+            source.rules.parse(link).map_or_else(|_| start(), |url| actions::shown(&url, reason)).into();
         let line = SkippedLink {
             url,
             reason,

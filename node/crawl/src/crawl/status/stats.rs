@@ -11,7 +11,7 @@ use std::{
 
 use dolomedes_sink::{items::Health, record::SkipCounts};
 
-/// Trap patterns counted one by one; further ones are summed up as `other`.
+/// Patterns of traps or actions counted one by one; further ones are summed up as `other`.
 const MAX_PATTERNS: usize = 1_000;
 
 /// Counts since the start of this process.
@@ -45,6 +45,7 @@ pub struct Stats {
     errors: Mutex<BTreeMap<String, u64>>,
     /// Links skipped as parts of traps, by URL pattern.
     skipped: Mutex<BTreeMap<String, u64>>,
+    actions: Mutex<BTreeMap<String, u64>>,
     skips: Mutex<SkipCounts>,
     changes: Mutex<BTreeMap<&'static str, u64>>,
     rule_health: Mutex<Health>,
@@ -81,6 +82,18 @@ impl Stats {
     /// Links skipped as parts of traps so far, by URL pattern.
     pub fn skipped(&self) -> BTreeMap<String, u64> {
         self.skipped.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn count_actions(&self, pattern: String, count: u64) {
+        let mut actions = self.actions.lock().unwrap_or_else(PoisonError::into_inner);
+        let fits = actions.len() < MAX_PATTERNS || actions.contains_key(&pattern);
+        *actions.entry(if fits { pattern } else { "other".to_owned() }).or_default() += count;
+    }
+
+    /// The links and requests skipped as actions so far, by URL pattern.
+    #[doc(hidden)]
+    pub fn actions(&self) -> BTreeMap<String, u64> {
+        self.actions.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn count_skips(&self, counts: &SkipCounts) {

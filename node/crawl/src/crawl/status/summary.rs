@@ -57,13 +57,20 @@ pub struct Summary {
     pub out: PathBuf,
 }
 
-/// Trap patterns listed in the text form.
+/// Patterns listed in the text form.
 const PATTERNS_SHOWN: usize = 10;
 
 /// The key in [`Summary::errors`] of a round that ended without a single page.
 pub(crate) const NOTHING_REACHED: &str = "nothing_reached";
+/// The key that counts the URLs which failed because the site refuses the login.
+pub(crate) const LOGIN_REFUSED: &str = "login_refused";
 
 impl Summary {
+    /// Whether this run lacks pages because a site has refused its login.
+    pub fn login_refused(&self) -> bool {
+        self.errors.contains_key(LOGIN_REFUSED)
+    }
+
     /// Whether the crawl, or its last round, ended without a single page because its seeds failed.
     pub fn no_seed_reached(&self) -> bool {
         self.end == End::Finished && self.pages == 0 && self.dead > 0
@@ -79,6 +86,8 @@ pub struct FullSummary<'a> {
     pub summary: &'a Summary,
     /// The links that this run skipped.
     pub skips: SkipCounts,
+    /// The links and requests that it skipped as actions, by URL pattern.
+    pub actions: BTreeMap<String, u64>,
     /// The pages of this run that seem to need rendering.
     pub shells: u64,
     /// The part of `dead` that only waits, because its host has used up its budget.
@@ -87,13 +96,13 @@ pub struct FullSummary<'a> {
 
 impl fmt::Display for FullSummary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.summary.write(f, &self.skips, self.shells, self.over_host_budget)
+        self.summary.write(f, &self.skips, &self.actions, self.shells, self.over_host_budget)
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &SkipCounts::new(), 0, 0)
+        self.write(f, &SkipCounts::new(), &BTreeMap::new(), 0, 0)
     }
 }
 
@@ -102,11 +111,15 @@ impl Summary {
         &self,
         f: &mut fmt::Formatter<'_>,
         skips: &SkipCounts,
+        actions: &BTreeMap<String, u64>,
         shells: u64,
         over_host_budget: u64,
     ) -> fmt::Result {
         let given_up = self.dead.saturating_sub(over_host_budget);
         let head = match (self.end, self.already_finished) {
+            _ if self.login_refused() => {
+                "failed: the login was refused; fix the cause and run again with --retry-failed"
+            }
             _ if self.no_seed_reached() => {
                 "failed: no seed could be reached; fix the cause and run the same command again"
             }
@@ -146,18 +159,15 @@ impl Summary {
         if !self.skipped.is_empty() {
             let links: u64 = self.skipped.values().sum();
             writeln!(f, "  links skipped as traps: {links} (--traps off --fresh follows them)")?;
-            let mut patterns: Vec<_> = self.skipped.iter().collect();
-            patterns.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-            for (pattern, count) in patterns.iter().take(PATTERNS_SHOWN) {
-                writeln!(f, "    {count} {pattern}")?;
-            }
-            if patterns.len() > PATTERNS_SHOWN {
-                writeln!(
-                    f,
-                    "    and {} more patterns; see `notes` in the records",
-                    patterns.len() - PATTERNS_SHOWN
-                )?;
-            }
+            write_patterns(f, &self.skipped)?;
+        }
+        if !actions.is_empty() {
+            let links: u64 = actions.values().sum();
+            writeln!(
+                f,
+                "  skipped as actions: {links} (--follow-action REGEX --refresh follows those that match)"
+            )?;
+            write_patterns(f, actions)?;
         }
         if shells > 0 {
             writeln!(
@@ -183,4 +193,16 @@ impl Summary {
         }
         write!(f, "  records: {}", self.out.join("pages.jsonl").display())
     }
+}
+
+fn write_patterns(f: &mut fmt::Formatter<'_>, counts: &BTreeMap<String, u64>) -> fmt::Result {
+    let mut patterns: Vec<_> = counts.iter().collect();
+    patterns.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+    for (pattern, count) in patterns.iter().take(PATTERNS_SHOWN) {
+        writeln!(f, "    {count} {pattern}")?;
+    }
+    if patterns.len() > PATTERNS_SHOWN {
+        writeln!(f, "    and {} more patterns; see `notes` in the records", patterns.len() - PATTERNS_SHOWN)?;
+    }
+    Ok(())
 }

@@ -3,52 +3,80 @@
 //! That a host is logged in is noted in its cookies, under a path that no request has. So the note is replicated and dropped
 //! together with the session, and the host's next node does not log in again.
 
+mod control;
+mod form;
 mod settings;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use dolomedes_document::scan::ContentType;
 use dolomedes_netproto::fetch::{FailureKind, Fetched, redirect};
-use dolomedes_options::host_pattern;
 use dolomedes_rules::Page;
 use dolomedes_sink::items::on_pool;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use lru::LruCache;
 use tokio::{
-    sync::Mutex,
+    sync::{Mutex, MutexGuard},
     time::{Instant, sleep, sleep_until},
 };
 use url::{Position, Url};
 
 pub(super) use self::settings::{Settings, inline_password, names_local_password};
-use super::{BoxFuture, Call, Middleware, Next, Reply};
+use self::{
+    control::{Check, ControlPage},
+    form::Failure,
+};
+use super::{BoxFuture, Call, LoginFailure, Middleware, Next, Reply};
 use crate::crawl::{SITE_COOKIES, may_sign_in};
 
 const MARKER_PATH: &str = "/.dolomedes-login";
-const MAX_REDIRECTS: usize = 10;
-/// How long a refused login is not tried again, so that the account is not locked.
-const REFUSAL_KEPT: Duration = Duration::from_secs(15 * 60);
-const LOCKS: usize = 64;
-const MAX_REFUSALS: usize = 256;
+/// How often a request starts again because another one has logged in.
+const MAX_TURNS: usize = 10;
+/// How long a host's refusal, and its needless logins, are remembered.
+const MEMORY: Duration = Duration::from_secs(15 * 60);
+/// Logins in that time that change nothing, on a host without a control page.
+const MAX_NEEDLESS_LOGINS: usize = 2;
+/// After this time without a request, a session may have ended unnoticed.
+const IDLE: Duration = Duration::from_secs(5 * 60);
+const MAX_ORIGINS: usize = 16_384;
 
-/// What is known of the origins that share a lock.
+/// What this process knows of one origin. Its lock is held during a login.
 #[derive(Default)]
-struct Origins {
+struct Origin {
     /// The cause and time of the last refusal.
-    refusals: HashMap<String, (String, Instant)>,
+    refusal: Option<(String, Instant)>,
     /// When the politeness delay ends after a request that waited here. The host scheduler knows only when that one was due.
-    delayed_until: HashMap<String, Instant>,
+    delayed_until: Option<Instant>,
+    control: Option<ControlPage>,
+    /// The page at which the last login ended, and the last one that was served. Either may be a control page.
+    landing: Option<Url>,
+    served: Option<Url>,
+    /// Whether a page has asked for a login right after one.
+    has_forbidden_pages: bool,
+    needless_logins: Vec<Instant>,
+    /// The round in which the session was last seen to work, and the time of the last request since.
+    verified: Option<(Option<u64>, Instant)>,
+    has_warned: bool,
 }
 
-impl Origins {
+impl Origin {
     /// Notes a request that is sent now, later than it was due.
-    fn delay(&mut self, origin: &str, pause: Duration) {
-        let now = Instant::now();
-        self.delayed_until.retain(|_, until| *until > now);
-        self.delayed_until.insert(origin.to_owned(), now + pause);
+    fn delay(&mut self, pause: Duration) {
+        self.delayed_until = Some(Instant::now() + pause);
     }
 
-    fn end_of_delay(&self, origin: &str) -> Option<Instant> {
-        self.delayed_until.get(origin).copied().filter(|until| *until > Instant::now())
+    fn verify(&mut self, call: &Call<'_>) {
+        self.verified = Some((call.round, Instant::now()));
+    }
+
+    fn is_verified(&self, call: &Call<'_>) -> bool {
+        self.verified.is_some_and(|(round, at)| round >= call.round && at.elapsed() < IDLE)
+    }
+
+    fn candidates(&self, call: &Call<'_>, doubt: Doubt) -> Vec<Url> {
+        let own = (doubt == Doubt::Unmarked).then(|| call.request.url.clone());
+        let referrer = call.referrer.and_then(|text| Url::parse(text).ok());
+        [self.landing.clone(), referrer, self.served.clone(), own].into_iter().flatten().collect()
     }
 }
 
@@ -56,19 +84,44 @@ pub(super) struct Login {
     settings: Arc<Settings>,
     /// The hosts that may get the password, besides that of the login page.
     hosts: Vec<String>,
-    /// A host's lock is held during its login.
-    locks: Vec<Mutex<Origins>>,
+    origins: std::sync::Mutex<LruCache<String, Arc<Mutex<Origin>>>>,
 }
 
-/// Why there is no session.
-enum Failure {
-    Refused(String),
-    /// The site did not answer, and the page is retried as if that had been its reply.
-    Passing(Box<Reply>),
+/// Why a response may be the one that a visitor without a session gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Doubt {
+    /// It asks for a login.
+    Bounced,
+    /// It redirects to what may be a step before the login page.
+    SignInStep,
+    /// Many sites hide their private pages behind 404.
+    Missing,
+    /// It is the first page of a round, and `success` does not hold on it.
+    Unmarked,
 }
 
-fn failed(message: String) -> Reply {
-    Reply { login_failed: true, ..Reply::unsent(FailureKind::InvalidRequest, message) }
+impl Doubt {
+    fn asks_for_login(self) -> bool {
+        matches!(self, Self::Bounced | Self::SignInStep)
+    }
+
+    /// The result if the session works.
+    fn settle(self, reply: Reply) -> Reply {
+        const FORBIDDEN: &str =
+            "the page asks for a login right after one; the account may lack access to it";
+        if self == Self::Bounced {
+            Reply::failed_login(LoginFailure::Forbidden, FORBIDDEN.into())
+        } else {
+            reply
+        }
+    }
+}
+
+/// A response that is held back until its session has been checked.
+struct Doubted {
+    session: Option<u64>,
+    doubt: Doubt,
+    reply: Reply,
 }
 
 fn same_page(one: &Url, other: &Url) -> bool {
@@ -85,7 +138,7 @@ fn leads_to_sign_in(url: &Url, reply: &Reply) -> bool {
 
 impl Login {
     pub(super) fn new(settings: Settings, hosts: Vec<String>) -> Self {
-        Self { settings: Arc::new(settings), hosts, locks: (0..LOCKS).map(|_| Mutex::default()).collect() }
+        Self { settings: Arc::new(settings), hosts, origins: LruCache::unbounded().into() }
     }
 
     /// The number of the host's latest login under these settings.
@@ -132,168 +185,183 @@ impl Login {
         }
     }
 
-    /// Sends one request of the login and follows its redirects, with the politeness delay after each response.
-    async fn browse<'a>(
-        &self,
-        page: &Call<'a>,
-        (mut url, mut form): (Url, Option<(String, &Url)>),
-        next: Next<'a>,
-    ) -> Result<(Url, Fetched), Failure> {
-        for _ in 0..=MAX_REDIRECTS {
-            let mut call = Call { body: bytes::Bytes::new(), referrer: None, ..page.clone() };
-            let request = &mut call.request;
-            (request.method, request.conditional, request.keep_wire) = (Method::GET, None, false);
-            request.limits = Default::default();
-            let is_own = url.origin() == page.request.url.origin();
-            let headers =
-                page.request.headers.iter().filter(|(name, value)| {
-                    **name != header::CONTENT_TYPE && (is_own || !value.is_sensitive())
-                });
-            request.headers = headers.map(|(name, value)| (name.clone(), value.clone())).collect();
-            request.url = url.clone();
-            if let Some((body, from)) = &form {
-                // Frameworks compare these with the site's own.
-                let own = [
-                    (header::CONTENT_TYPE, "application/x-www-form-urlencoded"),
-                    (header::ORIGIN, &from[..Position::BeforePath]),
-                    (header::REFERER, &from[..Position::AfterQuery]),
-                ];
-                request
-                    .headers
-                    .extend(own.into_iter().filter_map(|(name, it)| Some((name, it.parse().ok()?))));
-                (request.method, call.body) = (Method::POST, body.clone().into());
-            }
-            let reply = next.run(call).await;
-            let is_final =
-                |it: &Fetched| !it.status.is_server_error() && it.status != StatusCode::TOO_MANY_REQUESTS;
-            let response = match reply.result {
-                Ok(response) if is_final(&response) => Fetched { room: None, ..response },
-                _ => return Err(Failure::Passing(Box::new(reply))),
-            };
-            sleep(page.pause + reply.extra_delay).await;
-            let Ok(Some(target)) = redirect::location(&url, response.status, &response.headers) else {
-                return Ok((url, response));
-            };
-            form = form
-                .filter(|_| matches!(response.status.as_u16(), 307 | 308) && target.origin() == url.origin());
-            url = target;
+    async fn doubt(&self, call: &Call<'_>, login: &Url, reply: &Reply, is_verified: bool) -> Option<Doubt> {
+        let url = &call.request.url;
+        if self.is_bounced(url, login, reply).await {
+            return Some(Doubt::Bounced);
         }
-        Err(Failure::Refused("it redirects too often".into()))
+        if leads_to_sign_in(url, reply) {
+            return Some(Doubt::SignInStep);
+        }
+        let is_repeatable = call.round.is_some() && call.request.method == Method::GET;
+        let response = reply.result.as_ref().ok().filter(|_| is_repeatable)?;
+        match response.status.as_u16() {
+            404 | 410 => Some(Doubt::Missing),
+            200 if !is_verified && self.settings.can_show_member() => {
+                (!self.inspect(url, response, Settings::shows_member).await).then_some(Doubt::Unmarked)
+            }
+            _ => None,
+        }
     }
 
-    async fn log_in<'a>(&self, page: &Call<'a>, login: &Url, next: Next<'a>) -> Result<(), Failure> {
-        let refused = |cause: String| Err(Failure::Refused(cause));
-        let (url, response) = self.browse(page, (login.clone(), None), next).await?;
-        let Some(form) = self.inspect(&url, &response, Settings::find_form).await else {
-            // Sites send a visitor with a session away from their login page.
-            if self.session(&page.request.url, next).is_some()
-                && self.inspect(&url, &response, Settings::is_success).await
-            {
-                return Ok(());
-            }
-            let status = response.status.as_u16();
-            return refused(format!(
-                "the page (status {status}) has no form with a password; check `url` and `form`"
-            ));
-        };
-        let action = form.action.clone();
-        let is_known = action.origin() == login.origin()
-            || self.hosts.iter().any(|it| host_pattern::matches(it, &action));
-        if !is_known || login.scheme() == "https" && action.scheme() != "https" {
-            let origin = action.origin().ascii_serialization();
-            return refused(format!(
-                "its form would send the password to {origin}; if that is right, add it to `hosts`"
-            ));
+    fn origin(&self, url: &Url) -> Arc<Mutex<Origin>> {
+        let mut origins = self.origins.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if origins.len() > MAX_ORIGINS {
+            origins.pop_lru();
         }
-        let (url, response) =
-            self.browse(page, (action, Some((self.settings.fill(form), &url))), next).await?;
-        if self.inspect(&url, &response, Settings::is_success).await {
-            return Ok(());
-        }
-        let (shown, status) = (&url[..Position::AfterPath], response.status.as_u16());
-        refused(format!(
-            "it ends at {shown} (status {status}), where `success` does not hold; check that and the password"
-        ))
+        origins.get_or_insert(url.origin().ascii_serialization(), Arc::default).clone()
     }
 
     async fn fetch<'a>(&'a self, call: Call<'a>, next: Next<'a>) -> Reply {
-        let url = call.request.url.clone();
-        let (origin, Ok(login)) = (url.origin().ascii_serialization(), url.join(&self.settings.url)) else {
-            return failed("the login's `url` is invalid".into());
+        let url = &call.request.url;
+        let Ok(login_url) = url.join(&self.settings.url) else {
+            return Reply::failed_login(LoginFailure::Refused, "the login's `url` is invalid".into());
         };
-        let lock = &self.locks[xxhash_rust::xxh3::xxh3_64(origin.as_bytes()) as usize % LOCKS];
-        // The session that the site has just refused. Each turn that does not return has seen another request log in.
-        let mut expired = None;
-        for _ in 0..MAX_REDIRECTS {
-            let mut origins = match lock.try_lock().ok().filter(|_| expired.is_none()) {
-                Some(mut origins) => {
-                    if let Some(until) = origins.end_of_delay(&origin) {
-                        sleep_until(until).await;
-                        origins.delay(&origin, call.pause);
-                    }
-                    origins
+        let check = Check { login: self, login_url: &login_url, page: &call, next };
+        let lock = self.origin(url);
+        // Each turn that does not return has seen another request log in.
+        let mut doubted: Option<Doubted> = None;
+        for _ in 0..MAX_TURNS {
+            let mut origin = wait_for_turn(&lock, call.pause, doubted.is_some()).await;
+            let session = self.session(url, next);
+            if session.is_none() || doubted.as_ref().is_some_and(|it| it.session == session) {
+                let reply = Box::pin(self.renew(&check, &mut origin, session, doubted)).await;
+                origin.delay(call.pause);
+                return reply;
+            }
+            let is_verified = origin.is_verified(&call);
+            drop(origin);
+            let mut reply = next.run(call.clone()).await;
+            let was_bounced = doubted.is_some_and(|it| it.doubt.asks_for_login());
+            let doubt = self.doubt(&call, &login_url, &reply, is_verified).await;
+            let Some(doubt) = doubt.filter(|doubt| !was_bounced || *doubt != Doubt::SignInStep) else {
+                if reply.status() == Some(200)
+                    && call.round.is_some()
+                    && call.request.method == Method::GET
+                    && let Ok(mut origin) = lock.try_lock()
+                {
+                    origin.verify(&call);
+                    origin.served = Some(url.clone());
                 }
-                None => {
-                    // Under the lock, so that no other request starts meanwhile, and those that waited leave one by one.
-                    let mut origins = lock.lock().await;
-                    sleep(call.pause).await;
-                    origins.delay(&origin, call.pause);
-                    origins
-                }
+                return Reply { was_bounced, ..reply };
             };
-            let session = self.session(&url, next);
-            if session.is_some() && session != expired {
-                drop(origins);
-                let reply = next.run(call.clone()).await;
-                let is_suspect = expired.is_none() && leads_to_sign_in(&url, &reply);
-                if !(is_suspect || self.is_bounced(&url, &login, &reply).await) {
-                    return Reply { was_bounced: expired.is_some(), ..reply };
-                }
-                expired = session;
-                continue;
-            }
-            origins.refusals.retain(|_, (_, at)| at.elapsed() < REFUSAL_KEPT);
-            if let Some((message, _)) = origins.refusals.get(&origin) {
-                return failed(message.clone());
-            }
-            match self.log_in(&call, &login, next).await {
-                Ok(()) => self.set_session(&url, session.map_or(1, |last| last.wrapping_add(1)), next),
-                Err(Failure::Passing(reply)) => {
-                    origins.delay(&origin, call.pause);
-                    return *reply;
-                }
-                Err(Failure::Refused(cause)) => {
-                    let message = format!("cannot log in at {}: {cause}", &login[..Position::AfterPath]);
-                    next.announce(format!(
-                        "warning: {message}; then use --retry-failed, or `queue redrive` for a job"
-                    ));
-                    if origins.refusals.len() < MAX_REFUSALS {
-                        origins.refusals.insert(origin, (message.clone(), Instant::now()));
-                    }
-                    return failed(message);
-                }
-            }
-            // Still under the lock, so that no other request can end the new session first.
-            let pause = call.pause;
-            let reply = next.run(call).await;
-            origins.delay(&origin, pause);
-            if self.is_bounced(&url, &login, &reply).await {
-                return failed(
-                    "the page asks for a login right after one; the account may lack access to it".into(),
-                );
-            }
-            return Reply { was_bounced: expired.is_some(), ..reply };
+            reply.release_room();
+            doubted = Some(Doubted { session, doubt, reply });
         }
         Reply::unsent(
             FailureKind::Reset,
             "the session ends before the page can be fetched; lower --per-host".into(),
         )
     }
+
+    /// Logs in and fetches the page, unless the session turns out to work.
+    async fn renew(
+        &self,
+        check: &Check<'_, '_>,
+        origin: &mut Origin,
+        session: Option<u64>,
+        doubted: Option<Doubted>,
+    ) -> Reply {
+        let Check { page: call, login_url, next, .. } = *check;
+        if let Some((message, _)) = origin.refusal.as_ref().filter(|(_, at)| at.elapsed() < MEMORY) {
+            return Reply::failed_login(LoginFailure::Refused, message.clone());
+        }
+        let doubted = match doubted.filter(|_| session.is_some()) {
+            Some(it) if keeps_session(check, origin, it.doubt).await => {
+                origin.verify(call);
+                return it.doubt.settle(it.reply);
+            }
+            other => other,
+        };
+        let earlier = doubted.as_ref().map(|it| it.doubt);
+        match (self.log_in(call, login_url, next).await, doubted) {
+            (Ok(landing), _) => origin.landing = Some(landing),
+            // The site offers no login, because the visitor has a session.
+            (Err(Failure::NoForm(200)), Some(it)) if !it.doubt.asks_for_login() => {
+                origin.verify(call);
+                return it.reply;
+            }
+            (Err(failure), _) => return reply_to(failure, login_url, origin),
+        }
+        self.set_session(&call.request.url, session.map_or(1, |last| last.wrapping_add(1)), next);
+        origin.verify(call);
+        // Still under the lock, so that no other request can end the new session first.
+        let mut reply = next.run(call.clone()).await;
+        reply.was_bounced = earlier.is_some_and(Doubt::asks_for_login);
+        let Some(doubt) = self.doubt(call, login_url, &reply, true).await else { return reply };
+        // The login has not helped. A control page spares the next such page one.
+        reply.release_room();
+        sleep(call.pause).await;
+        origin.has_forbidden_pages |= doubt.asks_for_login();
+        origin.control = check.find(origin.candidates(call, doubt)).await;
+        if origin.control.is_none() {
+            origin.needless_logins.push(Instant::now());
+        }
+        doubt.settle(reply)
+    }
+}
+
+/// Waits under the lock, so that no other request starts meanwhile, and those that waited leave one by one.
+async fn wait_for_turn(lock: &Mutex<Origin>, pause: Duration, is_repeat: bool) -> MutexGuard<'_, Origin> {
+    let Some(mut origin) = lock.try_lock().ok().filter(|_| !is_repeat) else {
+        let mut origin = lock.lock().await;
+        sleep(pause).await;
+        origin.delay(pause);
+        return origin;
+    };
+    if let Some(until) = origin.delayed_until.filter(|until| *until > Instant::now()) {
+        sleep_until(until).await;
+        origin.delay(pause);
+    }
+    origin
+}
+
+/// Whether to believe a doubtful response without logging in again.
+async fn keeps_session(check: &Check<'_, '_>, origin: &mut Origin, doubt: Doubt) -> bool {
+    // Sites ask for the password again although their other pages still know the visitor.
+    if doubt.asks_for_login() && !origin.has_forbidden_pages {
+        return false;
+    }
+    if let Some(control) = &origin.control {
+        return check.passes(control).await;
+    }
+    origin.needless_logins.retain(|at| at.elapsed() < MEMORY);
+    if origin.needless_logins.len() < MAX_NEEDLESS_LOGINS {
+        origin.control = check.find(origin.candidates(check.page, doubt)).await;
+        return origin.control.is_some();
+    }
+    if !std::mem::replace(&mut origin.has_warned, true) {
+        let site = &check.page.request.url[..Position::BeforePath];
+        check.next.announce(format!(
+            "warning: no page of {site} shows whether the session still works, so its private pages may seem missing; \
+             give the login a `success` with `css` or `text` that every page has for members only"
+        ));
+    }
+    true
+}
+
+fn reply_to(failure: Failure, login_url: &Url, origin: &mut Origin) -> Reply {
+    let place = &login_url[..Position::AfterPath];
+    let cause = match failure {
+        Failure::Passing(reply) => return *reply,
+        Failure::Withheld(cause) => return Reply::withheld(place, &cause),
+        Failure::Refused(cause) => cause,
+        Failure::NoForm(status) => {
+            format!("the page (status {status}) has no form with a password; check `url` and `form`")
+        }
+    };
+    let message = format!("cannot log in at {place}: {cause}");
+    origin.refusal = Some((message.clone(), Instant::now()));
+    Reply::failed_login(LoginFailure::Refused, message)
 }
 
 impl Middleware for Login {
     fn handle<'a>(&'a self, call: Call<'a>, next: Next<'a>) -> BoxFuture<'a, Reply> {
         let is_page = !call.is_robots && !call.is_mirrored && call.request.method != Method::HEAD;
-        if is_page { Box::pin(self.fetch(call, next)) } else { next.run(call) }
+        if is_page && !call.is_anonymous && !next.transport.withholds_from(&call.request.url) {
+            Box::pin(self.fetch(call, next))
+        } else {
+            next.run(call)
+        }
     }
 }

@@ -18,6 +18,8 @@ pub(in crate::middleware) struct Settings {
     pub url: String,
     /// Of the URL and the fields, so that another account logs in anew.
     pub hash: u64,
+    /// Of all keys and the password, so that any correction gets new attempts.
+    pub account: u64,
     form: Option<CssSelector>,
     fields: Vec<(String, String)>,
     password: String,
@@ -106,7 +108,11 @@ impl Check {
     fn holds(&self, page: &Page<'_>, status: u16) -> bool {
         self.status.is_none_or(|wanted| wanted == u64::from(status))
             && self.url.as_ref().is_none_or(|part| page.url[..url::Position::AfterPath].contains(part))
-            && self.text.as_ref().is_none_or(|text| page.text().contains(text))
+            && self.is_on(page)
+    }
+
+    fn is_on(&self, page: &Page<'_>) -> bool {
+        self.text.as_ref().is_none_or(|text| page.text().contains(text))
             && self.css.as_ref().is_none_or(|css| css.matches(page))
     }
 }
@@ -130,12 +136,14 @@ impl Settings {
         let fields = fields.into_iter().flatten().map(field).collect::<anyhow::Result<Vec<_>>>()?;
         let success =
             map.get("success").context("it has no `success`; add a check such as `{css: a.logout}`")?;
+        let password = password(map)?;
         Ok(Self {
+            account: xxhash_rust::xxh3::xxh3_64(serde_json::json!([value, password]).to_string().as_bytes()),
             hash: xxhash_rust::xxh3::xxh3_64(serde_json::json!([url, fields]).to_string().as_bytes()),
             url,
             form: selector(map, "form")?,
             fields,
-            password: password(map)?,
+            password,
             password_field: text(map, "password-field")?,
             success: Check::parse(success).context("in `success`")?,
             expired: map.get("expired").map(Check::parse).transpose().context("in `expired`")?,
@@ -169,6 +177,15 @@ impl Settings {
 
     pub(super) fn is_success(&self, page: &Page<'_>, status: u16) -> bool {
         (status < 400 || self.success.status.is_some()) && self.success.holds(page, status)
+    }
+
+    /// Whether `success` can hold on other pages than the one after the login.
+    pub(super) fn can_show_member(&self) -> bool {
+        self.success.reads_page()
+    }
+
+    pub(super) fn shows_member(&self, page: &Page<'_>, _: u16) -> bool {
+        self.can_show_member() && self.success.is_on(page)
     }
 
     /// Whether a redirect to `target` shows that the session has ended.

@@ -58,7 +58,8 @@ pub struct Renderer {
     max_body: u64,
     /// `None` if robots.txt is ignored.
     robots: Option<Robots>,
-    skips_logout: bool,
+    /// Applies if the requester has credentials.
+    actions: super::actions::ActionGuard,
     cache: Cache,
     verdicts: Mutex<Verdicts>,
     /// The click steps that have acted.
@@ -133,7 +134,7 @@ impl Renderer {
             user_agent: network.user_agent.clone(),
             max_body: network.max_body,
             robots: Some(Robots::default()),
-            skips_logout: false,
+            actions: Default::default(),
             cache: Cache::new(CACHE_TIME),
             verdicts: Mutex::default(),
             used_clicks: Mutex::default(),
@@ -143,7 +144,7 @@ impl Renderer {
     pub(crate) fn for_crawl(config: &CrawlConfig, rules: &LinkRules) -> Self {
         Self {
             robots: (!rules.ignore_robots).then(Robots::default),
-            skips_logout: rules.skips_logout,
+            actions: rules.actions.clone().unwrap_or_default(),
             cache: Cache::new(config.run.every_ms.map_or(CACHE_TIME, Duration::from_millis).min(CACHE_TIME)),
             ..Self::new(config.render.clone(), &config.network)
         }

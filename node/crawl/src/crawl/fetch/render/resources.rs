@@ -9,8 +9,10 @@ use std::{
 
 use bytes::Bytes;
 use dolomedes_browser::{MAX_BODY, Network, Purpose, Request, Response};
+use dolomedes_document::url::action;
 use dolomedes_netproto::fetch::{Cut, FetchFailure, redirect};
 use dolomedes_options::redact::is_credential;
+use dolomedes_sink::record::SkipReason;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use tokio::sync::Semaphore;
 use url::Url;
@@ -20,7 +22,6 @@ use crate::{
     crawl::fetch::{
         cause::Cause,
         classify::{self, ResponseClass},
-        login,
         redirect::same_site,
         request::Requester,
     },
@@ -58,6 +59,8 @@ pub(crate) struct Log {
     pub resources: Vec<Arc<Resource>>,
     /// A response by which the page's host has asked us to slow down.
     pub throttle: Option<FetchResult>,
+    /// The method and pattern of each request that looked like an action.
+    pub withheld: Vec<String>,
     bytes: usize,
     /// The JSON that rules want, by the number of its request.
     replies: BTreeMap<u32, (Url, Arc<Resource>)>,
@@ -219,11 +222,30 @@ impl<'a> Resources<'a> {
         }
     }
 
+    fn refuse_action(&self, request: &Request) -> Result<(), Problem> {
+        let guard = &self.renderer.actions;
+        let method = intended_method(request);
+        let reason = match request.purpose {
+            Purpose::Script | Purpose::Data => guard.check_scripted(&request.url, &method),
+            _ => guard.check(&request.url).or_else(|| guard.check_scripted(&request.url, &method)),
+        };
+        match reason {
+            None => Ok(()),
+            Some(SkipReason::Logout) => {
+                Err(Problem::lasting("it looks like a logout; --follow-logout allows it"))
+            }
+            Some(_) => {
+                self.log().withheld.push(format!("{method} {}", action::pattern(&request.url)));
+                Err(Problem::lasting("it may change the site; --follow-action allows it in a crawl"))
+            }
+        }
+    }
+
     async fn get(&self, request: &Request) -> Result<Arc<Resource>, Problem> {
         let Self { renderer, requester, target, .. } = self;
         let url = &request.url;
-        if renderer.skips_logout && request.purpose != Purpose::Script && login::is_logout(url) {
-            return Err(Problem::lasting("it looks like a logout; --follow-logout allows it"));
+        if requester.has_credentials() {
+            self.refuse_action(request)?;
         }
         let _slot = self.slots.acquire().await;
         if self.log().bytes > MAX_BYTES {
@@ -267,7 +289,7 @@ impl<'a> Resources<'a> {
         }
         (call.body, call.is_anonymous) = (request.body.clone(), !is_trusted);
         let reply = self.requester.send(call, &|| {}).await;
-        if reply.login_failed
+        if reply.login_failure.is_some()
             || reply.was_bounced && !reply.result.as_ref().is_ok_and(|it| it.status.is_success())
         {
             // The page holds tokens of the session that has ended, so only a new attempt can use the new one.
@@ -292,6 +314,17 @@ impl Network for Resources<'_> {
     fn fetch(&self, request: Request) -> BoxFuture<'_, Option<Response>> {
         Box::pin(self.answer(request))
     }
+}
+
+/// Frameworks send other methods as a POST with a header or a form field.
+fn intended_method(request: &Request) -> Method {
+    let header =
+        ["x-http-method-override", "x-http-method"].into_iter().find_map(|name| request.headers.get(name));
+    let field = || request.body.split(|byte| *byte == b'&').find_map(|pair| pair.strip_prefix(b"_method="));
+    let named = header.map(HeaderValue::as_bytes).or_else(field).filter(|_| request.method == Method::POST);
+    named
+        .and_then(|name| Method::from_bytes(&name.to_ascii_uppercase()).ok())
+        .unwrap_or_else(|| request.method.clone())
 }
 
 fn blank_image() -> Response {

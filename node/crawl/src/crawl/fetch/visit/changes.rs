@@ -188,7 +188,10 @@ pub(crate) fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
         headers,
         seeds
     ]);
-    let hash = xxh3_64(options.to_string().as_bytes());
+    let mut hash = xxh3_64(options.to_string().as_bytes());
+    for pattern in run.follow_actions.patterns() {
+        hash = xxh3_64_with_seed(pattern.as_bytes(), hash);
+    }
     match config.render.is_enabled {
         true => xxh3_64_with_seed(config.render.selection().as_bytes(), hash),
         false => hash,

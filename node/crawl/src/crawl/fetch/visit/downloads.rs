@@ -102,7 +102,7 @@ impl Visitor {
             let verdict = |item| {
                 let request =
                     Request { download: Some(Download { id: id.clone(), item }), ..Request::default() };
-                source.built(&Planned { url: url.clone(), priority: None, request }, false)
+                source.built(&Planned { url: url.clone(), priority: None, request, is_link: false }, false)
             };
             // The item is encoded only for a request that can be made, and once at most.
             let cause = match verdict(Vec::new()) {

@@ -12,7 +12,7 @@ use dolomedes_sink::record::{
 use dolomedes_sink::totals::Class;
 use http::Version;
 
-use super::{Visited, Visitor, changes::Tracking, rendering::Rendered};
+use super::{Visited, Visitor, changes::Tracking, masking, rendering::Rendered};
 use crate::{
     crawl::{
         ErrorCode, commit::finisher::Recorded, parse::skips::Skips, recrawl::Revisit,
@@ -112,7 +112,10 @@ impl Visitor {
         let response = rendered.as_mut().and_then(|it| it.fetched.take()).or(response);
         let exchange = response.and_then(|response| self.exchange(work, &record, response, digest));
         let mut extras = self.track(work, &mut record, exchange.as_ref());
-        let Skips { counts, lines, is_cut } = std::mem::take(&mut record.skips);
+        let Skips { counts, lines, is_cut, actions } = std::mem::take(&mut record.skips);
+        for (pattern, count) in actions {
+            self.watch.stats.count_actions(pattern, count);
+        }
         if let Some(extras) = &mut extras {
             (extras.skipped, extras.file) = (lines.into(), file);
             if let Some(rendered) = rendered {
@@ -169,41 +172,52 @@ impl Visitor {
             decoded_digest: digest.or_else(|| draft.page.digest.clone()),
             via: draft.page.referrer.clone(),
             depth: work.task.depth,
-            ..archive(response, &url[..url::Position::AfterQuery], body.as_bytes(), self.clock.now_ms())?
+            ..self.archive(
+                response,
+                &url[..url::Position::AfterQuery],
+                body.as_bytes(),
+                self.clock.now_ms(),
+            )?
         })
     }
-}
 
-/// The exchange that ended at `ended_ms`, if its bytes were kept.
-pub(super) fn archive(response: Fetched, url: &str, request_body: &[u8], ended_ms: u64) -> Option<Exchange> {
-    let protocol = response.protocol().to_owned();
-    let tls = response.tls.as_ref().and_then(|tls| tls.version).and_then(|version| match version {
-        "TLSv1.2" => Some("tls/1.2".to_owned()),
-        "TLSv1.3" => Some("tls/1.3".to_owned()),
-        _ => None,
-    });
-    let took_ms = u64::try_from(response.timings.total.as_millis()).unwrap_or(0);
-    Some(Exchange {
-        url: url.to_owned(),
-        fetched_at_ms: ended_ms.saturating_sub(took_ms),
-        took_ms,
-        remote_ip: response.remote_addr.map(|address| address.ip()),
-        protocols: std::iter::once(protocol).chain(tls).collect(),
-        request_head: match (response.request_head?, request_body) {
-            (head, []) => head,
-            (head, body) => [&head, body].concat().into(),
-        },
-        response_head: response.response_head?,
-        body: response.wire?,
-        truncated: response.truncated.map(|cut| match cut {
-            Cut::WireSize | Cut::DecodedSize | Cut::Ratio => Truncated::Length,
-            Cut::Incomplete => Truncated::Disconnect,
-            _ => Truncated::Unspecified,
-        }),
-        decoded_digest: None,
-        via: None,
-        depth: 0,
-    })
+    /// The exchange that ended at `ended_ms`, if its bytes were kept.
+    pub(super) fn archive(
+        &self,
+        response: Fetched,
+        url: &str,
+        request_body: &[u8],
+        ended_ms: u64,
+    ) -> Option<Exchange> {
+        let protocol = response.protocol().to_owned();
+        let tls = response.tls.as_ref().and_then(|tls| tls.version).and_then(|version| match version {
+            "TLSv1.2" => Some("tls/1.2".to_owned()),
+            "TLSv1.3" => Some("tls/1.3".to_owned()),
+            _ => None,
+        });
+        let took_ms = u64::try_from(response.timings.total.as_millis()).unwrap_or(0);
+        Some(Exchange {
+            url: url.to_owned(),
+            fetched_at_ms: ended_ms.saturating_sub(took_ms),
+            took_ms,
+            remote_ip: response.remote_addr.map(|address| address.ip()),
+            protocols: std::iter::once(protocol).chain(tls).collect(),
+            request_head: masking::request(response.request_head?, request_body),
+            response_head: match response.response_head? {
+                head if self.requester.has_credentials() => masking::response_head(&head),
+                head => head,
+            },
+            body: response.wire?,
+            truncated: response.truncated.map(|cut| match cut {
+                Cut::WireSize | Cut::DecodedSize | Cut::Ratio => Truncated::Length,
+                Cut::Incomplete => Truncated::Disconnect,
+                _ => Truncated::Unspecified,
+            }),
+            decoded_digest: None,
+            via: None,
+            depth: 0,
+        })
+    }
 }
 
 /// Copies the exchange's status, sizes and timings into the record.

@@ -12,7 +12,7 @@ use super::{
 use crate::crawl::{
     ErrorCode, Frontier, LeasedTask,
     fetch::{
-        login,
+        actions,
         redirect::{self, Hop},
     },
     parse::link_rules::Source,
@@ -67,8 +67,8 @@ impl Visitor {
                 );
             }
         };
-        record.page.redirect_to = Some(url.to_string());
-        if self.sign_ins.is_repeated(&url) && self.rules.has_credentials {
+        record.page.redirect_to = Some(hop.shown(&url));
+        if self.sign_ins.is_repeated(&url) && self.requester.has_credentials() {
             let page = &url[..url::Position::AfterPath];
             let text = format!(
                 "pages keep redirecting to {page}; the login may have expired, so renew it and run again with --refresh"
@@ -123,11 +123,11 @@ impl Visitor {
                 (record.tracking.leads_to, record.tracking.has_links) = (message.fingerprint, true);
                 outlinks.push(message);
             }
-            Hop::Skipped(SkipReason::Logout) => {
-                record.skips.add(&source, url.as_str(), SkipReason::Logout, Some("redirect"));
+            Hop::Skipped(reason @ (SkipReason::Logout | SkipReason::Action)) => {
+                record.skips.add(&source, url.as_str(), reason, Some("redirect"));
                 record.page.links.out_of_scope += 1;
-                record.page.notes.push(login::skipped(&url));
-                self.watch.warn("logins", &self.job, self.clock.now_ms(), login::skipped(&url));
+                record.page.notes.push(actions::warning(&url, reason));
+                self.watch.warn("actions", &self.job, self.clock.now_ms(), actions::warning(&url, reason));
             }
             Hop::Skipped(reason) => {
                 record.skips.add(&source, url.as_str(), reason, Some("redirect"));

@@ -9,10 +9,7 @@ use dolomedes_sink::{
 use std::sync::Arc;
 use url::Url;
 
-use super::{
-    INCOMPLETE_ATTEMPTS, Visitor,
-    record::{Draft, archive},
-};
+use super::{INCOMPLETE_ATTEMPTS, Visitor, record::Draft};
 use crate::{
     crawl::{
         ErrorCode, LeasedTask, Stats,
@@ -91,6 +88,13 @@ impl Visitor {
                 return Err((ErrorCode::Browser, None));
             }
         };
+        for pattern in &log.withheld {
+            let text = format!(
+                "a page's request {pattern} may change the site and is withheld; if it only reads, pass --follow-action REGEX"
+            );
+            self.watch.warn("actions", &self.job, self.clock.now_ms(), text);
+            self.watch.stats.count_actions(pattern.clone(), 1);
+        }
         if dom.as_ref().is_some_and(|dom| dom.may_improve)
             && work.failures + 1 < self.run.max_attempts.min(INCOMPLETE_ATTEMPTS)
         {
@@ -100,7 +104,7 @@ impl Visitor {
         for resource in log.resources.iter().filter(|it| !record.tracking.is_links_only() && it.claim()) {
             Stats::add(&self.watch.stats.bytes_wire, resource.response.wire_bytes);
             let age_ms = u64::try_from(resource.received.elapsed().as_millis()).unwrap_or(0);
-            let exchange = archive(
+            let exchange = self.archive(
                 resource.response.clone(),
                 resource.url.as_str(),
                 &resource.request_body,

@@ -33,13 +33,24 @@ impl Source<'_> {
     /// listing is visited only through this one, like the target of a redirect.
     pub(crate) fn built(
         &self,
-        Planned { url: written, priority, request }: &Planned,
+        Planned { url: written, priority, request, is_link }: &Planned,
         is_next_page: bool,
     ) -> LinkVerdict {
         let (rules, is_file) = (self.rules, request.download.is_some());
         let url = match self.admit(written.as_str(), rules.fingerprint(written.as_str()), true, is_file) {
             Ok(url) => url,
             Err(reason) => return reason.map_or(LinkVerdict::Unusable, LinkVerdict::Skipped),
+        };
+        let deliberate;
+        let request = match rules.action(written) {
+            Some(reason) if *is_link || reason == SkipReason::Logout && !is_file => {
+                return LinkVerdict::Skipped(reason);
+            }
+            Some(_) if rules.has_rounds => {
+                deliberate = Request { is_deliberate: true, ..request.clone() };
+                &deliberate
+            }
+            _ => request,
         };
         let depth = self.task.depth.saturating_add(u32::from(!is_file));
         let (identity, rank) = (rules.identity(url.as_str(), request), rules.rank(depth));

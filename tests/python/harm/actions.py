@@ -1,0 +1,69 @@
+"""A crawl with credentials leaves the site as it was."""
+
+import json
+
+from api.harness import contains, links
+from render.harness import ALWAYS, Crawl, Server, app, crawl, dolomedes, html, redirect, rule_file, write_file
+
+COOKIE = ["--header", "Cookie: session=1"]
+TRASH = "/post.php?post=7&action=trash&_wpnonce=5c1e09ab42"
+
+
+def requested(site):
+    return {request.path for request in site.log} - {"/", "/robots.txt"}
+
+
+def test_links_assets_and_redirects_that_act_are_skipped_and_told():
+    pages = ["/go", "/how-to-delete/", "/src/logout.c", "/report.pdf?token=9f8e7d6c5b4a", "/posts/1"]
+    marked = "<a href=/posts/1 data-method=delete></a><a href=/posts/2 data-method=delete></a><a href=/x data-confirm=Sure></a>"
+    front = html(links(TRASH, *pages) + marked + "<img src=/posts/3/delete>")
+    site = Server({"/": front, "/go": redirect("/run?csrf=5c1e09ab42")}, default=html("Page"))
+    job = Crawl(site.url(), *COOKIE, "--assets", "--skipped", "--json")
+    run = job.start().finish()
+    assert requested(site) == {page.partition("?")[0] for page in pages}
+    pattern = site.url("/post.php?action=trash&_wpnonce=*")
+    summary = json.loads(run.stdout)
+    assert (summary["skips"]["action"], summary["actions"][pattern], run.stderr.count("read-only account")) == (5, 1, 1)
+    output = run.stderr + "".join(path.read_text() for path in job.out.glob("*.jsonl"))
+    contains(output, pattern, but_not=["5c1e09ab42"])
+    why = dolomedes("why", site.url(TRASH), "--data-dir", job.out.with_name("data")).finish(None)
+    contains(why.stdout, pattern, "--follow-action")
+
+    job.run("--follow-action", "action=trash|/x$", "--refresh")
+    assert requested(site) & {"/post.php", "/x", "/run"} == {"/post.php", "/x"}
+
+
+def test_a_known_action_is_skipped_once_the_crawl_has_credentials():
+    site = Server({"/": html(links(TRASH))}, default=html("Page"))
+    job = crawl(site.url())
+    assert "read-only" not in job.stderr
+    job.run(*COOKIE, "--refresh")
+    assert len(site.requests("/post.php")) == 1
+    assert [record["error"] for record in job.records() if "trash" in record["url"]] == [None, "action"]
+    contains(job.stderr, "--follow-action")
+
+
+def test_seeds_and_built_requests_are_sent_in_every_round_but_selected_links_are_not():
+    site = Server({"/": html(links("/1/delete"))}, default=html("Page"))
+    fields = {"title": {"css": "title"}}
+    follow = [{"url": "/2/delete"}, {"css": "a", "rule": "other"}]
+    rules = rule_file({"name": "front", "fields": fields, "follow": follow}, {"name": "other", "fields": fields})
+    crawl(site.url(), site.url("/3/delete"), *COOKIE, "--rules", rules).run("--refresh")
+    assert [len(site.requests(f"/{number}/delete")) for number in (1, 2, 3)] == [0, 2, 2]
+
+
+def test_a_password_in_the_rules_counts_as_a_credential():
+    site = Server({"/login": html(links(TRASH))})
+    start = [{"url": site.url("/login"), "form": {"password": "x"}}]
+    rules = [{"name": "page", "fields": {"title": {"css": "title"}}}]
+    crawl("--rules", write_file("rules.yaml", json.dumps({"start": start, "rules": rules})))
+    assert requested(site) == {"/login"}
+
+
+def test_a_rendered_page_only_reads():
+    script = """for (const method of ['GET', 'POST', 'PUT', 'PATCH', 'DELETE']) attempt(method, fetch('/api?nonce=1', {method}));
+        attempt('override', fetch('/api', {method: 'POST', headers: {'X-HTTP-Method-Override': 'DELETE'}}))"""
+    site = Server({"/": app(script)}, default=html("Done"))
+    job = crawl(site.url(), *ALWAYS, *COOKIE)
+    assert sorted(request.method for request in site.requests("/api")) == ["GET", "POST"]
+    contains(job.stderr, "DELETE", "withheld")
