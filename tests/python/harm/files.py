@@ -69,7 +69,7 @@ def test_the_commands_of_a_cluster_keep_lookalikes():
         run("job", "submit", "--name", "shop", "--seed", *small_site(), *LOCAL, *QUICK, *SINKS, "--wait")
         run("job", "export", "shop", "--out", out, "--replace")
         contains(run("job", "export", "shop", "--out", other, code=1).stderr, "index.cdxj")
-        run("job", "delete", "shop")
+        run("job", "delete", "shop", "--yes")
         run("snapshot", "save", "--into", backups, "--keep", "1")
         own.check()
         own.add_lookalikes(out, chance)

@@ -143,7 +143,7 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
     let worker = cluster.join().dir().display().to_string();
     let status = cluster.status().unwrap();
     assert_eq!(status["cluster_version"], 1);
-    assert_eq!([0, 1, 2].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [3, 1, 3]);
+    assert_eq!([0, 1, 2].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [4, 1, 4]);
     let old = &status["nodes"][1]["id"];
     assert!(stdout(&cluster, "cluster status").ends_with(&format!("upgrade node {old}")));
 
@@ -162,7 +162,7 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
         ..v1::EnrolRequest::default()
     };
     let refusal = runtime().block_on(async { client(&cluster).enrol(old_binary).await }).unwrap_err();
-    assert!(refusal.to_string().contains("the cluster is at version 3"), "{refusal}");
+    assert!(refusal.to_string().contains("the cluster is at version 4"), "{refusal}");
 
     let out = root.join("out");
     cluster.command(&["job", "export", "site", "--out", out.to_str().unwrap()]).expect_code(0);

@@ -149,7 +149,7 @@ mod tests {
         const RULES: &str = "--rules-text|rules: [{name: a, fields: {a: {css: a}}}]";
         let value = |flag| match flag {
             "scope" => "=any",
-            "include" | "exclude" | "user-agent" => "=x",
+            "include" | "exclude" | "follow-action" | "user-agent" => "=x",
             "max-depth" | "max-body" => "=1",
             "content" => "=html",
             "traps" => "=off",

@@ -52,7 +52,7 @@ impl Manifest {
                 }
                 // The edits that only copy the previous MANIFEST have no next file number.
                 NEXT_FILE => {
-                    self.next_file = edit.uint()?;
+                    self.next_file = self.next_file.max(edit.uint()?);
                     self.family_edits += usize::from(has_log);
                 }
                 OLDEST_LOG => self.oldest_log = self.oldest_log.max(edit.uint()?),
@@ -70,13 +70,14 @@ impl Manifest {
     /// Whether a MANIFEST without a torn end was cut between two edits. Such a file is almost always sound, so this takes
     /// more evidence than to doubt [`Self::is_sufficient`].
     pub(super) fn has_lost_edits(&self, logs: &[u64]) -> bool {
-        if logs.is_empty() || logs.contains(&self.oldest_log) {
-            return false;
+        // `CURRENT` names a MANIFEST after its first edits are synced. Only the last of them counts the MANIFEST's own number.
+        if self.next_file <= self.number {
+            return true;
         }
-        // An opening that found no log writes no edits for the families.
-        let ends_in_opening =
-            self.number == FIRST || self.family_edits > 0 && self.next_file <= self.number.saturating_add(1);
-        !self.has_oldest_log(logs) || ends_in_opening && !self.has_all_families()
+        if self.number == FIRST && !self.has_all_families() {
+            return true;
+        }
+        !logs.is_empty() && !self.has_oldest_log(logs)
     }
 
     fn has_oldest_log(&self, logs: &[u64]) -> bool {

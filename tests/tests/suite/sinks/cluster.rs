@@ -83,6 +83,8 @@ fn an_export_gathers_parquet_and_csv_needs_python() {
     let options = ["--sink", "parquet", "--sink", "csv", "--delay", "100", "--wait"];
     submit(&lab, &shop.install(&lab.site), &options).expect_code(0);
     let (_, out) = lab.export("shop");
+    // As a release without a ledger leaves its export.
+    std::fs::remove_file(out.join(".dolomedes-files")).unwrap();
     std::fs::write(out.join("parquet/pages/shop-n99-0-1.parquet"), "from a node that has been removed")
         .unwrap();
     lab.export("shop");

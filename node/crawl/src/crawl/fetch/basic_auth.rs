@@ -95,10 +95,13 @@ impl Account {
             if turn.is_none() {
                 turn = Some(self.turn.lock().await);
             }
-            if attempts.add_refusal(self.id).await? >= MAX_REFUSALS
-                && self.works_elsewhere(sender, &call).await
-            {
-                attempts.succeed(self.id).await?;
+            // The last attempt of the budget goes to a control page.
+            if attempts.add_refusal(self.id).await? >= MAX_REFUSALS - 1 {
+                match self.ask_control_page(sender, &call).await {
+                    Some(control) if is_served(&control) => attempts.succeed(self.id).await?,
+                    Some(control) if is_refusal(&control) => _ = attempts.add_refusal(self.id).await?,
+                    _ => {}
+                }
             }
         } else if is_served(&reply) && !call.is_robots && !is_paused {
             self.accept(&call);
@@ -123,8 +126,8 @@ impl Account {
         }
     }
 
-    /// Sends the password at most once.
-    async fn works_elsewhere(&self, sender: &Sender<'_>, refused: &Call<'_>) -> bool {
+    /// Sends the password at most once. `None` if there is no control page.
+    async fn ask_control_page(&self, sender: &Sender<'_>, refused: &Call<'_>) -> Option<Reply> {
         let (mut control, mut candidates) = {
             let mut state = self.state();
             (state.control.take(), std::mem::take(&mut state.candidates))
@@ -144,11 +147,11 @@ impl Account {
             let reply = sender.exchange(without_password(&call_for(&url))).await;
             control = matches!(reply.status(), Some(401 | 403 | 404)).then_some(url);
         }
-        let Some(url) = control else { return false };
+        let url = control?;
         sleep(refused.pause).await;
-        let works = is_served(&sender.exchange(call_for(&url)).await);
-        self.state().control = works.then_some(url);
-        works
+        let reply = sender.exchange(call_for(&url)).await;
+        self.state().control = is_served(&reply).then_some(url);
+        Some(reply)
     }
 }
 

@@ -69,6 +69,14 @@ impl Origin {
         self.verified = Some((call.round, Instant::now()));
     }
 
+    /// Takes a reply that raises no doubt.
+    fn note_served(&mut self, call: &Call<'_>, reply: &Reply) {
+        if reply.status() == Some(200) && call.round.is_some() && call.request.method == Method::GET {
+            self.verify(call);
+            self.served = Some(call.request.url.clone());
+        }
+    }
+
     fn is_verified(&self, call: &Call<'_>) -> bool {
         self.verified.is_some_and(|(round, at)| round >= call.round && at.elapsed() < IDLE)
     }
@@ -235,13 +243,8 @@ impl Login {
             let was_bounced = doubted.is_some_and(|it| it.doubt.asks_for_login());
             let doubt = self.doubt(&call, &login_url, &reply, is_verified).await;
             let Some(doubt) = doubt.filter(|doubt| !was_bounced || *doubt != Doubt::SignInStep) else {
-                if reply.status() == Some(200)
-                    && call.round.is_some()
-                    && call.request.method == Method::GET
-                    && let Ok(mut origin) = lock.try_lock()
-                {
-                    origin.verify(&call);
-                    origin.served = Some(url.clone());
+                if let Ok(mut origin) = lock.try_lock() {
+                    origin.note_served(&call, &reply);
                 }
                 return Reply { was_bounced, ..reply };
             };
@@ -288,7 +291,10 @@ impl Login {
         // Still under the lock, so that no other request can end the new session first.
         let mut reply = next.run(call.clone()).await;
         reply.was_bounced = earlier.is_some_and(Doubt::asks_for_login);
-        let Some(doubt) = self.doubt(call, login_url, &reply, true).await else { return reply };
+        let Some(doubt) = self.doubt(call, login_url, &reply, true).await else {
+            origin.note_served(call, &reply);
+            return reply;
+        };
         // The login has not helped. A control page spares the next such page one.
         reply.release_room();
         sleep(call.pause).await;
