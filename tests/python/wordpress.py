@@ -75,8 +75,9 @@ def test_an_administrator_gets_the_private_posts_and_changes_nothing():
     assert "on.php" in before and "Tag 3" in before
 
     login = {"url": "/blog/wp-login.php", "fields": {"log": "admin"}, "password": "secret", "success": {"css": "#wpadminbar"}}
-    job = Crawl(f"{home}/", "--middleware", json.dumps({"hosts": "127.0.0.1", "login": login}), "--max-depth", "4", "--json")
-    crawler = job.start()
+    job = Crawl(f"{home}/", "--middleware", json.dumps({"hosts": "127.0.0.1", "login": login}), "--max-depth", "3", "--json")
+    # Every page links to a customizer of its own, and the editors have a page for each source file.
+    crawler = job.start("--exclude", r"/(customize|theme-editor|plugin-editor)\.php\?")
     crawler.process.wait()
     print(crawler.finish().stdout, crawler.stderr)
     assert sql(STATE) == before

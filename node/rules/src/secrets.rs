@@ -3,7 +3,7 @@
 use serde_json::Value;
 use url::form_urlencoded;
 
-const MASK: &str = "REDACTED";
+pub(crate) const MASK: &str = "REDACTED";
 const ENDINGS: [&str; 12] = [
     "password",
     "passwd",
@@ -26,7 +26,10 @@ fn is_secret(name: &str) -> bool {
     let letters = words.concat();
     letters.starts_with("password")
         || ENDINGS.iter().any(|ending| letters.ends_with(ending))
-        || matches!(words.last(), Some(&("pass" | "pw" | "otp")))
+        || matches!(
+            words[..],
+            [.., "pw" | "otp"] | ["pass"] | [.., "user" | "login" | "admin" | "auth", "pass"]
+        )
 }
 
 /// A JSON or URL-encoded body with its secrets masked, or `None` if it has none.
@@ -95,7 +98,7 @@ mod tests {
         for (body, masked) in [
             ("u=a+b&user%5Bpassword%5D=x&pass1=y", Some("u=a+b&user%5Bpassword%5D=REDACTED&pass1=REDACTED")),
             (r#"[{"a":{"clientSecret":"x"}}]"#, Some(r#"[{"a":{"clientSecret":"REDACTED"}}]"#)),
-            ("passengers=2&bypass=1&page_token=x&keyword=password&password=", None),
+            ("passengers=2&season_pass=1&bypass=1&page_token=x&keyword=password&password=", None),
             (r#"{ "secretary": "x" }"#, None),
         ] {
             assert_eq!(mask_body(body).as_deref(), masked);

@@ -157,6 +157,11 @@ impl Run {
             eprintln!("warning: {url}: skipped, because it is a bot challenge of {vendor}");
             return Ok(());
         }
+        if request.as_ref().is_some_and(|request| request.has_masked_values()) {
+            eprintln!(
+                "warning: {url}: a carried field has the name of a secret, so the archive has REDACTED for its value"
+            );
+        }
         let id_url = request.as_ref().and_then(|request| items::id_url(url.as_str(), request));
         let with = Comparison { id_url, ..Comparison::default() };
         let input = Input {

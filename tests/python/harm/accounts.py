@@ -63,7 +63,22 @@ def test_an_ended_session_makes_no_page_gone(success):
     changes = {record["url"]: record["change"] for record in job.run().records()}
     assert [changes[site.url(path)] for path in site.paths] == ["unchanged", "gone"]
     assert site.logins == 2
-    assert "css" not in success or changes[site.url()] == "unchanged"
+    assert changes[site.url()] == "unchanged"
+
+
+@pytest.mark.parametrize("for_visitors", [html("Poorer", "Visitor"), Response(status=403)])
+def test_a_session_that_ends_without_a_redirect_is_renewed(for_visitors):
+    site = Members(*numbered("private", 8))
+
+    def show(request):
+        response = site.show(request) if request.headers["Cookie"] in site.sessions else for_visitors
+        if request.path == "/private/3" and site.logins == 1:
+            site.sessions.clear()
+        return response
+
+    site.default = show
+    assert [record["title"] for record in crawl(site.url(), *login()).records()] == ["Member"] * 9
+    assert site.logins == 2
 
 
 @pytest.mark.parametrize("has_public_front", [False, True])
@@ -86,3 +101,13 @@ def test_a_forbidden_section_does_not_stop_a_good_basic_password():
 
     job = crawl(Server(default=show).url().replace("//", "//reader:right@"))
     assert sorted(record["status"] for record in job.records()) == [200] * 6 + [401] * 20
+
+
+def test_a_basic_password_is_tried_in_another_folder_of_a_public_site():
+    def show(request):
+        return html("Page") if "Authorization" in request.headers and request.path.startswith("/own/") else UNAUTHORIZED
+
+    site = Server({"/": html(links(*numbered("other", 5), *numbered("own", 2))), "/robots.txt": Response("")}, default=show)
+    job = Crawl(site.url().replace("//", "//reader:right@"))
+    contains(job.start().finish(1).stderr, "--exclude")
+    assert [record["status"] for record in job.records() if "/own/" in record["url"]] == [200, 200]

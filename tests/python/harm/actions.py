@@ -34,11 +34,11 @@ def test_links_assets_and_redirects_that_act_are_skipped_and_told():
 
 
 def test_a_known_action_is_skipped_once_the_crawl_has_credentials():
-    site = Server({"/": html(links(TRASH))}, default=html("Page"))
+    site = Server({"/": html(links(TRASH) + "<a href=/x data-confirm=Sure></a>")}, default=html("Page"))
     job = crawl(site.url())
     assert "read-only" not in job.stderr
     job.run(*COOKIE, "--refresh")
-    assert len(site.requests("/post.php")) == 1
+    assert len(site.requests("/post.php")) == len(site.requests("/x")) == 1
     assert [record["error"] for record in job.records() if "trash" in record["url"]] == [None, "action"]
     contains(job.stderr, "--follow-action")
 

@@ -151,9 +151,11 @@ impl Reply {
     /// The reply to a request whose password was not sent to `place`.
     pub(crate) fn withheld(place: &str, cause: &Withheld) -> Self {
         match cause {
-            Withheld::Paused(_) => Self::failed_login(
+            Withheld::Paused(..) => Self::failed_login(
                 LoginFailure::Refused,
-                format!("cannot log in at {place}: {cause}; check it"),
+                format!(
+                    "cannot log in at {place}: {cause}; check the password and the site, and --exclude any section that the account may not see"
+                ),
             ),
             Withheld::Unknown(_) => Self::unsent(FailureKind::Reset, cause.to_string()),
         }

@@ -5,17 +5,22 @@ use std::borrow::Cow;
 use url::{Position, Url, form_urlencoded};
 
 // The lists are in lower case, without `-` and `_`.
-const LOGOUT: &str =
-    "logout logoff signout signoff abmelden ausloggen deconnexion cerrarsesion uitloggen dologout";
+const LOGOUT: &str = "logout logoff signout signoff abmelden ausloggen deconnexion cerrarsesion uitloggen dologout \
+    userlogout mylogout";
 const VERBS: &str = "delete destroy remove erase purge wipe untrash unspam approve unapprove reject activate deactivate \
     enable disable unpublish uninstall unsubscribe unfollow unwatch unlike unstar unban unblock unlock revoke revert \
     rollback suspend toggle upvote downvote dismiss impersonate addtocart addtobasket addtowishlist emptycart clearcart \
-    emptytrash markread markasread markallread deleteaccount deleteall loeschen supprimer eliminar verwijderen";
+    emptytrash markread markasread markallread markpatrolled runcron deleteaccount deleteall loeschen supprimer eliminar verwijderen";
 /// Verbs that are also the names of ordinary pages, such as a mail folder. They count only with the id of something.
 const AMBIGUOUS_VERBS: &str = "del trash spam cancel close reopen lock ban block hide flag vote like star follow watch \
-    subscribe publish restore reset clear flush accept decline leave join duplicate clone install restart reboot stop kill";
+    subscribe publish restore reset clear flush accept decline leave join duplicate clone install restart reboot stop kill \
+    complete";
 const ACTION_PARAMETERS: &str =
     "action action2 act do mode op operation task cmd command route func method sa";
+/// The parameters in which a site without URL rewriting has its path.
+const ROUTE_PARAMETERS: &str = "r q page route";
+const CARTS: &str = "cart basket wishlist";
+const CART_VERBS: &str = "add change update clear empty";
 const TOKEN_PARTS: &str = "csrf xsrf nonce requestverificationtoken antiforgery";
 const TOKEN_NAMES: &str = "authenticitytoken formkey formtoken formhash sesskey sectok sesc atltoken securitytoken \
     mypostkey xftoken jenkinscrumb requesttoken authenticator";
@@ -25,7 +30,7 @@ const DOWNLOADS: &str = "download downloads downloadfile attachment attachments 
 /// The extensions of server-side programs. Any other one names a file.
 const PROGRAMS: &str = "php asp aspx ashx jsp jspa jsf do action cgi pl cfm";
 /// Path segments whose child is a topic.
-const TOPICS: &str = "tag tags tagged category topic topics wiki search word define";
+const TOPICS: &str = "tag tags tagged category topic topics wiki search word define commands special:log";
 /// Path segments with documentation or source files anywhere below them.
 const LIBRARIES: &str = "docs doc documentation help manual reference blob blame raw src tree";
 const MAX_PATTERN_BYTES: usize = 200;
@@ -44,20 +49,18 @@ pub enum Sign {
 /// Returns `None` for an ordinary page.
 pub fn sign(url: &Url) -> Option<Sign> {
     let parts = Parts::of(url);
-    if parts.is_logout() {
-        Some(Sign::Logout)
-    } else if parts.has_verb_in_query() || parts.has_verb_in_path() {
-        Some(Sign::Verb)
-    } else {
-        parts.has_token().then_some(Sign::Token)
-    }
+    let route = parts.route().map(|route| Parts::new(route, url.query()));
+    route.and_then(|route| route.sign()).filter(|sign| *sign != Sign::Token).or_else(|| parts.sign())
 }
 
 /// The URL without anything that may be a token, for output.
 pub fn without_tokens(url: &Url) -> String {
     let kept = |(name, value): &Parameter<'_>| {
-        let is_token =
-            is_token_name(name) || is_random(name) || is_random(value) || plain(name).contains("token");
+        let is_token = is_token_name(name)
+            || is_random(name)
+            || is_random(value)
+            || plain(name).contains("token")
+            || name == "hash";
         (!is_token).then(|| form_urlencoded::Serializer::new(String::new()).append_pair(name, value).finish())
     };
     let parts = Parts::of(url);
@@ -108,7 +111,11 @@ struct Parts<'a> {
 
 impl<'a> Parts<'a> {
     fn of(url: &'a Url) -> Self {
-        let mut parents: Vec<&str> = url.path().split('/').filter(|segment| !segment.is_empty()).collect();
+        Self::new(url.path(), url.query())
+    }
+
+    fn new(path: &'a str, query: Option<&'a str>) -> Self {
+        let mut parents: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         let mut is_before_id = false;
         while parents.pop_if(|last| is_id(last) || is_random(last) || *last == "id").is_some() {
             is_before_id = true;
@@ -116,9 +123,30 @@ impl<'a> Parts<'a> {
         let last = parents.pop().unwrap_or_default().split(';').next().unwrap_or_default();
         let (name, extension) = last.rsplit_once('.').unwrap_or((last, ""));
         // Some forums separate parameters by semicolons.
-        let parameters = url.query().unwrap_or_default().split(';');
+        let parameters = query.unwrap_or_default().split(';');
         let query = parameters.flat_map(|text| form_urlencoded::parse(text.as_bytes())).collect();
         Self { parents, name, extension, is_before_id, query }
+    }
+
+    fn sign(&self) -> Option<Sign> {
+        if self.is_logout() {
+            Some(Sign::Logout)
+        } else if self.has_verb_in_query() || self.has_verb_in_path() || self.has_verb_before_name() {
+            Some(Sign::Verb)
+        } else {
+            self.has_token().then_some(Sign::Token)
+        }
+    }
+
+    fn route(&self) -> Option<&str> {
+        for (name, value) in &self.query {
+            // One word in `q` is a search.
+            let is_path = is_one_of(ROUTE_PARAMETERS, name) && (name != "q" || value.contains('/'));
+            if is_path || name == "title" && value.contains(':') {
+                return Some(value);
+            }
+        }
+        None
     }
 
     fn actions(&self) -> impl Iterator<Item = &str> {
@@ -155,7 +183,11 @@ impl<'a> Parts<'a> {
     }
 
     fn is_logout(&self) -> bool {
-        is_one_of(LOGOUT, self.name) && !self.is_subject()
+        // MediaWiki's special page, whose namespace is translated.
+        let is_special =
+            self.name.split_once(':').is_some_and(|(_, name)| is_one_of("userlogout abmelden", name));
+        is_special
+            || is_one_of(LOGOUT, self.name) && !self.is_subject()
             || self.has_parameter(LOGOUT)
             || self.actions().flat_map(|action| action.split(['/', '.'])).any(|part| is_one_of(LOGOUT, part))
     }
@@ -169,7 +201,8 @@ impl<'a> Parts<'a> {
         // `remove_item=7` is one, and `disable_cache=1` is a setting.
         let is_named_action = |(name, value): &Parameter<'_>| {
             let is_setting = is_one_of("0 1 true false yes no on off", value);
-            is_one_of(VERBS, name) && !is_one_of("0 false no", value) || is_verb_phrase(name) && !is_setting
+            (is_one_of(VERBS, name) || name == "del") && !is_one_of("0 false no", value)
+                || is_verb_phrase(name) && !is_setting
         };
         self.actions().any(is_action) || self.query.iter().any(is_named_action)
     }
@@ -180,10 +213,25 @@ impl<'a> Parts<'a> {
             return false;
         }
         // Without an object or a program, `remove-stains` is the title of an article.
-        let is_call = has_object || is_one_of(PROGRAMS, self.extension);
+        // So it is in the address of a thread, `/t/remove-stains/7`.
+        let is_call = has_object && !self.is_below("t") || is_one_of(PROGRAMS, self.extension);
         is_one_of(VERBS, self.name)
+            || self.is_below(CARTS) && is_one_of(CART_VERBS, self.name)
             || is_one_of(AMBIGUOUS_VERBS, self.name) && (self.is_after_id() || self.has_parameter("id"))
             || is_call && (is_verb_phrase(self.name) || is_compound(self.name))
+    }
+
+    /// As in `/users/delete/alice`.
+    fn has_verb_before_name(&self) -> bool {
+        let is_id_like = self.name.contains(|c: char| c.is_ascii_digit());
+        let is_about = |parent: &&str| is_one_of(LIBRARIES, parent) || is_one_of(TOPICS, parent);
+        (self.is_below(VERBS) || is_id_like && self.is_below("cancel del"))
+            && !self.is_html()
+            && !self.parents.iter().any(is_about)
+    }
+
+    fn is_below(&self, names: &str) -> bool {
+        self.parents.last().is_some_and(|parent| is_one_of(names, parent))
     }
 
     fn has_token(&self) -> bool {
@@ -202,7 +250,10 @@ impl<'a> Parts<'a> {
             let has_shape =
                 is_hex(name, 32) || is_hex(name, 7) && is_hex(value, 32) || value.ends_with("+\\");
             let is_generic = is_one_of("token auth", name) && is_random(value) && !is_signed;
-            is_token_name(name) && !value.is_empty() || has_shape || is_generic
+            // That of phpBB. Elsewhere such a parameter names a commit.
+            let is_link_hash =
+                name == "hash" && value.len() == 8 && is_hex(value, 8) && self.extension == "php";
+            is_token_name(name) && !value.is_empty() || is_link_hash || has_shape || is_generic
         };
         // Magento has its parameters in the path.
         self.query.iter().any(is_token) || self.name == "form_key" || self.parents.contains(&"form_key")
@@ -281,19 +332,24 @@ mod tests {
     #[test]
     fn actions_are_told_from_pages_about_them() {
         let logouts = "/logout /u/Sign_Out/ /log-off.aspx?x=1 /wp-login.php?action=logout&n=1 /?logout
-            /?route=account/logout /logout.html /logout;jsessionid=1";
+            /?route=account/logout /logout.html /logout;jsessionid=1 /wiki/Special:UserLogout /?mylogout=
+            /index.php?title=Special%3AUserLogout /?q=user/logout";
         let verbs = "/post.php?action=trash /c.php?action=deletecomment /?task=article.unpublish /?do=DELETE
             /posts/7/delete /posts/delete/7 /tags/delete/7 /docs/7/delete /posts/7/trash /vote?id=7 /delete_post.php
             /userDelete?user_id=3 /?add-to-cart=7 /cart?remove_item=af /p/7?_method=PUT /account/delete-account
-            /index.php?topic=1;sa=lock /?action=%64elete /a.pdf?action=delete /cart/delete/id/4/";
+            /index.php?topic=1;sa=lock /?action=%64elete /a.pdf?action=delete /cart/delete/id/4/
+            /users/delete/alice /files/delete/a.pdf /orders/cancel/ORD-1 /?r=post/delete&id=1 /?q=node/1/delete
+            /?page=delete&id=7 /?del=7 /cart/add?id=1 /cart/clear /todo/3/complete";
         let tokens = "/a?_wpnonce=1 /a?csrfKey=1 /a.php?sesskey=x /a?authenticity_token=x /a?_token=x
-            /?0123456789abcdef0123456789abcdef=1 /w?token=1f%2B%5C /run?token=Zk3_9aQpLm2XvB7nRt5w /add/form_key/x/";
+            /?0123456789abcdef0123456789abcdef=1 /w?token=1f%2B%5C /run?token=Zk3_9aQpLm2XvB7nRt5w /add/form_key/x/
+            /viewforum.php?hash=1a2b3c4d&mark=topics";
         let pages = "/ /help/how-to-logout /logout/faq /search?q=logout /blogout /src/main/logout.c /blob/main/logout.php
             /2025/how-to-delete-a-branch/ /2025/05/remove-stains/ /tag/spam-filters/ /tag/delete /wiki/Delete
             /search?q=delete /docs/api/delete /sql/delete.html /mail/trash /watch?v=1 /icons/delete.png /block/7
             /report.pdf?token=9f8e7d6c5b4a /get?token=9f8e7d6c5b4a&expires=99 /?action=download&_wpnonce=1
             /?annonce=7 /?action=edit /?mode=deleted /?status=trash /?disable_cache=1 /list?page_token=9f8e7d6c5b4a
-            /authorize?client_id=a&response_type=code&nonce=1 /commit?id=0123456789abcdef0123456789abcdef";
+            /t/delete-user/12 /wiki/Special:Log/delete /commands/destroy /tag/delete/feed /cart /?title=Delete
+            /a.pdf?page=2&token=9f8e7d6c5b4a /authorize?client_id=a&response_type=code&nonce=1 /commit?id=0123456789abcdef0123456789abcdef";
         for (paths, expected) in [
             (logouts, Some(Sign::Logout)),
             (verbs, Some(Sign::Verb)),

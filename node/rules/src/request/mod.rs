@@ -120,6 +120,11 @@ pub struct RequestRecord {
 }
 
 impl RequestRecord {
+    /// Whether a carried value was taken for a secret, and is therefore missing.
+    pub fn has_masked_values(&self) -> bool {
+        Value::from(self.carried.clone()).to_string().contains(&format!(":\"{}\"", secrets::MASK))
+    }
+
     /// The request's body.
     pub fn body(&self) -> Option<&str> {
         self.body.as_deref()

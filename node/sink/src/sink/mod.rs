@@ -155,7 +155,7 @@ pub enum SinkError {
         written_to: PathBuf,
     },
     /// A file is shorter than its committed length.
-    #[error("`{}` has {found} bytes, but {expected} were written to it; restore it, or start over with --fresh", path.display())]
+    #[error("`{}` has {found} bytes, but {expected} were written to it; restore it, or move it away and start over with --fresh", path.display())]
     Shortened {
         /// The file.
         path: PathBuf,
@@ -165,7 +165,7 @@ pub enum SinkError {
         expected: u64,
     },
     /// A file was modified or replaced.
-    #[error("`{}` was modified (the bytes before offset {expected} differ); restore it, choose another --out if it is from another crawl, or start over with --fresh", path.display())]
+    #[error("`{}` was modified (the bytes before offset {expected} differ); restore it, choose another --out if it is from another crawl, or move it away and start over with --fresh", path.display())]
     Changed {
         /// The file.
         path: PathBuf,

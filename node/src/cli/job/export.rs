@@ -175,7 +175,7 @@ pub(super) async fn download(
     files.adopt_earlier(name)?;
     counts.bytes = files.complete()?;
     if replace {
-        files.remove_stale(name)?;
+        files.remove_stale()?;
     }
     Ok(counts)
 }

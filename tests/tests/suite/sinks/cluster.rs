@@ -87,7 +87,10 @@ fn an_export_gathers_parquet_and_csv_needs_python() {
     std::fs::remove_file(out.join(".dolomedes-files")).unwrap();
     std::fs::write(out.join("parquet/pages/shop-n99-0-1.parquet"), "from a node that has been removed")
         .unwrap();
+    let copy = out.join("parquet/pages/shop-n99-0-1-copy.parquet");
+    std::fs::write(&copy, "the user's").unwrap();
     lab.export("shop");
+    std::fs::remove_file(copy).expect("the copy is kept");
     assert_each_once(&["parquet", "csv"], &out, shop);
 }
 

@@ -55,9 +55,9 @@ impl Refusals {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Withheld {
     #[error(
-        "the last {0} attempts failed, so the password is withheld for now to keep the account from being locked"
+        "the last {0} attempts failed, so the password is withheld for {1} minutes to keep the account from being locked"
     )]
-    Paused(u32),
+    Paused(u32, u64),
     #[error("cannot count the attempts to log in: {0}")]
     Unknown(#[from] SubmitError),
 }
@@ -105,7 +105,7 @@ impl Attempts {
             }
             // The attempts of other hosts may yet succeed.
             if refusals.pending == 0 || self.clock.now_ms().abs_diff(refusals.last_ms) > PENDING_MS {
-                return Err(Withheld::Paused(refusals.count));
+                return Err(Withheld::Paused(refusals.count, refusals.pause_ms(refusals.last_ms) / 60_000));
             }
             tokio::time::sleep(POLL).await;
         }

@@ -57,6 +57,27 @@ struct State {
     control: Option<Url>,
     /// Accepted pages, each from another section. The latest is last.
     candidates: Vec<Url>,
+    /// Whether a request with the password has got a page, and no control page has been refused since.
+    has_served: bool,
+    /// The top-level folders with the latest refusals.
+    refused: Vec<String>,
+}
+
+impl State {
+    fn note_refusal(&mut self, url: &Url) {
+        self.is_accepted = false;
+        self.refused.insert(0, folder(url).to_owned());
+        self.refused.truncate(MAX_CANDIDATES);
+    }
+
+    /// Whether the refusals so far may all have come from other people's folders.
+    fn may_try(&self, url: &Url) -> bool {
+        self.has_served && !self.refused.is_empty() && self.refused.iter().all(|known| known != folder(url))
+    }
+}
+
+fn folder(url: &Url) -> &str {
+    url.path().trim_start_matches('/').split_once('/').map_or("", |(folder, _)| folder)
 }
 
 impl Account {
@@ -73,6 +94,7 @@ impl Account {
         let attempts = &sender.requester.attempts;
         let mut turn = Some(self.turn.lock().await).filter(|_| !self.state().is_accepted);
         let mut is_paused = false;
+        let mut is_private = false;
         if turn.is_some()
             && let Err(withheld) = attempts.check(self.id).await
         {
@@ -81,9 +103,13 @@ impl Account {
                 return Ok(sender.exchange(without_password(&call)).await);
             }
             // The site may have refused only a section, so the pages that need no password are still fetched.
-            let may_be_public = matches!(withheld, Withheld::Paused(count) if count < 2 * MAX_REFUSALS)
+            let may_be_public = matches!(withheld, Withheld::Paused(count, _) if count < 2 * MAX_REFUSALS)
                 && call.request.method == Method::GET;
-            if !may_be_public || is_refusal(&sender.exchange(without_password(&call)).await) {
+            if !may_be_public {
+                return Err(withheld);
+            }
+            is_private = is_refusal(&sender.exchange(without_password(&call)).await);
+            if is_private && !self.state().may_try(&call.request.url) {
                 return Err(withheld);
             }
             sleep(call.pause).await;
@@ -91,7 +117,7 @@ impl Account {
         let mut reply = sender.exchange(call.clone()).await;
         if is_refusal(&reply) {
             reply.release_room();
-            self.state().is_accepted = false;
+            self.state().note_refusal(&call.request.url);
             if turn.is_none() {
                 turn = Some(self.turn.lock().await);
             }
@@ -99,10 +125,16 @@ impl Account {
             if attempts.add_refusal(self.id).await? >= MAX_REFUSALS - 1 {
                 match self.ask_control_page(sender, &call).await {
                     Some(control) if is_served(&control) => attempts.succeed(self.id).await?,
-                    Some(control) if is_refusal(&control) => _ = attempts.add_refusal(self.id).await?,
+                    Some(control) if is_refusal(&control) => {
+                        self.state().has_served = false;
+                        attempts.add_refusal(self.id).await?;
+                    }
                     _ => {}
                 }
             }
+        } else if is_served(&reply) && is_private {
+            attempts.succeed(self.id).await?;
+            self.state().control = Some(call.request.url.clone());
         } else if is_served(&reply) && !call.is_robots && !is_paused {
             self.accept(&call);
         }
@@ -116,6 +148,7 @@ impl Account {
         }
         let mut state = self.state();
         state.is_accepted = true;
+        state.has_served = true;
         if call.request.method == Method::GET && call.round.is_some() {
             let url = &call.request.url;
             state.candidates.retain(|known| section(known) != section(url));

@@ -38,6 +38,7 @@ const KNOWN_BYTES: usize = 32 << 20;
 const FOREIGN_BYTES: usize = 1 << 20;
 /// Size in bytes of the cache of skipped links that were logged.
 const LOGGED_BYTES: usize = 8 << 20;
+const CONFIRMED_BYTES: usize = 4 << 20;
 /// Leaves room for what the frontier adds.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = PAYLOAD_BYTES - (1 << 10);
 
@@ -74,6 +75,8 @@ pub(crate) struct LinkRules {
     pub hash_seed: u64,
     /// Present if the crawl has credentials.
     pub actions: Option<ActionGuard>,
+    /// Fingerprints of the links that asked for confirmation. An earlier run may have queued them.
+    pub confirmed: KnownCache,
     /// Whether the frontier has rounds, and so reads [`Recurring`] payloads.
     pub has_rounds: bool,
     /// Whether a sitemap's `lastmod` makes a URL due.
@@ -152,6 +155,7 @@ impl LinkRules {
             sitemaps: job.sitemaps,
             agent: crate::robots::product_token(&config.network.user_agent).to_owned(),
             hash_seed,
+            confirmed: KnownCache::with_bytes(CONFIRMED_BYTES),
             has_rounds: false,
             uses_lastmod: config.run.every_max_ms.is_some(),
             known: KnownCache::with_bytes(KNOWN_BYTES),

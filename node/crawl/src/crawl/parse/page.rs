@@ -298,11 +298,16 @@ impl LinkCollector<'_> {
         }
         self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
         if let Some(guard) = &self.rules.actions {
-            for url in
-                scan::action_links::find(&text.text, options.syntax).iter().filter_map(|it| absolute(it))
-            {
-                let link = url[..url::Position::AfterQuery].to_owned();
-                self.marked_actions.extend(guard.check_marked(&url).map(|reason| (link, reason)));
+            for (href, mark) in scan::action_links::find(&text.text, options.syntax) {
+                let Some(url) = absolute(&href) else { continue };
+                let Some(reason) = guard.check_marked(&url) else { continue };
+                let link = &url[..url::Position::AfterQuery];
+                self.marked_actions.insert(link.to_owned(), reason);
+                if mark == scan::action_links::Mark::Confirmation
+                    && let Ok(canonical) = self.rules.parse(link)
+                {
+                    self.rules.confirmed.insert(self.rules.fingerprint(canonical.as_str()));
+                }
             }
         }
         self.rule_links();

@@ -38,6 +38,8 @@ const MEMORY: Duration = Duration::from_secs(15 * 60);
 const MAX_NEEDLESS_LOGINS: usize = 2;
 /// After this time without a request, a session may have ended unnoticed.
 const IDLE: Duration = Duration::from_secs(5 * 60);
+/// After this many pages in a row on which `success` holds, one without it raises a doubt.
+const MARKED_PAGES: u32 = 2;
 const MAX_ORIGINS: usize = 16_384;
 
 /// What this process knows of one origin. Its lock is held during a login.
@@ -56,7 +58,10 @@ struct Origin {
     needless_logins: Vec<Instant>,
     /// The round in which the session was last seen to work, and the time of the last request since.
     verified: Option<(Option<u64>, Instant)>,
+    /// The pages in a row on which `success` has held.
+    marked_pages: u32,
     has_warned: bool,
+    has_reported_outage: bool,
 }
 
 impl Origin {
@@ -81,10 +86,12 @@ impl Origin {
         self.verified.is_some_and(|(round, at)| round >= call.round && at.elapsed() < IDLE)
     }
 
-    fn candidates(&self, call: &Call<'_>, doubt: Doubt) -> Vec<Url> {
+    fn candidates(&self, check: &Check<'_, '_>, doubt: Doubt) -> Vec<Url> {
+        let call = check.page;
+        let landing = self.landing.clone().or_else(|| check.login.settings.landing(&call.request.url));
         let own = (doubt == Doubt::Unmarked).then(|| call.request.url.clone());
         let referrer = call.referrer.and_then(|text| Url::parse(text).ok());
-        [self.landing.clone(), referrer, self.served.clone(), own].into_iter().flatten().collect()
+        [landing, referrer, self.served.clone(), own].into_iter().flatten().collect()
     }
 }
 
@@ -102,9 +109,9 @@ enum Doubt {
     Bounced,
     /// It redirects to what may be a step before the login page.
     SignInStep,
-    /// Many sites hide their private pages behind 404.
+    /// Many sites hide their private pages behind 403 or 404.
     Missing,
-    /// It is the first page of a round, and `success` does not hold on it.
+    /// `success` does not hold on it, and it is the first page of a round or follows pages on which that did.
     Unmarked,
 }
 
@@ -193,7 +200,17 @@ impl Login {
         }
     }
 
-    async fn doubt(&self, call: &Call<'_>, login: &Url, reply: &Reply, is_verified: bool) -> Option<Doubt> {
+    /// Whether `success` holds on a page. `None` if it could not hold on such a response.
+    async fn has_mark(&self, call: &Call<'_>, reply: &Reply) -> Option<bool> {
+        let response = reply.result.as_ref().ok().filter(|it| it.status == StatusCode::OK)?;
+        let is_html = ContentType::of(&response.headers).is_some_and(|it| it.essence.contains("html"));
+        if !is_html || call.round.is_none() || !self.settings.can_show_member() {
+            return None;
+        }
+        Some(self.inspect(&call.request.url, response, Settings::shows_member).await)
+    }
+
+    async fn doubt(&self, call: &Call<'_>, login: &Url, reply: &Reply, lacks_mark: bool) -> Option<Doubt> {
         let url = &call.request.url;
         if self.is_bounced(url, login, reply).await {
             return Some(Doubt::Bounced);
@@ -204,10 +221,8 @@ impl Login {
         let is_repeatable = call.round.is_some() && call.request.method == Method::GET;
         let response = reply.result.as_ref().ok().filter(|_| is_repeatable)?;
         match response.status.as_u16() {
-            404 | 410 => Some(Doubt::Missing),
-            200 if !is_verified && self.settings.can_show_member() => {
-                (!self.inspect(url, response, Settings::shows_member).await).then_some(Doubt::Unmarked)
-            }
+            403 | 404 | 410 => Some(Doubt::Missing),
+            200 if lacks_mark => Some(Doubt::Unmarked),
             _ => None,
         }
     }
@@ -238,13 +253,22 @@ impl Login {
                 return reply;
             }
             let is_verified = origin.is_verified(&call);
+            let expects_mark = origin.marked_pages >= MARKED_PAGES;
             drop(origin);
             let mut reply = next.run(call.clone()).await;
             let was_bounced = doubted.is_some_and(|it| it.doubt.asks_for_login());
-            let doubt = self.doubt(&call, &login_url, &reply, is_verified).await;
+            let has_mark = self.has_mark(&call, &reply).await;
+            let lacks_mark =
+                !is_verified && has_mark != Some(true) || expects_mark && has_mark == Some(false);
+            let doubt = self.doubt(&call, &login_url, &reply, lacks_mark).await;
             let Some(doubt) = doubt.filter(|doubt| !was_bounced || *doubt != Doubt::SignInStep) else {
                 if let Ok(mut origin) = lock.try_lock() {
                     origin.note_served(&call, &reply);
+                    match has_mark {
+                        Some(true) => origin.marked_pages = origin.marked_pages.saturating_add(1),
+                        Some(false) => origin.marked_pages = 0,
+                        None => {}
+                    }
                 }
                 return Reply { was_bounced, ..reply };
             };
@@ -271,6 +295,9 @@ impl Login {
         }
         let doubted = match doubted.filter(|_| session.is_some()) {
             Some(it) if keeps_session(check, origin, it.doubt).await => {
+                if it.doubt == Doubt::Unmarked {
+                    origin.marked_pages = 0;
+                }
                 origin.verify(call);
                 return it.doubt.settle(it.reply);
             }
@@ -284,14 +311,20 @@ impl Login {
                 origin.verify(call);
                 return it.reply;
             }
-            (Err(failure), _) => return reply_to(failure, login_url, origin),
+            // The site blocks the crawler, which is a matter for its circuit breaker.
+            (Err(Failure::NoForm(403)), Some(it)) if it.reply.status() == Some(403) => return it.reply,
+            (Err(failure), _) => return reply_to(failure, check, origin),
         }
         self.set_session(&call.request.url, session.map_or(1, |last| last.wrapping_add(1)), next);
         origin.verify(call);
         // Still under the lock, so that no other request can end the new session first.
         let mut reply = next.run(call.clone()).await;
         reply.was_bounced = earlier.is_some_and(Doubt::asks_for_login);
-        let Some(doubt) = self.doubt(call, login_url, &reply, true).await else {
+        let Some(doubt) = self.doubt(call, login_url, &reply, false).await else {
+            if earlier == Some(Doubt::Unmarked) && self.has_mark(call, &reply).await != Some(true) {
+                origin.needless_logins.push(Instant::now());
+                origin.marked_pages = 0;
+            }
             origin.note_served(call, &reply);
             return reply;
         };
@@ -299,7 +332,7 @@ impl Login {
         reply.release_room();
         sleep(call.pause).await;
         origin.has_forbidden_pages |= doubt.asks_for_login();
-        origin.control = check.find(origin.candidates(call, doubt)).await;
+        origin.control = check.find(origin.candidates(check, doubt)).await;
         if origin.control.is_none() {
             origin.needless_logins.push(Instant::now());
         }
@@ -333,7 +366,7 @@ async fn keeps_session(check: &Check<'_, '_>, origin: &mut Origin, doubt: Doubt)
     }
     origin.needless_logins.retain(|at| at.elapsed() < MEMORY);
     if origin.needless_logins.len() < MAX_NEEDLESS_LOGINS {
-        origin.control = check.find(origin.candidates(check.page, doubt)).await;
+        origin.control = check.find(origin.candidates(check, doubt)).await;
         return origin.control.is_some();
     }
     if !std::mem::replace(&mut origin.has_warned, true) {
@@ -346,10 +379,19 @@ async fn keeps_session(check: &Check<'_, '_>, origin: &mut Origin, doubt: Doubt)
     true
 }
 
-fn reply_to(failure: Failure, login_url: &Url, origin: &mut Origin) -> Reply {
-    let place = &login_url[..Position::AfterPath];
+fn reply_to(failure: Failure, check: &Check<'_, '_>, origin: &mut Origin) -> Reply {
+    let place = &check.login_url[..Position::AfterPath];
     let cause = match failure {
-        Failure::Passing(reply) => return *reply,
+        Failure::Passing(reply) => {
+            if let Some(status) = reply.status()
+                && !std::mem::replace(&mut origin.has_reported_outage, true)
+            {
+                check.next.announce(format!(
+                    "warning: the login at {place} has status {status}; its pages are tried again"
+                ));
+            }
+            return *reply;
+        }
         Failure::Withheld(cause) => return Reply::withheld(place, &cause),
         Failure::Refused(cause) => cause,
         Failure::NoForm(status) => {

@@ -184,6 +184,11 @@ impl Settings {
         self.success.reads_page()
     }
 
+    /// The page at which a login ends, if `success` names its path.
+    pub(super) fn landing(&self, site: &Url) -> Option<Url> {
+        site.join(self.success.url.as_ref().filter(|part| part.starts_with('/'))?).ok()
+    }
+
     pub(super) fn shows_member(&self, page: &Page<'_>, _: u16) -> bool {
         self.can_show_member() && self.success.is_on(page)
     }

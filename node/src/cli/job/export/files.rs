@@ -78,7 +78,7 @@ impl Files {
         if Ledger::exists(&self.out) || !self.out.join(PAGES).exists() {
             return Ok(());
         }
-        let pattern = sink_files(job)?;
+        let pattern = sink_files(&regex::escape(job))?;
         let mut names = Vec::new();
         for dir in ["parquet/pages", "parquet/items", "csv", "rejected", "warc"] {
             for path in files_below(&self.out.join(dir))? {
@@ -91,9 +91,9 @@ impl Files {
         Ok(Ledger::adopt(&self.out, names)?)
     }
 
-    /// Removes the sink files of an earlier export of `job` that this one does not have. They would be read as duplicates.
-    pub(super) fn remove_stale(&self, job: &str) -> anyhow::Result<()> {
-        let pattern = sink_files(job)?;
+    /// Removes the sink files of the replaced export that this one does not have. They would be read as a part of it.
+    pub(super) fn remove_stale(&self) -> anyhow::Result<()> {
+        let pattern = sink_files("[^/]+")?;
         let ledger = Ledger::load(&self.out)?;
         let mut removed = Vec::new();
         for name in ledger.names() {
@@ -183,11 +183,16 @@ impl Drop for Files {
     }
 }
 
-/// Matches the paths that the sinks of `job` write to.
+/// Matches exactly the paths that sinks write to for a job whose name matches `job`. A renamed copy has another.
 fn sink_files(job: &str) -> anyhow::Result<regex::Regex> {
-    let folder = r"(parquet/(pages|items/[^/]+)/|csv/(pages|items/[^/]+)\.|rejected/|warc/)";
-    let job = regex::escape(job);
-    Ok(regex::Regex::new(&format!(r"^{folder}{job}-n\d+([-.][^/ ]*)?\.(parquet|csv|jsonl|warc\.gz|cdxj)$"))?)
+    let part = format!(r"{job}-n\d+(-s\d+)?");
+    let paths = [
+        format!(r"parquet/(pages|items/[^/]+)/{part}(-[0-9a-f]+){{2}}(-[0-9a-f]{{12}})?(-changes)?\.parquet"),
+        format!(r"csv/(pages|items/[^/]+)\.{part}(\.\d+)?\.csv"),
+        format!(r"rejected/{part}(-[0-9a-f]+){{2}}-[^/ ]+\.jsonl"),
+        format!(r"warc/{part}-\d{{5,}}\.(warc\.gz|cdxj)"),
+    ];
+    Ok(regex::Regex::new(&format!("^({})$", paths.join("|")))?)
 }
 
 /// Makes the renaming or removal of these files durable.

@@ -189,6 +189,8 @@ pub(crate) fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
         seeds
     ]);
     let mut hash = xxh3_64(options.to_string().as_bytes());
+    // A page that was read without the guard is read again, for the markup of its links.
+    hash ^= u64::from(crate::crawl::fetch::credentials::are_in_crawl(config)) << 63;
     for pattern in run.follow_actions.patterns() {
         hash = xxh3_64_with_seed(pattern.as_bytes(), hash);
     }

@@ -18,6 +18,9 @@ impl Visitor {
         if work.task.is_seed() || is_built {
             return None;
         }
+        if record.tracking.round() > 0 && self.rules.confirmed.contains(record.tracking.identity) {
+            return Some(SkipReason::Action);
+        }
         self.rules.action(record.tracking.written().unwrap_or(&work.url))
     }
 

@@ -23,7 +23,16 @@ fn secret_range(line: &[u8]) -> Option<(usize, usize)> {
         let end = memchr::memchr(b';', line).unwrap_or(line.len());
         return Some((memchr::memchr(b'=', &line[..end]).map_or(start, |at| at + 1), end));
     }
-    let words = ["authorization", "auth-token", "access-token", "refresh-token", "api-key", "session", "jwt"];
+    let words = [
+        "authorization",
+        "authentication-info",
+        "auth-token",
+        "access-token",
+        "refresh-token",
+        "api-key",
+        "session",
+        "jwt",
+    ];
     words.iter().any(|word| name.contains(word)).then_some((start, line.len()))
 }
 

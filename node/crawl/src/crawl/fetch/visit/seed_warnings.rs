@@ -25,7 +25,7 @@ impl Visitor {
         match exchange.as_ref().map(|response| response.status.as_u16()) {
             Err(failure) => self.warn_of_seed(work, format_args!("cannot be reached: {}", Cause::of(failure))),
             Ok(401) => self.warn_of_seed(work, format_args!(
-                "has status 401; start over with --fresh and a valid login in the URL or in --header, and name hosts other than the seed's with --credentials-host"
+                "has status 401; run again with --retry-failed and a valid login in the URL or in --header, and name hosts other than the seed's with --credentials-host"
             )),
             Ok(status @ 400..) => self.warn_of_seed(work, format_args!("has status {status}")),
             Ok(_) => {}
@@ -41,7 +41,7 @@ impl Visitor {
             Some(target) => self.warn_of_seed(work, format_args!(
                 "redirects to another site, {target}, which is not followed; add that URL as a seed to crawl it"
             )),
-            None => self.warn_of_seed(work, format_args!("has only links that are out of scope; see --scope, --include and --exclude")),
+            None => self.warn_of_seed(work, format_args!("has only links that are out of scope or skipped; see --scope, --include and --exclude, or ask `dolomedes why`")),
         }
     }
 }
