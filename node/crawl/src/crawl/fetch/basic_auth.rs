@@ -59,20 +59,22 @@ struct State {
     candidates: Vec<Url>,
     /// Whether a request with the password has got a page, and no control page has been refused since.
     has_served: bool,
-    /// The top-level folders with the latest refusals.
-    refused: Vec<String>,
+    /// The latest URLs that were refused.
+    refused: Vec<Url>,
 }
 
 impl State {
     fn note_refusal(&mut self, url: &Url) {
         self.is_accepted = false;
-        self.refused.insert(0, folder(url).to_owned());
+        self.refused.insert(0, url.clone());
         self.refused.truncate(MAX_CANDIDATES);
     }
 
     /// Whether the refusals so far may all have come from other people's folders.
     fn may_try(&self, url: &Url) -> bool {
-        self.has_served && !self.refused.is_empty() && self.refused.iter().all(|known| known != folder(url))
+        self.has_served
+            && !self.refused.is_empty()
+            && self.refused.iter().all(|known| folder(known) != folder(url))
     }
 }
 
@@ -167,6 +169,7 @@ impl Account {
         };
         let referrer = refused.referrer.and_then(|text| Url::parse(text).ok());
         candidates.splice(..0, referrer.filter(|url| url.origin() == refused.request.url.origin()));
+        candidates.retain(|url| !self.state().refused.contains(url));
         let call_for = |url: &Url| {
             let mut call = refused.sibling(url.clone());
             let password = refused.request.headers.get(header::AUTHORIZATION);
