@@ -5,7 +5,7 @@ use std::{env, error::Error, fs, path::PathBuf};
 /// The node-to-node protocol, relative to `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The public API.
-const API: [&str; 16] = [
+const API: [&str; 17] = [
     "dolomedes/v1/queue.proto",
     "dolomedes/v1/cluster.proto",
     "dolomedes/v1/placement.proto",
@@ -15,6 +15,7 @@ const API: [&str; 16] = [
     "dolomedes/v1/results.proto",
     "dolomedes/v1/problems.proto",
     "dolomedes/v1/rounds.proto",
+    "dolomedes/v1/shortfalls.proto",
     "dolomedes/v1/explain.proto",
     "dolomedes/v1/lock.proto",
     "dolomedes/v1/registry.proto",
@@ -24,7 +25,7 @@ const API: [&str; 16] = [
     "dolomedes/v1/monitor.proto",
 ];
 /// Messages that the dashboard and `cluster health` show as JSON.
-const AS_JSON: [&str; 17] = [
+const AS_JSON: [&str; 19] = [
     "NodePlacement",
     "GroupMove",
     "HealthReply",
@@ -41,6 +42,8 @@ const AS_JSON: [&str; 17] = [
     "JobOnNodeReply",
     "LogLine",
     "Problem",
+    "Shortfall",
+    "ShortfallList",
     "SnapshotSchedule",
 ];
 

@@ -71,13 +71,13 @@ pub mod crawl {
     /// The commit pipeline, for simulators.
     #[doc(hidden)]
     pub mod commit {
-        pub use dolomedes_crawl::crawl::commit::{
+        pub use dolomedes_crawl::stages::s7_commit::{
             CommittedBatch, Effect, Finished, Pipeline, Recorded, ReplyError, SpoolRecord,
         };
 
         /// Recovery of the spool.
         pub mod recovery {
-            pub use dolomedes_crawl::crawl::commit::recovery::{
+            pub use dolomedes_crawl::stages::s7_commit::recovery::{
                 TruncatedSpool, resubmissions, undecided, verdicts,
             };
         }

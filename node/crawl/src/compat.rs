@@ -1,9 +1,13 @@
 //! Deprecated names.
 
 use crate::{
-    crawl::{HostScheduler, LeaseUpdate, LeasedTask, SchedulerLimits, WeightChange},
+    model::task::LeasedTask,
     politeness::{HostThrottle, PolitenessRules},
     robots::{RobotsAnswer, RobotsPolicy, RobotsVerdict},
+    schedule::{
+        scheduler::{HostScheduler, LeaseUpdate, SchedulerLimits},
+        weight::WeightChange,
+    },
 };
 
 /// The former name of [`LeaseUpdate`].
@@ -12,7 +16,7 @@ pub type AfterResult = LeaseUpdate;
 
 /// The former name of [`WeightChange`].
 #[deprecated(note = "renamed to `WeightChange`")]
-pub use crate::crawl::WeightChange as WeightNews;
+pub use crate::schedule::weight::WeightChange as WeightNews;
 
 /// The former name of [`HostScheduler`].
 #[deprecated(note = "renamed to `HostScheduler`")]

@@ -1,5 +1,7 @@
 //! One job on one node: its configuration, the crawl loop, and the policies that it applies.
 //!
+//! Its modules are layers, listed in `layers.rs`. None imports from a higher one.
+//!
 //! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -7,8 +9,17 @@
 pub mod compat;
 pub mod config;
 pub mod crawl;
+mod credentials;
+mod frontier;
+#[cfg(test)]
+mod layers;
+mod links;
 pub mod middleware;
+mod model;
 pub mod observe;
 pub mod politeness;
 pub mod robots;
+mod schedule;
 pub mod seeds;
+pub mod stages;
+pub mod status;

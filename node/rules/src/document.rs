@@ -1,21 +1,29 @@
 //! A page and its parsed forms. Each form is built on first use and shared by all rules.
 
-use std::borrow::Cow;
-use std::cell::{OnceCell, RefCell};
-use std::collections::{BTreeMap, HashMap};
-use std::sync::LazyLock;
+use std::{
+    borrow::Cow,
+    cell::{OnceCell, RefCell},
+    collections::{BTreeMap, HashMap},
+    sync::LazyLock,
+};
 
-use dolomedes_document::scan::resolve::{MAX_URL, join};
-use dolomedes_document::scan::{CharsetHints, ContentType, Decoded, DocumentKind, Syntax, decode};
+use dolomedes_document::scan::{
+    CharsetHints, ContentType, Decoded, DocumentKind, Syntax, decode,
+    resolve::{MAX_URL, join},
+};
 use ego_tree::NodeRef;
 use scraper::{ElementRef, Html};
 use serde_json::Value;
 use typed_arena::Arena;
 use url::Url;
 
-use super::budget::{Budget, MAX_OUTPUT, MAX_WORK};
-use super::json::{Embedded, Projection};
-use super::{html, json, xpath};
+use super::{
+    Problem,
+    budget::{Budget, MAX_OUTPUT, MAX_WORK},
+    html,
+    json::{self, Embedded, Projection},
+    xpath,
+};
 
 const MAX_NOTES: usize = 16;
 
@@ -142,7 +150,7 @@ pub(super) struct Document<'a> {
     decoded: OnceCell<Decoded<'a>>,
     base: OnceCell<Url>,
     embedded: RefCell<HashMap<String, &'a Embedded>>,
-    notes: RefCell<Vec<String>>,
+    notes: RefCell<Vec<(Problem, String)>>,
 }
 
 impl<'a> Document<'a> {
@@ -165,13 +173,17 @@ impl<'a> Document<'a> {
     }
 
     pub(super) fn note(&self, note: &str) {
+        self.note_as(Problem::Document, note);
+    }
+
+    pub(super) fn note_as(&self, problem: Problem, note: &str) {
         let mut notes = self.notes.borrow_mut();
-        if notes.len() < MAX_NOTES && !notes.iter().any(|known| known == note) {
-            notes.push(note.to_owned());
+        if notes.len() < MAX_NOTES && !notes.iter().any(|(_, known)| known == note) {
+            notes.push((problem, note.to_owned()));
         }
     }
 
-    pub(super) fn take_notes(&self) -> Vec<String> {
+    pub(super) fn take_notes(&self) -> Vec<(Problem, String)> {
         self.notes.take()
     }
 

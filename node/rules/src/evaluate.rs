@@ -4,16 +4,17 @@ use dolomedes_document::url::action;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::document::{Document, Format, Node, Page, Storage};
-use super::fields::{Members, Outcome};
-use super::follow::Requests;
-use super::output::{Results, string_size};
-use super::request::paginate::Next;
-use super::request::{Planned, Request};
-use super::rule::{Rule, Source};
-use super::select::Flow;
-use super::template::Variables;
-use super::{Content, Data, Extraction, Follow, Item, Metadata, RuleCounts, RuleSet, content};
+use super::{
+    Content, Data, Extraction, Follow, Item, Metadata, Problem, RuleCounts, RuleSet, content,
+    document::{Document, Format, Node, Page, Storage},
+    fields::{Members, Outcome},
+    follow::Requests,
+    output::{Results, string_size},
+    request::{Planned, Request, paginate::Next},
+    rule::{Rule, Source},
+    select::Flow,
+    template::Variables,
+};
 
 /// Output bytes reserved for an item's id, timestamp and keys.
 const ITEM_OVERHEAD: usize = 128;
@@ -42,7 +43,8 @@ pub fn extract_response(
         rules.map(|rules| Evaluator { document: &document, request }.run(rules)).unwrap_or_default();
     results.extraction.content = content.and_then(|content| content::render(&document, content));
     results.metadata = wants_metadata.then(|| Metadata::of(&document));
-    results.extraction.notes = document.take_notes();
+    results.problems = document.take_notes();
+    results.extraction.notes = results.problems.iter().map(|(_, note)| note.clone()).collect();
     results
 }
 
@@ -72,14 +74,17 @@ impl<'a> Evaluator<'a> {
         let listing = self.request.paging.as_ref().filter(|_| !document.page.body.trim_ascii().is_empty());
         let meant = self.request.rules.iter().map(String::as_str).chain(listing.map(|paging| paging.rule()));
         for name in meant.filter(|name| !rules.iter().any(|rule| rule.name == *name)) {
-            document.note(&format!(
-                "the page was requested for rule `{name}`, which {}",
-                if set.names().any(|known| known == name) {
-                    "cannot read it or does not `match` it"
-                } else {
-                    "no longer exists"
-                }
-            ));
+            document.note_as(
+                Problem::Rule,
+                &format!(
+                    "the page was requested for rule `{name}`, which {}",
+                    if set.names().any(|known| known == name) {
+                        "cannot read it or does not `match` it"
+                    } else {
+                        "no longer exists"
+                    }
+                ),
+            );
         }
         let root = if rules.iter().all(|rule| rule.reads_nothing()) {
             Some(Node::Text("".into()))
@@ -140,7 +145,7 @@ impl<'a> Evaluator<'a> {
 
     fn report<T>(&self, rule: &Rule, result: Result<T, String>) {
         if let Err(error) = result {
-            self.document.note(&format!("rule `{}`: {error}", rule.name));
+            self.document.note_as(Problem::Rule, &format!("rule `{}`: {error}", rule.name));
         }
     }
 

@@ -42,7 +42,7 @@ pub use document::Page;
 pub use draft::draft;
 pub use evaluate::{extract, extract_response};
 pub use metadata::Metadata;
-pub use output::{Data, Extraction, FieldError, Follow, Item, Results, RuleCounts};
+pub use output::{Data, Extraction, FieldError, Follow, Item, Problem, Results, RuleCounts};
 pub use render::{RenderMode, Rendering, Step, append_reply};
 pub use request::form::{CssSelector, Form};
 pub use request::{Download, Planned, Request, RequestRecord};

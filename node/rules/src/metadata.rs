@@ -6,13 +6,16 @@ use dolomedes_document::scan::char_ref;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::content::{self, tag};
-use super::convert;
-use super::document::{Document, Format, Node};
-use super::html::attribute;
-use super::output::json_size;
-use super::select::{json_ld_blocks, json_ld_of_type};
-use super::values::collapse_whitespace;
+use super::{
+    Problem,
+    content::{self, tag},
+    convert,
+    document::{Document, Format, Node},
+    html::attribute,
+    output::json_size,
+    select::{json_ld_blocks, json_ld_of_type},
+    values::collapse_whitespace,
+};
 
 /// Bytes of a text value, `meta` tags that are read, and bytes of JSON-LD.
 const MAX_TEXT: usize = 4 << 10;
@@ -151,7 +154,9 @@ fn meta_tags(document: &Document<'_>) -> BTreeMap<String, String> {
 fn json_ld<'a>(document: &Document<'a>) -> Vec<&'a Value> {
     let (mut blocks, error) =
         json_ld_blocks(document, &Node::Html(document.html().tree.root())).unwrap_or_default();
-    error.into_iter().for_each(|error| document.note(&format!("metadata: in JSON-LD: {error}")));
+    error
+        .into_iter()
+        .for_each(|error| document.note_as(Problem::Markup, &format!("metadata: in JSON-LD: {error}")));
     let (count, mut room) = (blocks.len(), MAX_JSON_LD);
     blocks.retain(|block| room.checked_sub(json_size(block)).map(|left| room = left).is_some());
     if blocks.len() < count {

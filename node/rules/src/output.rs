@@ -21,6 +21,19 @@ pub struct Results {
     pub repeats: Option<String>,
     /// If it was asked for.
     pub metadata: Option<Metadata>,
+    /// The notes of `extraction`, each with its kind.
+    pub problems: Vec<(Problem, String)>,
+}
+
+/// What a note is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Problem {
+    /// A rule failed, or does not fit the page.
+    Rule,
+    /// The page is unreadable, or exceeds a limit.
+    Document,
+    /// Optional markup is invalid, as it is for every reader.
+    Markup,
 }
 
 /// Everything extracted from one page.

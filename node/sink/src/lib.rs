@@ -6,9 +6,7 @@
 
 pub mod archive;
 pub mod compat;
-pub mod items;
 pub mod record;
-pub mod report;
 pub mod s3;
 pub mod sink;
 pub mod totals;

@@ -18,12 +18,15 @@ use super::{Exit, Usage, progress};
 pub(super) struct CrawlArgs {
     #[command(flatten)]
     options: CrawlOptions,
+    /// Exit with 3 if the result is incomplete
+    #[arg(long, help_heading = "Output")]
+    strict: bool,
     #[command(flatten)]
     http: HttpArgs,
 }
 
 /// Runs the command.
-pub(super) fn run(CrawlArgs { options, http }: CrawlArgs) -> anyhow::Result<Exit> {
+pub(super) fn run(CrawlArgs { options, strict, http }: CrawlArgs) -> anyhow::Result<Exit> {
     super::proxy_variables::warn(&options.job.network);
     let config = config::resolve::resolve(options).map_err(Usage)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -31,13 +34,13 @@ pub(super) fn run(CrawlArgs { options, http }: CrawlArgs) -> anyhow::Result<Exit
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let exit = runtime.block_on(crawl_and_report(config, &http));
+    let exit = runtime.block_on(crawl_and_report(config, &http, strict));
     // Tasks may still hold the engine, whose threads must end before the process does.
     runtime.shutdown_timeout(Duration::from_secs(2));
     exit
 }
 
-async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Result<Exit> {
+async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs, strict: bool) -> anyhow::Result<Exit> {
     let watch = Arc::new(Watch::default());
     let stop = CancellationToken::new();
     let signalled = tokio::spawn(signals(stop.clone(), watch.clone())?);
@@ -66,6 +69,7 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
             actions: watch.stats.actions(),
             shells: watch.stats.shells(),
             over_host_budget: watch.stats.over_host_budget(),
+            completeness: watch.completeness(),
         },
         output.json,
         stdout_is_sink,
@@ -74,6 +78,7 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs) -> anyhow::Resul
         (End::Stopped, Some(number)) => Exit::Stopped(number),
         (End::Stopped, None) => Exit::Failed,
         _ if summary.no_seed_reached() || summary.login_refused() => Exit::Failed,
+        _ if strict && watch.completeness().complete != Some(true) => Exit::Incomplete,
         _ => Exit::Done,
     })
 }

@@ -11,13 +11,12 @@ use std::{
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
-use dolomedes_crawl::crawl::challenge_vendor;
+use dolomedes_crawl::crawl::{Document, Verdict, challenge_vendor, judge_document};
 use dolomedes_document::scan::ContentType;
+use dolomedes_items as items;
+use dolomedes_items::{Comparison, Health, Input, Pending, RuleVersion};
 use dolomedes_netproto::fetch::{Limits, decode_body};
-use dolomedes_sink::{
-    archive::{Capture, MAX_BODY, Reader},
-    items::{self, Comparison, Health, Input, Pending, RuleVersion},
-};
+use dolomedes_sink::archive::{Capture, MAX_BODY, Reader};
 use url::Url;
 
 use super::{Exit, Usage};
@@ -161,6 +160,15 @@ impl Run {
             eprintln!(
                 "warning: {url}: a carried field has the name of a secret, so the archive has REDACTED for its value"
             );
+        }
+        let is_get = request.as_ref().is_none_or(|request| request.body().is_none());
+        if judge_document(
+            Document { url: &url, is_get, headers: &headers, body: &body, navigation: None },
+            false,
+        ) != Verdict::Page
+        {
+            // A stub gave the crawl no items either.
+            return Ok(());
         }
         let id_url = request.as_ref().and_then(|request| items::id_url(url.as_str(), request));
         let with = Comparison { id_url, ..Comparison::default() };

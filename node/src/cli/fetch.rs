@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use clap::Args;
 use dolomedes_crawl::{
     config::{self, NetworkConfig, RenderConfig},
-    crawl::{Dom, Hsts, MAX_HOPS, RenderTarget, Renderer, Requester, ResponseClass, classify},
+    crawl::{Dom, ErrorCode, Hsts, MAX_HOPS, Renderer, Requester, Single, Step, Verdict},
     robots::VerdictKind,
 };
 use dolomedes_document::url::host_key::host_key;
@@ -86,6 +86,14 @@ async fn fetch(
 ) -> anyhow::Result<Vec<Hop>> {
     let requester =
         Requester::new(network, false, 2_000, Clock::start())?.with_seeds(&[url.to_string()], &[]);
+    let single = Single {
+        requester: &requester,
+        renderer: renderer.as_ref(),
+        mode: None,
+        rules: None,
+        round: 0,
+        pause: Duration::ZERO,
+    };
     let mut hops: Vec<Hop> = Vec::new();
     let mut host = String::new();
     let (hsts, clock) = (Hsts::default(), Clock::start());
@@ -112,34 +120,18 @@ async fn fetch(
             }))
         };
         host = key;
-        let (exchange, _) = requester.get(&url, &|| {}).await;
+        let Step { result: exchange, verdict, dom } = single.step(&url, &Default::default()).await?;
         if let Ok(response) = &exchange {
             hsts.learn(&url, &response.headers, clock.now_ms());
         }
-        let next = match classify(&url, &exchange) {
-            ResponseClass::Redirect(target) => Ok(Some(hsts.upgrade(target, clock.now_ms()))),
-            ResponseClass::BrokenRedirect(code) => Err(code.text()),
-            ResponseClass::Page
-            | ResponseClass::Incomplete
-            | ResponseClass::Retry(_)
-            | ResponseClass::Failed(_) => Ok(None),
+        // This command shows what the server sends, so a stub or a challenge is its last hop.
+        let next = match verdict {
+            Verdict::Follow(target) => Ok(Some(hsts.upgrade(target, clock.now_ms()))),
+            Verdict::Page
+            | Verdict::Repeat(_)
+            | Verdict::Fail(ErrorCode::Fetch(_) | ErrorCode::Challenge) => Ok(None),
+            Verdict::Fail(code) => Err(code.text()),
         };
-        let mut dom = None;
-        if let Some((renderer, response)) =
-            renderer.as_ref().zip(exchange.as_ref().ok().filter(|it| it.status.is_success()))
-        {
-            let target = RenderTarget {
-                url: &url,
-                requested: &url,
-                request: &Default::default(),
-                response,
-                rules: None,
-                mode: None,
-                round: 0,
-            };
-            dom = renderer.dom(&requester, target, &mut None).await?;
-        }
-        let next = next.map(|next| next.or_else(|| dom.as_ref()?.navigation.clone()));
         hops.push(Hop { url: url.clone(), robots, exchange, note: None, dom });
         let end = match next {
             Ok(Some(target)) if hops.len() > MAX_HOPS => {

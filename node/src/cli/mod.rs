@@ -1,6 +1,6 @@
 //! The command line: argument parsing and exit codes. Each command has its own module.
 //!
-//! Exit codes: 0 success, 1 failure (the message names the remedy), 2 usage error, 130 or 143 stopped by SIGINT or
+//! Exit codes: 0 success, 1 failure (the message names the remedy), 2 usage error, 3 incomplete under `--strict`, 130 or 143 stopped by SIGINT or
 //! SIGTERM (resumable).
 
 mod autoscale;
@@ -45,7 +45,7 @@ use dolomedes_telemetry as telemetry;
 use dolomedes_telemetry::{LogFormat, Role};
 
 const AFTER_HELP: &str = "\
-Exit codes: 0 success, 1 failure, 2 usage error, 130/143 stopped by SIGINT/SIGTERM (run the same command to resume).
+Exit codes: 0 success, 1 failure, 2 usage error, 3 incomplete result (only with --strict), 130/143 stopped by SIGINT/SIGTERM (run the same command to resume).
 Logs: set DOLOMEDES_LOG, e.g. DOLOMEDES_LOG=info or DOLOMEDES_LOG=dolomedes=debug.";
 
 #[derive(Parser)]
@@ -114,6 +114,8 @@ pub(crate) enum Exit {
     Done,
     /// It failed, and has already printed the reason.
     Failed,
+    /// Its result is incomplete, and the user has passed `--strict`.
+    Incomplete,
     /// It ran a child process, which exited with this code.
     As(u8),
     /// Stopped by this signal; it can be resumed.
@@ -123,11 +125,11 @@ pub(crate) enum Exit {
 /// Parses the arguments, runs the command and turns the result into an exit code.
 pub fn main() -> ExitCode {
     if let [_, command, request] = &std::env::args_os().collect::<Vec<_>>()[..]
-        && command == dolomedes_sink::items::pdf::COMMAND
+        && command == dolomedes_items::pdf::COMMAND
     {
         return pdf::run(&request.to_string_lossy());
     }
-    dolomedes_sink::items::pdf::enable();
+    dolomedes_items::pdf::enable();
     let cli = match node::arguments(Cli::command).and_then(Cli::try_parse_from) {
         Ok(cli) => cli,
         Err(mut error) => {
@@ -170,6 +172,7 @@ pub fn main() -> ExitCode {
     match result {
         Ok(Exit::Done) => ExitCode::SUCCESS,
         Ok(Exit::Failed) => ExitCode::from(1),
+        Ok(Exit::Incomplete) => ExitCode::from(3),
         Ok(Exit::As(code)) => ExitCode::from(code),
         Ok(Exit::Stopped(signal)) => ExitCode::from(u8::try_from(128 + signal).unwrap_or(1)),
         Err(error) => {

@@ -1,4 +1,4 @@
-//! The child process that parses one PDF file; see [`dolomedes_sink::items::pdf`].
+//! The child process that parses one PDF file; see [`dolomedes_items::pdf`].
 
 use std::{
     collections::HashSet,
@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_sink::items::pdf::{MAX_CONTENT, Reply, Request};
+use dolomedes_items::pdf::{MAX_CONTENT, Reply, Request};
 use pdf_inspector::{MarkdownOptions, PdfOptions, ScanStrategy};
 use rustix::process::{Resource, Rlimit, setrlimit};
 

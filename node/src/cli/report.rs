@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
-use dolomedes_sink::report::Report;
+use dolomedes_report::Report;
 
 use super::Exit;
 

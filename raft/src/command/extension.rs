@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::{Command, Refusal, filtered_put, item_keys, placement, rounds, shards};
+use super::{Command, Refusal, filtered_put, item_keys, placement, rounds, shards, shortfalls};
 
 /// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
 /// [`Reply`](super::Reply).
@@ -31,6 +31,8 @@ pub enum Extension {
     SetPlacement(placement::SetPlacement),
     #[doc(hidden)]
     Shards(shards::ShardCommand),
+    #[doc(hidden)]
+    SetShortfall(shortfalls::SetShortfall),
     /// Writes the checkpoint with this name.
     #[cfg(test)]
     Example(String),
@@ -61,6 +63,7 @@ impl Extension {
             Self::FilteredPut(_) => filtered_put::SINCE,
             Self::SetPlacement(_) => placement::SINCE,
             Self::Shards(_) => shards::SINCE,
+            Self::SetShortfall(_) => shortfalls::SINCE,
             Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) | Self::ClaimKeys(_) => {
                 rounds::SINCE
             }
@@ -104,6 +107,7 @@ impl Extension {
             Self::FilteredPut(put) => (6, put.encode_to_vec()),
             Self::SetPlacement(set) => (7, set.encode_to_vec()),
             Self::Shards(command) => (8, command.encode_to_vec()),
+            Self::SetShortfall(set) => (9, set.encode_to_vec()),
         };
         EncodedExtension { number, body: body.into() }
     }
@@ -160,6 +164,7 @@ impl EncodedExtension {
             6 => prost::Message::decode(self.body.clone()).ok().map(Extension::FilteredPut),
             7 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetPlacement),
             8 => prost::Message::decode(self.body.clone()).ok().map(Extension::Shards),
+            9 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetShortfall),
             _ => None,
         };
         // prost skips unknown fields, which would let replicas of different releases apply different commands.

@@ -17,6 +17,8 @@ mod queue;
 pub mod rounds;
 #[doc(hidden)]
 pub mod shards;
+#[doc(hidden)]
+pub mod shortfalls;
 
 use bytes::Bytes;
 

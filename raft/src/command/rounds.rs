@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{Command, EncodedExtension, Entry, Extension};
+use super::{Command, EncodedExtension, Entry, Extension, shortfalls::Shortfall};
 use crate::codec::{decode_entry, encode_entry};
 
 /// The cluster version that introduced rounds.
@@ -212,6 +212,9 @@ pub struct Visit {
     /// The [slot](super::shards::slot_of) of `leads_to`, which may be in another shard.
     #[prost(uint32, optional, tag = "11")]
     pub leads_to_slot: Option<u32>,
+    /// They replace those of the last visit. Only from cluster version [`super::shortfalls::SINCE`].
+    #[prost(message, repeated, tag = "12")]
+    pub shortfalls: Vec<Shortfall>,
 }
 
 /// A [`Command::Complete`] whose accepted results also store their visits. → [`Reply::Completed`](super::Reply::Completed)

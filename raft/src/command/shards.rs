@@ -19,7 +19,7 @@ pub const MAX_SHARDS: u32 = 64;
 /// What precedes the group in a shard's name.
 pub const SEPARATOR: char = '#';
 /// Only these queues can have shards. Any other name may contain the separator.
-pub(crate) const PREFIX: &str = "job/";
+pub const PREFIX: &str = "job/";
 
 /// The name of the shard of `head` in `group`.
 pub fn shard_name(head: &str, group: u32) -> String {
@@ -407,6 +407,9 @@ pub struct Query {
     /// A message to look for among those that have ended.
     #[prost(message, optional, tag = "3")]
     pub find: Option<Fingerprint>,
+    /// Whether to read the queue's shortfalls.
+    #[prost(bool, tag = "4")]
+    pub with_account: bool,
 }
 
 impl Query {
@@ -431,6 +434,9 @@ pub struct Report {
     /// The groups of all shards, in the order of their slots.
     #[prost(uint32, repeated, tag = "4")]
     pub groups: Vec<u32>,
+    /// See [`Query::with_account`]. Any kind of queue has one. That of a head does not include its shards'.
+    #[prost(message, optional, tag = "5")]
+    pub account: Option<super::shortfalls::Account>,
 }
 
 /// See [`Report`].

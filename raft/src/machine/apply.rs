@@ -118,6 +118,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Extension::SetRounds(ref set) => self.set_rounds(set),
             Extension::Adopt(ref adopt) => self.adopt(adopt),
             Extension::ClaimKeys(ref claim) => self.claim_keys(claim),
+            Extension::SetShortfall(ref set) => self.set_shortfall(set),
             Extension::FilteredPut(ref put) => self.put_filtered(put),
             Extension::SetPlacement(ref set) => self.set_placement(set),
             Extension::Shards(ref command) => self.run_for_shards(command),

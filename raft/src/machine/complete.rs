@@ -12,6 +12,7 @@ use super::{
 };
 use crate::command::{
     Completion, CompletionVerdict, Consumer, MessageId, Outcome, QueueId, Refusal, Reply, rounds::Visit,
+    shortfalls,
 };
 
 /// The receipts during one Complete.
@@ -266,7 +267,14 @@ fn validate(completions: &[Completion], visits: &[Visit]) -> Option<Reply> {
     };
     let note = |c: &Completion| c.pace.as_ref().and_then(|p| p.note.as_ref()).map_or(0, |note| note.len());
     let memory = |visit: &Visit| visit.memory.as_ref().map_or(0, |memory| memory.len());
+    let shortfall_bytes = visits.iter().flat_map(|visit| &visit.shortfalls).map(prost::Message::encoded_len);
     let checks = [
+        (
+            "shortfalls of a visit",
+            visits.iter().map(|it| it.shortfalls.len()).max().unwrap_or(0),
+            shortfalls::MAX_PER_VISIT,
+        ),
+        ("bytes in a shortfall", shortfall_bytes.max().unwrap_or(0), shortfalls::MAX_BYTES),
         ("bytes in a visit's memory", visits.iter().map(memory).max().unwrap_or(0), limits::PAYLOAD_BYTES),
         ("results at once", results().count(), limits::COMPLETE_RESULTS),
         ("bytes in a reason", results().map(|r| reason(&r.outcome)).max().unwrap_or(0), limits::REASON_BYTES),

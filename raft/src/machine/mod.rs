@@ -36,6 +36,7 @@ mod rows;
 mod seen;
 mod session;
 mod shards;
+mod shortfalls;
 mod sweep;
 mod tables;
 mod tick;

@@ -201,6 +201,8 @@ impl ApplyContext<'_, '_> {
             self.track(id, fingerprint, &row);
             return self.delete_ended(id, message, self.now);
         }
+        let shortfalls = visit.map_or(&[][..], |visit| &visit.shortfalls);
+        self.replace_shortfalls(id, fingerprint, &mut row, shortfalls)?;
         let led_to = row.target();
         if let Some(visit) = visit.filter(|visit| visit.answered) {
             (row.leads_to, row.has_content) =
@@ -306,6 +308,7 @@ impl ApplyContext<'_, '_> {
             return Ok(false);
         }
         take(&mut self.existing(id)?.counters.accepted, 1, "accepted messages")?;
+        self.clear_shortfalls(id, fingerprint, row)?;
         self.store.rows.delete(Family::State, self.tables.tracked(id, fingerprint));
         self.store.rows.delete(Family::Seen, self.tables.seen(id, fingerprint));
         Ok(true)

@@ -101,12 +101,16 @@ pub(super) enum Table {
     Placement = 40,
     /// queue, receiving shard, sequence number → batch.
     Outbox = 41,
+    /// queue, [period](super::shortfalls), kind, fingerprint → shortfall.
+    Shortfall = 42,
+    /// queue, period, kind → how many of those rows there are.
+    ShortfallCount = 43,
 }
 
 impl Table {
     /// The tables whose rows belong to one queue, all that [`Command::DropQueue`](crate::command::Command::DropQueue)
     /// removes.
-    pub(super) const OF_QUEUE: [Table; 17] = [
+    pub(super) const OF_QUEUE: [Table; 19] = [
         Table::Queue,
         Table::Spec,
         Table::Key,
@@ -124,6 +128,8 @@ impl Table {
         Table::Due,
         Table::ItemKey,
         Table::Outbox,
+        Table::Shortfall,
+        Table::ShortfallCount,
     ];
 }
 
@@ -203,7 +209,7 @@ impl Tables {
         self.start(table).u64(queue).bytes(key).build()
     }
 
-    /// A row of [`Table::Schedule`] or [`Table::Expiry`].
+    /// A row of [`Table::Schedule`], [`Table::Expiry`] or [`Table::ShortfallCount`].
     pub(super) fn timed_key(&self, table: Table, queue: QueueId, at: LogTime, key: &[u8]) -> Vec<u8> {
         self.start(table).u64(queue).u64(at).bytes(key).build()
     }
@@ -240,6 +246,10 @@ impl Tables {
 
     pub(super) fn item_key(&self, queue: QueueId, key: u128) -> Vec<u8> {
         self.start(Table::ItemKey).u64(queue).u128(key).build()
+    }
+
+    pub(super) fn shortfall(&self, queue: QueueId, period: u64, kind: &str, subject: u128) -> Vec<u8> {
+        self.start(Table::Shortfall).u64(queue).u64(period).bytes(kind.as_bytes()).u128(subject).build()
     }
 
     pub(super) fn due(&self, queue: QueueId, at: LogTime, fingerprint: u128) -> Vec<u8> {

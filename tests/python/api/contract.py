@@ -85,6 +85,8 @@ def test_a_webhook_is_signed_and_survives_a_crash():
     event = json.loads(body)
     equal([event[key] for key in ["type", "id", "metadata"]], ["job.completed", "shop", {"order": 7}])
     equal(event["counts"]["pages"], 7)
+    job = server.get("/v1/jobs/shop")
+    equal([event["complete"], event["shortfalls"]], [not job["shortfalls"], job["shortfalls"]])
 
 
 def test_a_webhook_passes_the_address_guard():

@@ -80,6 +80,7 @@ class Response:
     status: int = 200
     headers: dict[str, str] = field(default_factory=dict)
     endless: bool = False  # The body stays open until the server closes.
+    cut_at: int | None = None  # The connection closes after so many bytes of the body.
 
 
 # A handler that returns None closes the connection without a response.
@@ -149,7 +150,8 @@ class Handler(BaseHTTPRequestHandler):
         else:
             self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(body)
+        self.wfile.write(body[: response.cut_at])
+        self.close_connection |= response.cut_at is not None
         if response.endless:
             self.server.closed.wait()
 

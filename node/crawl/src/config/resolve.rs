@@ -4,17 +4,17 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use dolomedes_items::RuleVersion;
 use dolomedes_options::{
     ChangeBy, CrawlOptions, JobOptions, PolitenessBy, document::Validator, file, options::MergeDefaults as _,
     redact,
 };
+use dolomedes_raft::command::shards::MAX_SHARDS;
 use dolomedes_rules::{Content, ContentFormat, RuleSet};
-use dolomedes_sink::{items::RuleVersion, sink::SinkConfig};
+use dolomedes_sink::sink::SinkConfig;
 use url::Url;
 
 pub use super::network::network;
-use dolomedes_raft::command::shards::MAX_SHARDS;
-
 use super::{
     CrawlConfig, ExtractConfig, JobSpec, OutputConfig, RenderConfig, RunConfig, bounds::MAX_DEADLINE,
 };

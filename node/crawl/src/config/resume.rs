@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use OnResume::{Applies, CheckedByOutput, Refused, Warns};
 use anyhow::ensure;
-use dolomedes_sink::items::version_id;
+use dolomedes_items::version_id;
 
 use super::{CrawlConfig, JobSpec};
 
@@ -17,8 +18,6 @@ enum OnResume {
     /// The output knows what it was written with. Opening it refuses a removal, and warns of an addition.
     CheckedByOutput,
 }
-
-use OnResume::{Applies, CheckedByOutput, Refused, Warns};
 
 const NOT_SET: &str = "not set";
 

@@ -23,17 +23,17 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    commit::{CommittedBatch, Finished},
-    fetch::{
-        request::RobotsFetched,
-        visit::{Visited, Visitor},
-    },
+use super::{preflight::Preflight, visit::Stages};
+use crate::{
     frontier::Frontier,
+    politeness::FetchResult,
     schedule::scheduler::{HostId, HostScheduler},
+    stages::{
+        s2_send::request::RobotsFetched,
+        s7_commit::{CommittedBatch, Finished, record::Visited},
+    },
     status::{summary::End, watch::Watch},
 };
-use crate::politeness::FetchResult;
 
 /// A longer pause that a host has asked for gets a warning.
 const LONG_WAIT_MS: u64 = 20_000;
@@ -69,7 +69,8 @@ struct TaskRef {
 /// Drives one job until it ends or is stopped.
 pub(super) struct Driver {
     pub scheduler: HostScheduler,
-    pub visitor: Arc<Visitor>,
+    pub stages: Arc<Stages>,
+    pub preflight: Arc<Preflight>,
     pub frontier: Frontier,
     pub queue: QueueId,
     pub consumer: Consumer,
@@ -196,9 +197,10 @@ impl Run {
             self.finish(returned.into())?;
         }
         while let Some((host, key)) = self.driver.scheduler.poll_ungrouped() {
-            let (visitor, events) = (self.driver.visitor.clone(), self.events_in.clone());
+            let preflight = self.driver.preflight.clone();
+            let events = self.events_in.clone();
             tokio::spawn(async move {
-                let group = visitor.group(&String::from_utf8_lossy(&key)).await;
+                let group = preflight.group(&String::from_utf8_lossy(&key)).await;
                 let _ = events.send(Event::Grouped { host, group }).await;
             });
         }
@@ -231,7 +233,7 @@ impl Run {
         stats.limit.store(self.driver.scheduler.slots() as u64, Relaxed);
         stats.weight.store(self.driver.scheduler.weight().into(), Relaxed);
         if let Some(change) = self.driver.scheduler.take_change() {
-            self.driver.watch.say(&self.driver.visitor.job, now, change.to_string());
+            self.driver.watch.say(&self.driver.stages.reporter.job, now, change.to_string());
         }
         Ok(())
     }
@@ -287,7 +289,7 @@ impl Run {
                 for grant in claimed.grants {
                     let lease = grant.lease.clone();
                     if let Some(note) = &grant.note {
-                        self.driver.visitor.requester.restore_cookies(note);
+                        self.driver.stages.requester.restore_cookies(note);
                     }
                     let unreadable = self.driver.scheduler.handle_grant(grant, asked_at, now);
                     for id in unreadable {
@@ -331,9 +333,8 @@ impl Run {
                 );
             }
             Event::RobotsGivenUp { host } => self.driver.scheduler.handle_robots_given_up(host, now),
-            Event::Visited { host, lease, work, mut visited } => {
-                visited.locate_target();
-                let Driver { scheduler, watch, visitor, .. } = &mut self.driver;
+            Event::Visited { host, lease, work, visited } => {
+                let Driver { scheduler, watch, stages, .. } = &mut self.driver;
                 if let Some(feedback) = visited.feedback {
                     scheduler.handle_feedback(host, feedback);
                 }
@@ -341,7 +342,7 @@ impl Run {
                     && let Some((transition, blocked)) =
                         scheduler.handle_status(host, url.as_str(), result, work.is_probe, now)
                 {
-                    watch.on_breaker(&visitor.job, transition, blocked, now);
+                    watch.on_breaker(&stages.reporter.job, transition, blocked, now);
                 }
                 if visited.yields_host {
                     scheduler.yield_host(host);
@@ -356,7 +357,7 @@ impl Run {
                     let until = until.get(..19).unwrap_or_default();
                     watch.warn(
                         "waits",
-                        &visitor.job,
+                        &stages.reporter.job,
                         now,
                         format!("{host} answered {status}; its URLs wait until {until}Z"),
                     );

@@ -1,21 +1,16 @@
-//! Runs one job on one node: opens it, recovers what an earlier run left, and drives it to its end. A URL passes
-//! through the stages `schedule`, `fetch`, `parse` and `commit`; see ARCHITECTURE.md.
+//! Runs one job on one node: opens it, recovers what an earlier run left, and drives it to its end. This is the wiring
+//! of the scheduler and the [stages](crate::stages); see ARCHITECTURE.md.
 
-pub mod commit;
-mod control;
 mod driver;
-mod error_code;
 pub mod explain;
-mod fetch;
-mod frontier;
-mod open;
-mod parse;
+pub(crate) mod open;
+mod preflight;
 mod recrawl;
-mod schedule;
+mod scraper;
 mod seeding;
+mod single;
 mod start;
-pub mod status;
-pub(crate) mod task;
+mod visit;
 
 use std::{
     convert::Infallible,
@@ -30,46 +25,66 @@ use dolomedes_raft::{embedded::Embedded, group::Group};
 use dolomedes_sink::{sink::WarcOptions, totals::Totals};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::fetch::{
-    attempts::{Attempts, Withheld},
-    login::may_sign_in,
-    request::JOB as SITE_COOKIES,
+use self::{
+    driver::Driver,
+    preflight::{Causes, Preflight},
+    visit::Stages,
 };
-use self::{commit::finisher::Finisher, driver::Driver, fetch::visit::Visitor};
 pub use self::{
-    error_code::{ErrorCode, NotRequested},
-    fetch::{
-        challenge::vendor as challenge_vendor,
-        classify::{ResponseClass, classify},
-        hsts::Hsts,
-        render::{Dom, Renderer, Target as RenderTarget},
-        request::Requester,
-        scraper::{Refusal, Scrape, Scraper},
-        single::{Single, SinglePage},
-    },
-    frontier::{Frontier, ShardOf, Shared},
-    open::{AttachedJob, JobDirs, queue_rules, random_seed},
+    open::{AttachedJob, queue_rules, random_seed},
     recrawl::schedule_commands,
-    status::log::JobLog,
-    task::MAX_HOPS,
+    scraper::{Refusal, Scrape, Scraper},
+    single::{Single, SinglePage, Step},
 };
-pub use self::{
+use crate::{
+    config::CrawlConfig,
+    links::actions,
+    middleware::{
+        BoxFuture,
+        attempts::{self, Attempts},
+    },
+    model::job::JOB,
+    politeness::PolitenessRules,
+    stages::{
+        s1_plan::{Planner, large_sitemaps::LargeSitemaps},
+        s3_judge::{redirects::Redirects, retries::Retries},
+        s5_extract::extractor::Extractor,
+        s6_compare::{Comparer, keys::Keys},
+        s7_commit::{downloads::Downloads, finisher::Finisher, record::Recorder},
+    },
+    status::{self, reporter::Reporter},
+};
+pub use crate::{
+    frontier::{Frontier, ShardOf, Shared},
+    links::hsts::Hsts,
+    model::{
+        challenge::vendor as challenge_vendor,
+        error_code::{ErrorCode, NotRequested},
+        job::JobDirs,
+        task::{LeasedTask, MAX_HOPS, Task, TaskKind},
+    },
     schedule::{
+        host_state::BlockedHost,
         scheduler::{
-            ClaimPlan, HostId, HostScheduler, LEASE_TTL_MS, LeaseUpdate, LeasedTask, Returned,
-            SchedulerLimits, Start,
+            ClaimPlan, HostId, HostScheduler, LEASE_TTL_MS, LeaseUpdate, Returned, SchedulerLimits, Start,
         },
         weight::WeightChange,
     },
+    stages::{
+        s2_send::request::Requester,
+        s3_judge::{
+            Verdict,
+            document::{Document, judge as judge_document},
+        },
+        s4_render::{Dom, Renderer},
+    },
     status::{
-        blocked::BlockedHost,
+        log::JobLog,
         stats::Stats,
         summary::{End, FullSummary, Summary},
         watch::Watch,
     },
-    task::{Task, TaskKind},
 };
-use crate::{config::CrawlConfig, middleware::BoxFuture, politeness::PolitenessRules};
 
 /// Failed circuit breaker probes after which a host is given up.
 const PROBES: u32 = 3;
@@ -124,7 +139,7 @@ async fn run_embedded(
     let failed = node.failed();
     let frontier = Frontier::Embedded(node.group());
     let dirs = JobDirs {
-        job: open::JOB.to_owned(),
+        job: JOB.to_owned(),
         worker: open::WORKER,
         spool: node.dir().spool(),
         sinks: node.dir().sinks(),
@@ -258,15 +273,14 @@ async fn work_on(
     let exclusions = (!embedded && !config.job.exclude.is_empty())
         .then(|| Scope::new(ScopeKind::Any, &[], &[], &config.job.exclude))
         .transpose()?;
-    let extractor =
-        Arc::new(parse::extractor::Extractor::open(config, frontier, dirs, watch.clone(), clock).await?);
+    let extractor = Arc::new(Extractor::open(config, frontier, dirs, watch.clone(), clock).await?);
     let version = extractor.current();
     let roots = version.iter().flat_map(|version| start::roots(&version.rules)).collect::<Vec<_>>();
     let seeds = [&config.job.seeds[..], &roots].concat();
     let mut requester = requester.with_seeds(&seeds, &attached.spec.seeds).for_job(&dirs.job);
     let (listener, job) = (watch.clone(), dirs.job.clone());
     requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
-    let store = fetch::attempts::Store {
+    let store = attempts::Store {
         frontier: frontier.clone(),
         job: dirs.job.clone(),
         salt: attached.spec.hash_seed,
@@ -275,7 +289,7 @@ async fn work_on(
     requester.attempts = Attempts::new(clock, Some(store));
     let mut attached = attached;
     attached.spec.seeds.extend(roots);
-    let options_hash = fetch::visit::options_hash(config, &attached.spec.seeds);
+    let scope_seeds = attached.spec.seeds.clone();
     let open::Job { consumer, spool, mut supervisor, rules, already_finished } =
         open::open(frontier, dirs, attached, config, version.as_deref(), &watch, clock).await?;
     let delivery = supervisor.outputs.clone();
@@ -285,33 +299,38 @@ async fn work_on(
         if rules.actions.is_some() {
             requester.credentials.has_others = true;
             if !config.output.quiet || !embedded {
-                watch.announce(&dirs.job, clock.now_ms(), fetch::actions::ADVICE.to_owned());
+                watch.announce(&dirs.job, clock.now_ms(), actions::ADVICE.to_owned());
             }
         }
         let (identity, has_rounds) = (requester.identity, rules.has_rounds);
-        let visitor = Visitor {
+        let reporter = Reporter { watch: watch.clone(), job: dirs.job.clone(), clock };
+        let run = &config.run;
+        let stages = Arc::new(Stages {
+            planner: Planner::new(config, &scope_seeds, rules.clone()),
+            large_sitemaps: LargeSitemaps::new(config.network.max_body),
             requester,
+            retries: Retries::new(run, embedded && config.seed_file.is_none() && watch.counters().units == 0),
+            redirects: Redirects::new(run, rules.clone(), reporter.clone(), !embedded),
             renderer: config.render.is_enabled.then(|| Renderer::for_crawl(config, &rules)),
-            frontier: frontier.clone(),
-            queue,
-            stored_files: fetch::visit::StoredFiles::default(),
             extractor: extractor.clone(),
-            rules: rules.clone(),
-            watch: watch.clone(),
-            clock,
-            job: dirs.job.clone(),
-            run: config.run.clone(),
-            recrawls: config.refresh
-                || config.run.every_ms.is_some()
-                || config.run.change_by.is_some()
-                || config.run.only_changes,
-            options_hash,
-            repeats: fetch::visit::Repeats::default(),
-            sign_ins: fetch::login::SignIns::default(),
-            causes: fetch::preflight::Causes::new(),
-            large_sitemaps: fetch::large_sitemaps::LargeSitemaps::new(config.network.max_body),
-            nothing_reached: (embedded && config.seed_file.is_none() && watch.counters().units == 0).into(),
-        };
+            keys: Keys {
+                frontier: frontier.clone(),
+                queue,
+                clock,
+                only_changes: run.only_changes,
+                is_scheduled: run.every_ms.is_some(),
+            },
+            comparer: Comparer::new(config, rules.clone(), reporter.clone()),
+            downloads: Downloads::new(rules.clone(), reporter.clone()),
+            recorder: Recorder { frontier: frontier.clone(), queue, reporter: reporter.clone(), has_rounds },
+            links: rules.clone(),
+            reporter,
+        });
+        let preflight = Arc::new(Preflight {
+            stages: stages.clone(),
+            politeness_by: run.politeness_by,
+            causes: Causes::new(),
+        });
         let frontier = frontier.clone();
         let finisher = Finisher {
             frontier: frontier.clone(),
@@ -335,7 +354,6 @@ async fn work_on(
         if config.run.politeness_by != PolitenessBy::Host {
             scheduler.enable_groups();
         }
-        let visitor = Arc::new(visitor);
         // The node starts the job again, and then enables its rounds.
         let restart = async |frontier: Frontier| {
             if !has_rounds {
@@ -345,8 +363,19 @@ async fn work_on(
             std::future::pending::<Infallible>().await
         };
         let (restart, stop) = (restart(frontier.clone()), stop.clone());
-        let driver =
-            Driver { scheduler, visitor, frontier, queue, consumer, finisher, settled, watch, clock, stop };
+        let driver = Driver {
+            scheduler,
+            stages,
+            preflight,
+            frontier,
+            queue,
+            consumer,
+            finisher,
+            settled,
+            watch,
+            clock,
+            stop,
+        };
         let end = tokio::select! {
             end = driver.run() => end,
             never = extractor.reload() => match never {},

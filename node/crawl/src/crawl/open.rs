@@ -1,15 +1,11 @@
 //! Opens a job's spool and sinks, and recovers the records that an earlier run left undecided. An embedded crawl also
 //! creates or reconfigures its queue here.
 
-use std::{
-    collections::HashSet,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
+use dolomedes_items::RuleVersion;
 use dolomedes_options::clock::Clock;
 use dolomedes_raft::{
     command::{Command, Consumer, Counters, QueueConfig, QueueId, QueueState, Reply},
@@ -18,7 +14,6 @@ use dolomedes_raft::{
     machine::read::State,
 };
 use dolomedes_sink::{
-    items::RuleVersion,
     sink::{
         CommittedOffsets, Downloads, JsonLines, Lines, LinesFile, Origin, Outputs, Sink, SinkError, SkipLog,
         Warc, WarcOptions,
@@ -31,45 +26,33 @@ use dolomedes_storage::{
     spool::{Spool, SpoolReader},
 };
 
-use super::{
-    End, Ended, RunResult, Stats, Summary, Watch,
-    commit::{
+use super::{Ended, RunResult, recrawl};
+use crate::{
+    config::{CrawlConfig, JobSpec},
+    frontier::Frontier,
+    links::rules::LinkRules,
+    model::job::{JOB, JobDirs},
+    stages::s7_commit::{
         deliver::{Replica, SLOW_TIMEOUT, Supervisor},
         finisher::enqueue,
         recovery,
     },
-    frontier::Frontier,
-    parse::link_rules::LinkRules,
-    recrawl,
-    status::summary::NOTHING_REACHED,
+    status::{
+        completeness::{self, Progress},
+        stats::Stats,
+        summary::{End, NOTHING_REACHED, Summary},
+        watch::Watch,
+    },
 };
-use crate::config::{CrawlConfig, JobSpec};
 
-/// The job name of an embedded crawl.
-pub(super) const JOB: &str = "crawl";
 /// The worker number of an embedded crawl.
-pub(super) const WORKER: u64 = 1;
+pub(crate) const WORKER: u64 = 1;
 /// The maximum number of queued URLs, far more than fit on one disk.
 const CAPACITY: u64 = 1 << 40;
 /// Bytes of seeds in a job's stored spec, which is limited to 1 MiB. Further seeds carry their own scope.
 const MAX_STORED_SEED_BYTES: usize = 768 << 10;
 /// Bytes of the spool that recovery reads at a time.
 const RECOVERY_BYTES: usize = 4 << 20;
-
-/// A node's names and directories for one job.
-#[derive(Clone, Debug)]
-pub struct JobDirs {
-    /// The job's name.
-    pub job: String,
-    /// The node's worker number in this job.
-    pub worker: u64,
-    /// Directory of the spool.
-    pub spool: PathBuf,
-    /// Directory of the sinks' committed offsets.
-    pub sinks: PathBuf,
-    /// The prefix of WARC file names.
-    pub warc_name: String,
-}
 
 /// A job as stored in the state machine.
 #[derive(Clone, Debug)]
@@ -83,7 +66,7 @@ pub struct AttachedJob {
 }
 
 /// An opened job.
-pub(super) struct Job {
+pub(crate) struct Job {
     pub consumer: Consumer,
     pub spool: Spool,
     pub supervisor: Supervisor,
@@ -92,14 +75,14 @@ pub(super) struct Job {
 }
 
 /// Checks patterns and start URLs.
-pub(super) fn check(config: &CrawlConfig, clock: Clock) -> anyhow::Result<()> {
+pub(crate) fn check(config: &CrawlConfig, clock: Clock) -> anyhow::Result<()> {
     let rules = LinkRules::new(config, 0, year(clock))?;
     config.job.seeds.iter().try_for_each(|seed| rules.seed(seed).map(drop))?;
     Ok(())
 }
 
 /// Opens the embedded node of `config`.
-pub(super) async fn embedded(config: &CrawlConfig, watch: &Watch, clock: Clock) -> anyhow::Result<Embedded> {
+pub(crate) async fn embedded(config: &CrawlConfig, watch: &Watch, clock: Clock) -> anyhow::Result<Embedded> {
     // Mistakes in patterns and seeds are reported before anything is touched.
     check(config, clock).map_err(dolomedes_options::Usage)?;
     ensure!(
@@ -126,7 +109,7 @@ pub(super) async fn embedded(config: &CrawlConfig, watch: &Watch, clock: Clock) 
 }
 
 /// Saves the rows that the user has added to the output, and says where.
-pub(super) fn keep_added_rows(sinks: &Path, out: &Path, watch: &Watch) -> Result<(), SinkError> {
+pub(crate) fn keep_added_rows(sinks: &Path, out: &Path, watch: &Watch) -> Result<(), SinkError> {
     for warning in dolomedes_sink::sink::save_added_rows(sinks, out)? {
         watch.notify(warning);
     }
@@ -135,7 +118,7 @@ pub(super) fn keep_added_rows(sinks: &Path, out: &Path, watch: &Watch) -> Result
 
 /// Refuses a frontier that has forgotten delivered records. It has lost synced writes, too recent for the watermark, and would
 /// skip or repeat pages.
-pub(super) async fn check_not_behind_output(
+pub(crate) async fn check_not_behind_output(
     frontier: &Frontier,
     dirs: &JobDirs,
     data: &DataDir,
@@ -152,7 +135,7 @@ pub(super) async fn check_not_behind_output(
 }
 
 /// Opens the sinks, recovers the spool, attaches to the job and enqueues its seeds.
-pub(super) async fn open(
+pub(crate) async fn open(
     frontier: &Frontier,
     dirs: &JobDirs,
     job: AttachedJob,
@@ -199,6 +182,7 @@ pub(super) async fn open(
     let node = in_cluster.then(|| dirs.warc_name.clone());
     let origin = Origin { job: dirs.job.clone(), node, spool: dirs.spool.clone() };
     let (outputs, spool) = Outputs::open(config.sink_settings(), origin, &offsets, sinks)?;
+    let rejected = outputs.progress.sinks().iter().map(|sink| sink.rejected).sum();
     watch.set_delivery(outputs.progress.clone());
     for name in &outputs.late {
         watch.notify(format!(
@@ -222,6 +206,9 @@ pub(super) async fn open(
         outputs: Arc::new(outputs),
         replica,
         failing: HashSet::new(),
+        rejected,
+        frontier: frontier.clone(),
+        queue,
         // A node would start the same slow batch again and again.
         slow_timeout: if in_cluster { Duration::MAX } else { SLOW_TIMEOUT },
         watch: watch.clone(),
@@ -276,7 +263,7 @@ pub fn queue_rules(config: &CrawlConfig, retention_ms: u64) -> QueueConfig {
 
 /// Creates the job, or checks that the stored one can resume under `config` and updates its limits and schedule. The flag says
 /// whether a refresh has started.
-pub(super) async fn take_job(
+pub(crate) async fn take_job(
     group: &Group,
     config: &CrawlConfig,
     watch: &Watch,
@@ -407,6 +394,12 @@ pub(super) async fn summarize(
         Frontier::Cluster(_) => 0,
     };
     stats.over_host_budget.store(over_host_budget, std::sync::atomic::Ordering::Relaxed);
+    if let Frontier::Embedded(group) = frontier {
+        let account =
+            group.view(|reader, generation| State::new(reader, group.number(), generation).account(queue))?;
+        let progress = if end == End::Stopped { Progress::Stopped } else { Progress::Ended };
+        watch.set_completeness(completeness::of(account, progress));
+    }
     let results = counters.done + counters.dead.saturating_sub(over_host_budget) + rounds.past_results;
     let superseded = totals.all().saturating_sub(results);
     let mut errors = stats.errors();

@@ -6,10 +6,14 @@ use dolomedes_document::url::CanonicalRules;
 use dolomedes_raft::command::{Command, NewMessage, QueueState, Reply};
 use tokio::sync::mpsc;
 
-use super::{AttachedJob, Frontier, Watch, commit::finisher::enqueue};
+use super::AttachedJob;
 use crate::{
     config::CrawlConfig,
+    frontier::Frontier,
+    model::shortfall::Kind,
     seeds::{SeedLine, SeedReader},
+    stages::s7_commit::finisher::enqueue,
+    status::watch::Watch,
 };
 
 /// Lines of a seed file per batch.
@@ -74,6 +78,8 @@ pub(super) async fn add_seeds(
             watch.set_seeds_read(read);
         }
         watch.set_seeds_read(0);
+        let shortfall = Kind::Seeds.at("", &format!("{bad} lines of the seed file are not URLs"));
+        frontier.set_shortfall(attached.queue, "", shortfall, bad == 0).await;
         if bad > 0 {
             watch.notify(format!("seed file: {read} URLs read, {bad} bad lines skipped"));
         }

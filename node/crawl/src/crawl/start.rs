@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use dolomedes_raft::command::QueueId;
 use dolomedes_rules::RuleSet;
 
-use super::{Frontier, commit::finisher::enqueue, parse::link_rules::LinkRules};
+use crate::{frontier::Frontier, links::rules::LinkRules, stages::s7_commit::finisher::enqueue};
 
 const BATCH: usize = 4_096;
 

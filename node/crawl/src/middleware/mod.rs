@@ -3,6 +3,7 @@
 //! The chain runs after the robots.txt and politeness checks. The address guard, cookies and `--header` credentials apply
 //! after it, to the URL that is really requested.
 
+pub(crate) mod attempts;
 mod cookie_file;
 mod delay;
 mod headers;
@@ -17,11 +18,14 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use dolomedes_netproto::fetch::{FailureKind, FetchFailure, Fetched, Request, Timings, cookies::CookieJar};
 use dolomedes_options::{host_pattern, redact};
-pub use futures_util::future::BoxFuture;
 use http::{HeaderName, HeaderValue};
 use url::Url;
 
-use crate::crawl::{Attempts, Withheld};
+use self::attempts::{Attempts, Withheld};
+pub use futures_util::future::BoxFuture;
+
+/// The jar's partition for the crawled sites.
+pub(crate) const SITE_COOKIES: u64 = 0;
 
 /// One step of the chain.
 pub trait Middleware: Send + Sync + 'static {

@@ -14,7 +14,7 @@ use opentelemetry::{
     trace::{SpanContext, SpanKind},
 };
 
-use crate::crawl::{LeasedTask, Task};
+use crate::model::task::{LeasedTask, Task};
 
 /// A put of URLs in progress. Each URL that turns out to be new gets the root span of its trace.
 pub struct Enqueue {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use dolomedes_telemetry::metrics::sampler::{Sampler, Samples};
 use opentelemetry::KeyValue;
 
-use crate::crawl::{Stats, Watch};
+use crate::status::{stats::Stats, watch::Watch};
 
 /// Publishes what `watch` shows until the result is dropped.
 pub(crate) fn observe_job(job: &str, watch: Arc<Watch>) -> Option<Sampler> {

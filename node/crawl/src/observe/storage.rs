@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, path::Path};
 
 use dolomedes_raft::{
-    command::QueueState,
+    command::{QueueState, shards},
     group::Group,
     machine::read::{QueueInfo, State},
 };
@@ -13,6 +13,8 @@ use dolomedes_telemetry::metrics::{
     sampler::{Sampler, Samples},
 };
 use opentelemetry::KeyValue;
+
+use crate::model::job::JOB;
 
 /// Queues of a group that have their own series.
 const MAX_QUEUES: usize = 100;
@@ -64,6 +66,9 @@ fn queues(samples: &mut Samples, group: &Group) {
     let is_active = |queue: &QueueInfo| matches!(queue.state, QueueState::Running | QueueState::Paused);
     queues.sort_by_key(|queue| Reverse((is_active(queue), queue.id)));
     let (named, others) = queues.split_at(queues.len().min(MAX_QUEUES));
+    for queue in named.iter().filter(|queue| counts_here && is_job(queue)) {
+        shortfalls(samples, group, queue);
+    }
     let named = named.iter().map(|queue| (queue.name.as_str(), std::slice::from_ref(queue)));
     for (name, queues) in named.chain((!others.is_empty()).then_some((super::OTHER, others))) {
         let labels =
@@ -78,6 +83,24 @@ fn queues(samples: &mut Samples, group: &Group) {
         gauge("crawler_task_queue_capacity", "Limit on the queue length", |queue| queue.config.capacity);
         gauge("crawler_task_queue_leased", "Messages leased", |queue| queue.counters.leased);
         gauge("crawler_task_queue_dead_letters", "Dead letters in the queue", |queue| queue.counters.dead);
+    }
+}
+
+fn is_job(queue: &QueueInfo) -> bool {
+    queue.name == JOB || queue.name.starts_with(shards::PREFIX)
+}
+
+fn shortfalls(samples: &mut Samples, group: &Group, queue: &QueueInfo) {
+    let account =
+        group.view(|reader, generation| State::new(reader, group.number(), generation).account(queue.id));
+    for total in account.unwrap_or_default().totals {
+        let labels = [KeyValue::new("queue", queue.name.clone()), KeyValue::new("kind", total.example.kind)];
+        samples.gauge(
+            "crawler_shortfalls",
+            "What a job's result lacks, by root cause",
+            &labels,
+            total.count as f64,
+        );
     }
 }
 

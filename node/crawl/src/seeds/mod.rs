@@ -20,7 +20,7 @@ use dolomedes_raft::command::NewMessage;
 use url::Url;
 
 pub use self::reader::{BadLine, SeedLine, SeedReader};
-use crate::crawl::{Task, task};
+use crate::model::task::{self, Task};
 
 /// Builds the queue message of a seed, for a job whose fingerprints are keyed with `hash_seed`.
 ///

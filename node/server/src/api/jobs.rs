@@ -7,6 +7,7 @@ mod listing;
 pub(super) mod rounds;
 mod seeds;
 pub(super) mod shards;
+pub(super) mod shortfalls;
 
 use std::{sync::Arc, time::Duration};
 
@@ -165,8 +166,7 @@ impl JobsApi for JobService {
             }
             let queue = info.id;
             let blocked =
-                read(&group, move |state| dolomedes_crawl::crawl::status::blocked::stored(state, queue, 0))
-                    .await?;
+                read(&group, move |state| dolomedes_crawl::status::blocked::stored(state, queue, 0)).await?;
             let breakers = blocked.into_iter().map(|it| v1::OpenBreaker {
                 host: it.host,
                 reason: it.reason,

@@ -130,6 +130,7 @@ pub fn services(
         let (authority, certificates) = authority::services(api.clone());
         let placement = placement::service(api.clone());
         let rounds = jobs::rounds::service(api.clone());
+        let shortfalls = jobs::shortfalls::service(api.clone());
         let explain = jobs::explain::service(api.clone(), jobs.clone());
         let results = results::service(api.clone(), jobs.clone());
         let records = records::service(api.clone(), jobs.clone());
@@ -161,6 +162,7 @@ pub fn services(
             .add_service(records)
             .add_service(results)
             .add_service(rounds)
+            .add_service(shortfalls)
             .add_service(explain)
             .add_service(problems)
             .add_service(locks)

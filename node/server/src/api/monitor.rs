@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dolomedes_crawl::crawl::status::activity;
+use dolomedes_crawl::status::activity;
 use dolomedes_netproto::wire::v1::{self, monitor_client::MonitorClient, monitor_server};
 use tonic::{Request, Response, Status};
 

@@ -142,7 +142,7 @@ impl ResultService {
         let dirs = dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?;
         let file = match read.kind() {
             v1::ResultKind::Pages => "pages.jsonl",
-            v1::ResultKind::Items => dolomedes_sink::items::FILE,
+            v1::ResultKind::Items => dolomedes_items::FILE,
         };
         let mut left = NODE_BYTES;
         let read_part = move |PartDir { job, part, path: dir }| {

@@ -26,6 +26,7 @@ const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Read, "Results", &["ReadResults", "ReadNodeResults"]),
     (Role::Read, "Rounds", &["ShowRound"]),
     (Role::Read, "Scaling", &["GetDemand", "GetNodeLoad"]),
+    (Role::Read, "Shortfalls", &["ListShortfalls"]),
     (Role::Write, "Checkpoints", &["SetCheckpoint"]),
     (Role::Write, "Jobs", &["SubmitJob", "AddSeeds", "SetJobState", "UpdateJob", "DeleteJob"]),
     (Role::Write, "Locks", &["OpenSession", "KeepAlive", "CloseSession", "Acquire", "Release"]),

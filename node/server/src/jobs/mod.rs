@@ -17,6 +17,7 @@ mod requeue;
 pub mod rules;
 mod runner;
 pub(crate) mod shards;
+pub(crate) mod shortfalls;
 pub mod spec;
 mod status;
 mod updates;

@@ -2,11 +2,9 @@
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use dolomedes_items::{RuleVersion, checkpoint_name};
 use dolomedes_netproto::wire::{Client, v1};
-use dolomedes_sink::{
-    items::{RuleVersion, checkpoint_name},
-    sink::ColumnTypes,
-};
+use dolomedes_sink::sink::ColumnTypes;
 
 use super::Spec;
 

@@ -9,8 +9,8 @@ use dolomedes_crawl::{
     crawl::random_seed,
 };
 use dolomedes_document::url::canonical::CanonicalRules;
+use dolomedes_items::RuleVersion;
 use dolomedes_options::{JobOptions, document::Document, file, redact, versions};
-use dolomedes_sink::items::RuleVersion;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -113,6 +113,8 @@ pub struct JobDetail {
     pub(super) summary: JobSummary,
     #[serde(flatten)]
     pub(super) activity: Merged,
+    #[serde(flatten)]
+    pub(super) completeness: v1::ShortfallList,
     pub(super) dead_letters: Vec<DeadLetter>,
     /// Empty for an embedded crawl.
     pub(super) nodes: Vec<JobNode>,

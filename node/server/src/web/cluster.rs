@@ -8,12 +8,12 @@ use std::{
 };
 
 use anyhow::Context as _;
-use dolomedes_crawl::crawl::status::activity::now_ms;
+use dolomedes_crawl::status::activity::now_ms;
 use dolomedes_netproto::{
     peer::Security,
     wire::v1::{
         self, jobs_client::JobsClient, monitor_client::MonitorClient, problems_client::ProblemsClient,
-        queues_client::QueuesClient,
+        queues_client::QueuesClient, shortfalls_client::ShortfallsClient,
     },
 };
 use futures_util::future::join_all;
@@ -146,11 +146,16 @@ impl Backend for ClusterBackend {
         let dead = QueuesClient::new(self.api.clone()).dead(caller.request(dead)).await?.into_inner().letters;
         let (health, asked_at) = (self.monitor.current(), now_ms());
         let answers = join_all(health.nodes.iter().map(|member| self.on_node(caller, name, member)));
-        let (answers, problems) = tokio::join!(answers, self.problems(caller));
+        let mut account = ShortfallsClient::new(self.api.clone());
+        let shortfalls = optional(
+            account.list_shortfalls(caller.request(v1::ListShortfallsRequest { name: name.to_owned() })),
+        );
+        let (answers, problems, shortfalls) = tokio::join!(answers, self.problems(caller), shortfalls);
         let (nodes, reports) = answers.into_iter().unzip();
         Ok(JobDetail {
             summary: JobSummary::with_problems(job.into_inner(), &problems),
             activity: merge::merge(reports, asked_at),
+            completeness: shortfalls.unwrap_or_default(),
             dead_letters: dead
                 .into_iter()
                 .map(|letter| DeadLetter::new(&letter.payload, letter.reason, letter.attempts))

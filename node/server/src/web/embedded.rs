@@ -2,7 +2,13 @@
 
 use std::sync::Arc;
 
-use dolomedes_crawl::crawl::{Watch, status::activity};
+use dolomedes_crawl::{
+    crawl::Watch,
+    status::{
+        activity,
+        completeness::{self, Progress},
+    },
+};
 use dolomedes_netproto::wire::v1;
 use dolomedes_options::redact;
 use dolomedes_raft::{
@@ -103,7 +109,9 @@ impl Backend for CrawlBackend {
         let dead =
             dead.into_iter().map(|letter| DeadLetter::new(&letter.payload, letter.reason, letter.attempts));
         let activity = merge(vec![activity::report(&self.watch)], activity::now_ms());
-        Ok(JobDetail { summary, activity, dead_letters: dead.collect(), nodes: Vec::new() })
+        let completeness =
+            completeness::of(api::read(&group, move |state| state.account(queue)).await?, Progress::Going);
+        Ok(JobDetail { summary, activity, completeness, dead_letters: dead.collect(), nodes: Vec::new() })
     }
 
     async fn set_paused(&self, _: &Caller, name: &str, paused: bool) -> Result<(), Status> {

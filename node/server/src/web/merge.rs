@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use dolomedes_crawl::crawl::status::activity::{
+use dolomedes_crawl::status::activity::{
     ROWS, add_counts,
     history::{INTERVAL_MS, INTERVALS, interval_start, p95_ms, sum},
 };

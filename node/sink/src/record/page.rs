@@ -96,6 +96,9 @@ pub struct OptionalKeys {
     /// The page's links that were not followed.
     #[serde(skip_serializing_if = "super::SkipCounts::is_empty")]
     pub skips: super::SkipCounts,
+    /// What the page's result lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shortfalls: Vec<dolomedes_raft::command::shortfalls::Shortfall>,
     /// In a recrawl: `new`, `changed`, `unchanged` or `gone`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<&'static str>,

@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use dolomedes_items::RuleVersion;
 use dolomedes_rules::ItemTypes;
 
 use super::{
@@ -15,7 +16,6 @@ use super::{
     output::{create_dir, files_below, replace},
     owner::read,
 };
-use crate::items::RuleVersion;
 
 const COLUMNS: &str = "columns";
 

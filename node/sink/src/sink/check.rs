@@ -3,6 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, anyhow};
+use dolomedes_items::RuleVersion;
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
@@ -13,7 +14,6 @@ use super::{
     spec::Spec,
     table::Schema,
 };
-use crate::items::RuleVersion;
 
 /// Shorter than the deadline of a call to the cluster.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);

@@ -29,7 +29,7 @@ impl LinesFile {
 
     fn file(self) -> &'static str {
         match self {
-            Self::Items => crate::items::FILE,
+            Self::Items => dolomedes_items::FILE,
             Self::Skipped => SKIPPED_FILE,
         }
     }

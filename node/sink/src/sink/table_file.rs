@@ -1,6 +1,7 @@
 //! One CSV or Parquet file in memory, with the columns that the sinks give the same lines.
 
 use bytes::Bytes;
+use dolomedes_items::RuleVersion;
 use dolomedes_rules::{FieldType, ValueType};
 
 use super::{
@@ -8,7 +9,6 @@ use super::{
     kinds::{csv, parquet},
     table::{KEY, Schema, Source, Table},
 };
-use crate::items::RuleVersion;
 
 /// The format of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

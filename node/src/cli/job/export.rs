@@ -6,12 +6,13 @@ mod superseded;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use dolomedes_items::FILE as ITEMS;
 use dolomedes_netproto::wire::{
     Client, ClientError,
     v1::{self, records_client::RecordsClient},
 };
 use dolomedes_server::health::NO_QUORUM;
-use dolomedes_sink::{items::FILE as ITEMS, sink::OutDir};
+use dolomedes_sink::sink::OutDir;
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 

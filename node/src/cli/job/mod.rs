@@ -51,6 +51,9 @@ enum JobCommand {
         to: To,
         /// Job name
         name: String,
+        /// Exit with 3 if the result is incomplete
+        #[arg(long)]
+        strict: bool,
         /// Print one JSON object at the end
         #[arg(long)]
         json: bool,
@@ -139,6 +142,9 @@ struct SubmitArgs {
     /// Wait until the job ends
     #[arg(long)]
     wait: bool,
+    /// Exit with 3 if the result is incomplete
+    #[arg(long, requires = "wait")]
+    strict: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -164,7 +170,7 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
             let shown = show::fetch_status(&client, &name).await?;
             say(&if json { show::json(&shown).to_string() } else { show::text(&shown) })
         }
-        JobCommand::Wait { to, name, json } => wait(&to.client()?, &name, json, None).await,
+        JobCommand::Wait { to, name, strict, json } => wait(&to.client()?, &name, json, strict, None).await,
         JobCommand::Pause { to, name } => set(&to, &name, v1::JobState::Paused, "paused").await,
         JobCommand::Resume { to, name } => lifecycle::resume(&to, &name).await,
         JobCommand::Update(args) => lifecycle::update(*args).await,
@@ -185,7 +191,7 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
 }
 
 async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
-    let SubmitArgs { to, name, seeds, seed_file, file, wait: waits, json, options } = args;
+    let SubmitArgs { to, name, seeds, seed_file, file, wait: waits, strict, json, options } = args;
     let from_file = match &file {
         Some(path) => file::read(path).map_err(Usage)?,
         None => file::JobFile::default(),
@@ -196,7 +202,7 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
     let mut options = options.or_else_from(from_file.options);
     dolomedes_crawl::middleware::spec::inline_files(&mut options.network.middleware).map_err(Usage)?;
     if let Some(path) = options.rules.take() {
-        options.rules_text = Some(dolomedes_sink::items::RuleVersion::load(&path).map_err(Usage)?.text);
+        options.rules_text = Some(dolomedes_items::RuleVersion::load(&path).map_err(Usage)?.text);
     }
     dolomedes_crawl::config::transport::embed_identity(&mut options.network).map_err(Usage)?;
     let ca = match options.network.ca_file.take() {
@@ -237,7 +243,7 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
             eprintln!("job {name}: {upload}");
         }
         // Every batch is committed by now, so a job that drained between two batches is running again.
-        return wait(&client, &name, json, upload).await;
+        return wait(&client, &name, json, strict, upload).await;
     }
     say(&match (json, created, upload) {
         (true, _, upload) => with_upload(serde_json::json!({"name": name, "created": created}), upload),
@@ -261,6 +267,7 @@ async fn wait(
     client: &Client,
     name: &str,
     json: bool,
+    strict: bool,
     upload: Option<seeds::Upload>,
 ) -> anyhow::Result<Exit> {
     let job = show::wait_for_end(client, name).await?;
@@ -272,7 +279,12 @@ async fn wait(
     let unsuccessful =
         job.state() != v1::JobState::Finished || job.counts.is_some_and(|counts| counts.pages == 0);
     let report = if unsuccessful { problems::fetch(client).await } else { v1::ProblemReport::default() };
-    let shown = show::JobView { nodes, ..show::JobView::of(client, job, &report.problems).await };
+    let completeness = match show::completeness(client, name).await {
+        Err(error) if strict => return Err(error),
+        known => Some(known.unwrap_or_default()),
+    };
+    let shown =
+        show::JobView { nodes, completeness, ..show::JobView::of(client, job, &report.problems).await };
     say(&if json { with_upload(show::json(&shown), upload) } else { show::text(&shown) })?;
     let finished = shown.job.state() == v1::JobState::Finished;
     let counts = shown.job.counts.unwrap_or_default();
@@ -281,7 +293,14 @@ async fn wait(
         eprintln!("dolomedes: no seed could be reached; `dolomedes job logs {name}` names the cause");
         return Ok(Exit::Failed);
     }
-    Ok(if finished { Exit::Done } else { Exit::Failed })
+    match shown.completeness.and_then(|list| list.complete) {
+        _ if !finished => Ok(Exit::Failed),
+        Some(false) if strict => Ok(Exit::Incomplete),
+        None if strict => anyhow::bail!(
+            "--strict cannot tell whether the result is complete: the job has started again, or a node needs an upgrade"
+        ),
+        _ => Ok(Exit::Done),
+    }
 }
 
 async fn set(to: &To, name: &str, state: v1::JobState, said: &str) -> anyhow::Result<Exit> {

@@ -18,12 +18,17 @@ pub(super) struct RefreshArgs {
     /// Wait until the job ends
     #[arg(long)]
     wait: bool,
+    /// Exit with 3 if the result is incomplete
+    #[arg(long, requires = "wait")]
+    strict: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
-pub(super) async fn run(RefreshArgs { to, name, wait: waits, json }: RefreshArgs) -> anyhow::Result<Exit> {
+pub(super) async fn run(
+    RefreshArgs { to, name, wait: waits, strict, json }: RefreshArgs,
+) -> anyhow::Result<Exit> {
     let (client, name) = (to.client()?, name.as_str());
     if waits {
         let options: serde_json::Value =
@@ -44,7 +49,7 @@ pub(super) async fn run(RefreshArgs { to, name, wait: waits, json }: RefreshArgs
     let text = format!("job {name} {action}; {}", condition(&client.show_job(name).await?));
     if waits {
         eprintln!("job {name} {action}");
-        return wait(&client, name, json, None).await;
+        return wait(&client, name, json, strict, None).await;
     }
     say(&if json { serde_json::json!({"name": name, "started": started}).to_string() } else { text })
 }

@@ -2,7 +2,11 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use dolomedes_netproto::wire::{Client, v1};
+use dolomedes_crawl::status::completeness;
+use dolomedes_netproto::wire::{
+    Client,
+    v1::{self, shortfalls_client::ShortfallsClient},
+};
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_server::health::problems::{NO_SEED, SINK, describe};
 use futures_util::{StreamExt as _, stream};
@@ -10,7 +14,7 @@ use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
 use super::{refresh, sinks};
-use crate::cli::problems;
+use crate::cli::{outdated, problems};
 
 /// How often to poll the job's status.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -19,6 +23,8 @@ const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 /// How long a job must stay failed before waiting ends. Nodes retry every five seconds, and the cause may
 /// just have been fixed.
 const FAILURE_GRACE: Duration = Duration::from_secs(12);
+/// `job show` does without the shortfalls of a job that has an unavailable shard.
+const SHORTFALLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Open breakers that the text form lists.
 const MAX_BREAKERS: usize = 20;
 /// Jobs that `list` asks about at once.
@@ -33,6 +39,8 @@ pub(super) struct JobView {
     pub problems: Vec<v1::Problem>,
     /// See [`v1::Round::over_host_budget`].
     pub over_host_budget: Option<u64>,
+    /// `None` in a list of jobs.
+    pub completeness: Option<v1::ShortfallList>,
 }
 
 impl JobView {
@@ -43,7 +51,7 @@ impl JobView {
             0 => Some(0),
             _ => refresh::round(client, &job.name).await.ok().and_then(|round| round.over_host_budget),
         };
-        Self { job, nodes: Vec::new(), problems, over_host_budget }
+        Self { job, nodes: Vec::new(), problems, over_host_budget, completeness: None }
     }
 
     /// The state and counters, then a line for each problem.
@@ -66,8 +74,19 @@ impl JobView {
 /// Fetches a job's status from all nodes.
 pub(super) async fn fetch_status(client: &Client, name: &str) -> anyhow::Result<JobView> {
     let job = client.show_job(name).await?;
-    let (nodes, report) = tokio::join!(on_nodes(client, name, 0), problems::fetch(client));
-    Ok(JobView { nodes: nodes?, ..JobView::of(client, job, &report.problems).await })
+    let list = tokio::time::timeout(SHORTFALLS_TIMEOUT, completeness(client, name));
+    let (nodes, report, list) = tokio::join!(on_nodes(client, name, 0), problems::fetch(client), list);
+    let completeness = Some(list.ok().and_then(Result::ok).unwrap_or_default());
+    Ok(JobView { nodes: nodes?, completeness, ..JobView::of(client, job, &report.problems).await })
+}
+
+pub(super) async fn completeness(client: &Client, name: &str) -> anyhow::Result<v1::ShortfallList> {
+    let call = |connection| async move {
+        ShortfallsClient::new(connection)
+            .list_shortfalls(v1::ListShortfallsRequest { name: name.to_owned() })
+            .await
+    };
+    Ok(client.with_members(call).await.map_err(outdated::explain("--strict"))?.into_inner())
 }
 
 pub(super) async fn on_nodes(
@@ -130,13 +149,13 @@ fn state(job: &v1::Job) -> &'static str {
 fn line(job: &v1::Job, state: &str, over_host_budget: Option<u64>) -> String {
     let counts = job.counts.unwrap_or_default();
     let failed = match over_host_budget.map(|over| over.min(counts.dead)) {
-        Some(0) => format!("{} failed", HumanCount(counts.dead)),
+        Some(0) => format!("{} given up", HumanCount(counts.dead)),
         Some(over) => format!(
-            "{} failed, {} over their host's budget",
+            "{} given up, {} over their host's budget",
             HumanCount(counts.dead - over),
             HumanCount(over)
         ),
-        None => format!("{} failed or over their host's budget", HumanCount(counts.dead)),
+        None => format!("{} given up or over their host's budget", HumanCount(counts.dead)),
     };
     format!(
         "{} {}: {} pages, {}, {} URLs known, {} queued, {} leased, {failed}, {} hosts{}",
@@ -185,6 +204,9 @@ pub(super) fn text(shown: &JobView) -> String {
         };
         text.extend(reply.iter().map(sinks::text));
     }
+    if let Some(list) = &shown.completeness {
+        text += &completeness::text(list, Some(&shown.job.name));
+    }
     text
 }
 
@@ -224,6 +246,8 @@ pub(super) fn json(shown: &JobView) -> Value {
         "hosts_leased": counts.hosts_leased,
         "open_breakers": shown.job.open_breakers.iter().map(breaker).collect::<Value>(),
         "problems": shown.problems,
+        "complete": shown.completeness.as_ref().and_then(|list| list.complete),
+        "shortfalls": shown.completeness.as_ref().map(|list| &list.shortfalls),
         "group": group,
         "seeds": seeds,
         "options": serde_json::from_str(options).unwrap_or(Value::Null),

@@ -9,13 +9,10 @@ use std::{
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use dolomedes_document::scan::ContentType;
+use dolomedes_items::{Input, RuleVersion};
 use dolomedes_options::document::read_text;
 use dolomedes_rules::RequestRecord;
-use dolomedes_sink::{
-    archive::MAX_BODY,
-    items::{Input, RuleVersion},
-    sink::files_below,
-};
+use dolomedes_sink::{archive::MAX_BODY, sink::files_below};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use similar::TextDiff;

@@ -10,8 +10,8 @@ use std::{io::Write as _, path::PathBuf, time::Duration};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use dolomedes_crawl::config::resolve;
+use dolomedes_items::{RuleVersion, on_pool};
 use dolomedes_options::NetworkOptions;
-use dolomedes_sink::items::{RuleVersion, on_pool};
 use serde_json::{Value, json};
 
 use self::{

@@ -9,13 +9,13 @@ use dolomedes_crawl::{
     robots::RobotsVerdict,
 };
 use dolomedes_document::{scan::ContentType, url::host_key};
+use dolomedes_items::{Input, RuleVersion};
 use dolomedes_options::{
     BrowserOptions, RenderOptions,
     clock::{Clock, rfc3339_ms},
     redact,
 };
 use dolomedes_rules::Request;
-use dolomedes_sink::items::{Input, RuleVersion};
 use url::Url;
 
 use crate::cli::Usage;

@@ -2,9 +2,9 @@
 
 use anyhow::Context as _;
 use clap::Args;
+use dolomedes_items::{RuleVersion, version_id};
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_server::jobs::rules::Versions;
-use dolomedes_sink::items::{RuleVersion, version_id};
 use serde_json::json;
 use similar::TextDiff;
 

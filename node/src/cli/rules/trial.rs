@@ -10,9 +10,9 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use clap::Args;
 use dolomedes_crawl::config::resolve;
+use dolomedes_items::{self as items, Comparison, Health, Input, Output, Pending, RuleVersion};
 use dolomedes_options::{NetworkOptions, units};
 use dolomedes_rules::{Planned, Request};
-use dolomedes_sink::items::{self, Comparison, Health, Input, Output, Pending, RuleVersion};
 use serde_json::{Map, Value, json};
 use url::Url;
 

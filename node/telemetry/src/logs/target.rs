@@ -4,9 +4,14 @@
 use std::borrow::Cow;
 
 /// Module paths with their public names. The first match counts.
-const NAMES: [(&str, &str); 7] = [
+const NAMES: [(&str, &str); 12] = [
     ("dolomedes_crawl::observe::hooks", "dolomedes::telemetry::crawl"),
     ("dolomedes_crawl::observe", "dolomedes::telemetry::metrics"),
+    ("dolomedes_crawl::stages::s2_send", "dolomedes::crawl::fetch"),
+    ("dolomedes_crawl::stages::s5_extract", "dolomedes::crawl::parse"),
+    ("dolomedes_crawl::stages::s7_commit", "dolomedes::crawl::commit"),
+    ("dolomedes_crawl::status", "dolomedes::crawl::status"),
+    ("dolomedes_items", "dolomedes::items"),
     ("dolomedes_server::observe", "dolomedes::telemetry"),
     ("dolomedes_telemetry", "dolomedes::telemetry"),
     ("dolomedes_crawl", "dolomedes"),
@@ -55,6 +60,7 @@ mod tests {
             ("dolomedes_crawl::observe::storage", "dolomedes::telemetry::metrics::storage"),
             ("dolomedes_crawl::crawl::open", "dolomedes::crawl::open"),
             ("dolomedes_server::observe::events", "dolomedes::telemetry::events"),
+            ("dolomedes_crawl::status::watch", "dolomedes::crawl::status::watch"),
             ("dolomedes_server::api::jobs", "dolomedes::api::jobs"),
             ("dolomedes_sink::sink::pipeline", "dolomedes::sink::pipeline"),
             ("dolomedes_telemetry::logs", "dolomedes::telemetry::logs"),

@@ -6,6 +6,7 @@ mod locks;
 mod pending;
 mod registry;
 mod shards;
+mod shortfalls;
 
 use std::ops::ControlFlow;
 

@@ -93,11 +93,13 @@ impl State<'_> {
         )?;
         let (shard, found) =
             (summary(id, &queue, !due.is_empty()), found.flatten().map(|(_, payload)| payload));
+        let account = query.with_account.then(|| self.account(id)).transpose()?;
         let Some((head, rounds)) = queue.head.zip(queue.rounds) else {
             return Ok(Report {
                 head: None,
                 shard,
                 found,
+                account,
                 groups: queue.shard.map(|it| it.groups).unwrap_or_default(),
             });
         };
@@ -112,7 +114,7 @@ impl State<'_> {
             ..Settings::new(head.groups(), &queue.config, spec, rounds.schedule)
         };
         let head = HeadReport { id, state: *head, settings, is_round_due: rounds.is_next_due(now) };
-        Ok(Report { groups: head.state.groups(), head: Some(head), shard, found })
+        Ok(Report { groups: head.state.groups(), head: Some(head), shard, found, account })
     }
 
     /// The oldest batches of a shard for each receiver that is not `excluded`. Any replica will do, however old.

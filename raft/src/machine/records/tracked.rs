@@ -53,6 +53,12 @@ pub(in crate::machine) struct Tracked {
     /// The shard of `leads_to`, if that is another.
     #[prost(uint32, optional, tag = "17")]
     pub leads_to_shard: Option<u32>,
+    /// The kinds of its last visit's shortfalls.
+    #[prost(string, repeated, tag = "18")]
+    pub shortfalls: Vec<String>,
+    /// The [period](crate::machine::shortfalls) of their rows.
+    #[prost(uint64, tag = "19")]
+    pub period: u64,
 }
 
 impl Tracked {

@@ -237,7 +237,11 @@ fn urls_over_a_host_budget_are_neither_failures_nor_missing_records() {
     let seeds = ["a", "b", "c", "d", "broken"].map(|host| site.url(&format!("{host}.test"), "/")).join(" ");
     for (job, shards) in [("one", 1), ("four", 4)] {
         let submit = format!("job submit --name {job} --shards {shards} {LOCAL} --max-pages-per-host 2");
-        prints(&cluster, &format!("{submit} --wait --seed {seeds}"), "1 failed, 12 over their host's budget");
+        prints(
+            &cluster,
+            &format!("{submit} --wait --seed {seeds}"),
+            "1 given up, 12 over their host's budget",
+        );
         let shown = ok(&cluster, &format!("job show {job} --json"));
         assert_eq!((shown.number("dead"), shown.number("over_host_budget")), (13, 12));
         let (records, out) = export(&cluster, job);

@@ -9,8 +9,10 @@ use tokio::sync::mpsc;
 
 use super::{Event, Run, TaskRef};
 use crate::{
-    crawl::{HostId, NotRequested, Start, fetch::visit::Visited},
     middleware::BoxFuture,
+    model::error_code::NotRequested,
+    schedule::scheduler::{HostId, Start},
+    stages::s7_commit::record::Visited,
 };
 
 /// Notifies the loop when a request is sent, which is when the politeness delay starts.
@@ -41,7 +43,9 @@ impl Sent {
 
 impl Run {
     pub(super) fn start(&mut self, start: Start) {
-        let (visitor, events) = (self.driver.visitor.clone(), self.events_in.clone());
+        let stages = self.driver.stages.clone();
+        let preflight = self.driver.preflight.clone();
+        let events = self.events_in.clone();
         let (visits, stopped) = (self.visits.clone(), self.robots.clone());
         match start {
             Start::Robots { host, key, previous, pause_ms } => {
@@ -52,7 +56,7 @@ impl Run {
                     let sent = Sent::new(host, &events);
                     let notify = || sent.notify();
                     let event = tokio::select! {
-                        (fetched, sitemaps) = visitor.check_host(&name, next, previous, pause, &notify) => {
+                        (fetched, sitemaps) = preflight.check_host(&name, next, previous, pause, &notify) => {
                             Event::Robots { host, key, fetched, sitemaps }
                         }
                         () = stopped.cancelled() => Event::RobotsGivenUp { host },
@@ -67,7 +71,8 @@ impl Run {
                 // The scheduler gives no other reasons. The fallback leaves the URL to `--retry-failed`.
                 let reason = NotRequested::parse(reason).unwrap_or(NotRequested::HostUnreachable);
                 tokio::spawn(async move {
-                    let visited = visitor.settle_unvisited(work, revisit, reason).await;
+                    let visited =
+                        stages.settle(&work, revisit, reason, preflight.causes.get(&work.url)).await;
                     let _ = events
                         .send(Event::Visited { host, lease, work: left, visited: Box::new(visited) })
                         .await;
@@ -85,8 +90,8 @@ impl Run {
                     };
                     // Boxed, because spawning and ending a task copy its whole future several times.
                     let visit: BoxFuture<'_, Visited> = match &probe {
-                        Some(url) => Box::pin(visitor.probe_page(url, &notify)),
-                        None => Box::pin(visitor.visit(&work, revisit, &notify)),
+                        Some(url) => Box::pin(preflight.probe_page(url, &notify)),
+                        None => Box::pin(stages.visit(&work, revisit, &notify)),
                     };
                     let visited = tokio::select! {
                         visited = visit => visited,

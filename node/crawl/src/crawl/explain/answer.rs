@@ -2,13 +2,16 @@
 
 use std::{fmt, time::Duration};
 
-use dolomedes_raft::{command::QueueState, machine::read::Place};
+use dolomedes_raft::{
+    command::{QueueState, shortfalls::Shortfall},
+    machine::read::Place,
+};
 use dolomedes_sink::record::{SkipReason, SkippedLink};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Evidence, Facts};
-use crate::crawl::ErrorCode;
+use crate::model::error_code::ErrorCode;
 
 const ROBOTS_REMEDY: &str = "start over with --ignore-robots if the site is yours";
 
@@ -56,6 +59,9 @@ pub struct Answer {
     allowed: Option<bool>,
     referrers: Vec<String>,
     notes: Vec<String>,
+    /// Those of the record.
+    #[serde(default)]
+    shortfalls: Vec<Shortfall>,
     record: Option<Value>,
 }
 
@@ -108,7 +114,9 @@ pub(super) fn compose(
     }
     notes.extend(gaps);
     let is_forbidden = facts.disallowed_by.is_some() || !facts.is_known && facts.out_of_scope.is_some();
+    let shortfalls = record.as_ref().and_then(|record| Vec::deserialize(&record["shortfalls"]).ok());
     Answer {
+        shortfalls: shortfalls.unwrap_or_default(),
         duplicate_of: (facts.asked != facts.url).then(|| facts.url.to_string()),
         url: facts.asked.into(),
         verdict,
@@ -295,6 +303,9 @@ impl fmt::Display for Answer {
         );
         lines.push(format!("  {state}: {explanation}"));
         lines.extend(remedy.iter().map(|remedy| format!("  remedy: {remedy}")));
+        for Shortfall { kind, cause, remedy, .. } in &self.shortfalls {
+            lines.push(format!("  shortfall {kind}: {cause}; {remedy}"));
+        }
         lines.extend((!self.referrers.is_empty()).then(|| "  found through:".to_owned()));
         lines.extend(self.referrers.iter().map(|url| format!("    {url}")));
         lines.extend(self.notes.iter().map(|note| format!("  note: {note}")));

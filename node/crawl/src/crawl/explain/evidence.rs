@@ -11,7 +11,7 @@ use dolomedes_sink::{record::SkippedLink, sink::SkipLog};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::crawl::fetch::actions;
+use crate::links::actions;
 
 pub(super) const RECORDS: &str = "pages.jsonl";
 

@@ -12,12 +12,9 @@ use url::Url;
 
 use crate::{
     config::JobSpec,
-    crawl::{
-        Task, TaskKind,
-        parse::link_rules::{scope_of, skip_reason, www_twin},
-        schedule::host_state::HostState,
-        task::RESPELLED,
-    },
+    links::rules::{scope_of, skip_reason, www_twin},
+    model::task::{RESPELLED, Task, TaskKind},
+    schedule::host_state::HostState,
 };
 
 /// The longest chain of referrers that is shown.

@@ -24,7 +24,7 @@ pub fn in_data_dir(data_dir: &Path, out: Option<&Path>, url: &Url) -> anyhow::Re
     ensure!(DataDir::look(data_dir)?.is_some(), "`{shown}` holds no crawl; pass the --data-dir of the crawl");
     let read = || {
         Embedded::inspect(data_dir, |state| {
-            let Some(queue) = state.queue_by_name(super::open::JOB)? else {
+            let Some(queue) = state.queue_by_name(crate::model::job::JOB)? else {
                 bail!("`{shown}` holds no crawl; for a job on a cluster, use `dolomedes job why NAME URL`");
             };
             let spec: JobSpec = serde_json::from_slice(&state.spec(queue)?.unwrap_or_default())

@@ -18,13 +18,17 @@ use dolomedes_raft::{
 use dolomedes_sink::record::{PageRecord, UrlOutcome};
 use prost::Message as _;
 
-use super::{legacy::Version, submit};
+use super::submit;
 use crate::{
     config::CrawlConfig,
-    crawl::{
-        AttachedJob, Frontier, Task, TaskKind, Watch,
-        parse::link_rules::{LinkRules, message},
+    crawl::AttachedJob,
+    frontier::Frontier,
+    links::rules::{LinkRules, message},
+    model::{
+        legacy::Version,
+        task::{Task, TaskKind},
     },
+    status::watch::Watch,
 };
 
 const CHUNK_BYTES: u64 = 2 << 20;
@@ -100,7 +104,7 @@ fn adopted(rules: &LinkRules, record: PageRecord, version: &Version) -> Option<A
     let dependent = record.hops > 0 || !task.is_seed() && rules.own_root(&url).is_some();
     let fingerprint = rules.fingerprint(&task.url);
     let plain = message(&url, &task, fingerprint);
-    let memory = version.to_memory(rules).encode_to_vec().into();
+    let memory = version.to_memory(&rules.canonical).encode_to_vec().into();
     let message = Recurring {
         payload: plain.payload,
         fingerprint: Some(fingerprint.into()),

@@ -1,55 +1,19 @@
-//! Recrawl. Every URL stays in the frontier with the [`memory`] of its last visit, and `--refresh` and `--every` make it due again
+//! Recrawl. Every URL stays in the frontier with the memory of its last visit, and `--refresh` and `--every` make it due again
 //! ([`dolomedes_raft::command::rounds`]). This module starts the rounds.
 
 pub(super) mod adopt;
-pub(super) mod legacy;
-pub(super) mod memory;
 
 use anyhow::{Context as _, ensure};
-use bytes::Bytes;
 use dolomedes_raft::{
     cluster::VersionError,
     command::{
         Command, Extension, QueueId, QueueState, Reply,
-        rounds::{Adopt, Recurring, Rounds, SINCE, Schedule, SetRounds},
+        rounds::{Adopt, Rounds, SINCE, Schedule, SetRounds},
     },
     machine::read::{QueueInfo, State},
 };
 
-use self::legacy::LegacyRevisit;
-use super::Frontier;
-
-/// What the frontier says about a URL beside its task.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Revisit {
-    pub granted: Recurring,
-    pub legacy: Option<LegacyRevisit>,
-    /// The URL as it was written, if that is not its canonical form.
-    pub written: Option<url::Url>,
-    /// What a rule has added to the request.
-    pub request: Option<std::sync::Arc<dolomedes_rules::Request>>,
-    /// The host's politeness delay, for a visit that takes several requests.
-    pub pause_ms: u64,
-}
-
-impl Revisit {
-    /// `None` for a plain task.
-    pub(crate) fn from_payload(payload: &Bytes) -> Option<Self> {
-        let granted = Recurring::of(payload);
-        let legacy =
-            LegacyRevisit::from_payload(granted.as_ref().map_or(payload, |granted| &granted.payload));
-        (granted.is_some() || legacy.is_some()).then(|| Self {
-            granted: granted.unwrap_or_default(),
-            legacy,
-            ..Self::default()
-        })
-    }
-
-    /// Whether a release that kept no memory made the last visit.
-    pub(crate) fn has_no_history(&self) -> bool {
-        self.granted.scheduled && self.granted.fingerprint.is_none() && self.legacy.is_none()
-    }
-}
+use crate::frontier::Frontier;
 
 /// The commands that enable rounds for a cluster job, or set its schedule unless `if_new`. `had_every`: the job's `--every` has
 /// queued a successor for each URL that it completed without rounds.

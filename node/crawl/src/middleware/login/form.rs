@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use url::{Position, Url};
 
 use super::{Call, Login, Next, Reply, Settings};
-use crate::crawl::Withheld;
+use crate::middleware::attempts::Withheld;
 
 const MAX_REDIRECTS: usize = 10;
 

@@ -10,9 +10,9 @@ mod settings;
 use std::{sync::Arc, time::Duration};
 
 use dolomedes_document::scan::ContentType;
+use dolomedes_items::on_pool;
 use dolomedes_netproto::fetch::{FailureKind, Fetched, redirect};
 use dolomedes_rules::Page;
-use dolomedes_sink::items::on_pool;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use lru::LruCache;
 use tokio::{
@@ -26,8 +26,8 @@ use self::{
     control::{Check, ControlPage},
     form::Failure,
 };
-use super::{BoxFuture, Call, LoginFailure, Middleware, Next, Reply};
-use crate::crawl::{SITE_COOKIES, may_sign_in};
+use super::{BoxFuture, Call, LoginFailure, Middleware, Next, Reply, SITE_COOKIES};
+use crate::model::sign_in::may_sign_in;
 
 const MARKER_PATH: &str = "/.dolomedes-login";
 /// How often a request starts again because another one has logged in.

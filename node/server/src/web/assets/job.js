@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { errorLink } from "./run/causes.js";
 import {
   UNKNOWN, backlog, badge, bar, bytes, card, clipped, clock, compact, count, duration, percent, plural, progress,
-  roughDuration, stateBadge, table,
+  roughDuration, sentence, stateBadge, table,
 } from "./widgets.js";
 
 const CHARTS = [
@@ -86,6 +86,13 @@ function deadLetters(job, button, hasLinks) {
   ], "No URL has failed permanently"), all > 0 && actions);
 }
 
+const shortfalls = (job) =>
+  card("Missing from the result", table(job.shortfalls, [
+    ["Count", (it) => count(it.count), "num"],
+    ["Kind", (it) => it.kind, "wide"],
+    ["Example and remedy", (it) => [h("div", sentence(`${it.cause}; ${it.remedy}`)), clipped(it.url, "sub")], "grow.wrap"],
+  ]), job.complete === false && badge("warn", "incomplete"));
+
 const sinks = (job) =>
   card("Sinks", table(job.sinks, [
     ["Sink", (sink) => [clipped(sink.name), clipped(sink.error, "sub")], "grow"],
@@ -130,6 +137,7 @@ export function jobPage(job, { pointer, locked, tabs, slot }) {
     heading(job, button),
     tabs,
     job.problems.length > 0 && card("Problems", table(job.problems, [["Problem", (problem) => problem.text, "grow.wrap"]])),
+    job.shortfalls.length > 0 && shortfalls(job),
     h("div.grid.four", CHARTS.map((spec) => chart(spec, job.series, current, pointer))),
     h("div.grid.three", errors(job, !!tabs), slowHosts(job), blockedHosts(job)),
     h(

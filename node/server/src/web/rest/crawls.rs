@@ -123,6 +123,8 @@ pub(super) struct Progress {
     next: Option<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     warning: String,
+    #[serde(flatten)]
+    completeness: v1::ShortfallList,
     data: Vec<Document>,
 }
 
@@ -184,6 +186,10 @@ pub(super) async fn status(
     } else if counts.dead > 0 || status == "failed" {
         warnings.push(format!("some URLs failed; see {}/errors", uri.path()));
     }
+    let completeness = call.shortfalls(&id).await;
+    if let Some(v1::Shortfall { count, kind, .. }) = completeness.shortfalls.first() {
+        warnings.push(format!("the result is incomplete ({count} {kind}); see `shortfalls`"));
+    }
     let has_mode =
         serde_json::from_str::<Value>(&job.options).is_ok_and(|options| options.get("render").is_some());
     if !has_mode && let Some(reason) = call.api.browser.reason_to_skip().await {
@@ -198,6 +204,7 @@ pub(super) async fn status(
         total: counts.pages + waiting,
         next,
         warning: warnings.join(". "),
+        completeness,
         data,
     }))
 }

@@ -3,8 +3,8 @@
 use std::{collections::HashSet, sync::Arc};
 
 use dolomedes_document::scan::{self, CharsetHints, ContentType, DocumentKind, ScanOptions};
+use dolomedes_items::{Comparison, Input, Output, RuleVersion, extract};
 use dolomedes_rules::{Content, ContentFormat, CssSelector};
-use dolomedes_sink::items::{Comparison, Input, Output, RuleVersion, extract};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json, value::RawValue};
 use url::Url;

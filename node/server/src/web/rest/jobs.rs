@@ -1,11 +1,15 @@
 //! `/v1/jobs`: the gRPC services for jobs, as JSON.
 
+use std::time::Duration;
+
 use axum::{
     Extension, Json,
     extract::{Path, Query},
     response::IntoResponse,
 };
-use dolomedes_netproto::wire::v1::{self, explain_client::ExplainClient};
+use dolomedes_netproto::wire::v1::{
+    self, explain_client::ExplainClient, shortfalls_client::ShortfallsClient,
+};
 use dolomedes_options::redact;
 use http::{StatusCode, header};
 use serde::Deserialize;
@@ -20,6 +24,8 @@ use super::{
 };
 use crate::jobs::{Changes, Spec, spec::set_options};
 
+const SHORTFALLS_TIMEOUT: Duration = Duration::from_secs(5);
+
 fn describe(job: v1::Job) -> Value {
     json!({
         "state": job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase(),
@@ -32,6 +38,17 @@ fn describe(job: v1::Job) -> Value {
     })
 }
 
+impl Call {
+    /// Has no verdict while a shard is unavailable.
+    pub(super) async fn shortfalls(&self, name: &str) -> v1::ShortfallList {
+        let request = v1::ListShortfallsRequest { name: name.to_owned() };
+        let asked = self.ask(request, async |api, request| {
+            ShortfallsClient::new(api.services.clone()).list_shortfalls(request).await
+        });
+        tokio::time::timeout(SHORTFALLS_TIMEOUT, asked).await.ok().and_then(Result::ok).unwrap_or_default()
+    }
+}
+
 pub(super) async fn list(Extension(call): Extension<Call>) -> Result<Json<Value>, Error> {
     Ok(Json(json!({"jobs": call.all_jobs().await?.into_iter().map(describe).collect::<Value>()})))
 }
@@ -41,7 +58,11 @@ pub(super) async fn show(
     Checked(Path(name)): Checked<Path<String>>,
 ) -> Result<Json<Value>, Error> {
     let job = call.job(&name).await?;
-    let (cause, mut job) = (call.failure(&job).await?, describe(job));
+    let cause = call.failure(&job).await?;
+    let list = call.shortfalls(&name).await;
+    let mut job = describe(job);
+    job["complete"] = list.complete.into();
+    job["shortfalls"] = json!(list.shortfalls);
     job["error"] = cause.into();
     job["webhook"] = call.webhook_state(&name).await?;
     Ok(Json(job))

@@ -3,7 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use axum::{Extension, Json};
-use dolomedes_crawl::crawl::Scrape;
+use dolomedes_crawl::crawl::{Scrape, SinglePage};
 use dolomedes_document::{
     sitemap::{self, SitemapFormat, SitemapLimits},
     url::{CanonicalRules, registrable_domain, route::page_url},
@@ -94,20 +94,17 @@ pub(super) async fn map(Extension(call): Extension<Call>, Body(body): Body) -> R
         return Err(Error::bad(format!("`limit` must be 1 to {MAX_LIMIT}")));
     }
     options.finish()?;
-    let fetch = async |url| {
-        let page =
-            call.fetch(Scrape { url, headers: HeaderMap::new(), rules: None, mode: None, deadline }).await?;
-        let failed = || {
-            Error::new(
-                StatusCode::FAILED_DEPENDENCY,
-                format!("{} has status {}", page.input.url, page.response.status),
-            )
-        };
-        if page.response.status.is_success() { Ok(page) } else { Err(failed()) }
+    let fetch =
+        |url| call.fetch(Scrape { url, headers: HeaderMap::new(), rules: None, mode: None, deadline });
+    let successful = |page: SinglePage| match page.response.status {
+        status if status.is_success() => Ok(page),
+        status => {
+            Err(Error::new(StatusCode::FAILED_DEPENDENCY, format!("{} has status {status}", page.input.url)))
+        }
     };
     let mut warnings = Vec::new();
     if reads_page {
-        let page = fetch(url).await?;
+        let page = successful(fetch(url).await?)?;
         warnings = page.notes;
         links.site = page.input.url.clone();
         links = compute(move || {
@@ -132,10 +129,12 @@ pub(super) async fn map(Extension(call): Extension<Call>, Body(body): Body) -> R
             continue;
         }
         let is_guess = usual.as_ref() == Some(&url);
-        match fetch(url).await {
-            Err(error) => {
-                warnings.extend((!is_guess || !error.text.contains("has status 4")).then_some(error.text))
-            }
+        let fetched = fetch(url).await;
+        if is_guess && fetched.as_ref().is_ok_and(|page| page.response.status.is_client_error()) {
+            continue;
+        }
+        match fetched.and_then(successful) {
+            Err(error) => warnings.push(error.text),
             Ok(page) => {
                 let (url, nested, is_whole);
                 (links, url, nested, is_whole) = compute(move || {

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use dolomedes_crawl::config::resolve;
 use dolomedes_document::url::{Scope, ScopeKind};
+use dolomedes_items::RuleVersion;
 use dolomedes_options::{JobOptions, redact};
 use dolomedes_rules::{ContentFormat, RenderMode};
-use dolomedes_sink::items::RuleVersion;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};

@@ -2,8 +2,8 @@
 
 use axum::{Extension, Json, extract::Path};
 use bytes::Bytes;
+use dolomedes_items::RuleVersion;
 use dolomedes_netproto::wire::v1::{self, checkpoints_client::CheckpointsClient};
-use dolomedes_sink::items::RuleVersion;
 use http::StatusCode;
 use serde_json::{Value, json};
 use tonic::service::Routes;

@@ -161,6 +161,8 @@ pub(super) fn components() -> Value {
         "data": list(named("Document")),
         "next": text(),
         "warning": text(),
+        "complete": {"type": ["boolean", "null"]},
+        "shortfalls": list(named("Shortfall")),
     });
     let failure = reply(json!({"id": text(), "timestamp": text(), "url": text(), "error": text()}));
     json!({
@@ -168,6 +170,7 @@ pub(super) fn components() -> Value {
         "Document": request(document, &["metadata"]),
         "Started": reply(json!({"id": job_name(), "url": text()})),
         "Progress": request(progress, &["status", "completed", "total", "data"]),
+        "Shortfall": reply(json!({"kind": text(), "count": count(1), "url": text(), "cause": text(), "remedy": text(), "retryable": flag()})),
         "Failures": reply(json!({"errors": list(failure), "robotsBlocked": list(text())})),
         "Job": reply(json!({
             "name": job_name(),

@@ -168,6 +168,7 @@ impl Sender {
             _ if info.counters.units == 0 => "failed",
             QueueState::Finished | QueueState::BudgetReached => "completed",
         };
+        let list = crate::jobs::shortfalls::of_job(&self.node, &info).await?;
         webhook.not_before_ms =
             now_ms.saturating_add((FIRST_DELAY_MS << webhook.attempts.min(16)).min(MAX_DELAY_MS));
         webhook.attempts += 1;
@@ -179,6 +180,8 @@ impl Sender {
             "data": [],
             "metadata": webhook.metadata,
             "budget_reached": info.state == QueueState::BudgetReached,
+            "complete": list.complete,
+            "shortfalls": list.shortfalls,
             "counts": crate::api::describe_job(0, info, None).counts,
         });
         let Err(error) = self.send(&webhook.url, body.to_string()).await else {

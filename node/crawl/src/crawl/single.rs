@@ -1,0 +1,178 @@
+//! Fetches one page outside a crawl, by looping over the verdicts that a crawl would queue.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context as _, bail};
+use dolomedes_document::scan::ContentType;
+use dolomedes_items::{Input, RuleVersion};
+use dolomedes_netproto::fetch::{FetchFailure, Fetched};
+use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_rules::{RenderMode, Request};
+use dolomedes_sink::record::RenderRecord;
+use url::Url;
+
+use crate::{
+    links::hsts::Hsts,
+    middleware::BoxFuture,
+    model::{challenge, error_code::ErrorCode, task::MAX_HOPS},
+    stages::{
+        s2_send::request::Requester,
+        s3_judge::{
+            self, Policy, Verdict,
+            document::{self, Document},
+        },
+        s4_render::{Dom, Renderer, Target},
+    },
+};
+
+/// How to fetch a single page.
+#[derive(Clone, Copy)]
+pub struct Single<'a> {
+    /// Sends the requests.
+    pub requester: &'a Requester,
+    /// `None` if nothing is rendered.
+    pub renderer: Option<&'a Renderer>,
+    /// See [`Target::mode`].
+    pub mode: Option<RenderMode>,
+    /// They may ask for rendering.
+    pub rules: Option<&'a Arc<RuleVersion>>,
+    /// See [`Target::round`].
+    pub round: u64,
+    /// The time between the requests of a login.
+    pub pause: Duration,
+}
+
+/// Keeps the requests for a page polite.
+pub(super) trait Gate: Sync {
+    /// May wait, or refuse the URL.
+    fn before<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, anyhow::Result<()>>;
+    fn after(&self, url: &Url, result: &Result<Fetched, FetchFailure>);
+}
+
+/// One request, judged and rendered.
+pub struct Step {
+    /// As it was fetched.
+    pub result: Result<Fetched, FetchFailure>,
+    /// That on the response, or [`Verdict::Follow`] if a script leaves the page.
+    pub verdict: Verdict,
+    /// If it was rendered.
+    pub dom: Option<Dom>,
+}
+
+/// The response at the end of the redirects, with any status.
+pub struct SinglePage {
+    /// Its body is the DOM if it was rendered.
+    pub response: Fetched,
+    /// The same for extraction.
+    pub input: Input,
+    /// How it was rendered.
+    pub render: Option<RenderRecord>,
+    /// Why content may be missing.
+    pub notes: Vec<String>,
+}
+
+impl<'a> Single<'a> {
+    /// Follows at most [`MAX_HOPS`] redirects, also those of scripts and stubs. A bot challenge is an error.
+    pub fn fetch(self, url: Url, request: Request) -> BoxFuture<'a, anyhow::Result<SinglePage>> {
+        self.fetch_through(url, request, None)
+    }
+
+    /// Makes one request. It is not retried, so a partial body is a page.
+    pub async fn step(self, url: &Url, request: &Arc<Request>) -> anyhow::Result<Step> {
+        let Self { requester, renderer, mode, rules, round, pause } = self;
+        let mut result = requester.fetch(url, request, pause).await;
+        let mut verdict =
+            s3_judge::response(url, &result, Policy { accepts_partial: true, ..Policy::default() });
+        let mut dom = None;
+        if let (Some(renderer), Ok(response), Verdict::Page) = (renderer, &mut result, &verdict)
+            && response.status.is_success()
+        {
+            let mut room = response.room.take();
+            let target = Target { url, requested: url, request, response, rules, mode, round };
+            dom = renderer
+                .dom(requester, target, &mut room)
+                .await
+                .with_context(|| format!("cannot render {url}"))?;
+            response.room = room;
+        }
+        if let Some(target) = dom.as_ref().and_then(|dom| dom.navigation.clone()) {
+            verdict = Verdict::Follow(target);
+        }
+        Ok(Step { result, verdict, dom })
+    }
+
+    pub(super) fn fetch_through(
+        self,
+        mut url: Url,
+        request: Request,
+        gate: Option<&'a dyn Gate>,
+    ) -> BoxFuture<'a, anyhow::Result<SinglePage>> {
+        let hsts = Hsts::default();
+        let clock = self.requester.clock;
+        let mut request = Arc::new(request);
+        let mut may_repeat = true;
+        Box::pin(async move {
+            for _ in 0..=MAX_HOPS {
+                // The requester has the login, and it must not be printed. Neither call can fail on an http URL.
+                let _ = (url.set_username(""), url.set_password(None));
+                if let Some(gate) = gate {
+                    gate.before(&url).await?;
+                }
+                let Step { result, mut verdict, dom } = self.step(&url, &request).await?;
+                if let Some(gate) = gate {
+                    gate.after(&url, &result);
+                }
+                let fetched = result.with_context(|| format!("cannot fetch {url}"))?;
+                hsts.learn(&url, &fetched.headers, clock.now_ms());
+                let Fetched { status, headers, body, .. } =
+                    dom.as_ref().map_or(&fetched, |dom| &dom.response);
+                if verdict == Verdict::Page && status.is_success() {
+                    let is_get = request.method.is_none();
+                    verdict = document::judge(
+                        Document { url: &url, is_get, headers, body, navigation: None },
+                        may_repeat,
+                    );
+                }
+                match verdict {
+                    // The caller decides what an error status means.
+                    Verdict::Page | Verdict::Repeat(ErrorCode::Status(_)) => {
+                        return Ok(SinglePage::new(url, request, fetched, dom, clock.now_ms()));
+                    }
+                    Verdict::Follow(target) => {
+                        // A refresh or a script makes a GET, as a 303 does.
+                        let status = if status.is_redirection() { status.as_u16() } else { 303 };
+                        let target = hsts.upgrade(target, clock.now_ms());
+                        request = Arc::new(request.redirected(&url, status, target.origin() == url.origin()));
+                        url = target;
+                    }
+                    Verdict::Repeat(ErrorCode::RedirectLoop) => may_repeat = false,
+                    Verdict::Repeat(code) | Verdict::Fail(code) => match challenge::vendor(headers, body) {
+                        Some(vendor) => {
+                            bail!("{url} answers with a bot challenge of {vendor}; ask its owner for access")
+                        }
+                        None => bail!("cannot fetch {url}: {}", code.text()),
+                    },
+                }
+            }
+            bail!("cannot fetch {url}: over {MAX_HOPS} redirects")
+        })
+    }
+}
+
+impl SinglePage {
+    fn new(url: Url, request: Arc<Request>, fetched: Fetched, dom: Option<Dom>, now_ms: u64) -> Self {
+        let (response, render, notes) = match dom {
+            Some(dom) => (dom.response, Some(dom.record), dom.notes),
+            None => (fetched, None, Vec::new()),
+        };
+        let input = Input {
+            url,
+            request,
+            content_type: ContentType::of(&response.headers),
+            truncated: response.truncated.is_some(),
+            body: response.body.clone(),
+            fetched_at: rfc3339_ms(now_ms),
+        };
+        Self { response, input, render, notes }
+    }
+}

@@ -1,0 +1,480 @@
+//! Runs the [stages](crate::stages) for one URL of a crawl.
+
+use std::{pin::pin, sync::Arc, time::SystemTime};
+
+use dolomedes_document::url::action;
+use dolomedes_items::{Output, RuleVersion};
+use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
+use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_sink::record::{Exchange, Extras, PageRecord, SkipReason, StoredFile, UrlOutcome};
+use http::StatusCode;
+use url::Position;
+
+use crate::{
+    links::{
+        actions,
+        rules::{LinkRules, Source},
+    },
+    middleware::Reply,
+    model::{
+        cause::Cause,
+        challenge,
+        error_code::{ErrorCode, NotRequested},
+        revisit::Revisit,
+        shortfall::Kind,
+        task::LeasedTask,
+    },
+    observe,
+    politeness::FetchResult,
+    stages::{
+        Again, Draft, End, Links,
+        s1_plan::{Plan, Planner, large_sitemaps::LargeSitemaps},
+        s2_send::{self, archive, request::Requester},
+        s3_judge::{
+            self, Verdict,
+            document::{self, Document},
+            redirects::{Redirect, Redirects},
+            retries::Retries,
+        },
+        s4_render::{
+            Renderer,
+            rendered::{self, PageRender, Rendered},
+        },
+        s5_extract::{self, extractor::Extractor, listings, page::RuleResults},
+        s6_compare::{
+            Comparer,
+            keys::Keys,
+            reading::{self, Reading},
+        },
+        s7_commit::{
+            downloads::Downloads,
+            record::{Parts, Recorder, Visited},
+        },
+    },
+    status::{reporter::Reporter, stats::Stats},
+};
+
+/// The stages of one crawl, in their order.
+pub(crate) struct Stages {
+    pub planner: Planner,
+    pub large_sitemaps: LargeSitemaps,
+    pub requester: Requester,
+    pub retries: Retries,
+    pub redirects: Redirects,
+    /// `None` if no page is rendered.
+    pub renderer: Option<Renderer>,
+    pub extractor: Arc<Extractor>,
+    pub keys: Keys,
+    pub comparer: Comparer,
+    pub downloads: Downloads,
+    pub recorder: Recorder,
+    pub links: Arc<LinkRules>,
+    pub reporter: Reporter,
+}
+
+/// What the stages before the comparison have found.
+struct Finding {
+    end: End,
+    /// The DOM, if the page was rendered.
+    response: Option<Fetched>,
+    rendered: Option<Box<Rendered>>,
+    links: Links,
+    reading: Reading,
+    /// A download that needed no request.
+    file: Option<StoredFile>,
+}
+
+impl Finding {
+    fn new(end: End, response: Option<Fetched>) -> Self {
+        Self {
+            end,
+            response,
+            rendered: None,
+            links: Links::default(),
+            reading: Reading::default(),
+            file: None,
+        }
+    }
+}
+
+/// A response that is ready to be read.
+struct Page {
+    response: Fetched,
+    rendered: Option<Box<Rendered>>,
+    rules: Option<Arc<RuleVersion>>,
+    /// False for an error page, a sitemap or a download.
+    has_content: bool,
+    /// That on its document. Only a [`Verdict::Page`] gives items.
+    verdict: Verdict,
+}
+
+impl Stages {
+    /// Visits the URL of `work`; `sent` is called when the request goes out.
+    pub(crate) async fn visit(
+        &self,
+        work: &LeasedTask,
+        revisit: Revisit,
+        sent: &(dyn Fn() + Send + Sync),
+    ) -> Visited {
+        let mut plan = self.planner.plan(work, revisit, self.extractor.current().as_deref());
+        let mut draft = self.draft(&plan);
+        if let Some(finding) = self.without_request(&plan, &mut draft) {
+            sent();
+            // Boxed, like every rare step, because each visit copies its whole future.
+            let visited = Box::pin(self.commit(&mut plan, finding, draft)).await;
+            return Visited { host: Some(FetchResult::Abandoned), ..visited };
+        }
+        let (max_body, _permit) = self.large_sitemaps.allowance(plan.identity, work.task.kind).await.unzip();
+        let attempt = observe::attempt(&self.reporter.job, plan.identity, work);
+        let visit = pin!(async {
+            let reply = self.requester.send(s2_send::call(&self.requester, &plan, max_body), sent).await;
+            s2_send::note_reply(&reply, &plan, &mut draft, &self.reporter);
+            let feedback = Some(self.requester.feedback(&work.url, &reply));
+            let host = match reply.login_failure {
+                Some(_) => FetchResult::Abandoned,
+                None => s2_send::host_result(&reply.result, SystemTime::now()),
+            };
+            let visited = match self.judge(&plan, reply, max_body.is_some(), &mut draft).await {
+                Ok(finding) => self.commit(&mut plan, finding, draft).await,
+                Err(again) => again.into(),
+            };
+            Visited { host: visited.host.or(Some(host)), feedback, ..visited }
+        });
+        attempt.scope(visit).await
+    }
+
+    /// Completes a URL without a request, because of robots.txt or the state of its host. `cause` is the host's last failure.
+    pub(crate) async fn settle(
+        &self,
+        work: &LeasedTask,
+        revisit: Revisit,
+        reason: NotRequested,
+        cause: Option<Cause>,
+    ) -> Visited {
+        let mut plan = self.planner.plan(work, revisit, None);
+        let mut draft = self.draft(&plan);
+        let code = ErrorCode::NotRequested(reason);
+        let end = match reason {
+            _ if plan.is_last() => End::Retired,
+            NotRequested::Robots => {
+                let problem =
+                    "is disallowed by robots.txt; pass --ignore-robots --fresh if the site is yours";
+                self.reporter.warn_of_seed(work, format_args!("{problem}"));
+                End::Refused(code)
+            }
+            NotRequested::Excluded => End::Refused(code),
+            NotRequested::RobotsUnreachable | NotRequested::HostUnreachable => {
+                if let Some(cause) = cause {
+                    draft.page.notes.push(cause.to_string());
+                    draft.shortfalls.add(Kind::Page(cause.code()), cause.text);
+                }
+                End::GivenUp(UrlOutcome::Failed, code)
+            }
+            NotRequested::HostBlocked | NotRequested::Crashes => End::GivenUp(UrlOutcome::Failed, code),
+        };
+        self.commit(&mut plan, Finding::new(end, None), draft).await
+    }
+
+    fn draft(&self, plan: &Plan<'_>) -> Draft {
+        let task = &plan.work.task;
+        let page = PageRecord {
+            url: task.url.clone(),
+            attempt: plan.work.failures.saturating_add(1),
+            depth: task.depth,
+            hops: u32::try_from(task.via.len()).unwrap_or(u32::MAX),
+            referrer: task.referrer_url().map(str::to_owned),
+            fetched_at: rfc3339_ms(self.reporter.now_ms()),
+            job: self.reporter.job.clone(),
+            trace_id: format!("{:032x}", plan.identity),
+            ..PageRecord::default()
+        };
+        let mut draft = Draft { page, ..Draft::default() };
+        draft.optional.content = self.extractor.adds_content().then_some(None);
+        draft.optional.metadata = self.extractor.metadata.then(Default::default);
+        draft.optional.request = plan.revisit.request.as_ref().map(|request| Box::new(request.record()));
+        if let Some(url) = &plan.failed_spelling {
+            draft.page.notes.push(format!("it was requested in canonical form, because {url} failed"));
+        }
+        draft
+    }
+
+    fn without_request(&self, plan: &Plan<'_>, draft: &mut Draft) -> Option<Finding> {
+        if plan.is_last() {
+            return Some(Finding::new(End::Retired, None));
+        }
+        if let Some(reason) = self.planner.queued_action(plan) {
+            let warning = actions::warning(&plan.work.url, reason);
+            draft.page.notes.push(warning.clone());
+            self.reporter.warn("actions", warning);
+            if reason == SkipReason::Action {
+                self.reporter.stats().count_actions(action::pattern(&plan.work.url), 1);
+            }
+            return Some(Finding::new(End::Refused(ErrorCode::Action), None));
+        }
+        let file = self.downloads.recent(plan)?;
+        draft.page.notes.push("not requested, because the file was just fetched for another item".into());
+        Some(Finding { file: Some(file), ..Finding::new(End::Answered(UrlOutcome::Fetched, None), None) })
+    }
+
+    /// `is_large`: the request had the size limit of a sitemap.
+    async fn judge(
+        &self,
+        plan: &Plan<'_>,
+        reply: Reply,
+        is_large: bool,
+        draft: &mut Draft,
+    ) -> Result<Finding, Again> {
+        if reply.login_failure.is_some() {
+            return Ok(Finding::new(End::GivenUp(UrlOutcome::Failed, ErrorCode::Login), None));
+        }
+        let verdict = s3_judge::response(plan.requested(), &reply.result, self.retries.policy(plan));
+        let response = match (reply.result, &verdict) {
+            (Ok(response), _) => response,
+            (Err(failure), Verdict::Repeat(code)) => return self.repeat(plan, *code, Err(failure)),
+            (Err(failure), _) => {
+                return Ok(Finding::new(
+                    End::GivenUp(UrlOutcome::Refused, ErrorCode::Fetch(failure.kind)),
+                    None,
+                ));
+            }
+        };
+        let status = response.status.as_u16();
+        self.retries.on_reached();
+        self.links.hsts.learn(&plan.work.url, &response.headers, self.reporter.now_ms());
+        if !is_large && self.large_sitemaps.needs_allowance(plan.identity, &response) {
+            return Err(Again::now("large_sitemap"));
+        }
+        if verdict == Verdict::Page && self.planner.repeats_canonical(plan, status) {
+            return Err(Again::now("spelling"));
+        }
+        self.report_refusal(plan, &response, &verdict, draft);
+        match verdict {
+            Verdict::Page => self.render(plan, response, draft).await,
+            Verdict::Follow(target) => {
+                let has_cookies = self.requester.has_cookies(&target);
+                let redirect = Redirect { target, status, sets_cookies: reply.cookies_changed, has_cookies };
+                let (end, links) = self.redirects.follow(redirect, &self.planner, plan, draft)?;
+                Ok(Finding { links, ..Finding::new(end, Some(response)) })
+            }
+            Verdict::Repeat(code) => self.repeat(plan, code, Ok(response)),
+            Verdict::Fail(code @ ErrorCode::Challenge) => {
+                Ok(Finding::new(End::GivenUp(UrlOutcome::Failed, code), Some(response)))
+            }
+            Verdict::Fail(code) => {
+                Ok(Finding::new(End::Answered(UrlOutcome::Failed, Some(code)), Some(response)))
+            }
+        }
+    }
+
+    /// Schedules a retry, or gives up after the last attempt.
+    fn repeat(
+        &self,
+        plan: &Plan<'_>,
+        code: ErrorCode,
+        result: Result<Fetched, FetchFailure>,
+    ) -> Result<Finding, Again> {
+        let Some(again) = self.retries.next(plan, code, result.as_ref().err()) else {
+            return Ok(Finding::new(End::GivenUp(UrlOutcome::Failed, code), result.ok()));
+        };
+        self.reporter.stats().error(&code.text());
+        Stats::add(&self.reporter.stats().retries, 1);
+        Err(again)
+    }
+
+    fn report_refusal(&self, plan: &Plan<'_>, response: &Fetched, verdict: &Verdict, draft: &mut Draft) {
+        match response.status.as_u16() {
+            401 => self.reporter.warn_of_seed(plan.work, format_args!(
+                "has status 401; run again with --retry-failed and a valid login in the URL or in --header, and name hosts other than the seed's with --credentials-host"
+            )),
+            status @ 400.. => self.reporter.warn_of_seed(plan.work, format_args!("has status {status}")),
+            _ => {}
+        }
+        if matches!(verdict, Verdict::Repeat(ErrorCode::Challenge) | Verdict::Fail(ErrorCode::Challenge))
+            && let Some(vendor) = challenge::vendor(&response.headers, &response.body)
+        {
+            let cause = format!("the response is a bot challenge of {vendor}");
+            draft.shortfalls.add(Kind::Page(ErrorCode::Challenge), &cause);
+            draft.page.notes.push(cause);
+            let text = format!(
+                "{} answers with a bot challenge of {vendor}; ask its owner for access or raise --delay, then use --retry-failed, or `queue redrive` for a job",
+                plan.work.url.host_str().unwrap_or_default()
+            );
+            self.reporter.warn("challenges", text);
+        }
+    }
+
+    /// Renders the page if it needs that, and judges the resulting document.
+    async fn render(
+        &self,
+        plan: &Plan<'_>,
+        mut response: Fetched,
+        draft: &mut Draft,
+    ) -> Result<Finding, Again> {
+        let rules = self.extractor.current();
+        let source = plan.source(&self.links, self.reporter.now_ms());
+        let has_content = response.status.is_success()
+            && self.requester.is_success(response.status)
+            && s5_extract::has_content(&source, &response);
+        let mut rendered = None;
+        if has_content && let Some(renderer) = &self.renderer {
+            let render = PageRender {
+                renderer,
+                requester: &self.requester,
+                reporter: &self.reporter,
+                plan,
+                rules: rules.as_ref(),
+                accepts_partial: self.retries.policy(plan).accepts_partial,
+            };
+            rendered = match Box::pin(render.run(&mut response, draft)).await {
+                Ok(rendered) => rendered,
+                Err(rendered::Failure { code, throttle }) => {
+                    return self
+                        .repeat(plan, code, Ok(response))
+                        .map_err(|again| Again { throttle, ..again });
+                }
+            };
+        }
+        let document = Document {
+            url: plan.requested(),
+            is_get: plan.request().method.is_none(),
+            headers: &response.headers,
+            body: &response.body,
+            navigation: rendered.as_ref().and_then(|it| it.navigation.as_ref()),
+        };
+        let mut verdict = if has_content { document::judge(document, true) } else { Verdict::Page };
+        if let Verdict::Repeat(_) = verdict {
+            if self.planner.repeats_with_cookie(plan) {
+                return Err(Again::now("cookie"));
+            }
+            verdict = document::judge(document, false);
+        }
+        // A stub has a record like any page, and its target is queued with its links.
+        let page = Page { response, rendered, rules, has_content, verdict };
+        self.extract(plan, &source, page, draft).await
+    }
+
+    async fn extract(
+        &self,
+        plan: &Plan<'_>,
+        source: &Source<'_>,
+        page: Page,
+        draft: &mut Draft,
+    ) -> Result<Finding, Again> {
+        let rules = page.rules.as_deref();
+        let rendered = page.rendered.as_deref();
+        let response = &page.response;
+        let is_stub = page.verdict != Verdict::Page;
+        let mut output = Output::default();
+        if page.has_content {
+            let mut with = self.comparer.comparison(plan);
+            with.is_partial =
+                rendered.is_some_and(|it| it.is_partial) || matches!(page.verdict, Verdict::Fail(_));
+            let rules = page.rules.clone().filter(|_| !is_stub);
+            output = self.extractor.extract(rules, plan, response, &draft.page.fetched_at, with).await;
+        }
+        let mut listing = listings::review(&mut output, self.links.has_rounds);
+        // The response may stay the same while its DOM changes.
+        listing.reads_again |= rendered.is_some_and(|it| it.fetched.is_some());
+        let results = RuleResults {
+            links: &output.rest.follow,
+            requests: &output.requests,
+            next_page: output.next_page.as_ref(),
+            only: rules.map(|version| &version.rules).filter(|rules| rules.follow_only()),
+            data_hash: output.data_hash,
+            unchanged: reading::is_processed(plan, rules, response),
+            links_only: plan.is_links_only(),
+            navigation: rendered.and_then(|it| it.navigation.as_ref()),
+            is_stub,
+        };
+        let (outcome, mut links) = s5_extract::read_links(source, response, results, draft, &self.reporter);
+        let mut held = Vec::new();
+        if !plan.is_links_only() {
+            if !output.held.is_empty() {
+                held =
+                    Box::pin(self.keys.claim(plan, self.comparer.marks_changes(plan), &mut output)).await?;
+            }
+            output.discount_duplicates();
+            draft.optional.duplicate_items = Some(output.duplicates.len()).filter(|count| *count > 0);
+            self.extractor.count(&output);
+        }
+        let mut body = reading::body(plan, rules, &draft.page, response, &output, listing);
+        if page.has_content
+            && rules.is_some()
+            && let Some(body) = &mut body
+        {
+            body.items = Some(std::mem::take(&mut output.digests));
+        }
+        s5_extract::keep(output, plan, draft, &self.reporter);
+        links.messages.extend(self.downloads.request_files(source, held, draft));
+        match rendered {
+            Some(rendered) => rendered.describe(&mut draft.page),
+            None if self.renderer.is_none() => rendered::report_shell(&draft.page, response, &self.reporter),
+            None => {}
+        }
+        self.reporter.warn_of_dead_end(plan.work, &draft.page);
+        let error = self.error_of(plan, response, draft).or(rendered.and_then(|it| it.error));
+        let finding = Finding::new(End::Answered(outcome, error), Some(page.response));
+        Ok(Finding { rendered: page.rendered, links, reading: Reading { body, listing }, ..finding })
+    }
+
+    /// The `error` of a page's record. A body that only lacks its end has none, but has a shortfall.
+    fn error_of(&self, plan: &Plan<'_>, response: &Fetched, draft: &mut Draft) -> Option<ErrorCode> {
+        let is_confirmed = response.status == StatusCode::NOT_MODIFIED && plan.conditional.is_some();
+        if !is_confirmed && !self.requester.is_success(response.status) {
+            return Some(ErrorCode::Status(response.status.as_u16()));
+        }
+        let cut = s3_judge::lost_end(response)?;
+        draft.shortfalls.add_error(ErrorCode::Body(cut));
+        matches!(cut, Cut::Framing | Cut::Damaged | Cut::UnknownCoding).then_some(ErrorCode::Body(cut))
+    }
+
+    /// Compares a finding with the last visit, and makes its record.
+    async fn commit(&self, plan: &mut Plan<'_>, finding: Finding, mut draft: Draft) -> Visited {
+        let Finding { end, mut response, rendered, mut links, reading, file } = finding;
+        if plan.is_links_only() {
+            return Box::pin(self.recorder.keep_links(plan, end, links)).await;
+        }
+        draft.page.outcome = end.outcome().as_str().into();
+        draft.page.error = end.error().map(ErrorCode::text);
+        let room = response.as_ref().and_then(|response| response.room.clone());
+        let mut extras = Box::<Extras>::default();
+        extras.file = self.downloads.settle(plan, response.as_ref(), file, &mut links, &mut draft);
+        let mut digest = None;
+        if let Some(rendered) = rendered {
+            digest = rendered.fetched_digest();
+            response = rendered.fetched.or(response);
+            extras.file = rendered.screenshot;
+            extras.rendering = rendered.archived;
+        }
+        let mut exchange = response.and_then(|response| self.archive(plan, response));
+        let rules = self.extractor.current();
+        let mut compared =
+            self.comparer.compare(plan, rules.as_deref(), reading, &links, exchange.as_ref(), &mut draft);
+        if let Some(exchange) = &mut exchange {
+            exchange.decoded_digest = digest.or_else(|| draft.page.digest.clone());
+        }
+        let gone = std::mem::take(&mut compared.gone);
+        if !gone.is_empty()
+            && let Err(again) = Box::pin(self.keys.release(plan, gone, &mut draft)).await
+        {
+            return again.into();
+        }
+        links.messages.extend(self.comparer.next_legacy_visit(plan, &draft.page));
+        let mut visited = self.recorder.record(plan, Parts { end, links, compared, exchange, extras }, draft);
+        if let Some(record) = &mut visited.record {
+            record._room = room;
+        }
+        visited
+    }
+
+    /// The page's exchange for the WARC sink, if it was kept.
+    fn archive(&self, plan: &Plan<'_>, response: Fetched) -> Option<Exchange> {
+        response.wire.as_ref()?;
+        let url = &plan.requested()[..Position::AfterQuery];
+        let body = plan.request().body.as_deref().unwrap_or_default();
+        let exchange =
+            archive::exchange(&self.requester, response, url, body.as_bytes(), self.reporter.now_ms())?;
+        let task = &plan.work.task;
+        Some(Exchange { via: task.referrer_url().map(str::to_owned), depth: task.depth, ..exchange })
+    }
+}

@@ -1,0 +1,247 @@
+//! A crawl's access to its queue, which is in the Raft group of an embedded node or in one of a cluster's groups.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use dolomedes_netproto::backoff::Backoff;
+use dolomedes_raft::{
+    cluster::{ClusterNode, META},
+    command::{
+        Command, Extension, QueueId, Reply,
+        item_keys::ClaimKeys,
+        rounds,
+        shards::{Action, owner, slot_of},
+        shortfalls::{self, SetShortfall, Shortfall},
+    },
+    group::{Group, SubmitError},
+    machine::read::{QueueInfo, State},
+};
+use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_128;
+
+/// The delays between attempts to reach a cluster's leader.
+const BACKOFF: Backoff = Backoff::from_millis(20, 500);
+
+/// A handle for commands and reads on a job's queue. Cheap to clone.
+#[derive(Clone)]
+pub enum Frontier {
+    /// In this process.
+    Embedded(Group),
+    /// In a cluster.
+    Cluster(Shared),
+}
+
+/// A job's queue in a cluster.
+#[derive(Clone)]
+pub struct Shared {
+    /// The local node.
+    pub node: Arc<ClusterNode>,
+    /// The group that stores the queue.
+    pub group: u32,
+    /// The queue's name.
+    pub name: String,
+    /// Cancelled at shutdown, to stop waiting for a leader.
+    pub closing: CancellationToken,
+    /// Present if the queue is a shard.
+    pub shard: Option<Arc<ShardOf>>,
+}
+
+/// The job that a shard belongs to.
+#[derive(Debug)]
+pub struct ShardOf {
+    /// The group and id of the job's own queue.
+    pub head: (u32, QueueId),
+    /// The groups of all shards, in the order of their slots.
+    pub groups: Vec<u32>,
+}
+
+impl ShardOf {
+    /// How many of a cluster's nodes crawl each shard: two, or more if some would otherwise be idle.
+    pub fn crawlers(&self, nodes: usize) -> usize {
+        nodes.div_ceil(self.groups.len().max(1)).max(2).min(nodes)
+    }
+}
+
+impl Frontier {
+    /// Submits a command. In a cluster, it is retried until its outcome is known or the node shuts down. Puts are
+    /// idempotent by fingerprint and results by sequence number, and a repeated renewal or attach is harmless. A claim
+    /// with an unknown outcome is not retried, because that would orphan the leases of the first attempt.
+    ///
+    /// # Errors
+    /// [`SubmitError::Unknown`] only for claims.
+    pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
+        let shared = match self {
+            Self::Embedded(group) => return group.submit(command).await,
+            Self::Cluster(shared) => shared,
+        };
+        let idempotent = !matches!(command, Command::Claim { .. });
+        shared.with_retries(idempotent, || shared.node.submit(shared.group, command.clone())).await
+    }
+
+    /// The approximate number of nodes that work on the job.
+    pub(crate) fn crawlers(&self) -> usize {
+        match self {
+            Self::Embedded(_) => 1,
+            Self::Cluster(Shared { node, shard, .. }) => {
+                let nodes = node.members().len();
+                shard.as_ref().map_or(nodes, |shard| shard.crawlers(nodes))
+            }
+        }
+    }
+
+    fn shard(&self) -> Option<(&Shared, &ShardOf)> {
+        let Self::Cluster(shared) = self else { return None };
+        Some((shared, shared.shard.as_deref()?))
+    }
+
+    /// Whether a host is in this queue, and not in another shard.
+    pub(crate) fn has_host(&self, key: &[u8]) -> bool {
+        self.shard().is_none_or(|(shared, shard)| owner(&shard.groups, slot_of(key)) == shared.group)
+    }
+
+    /// Tells a shard that it has its seeds.
+    pub(crate) async fn end_seeding(&self) -> anyhow::Result<()> {
+        let Some((shared, shard)) = self.shard() else { return Ok(()) };
+        let reply = self.submit(Action::Seeded(()).to_command(&shared.name, shard.head.1)).await?;
+        anyhow::ensure!(reply == Reply::Done, "the job no longer exists");
+        Ok(())
+    }
+
+    /// Claims item keys. Those of a job with shards are in the job's own queue.
+    pub(crate) async fn claim_keys(&self, claim: ClaimKeys) -> Option<Reply> {
+        let command = |claim| Extension::ClaimKeys(claim).to_command(rounds::SINCE).ok();
+        let Some((shared, &ShardOf { head: (group, queue), .. })) = self.shard() else {
+            return self.submit(command(claim)?).await.ok();
+        };
+        let command = command(ClaimKeys { queue, ..claim })?;
+        shared.with_retries(true, || shared.node.submit(group, command.clone())).await.ok()
+    }
+
+    /// Whether every replica can keep the account of shortfalls.
+    pub(crate) fn has_account(&self) -> bool {
+        match self {
+            Self::Embedded(_) => true,
+            Self::Cluster(shared) => shared.node.cluster_version() >= shortfalls::SINCE,
+        }
+    }
+
+    /// Records or, with `clear`, removes a shortfall that has no record to be committed with.
+    pub(crate) async fn set_shortfall(
+        &self,
+        queue: QueueId,
+        subject: &str,
+        shortfall: Shortfall,
+        clear: bool,
+    ) {
+        let subject = xxh3_128(subject.as_bytes()).into();
+        let set = Extension::SetShortfall(SetShortfall { queue, subject, shortfall, clear });
+        if self.has_account()
+            && let Ok(command) = set.to_command(shortfalls::SINCE)
+        {
+            // It fails only if the frontier is closed, which ends the run.
+            let _ = self.submit(command).await;
+        }
+    }
+
+    /// The state and counters of the job's queue.
+    pub(crate) async fn info(&self, queue: QueueId) -> anyhow::Result<QueueInfo> {
+        Ok(self.described(queue).await?.0)
+    }
+
+    /// As [`Self::info`], with the job's spec.
+    pub async fn described(&self, queue: QueueId) -> anyhow::Result<(QueueInfo, Bytes)> {
+        let found = match self {
+            Self::Embedded(group) => {
+                let number = group.number();
+                group.view(|reader, generation| {
+                    let state = State::new(reader, number, generation);
+                    Ok(state.queue(queue)?.zip(state.spec(queue)?))
+                })?
+            }
+            Self::Cluster(shared) => {
+                shared.with_retries(true, || shared.node.queue(shared.group, &shared.name)).await?
+            }
+        };
+        found.filter(|(info, _)| info.id == queue).context("the job no longer exists")
+    }
+
+    /// A checkpoint of the cluster, or of the embedded node.
+    #[doc(hidden)]
+    pub async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
+        match self {
+            Self::Embedded(group) => {
+                let found = group.view(|reader, generation| {
+                    State::new(reader, group.number(), generation).checkpoint(name)
+                });
+                Ok(found.map_err(|_| SubmitError::Closed)?.map(|checkpoint| checkpoint.value))
+            }
+            Self::Cluster(shared) => shared.with_retries(true, || shared.node.checkpoint(name)).await,
+        }
+    }
+
+    /// Writes or removes a checkpoint if it has this `version`, which is 0 for none. Otherwise returns its version.
+    pub(crate) async fn swap_checkpoint(
+        &self,
+        name: &str,
+        version: u64,
+        value: Option<Bytes>,
+    ) -> Result<Option<u64>, SubmitError> {
+        let set = Command::SetCheckpoint {
+            name: name.to_owned(),
+            expect: Some(version),
+            value,
+            keep: 1,
+            guard: None,
+        };
+        let reply = match self {
+            Self::Embedded(group) => group.submit(set).await?,
+            Self::Cluster(shared) => {
+                shared.with_retries(true, || shared.node.submit(META, set.clone())).await?
+            }
+        };
+        match reply {
+            Reply::Checkpoint { written, version } => Ok((!written).then_some(version)),
+            _ => Err(SubmitError::Unknown),
+        }
+    }
+
+    /// The sequence number of the worker's last accepted or rejected record; `None` for an unknown worker.
+    pub async fn judged_upto(&self, worker: u64) -> anyhow::Result<Option<u64>> {
+        let found = match self {
+            Self::Embedded(group) => {
+                let number = group.number();
+                group.view(|reader, generation| State::new(reader, number, generation).consumer(worker))?
+            }
+            Self::Cluster(shared) => {
+                shared.with_retries(true, || shared.node.consumer(shared.group, worker)).await?
+            }
+        };
+        Ok(found.map(|consumer| consumer.judged_upto))
+    }
+}
+
+impl Shared {
+    pub(crate) async fn with_retries<T, F: Future<Output = Result<T, SubmitError>>>(
+        &self,
+        idempotent: bool,
+        ask: impl Fn() -> F,
+    ) -> Result<T, SubmitError> {
+        let mut backoff = BACKOFF;
+        loop {
+            let answer = tokio::select! {
+                answer = ask() => answer,
+                () = self.closing.cancelled() => return Err(SubmitError::Closed),
+            };
+            match answer {
+                Err(SubmitError::NotLeader { .. } | SubmitError::Overloaded) => {}
+                Err(SubmitError::Unknown) if idempotent => {}
+                known => return known,
+            }
+            tokio::select! {
+                () = tokio::time::sleep(backoff.next_delay()) => {}
+                () = self.closing.cancelled() => return Err(SubmitError::Closed),
+            }
+        }
+    }
+}

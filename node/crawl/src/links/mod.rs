@@ -1,0 +1,7 @@
+//! Turns links and redirects into frontier messages, or says why not. Cores.
+
+pub(crate) mod actions;
+pub(crate) mod hsts;
+pub(crate) mod redirect;
+pub(crate) mod rules;
+pub(crate) mod skips;

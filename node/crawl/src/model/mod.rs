@@ -1,0 +1,13 @@
+//! The types that the scheduler, the stages and the wiring share. Cores.
+
+pub(crate) mod cause;
+pub(crate) mod challenge;
+pub(crate) mod error_code;
+pub(crate) mod job;
+pub(crate) mod known;
+pub(crate) mod legacy;
+pub(crate) mod memory;
+pub(crate) mod revisit;
+pub(crate) mod shortfall;
+pub(crate) mod sign_in;
+pub(crate) mod task;

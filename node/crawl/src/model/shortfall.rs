@@ -1,0 +1,182 @@
+//! Every way in which a crawl's result can lack data, with its name and remedy. docs/completeness.md lists them.
+
+use std::borrow::Cow;
+
+use dolomedes_netproto::fetch::{Cut, FailureKind};
+use dolomedes_raft::command::shortfalls::{MAX_PER_VISIT, Shortfall};
+
+use super::{
+    cause,
+    error_code::{ErrorCode, NotRequested},
+};
+
+const MAX_CAUSE_BYTES: usize = 500;
+const MAX_URL_BYTES: usize = 8 << 10;
+const INSPECT: &str = "inspect it with `dolomedes fetch`";
+
+/// The root cause of a shortfall.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// The URL has no page, or only a part of it.
+    Page(ErrorCode),
+    /// A limit has dropped links.
+    Links,
+    /// A sitemap is unreadable, in whole or in part.
+    Sitemap,
+    /// The browser's page may lack content.
+    Rendering,
+    /// The extraction could not read all of a document.
+    Extraction,
+    /// A rule has failed on a page.
+    Rule,
+    /// A field of an item has an error.
+    Field,
+    /// An item lacks its file.
+    Download,
+    /// Lines of the seed file are not URLs.
+    Seeds,
+    /// A sink has rejected records.
+    Sink,
+}
+
+impl Kind {
+    fn name(self) -> Cow<'static, str> {
+        Cow::Borrowed(match self {
+            Self::Page(ErrorCode::Body(Cut::WireSize | Cut::DecodedSize)) => "body_too_large",
+            Self::Page(ErrorCode::Body(_)) => "body_damaged",
+            Self::Page(code) => return code.text(),
+            Self::Links => "links_dropped",
+            Self::Sitemap => "sitemap_unreadable",
+            Self::Rendering => "render_incomplete",
+            Self::Extraction => "extraction",
+            Self::Rule => "rule_failed",
+            Self::Field => "field_failed",
+            Self::Download => "download_failed",
+            Self::Seeds => "seeds_invalid",
+            Self::Sink => "sink_rejected",
+        })
+    }
+
+    fn remedy(self) -> &'static str {
+        match self {
+            Self::Page(code) => describe(code).1,
+            Self::Links => "add the missing URLs or the site's sitemap as seeds",
+            Self::Sitemap => "inspect it with `dolomedes fetch`, or add its pages as seeds",
+            Self::Rendering => "inspect it with `dolomedes fetch --render always`",
+            Self::Extraction => "inspect it with `dolomedes fetch --body`, or --exclude it",
+            Self::Rule | Self::Field => "check the rule on this page with `dolomedes rules try`",
+            Self::Download => "see the items' `errors`",
+            Self::Seeds => "correct or remove those lines, and run the same command again",
+            Self::Sink => "see `rejected/` in the output for the records and the reasons",
+        }
+    }
+
+    pub(crate) fn at(self, url: &str, cause: &str) -> Shortfall {
+        Shortfall {
+            kind: self.name().into(),
+            url: url[..url.floor_char_boundary(MAX_URL_BYTES)].to_owned(),
+            // Parts of it come from servers.
+            cause: cause[..cause.floor_char_boundary(MAX_CAUSE_BYTES)].replace(char::is_control, " "),
+            remedy: self.remedy().to_owned(),
+            retryable: false,
+        }
+    }
+}
+
+/// The shortfalls of one visit: the first of each kind.
+#[derive(Debug, Default)]
+pub(crate) struct Shortfalls(Vec<(Kind, String)>);
+
+impl Shortfalls {
+    pub(crate) fn add(&mut self, kind: Kind, cause: impl Into<String>) {
+        if self.0.len() < MAX_PER_VISIT && !self.has(kind) {
+            self.0.push((kind, cause.into()));
+        }
+    }
+
+    pub(crate) fn has(&self, kind: Kind) -> bool {
+        self.0.iter().any(|(known, _)| *known == kind)
+    }
+
+    /// Adds an error with its general description, unless a stage has named a more exact cause.
+    pub(crate) fn add_error(&mut self, code: ErrorCode) {
+        if !self.0.iter().any(|(kind, _)| matches!(kind, Kind::Page(_))) {
+            self.add(Kind::Page(code), describe(code).0);
+        }
+    }
+
+    pub(crate) fn at(&self, url: &str, retryable: bool) -> Vec<Shortfall> {
+        let is_cut = self.0.iter().any(|(kind, _)| matches!(kind, Kind::Page(ErrorCode::Body(_))));
+        let mut shortfalls = Vec::new();
+        for (kind, cause) in &self.0 {
+            // Whatever else goes wrong with a cut body follows from that.
+            if !is_cut || matches!(kind, Kind::Page(_)) {
+                shortfalls.push(Shortfall { retryable, ..kind.at(url, cause) });
+            }
+        }
+        shortfalls
+    }
+}
+
+/// Whether an error is what the user has asked for, or what the site has decided.
+pub(crate) fn is_intended(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::Status(404 | 410)
+            | ErrorCode::RedirectScheme
+            | ErrorCode::Unlinked
+            | ErrorCode::Action
+            | ErrorCode::NotRequested(NotRequested::Robots | NotRequested::Excluded)
+    )
+}
+
+/// The general cause and the remedy of an error.
+fn describe(code: ErrorCode) -> (&'static str, &'static str) {
+    const ASK: &str = "ask the site's owner for access, or raise --delay";
+    const WAIT: &str = "wait until the site works again";
+    match code {
+        ErrorCode::Fetch(FailureKind::RefusedAddress) => {
+            ("its address is private", "pass --allow-net, or --exclude the host")
+        }
+        ErrorCode::Fetch(kind) => ("the request got no response", cause::remedy(kind).unwrap_or(INSPECT)),
+        ErrorCode::Status(401 | 403) => {
+            ("the server refuses access", "give the crawl a valid login, or --exclude the URL")
+        }
+        ErrorCode::Status(404 | 410) => ("the seed does not exist", "check its spelling"),
+        ErrorCode::Status(429) => ("the server asks for fewer requests", "raise --delay"),
+        ErrorCode::Status(500..) => ("the server has an error", WAIT),
+        ErrorCode::Status(_) => ("the server does not answer with a page", INSPECT),
+        ErrorCode::Body(Cut::WireSize | Cut::DecodedSize) => {
+            ("the body was cut at the size limit", "raise --max-body")
+        }
+        ErrorCode::Body(Cut::Incomplete) => ("the body ended early", WAIT),
+        ErrorCode::Body(_) => ("the body cannot be decoded", "try --header 'Accept-Encoding: identity'"),
+        ErrorCode::Challenge => ("the response is a bot challenge", ASK),
+        ErrorCode::Login => {
+            ("the page needs a login", "check the login, or --exclude what the account may not see")
+        }
+        ErrorCode::Browser => ("the browser failed", "check the browser and its memory, or lower --browsers"),
+        ErrorCode::Resource => ("a script or data request of the page failed", WAIT),
+        ErrorCode::RedirectWithoutLocation | ErrorCode::RedirectInvalid | ErrorCode::RedirectScheme => {
+            ("the redirect has no usable target", INSPECT)
+        }
+        ErrorCode::RedirectLoop | ErrorCode::TooManyRedirects => (
+            "the redirects never reach a page",
+            "if it works in a browser, give the crawl its cookies or use --render",
+        ),
+        ErrorCode::NotRequested(NotRequested::RobotsUnreachable) => {
+            ("robots.txt cannot be read", cause::ROBOTS_REMEDY)
+        }
+        ErrorCode::NotRequested(NotRequested::HostUnreachable) => ("the host has stopped responding", WAIT),
+        ErrorCode::NotRequested(NotRequested::HostBlocked) => ("the host keeps rejecting requests", ASK),
+        ErrorCode::NotRequested(NotRequested::Crashes) => (
+            "the crawler has crashed too often with this URL leased",
+            "check the machine's memory, and report this page",
+        ),
+        ErrorCode::Unlinked
+        | ErrorCode::Action
+        | ErrorCode::NotRequested(NotRequested::Robots | NotRequested::Excluded) => {
+            ("it was not requested", "ask `dolomedes why`")
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Decides which hosts to lease and which request may start next. Pure cores.
+
+mod claim_size;
+pub(crate) mod concurrency;
+pub(crate) mod host;
+pub(crate) mod host_state;
+pub(crate) mod scheduler;
+pub(crate) mod share;
+#[cfg(test)]
+mod tests;
+pub(crate) mod weight;

@@ -1,0 +1,44 @@
+//! The raw request and response for a WARC file. A core.
+
+use dolomedes_netproto::fetch::{Cut, Fetched};
+use dolomedes_sink::record::{Exchange, Truncated};
+
+use super::{masking, request::Requester};
+
+/// The exchange that ended at `ended_ms`, if its bytes were kept.
+pub(crate) fn exchange(
+    requester: &Requester,
+    response: Fetched,
+    url: &str,
+    request_body: &[u8],
+    ended_ms: u64,
+) -> Option<Exchange> {
+    let protocol = response.protocol().to_owned();
+    let tls = response.tls.as_ref().and_then(|tls| tls.version).and_then(|version| match version {
+        "TLSv1.2" => Some("tls/1.2".to_owned()),
+        "TLSv1.3" => Some("tls/1.3".to_owned()),
+        _ => None,
+    });
+    let took_ms = u64::try_from(response.timings.total.as_millis()).unwrap_or(0);
+    Some(Exchange {
+        url: url.to_owned(),
+        fetched_at_ms: ended_ms.saturating_sub(took_ms),
+        took_ms,
+        remote_ip: response.remote_addr.map(|address| address.ip()),
+        protocols: std::iter::once(protocol).chain(tls).collect(),
+        request_head: masking::request(response.request_head?, request_body),
+        response_head: match response.response_head? {
+            head if requester.has_credentials() => masking::response_head(&head),
+            head => head,
+        },
+        body: response.wire?,
+        truncated: response.truncated.map(|cut| match cut {
+            Cut::WireSize | Cut::DecodedSize | Cut::Ratio => Truncated::Length,
+            Cut::Incomplete => Truncated::Disconnect,
+            _ => Truncated::Unspecified,
+        }),
+        decoded_digest: None,
+        via: None,
+        depth: 0,
+    })
+}

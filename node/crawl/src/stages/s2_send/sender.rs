@@ -1,0 +1,168 @@
+//! The end of the middleware chain: adds credentials and cookies, and sends through the fetcher of the chosen proxy.
+
+use std::sync::{Mutex, PoisonError};
+
+use dolomedes_netproto::fetch::{
+    ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions,
+    cookies::{CookieJar, MAX_PER_SITE},
+};
+use dolomedes_rules::secrets;
+use http::{HeaderName, HeaderValue, header};
+use lru::LruCache;
+use url::Url;
+
+use super::request::Requester;
+use crate::{
+    credentials::merge_cookies,
+    middleware::{BoxFuture, Call, Reply, SITE_COOKIES, Transport, attempts::Attempts},
+};
+
+/// The jar's partition for mirrors.
+const MIRRORS: u64 = SITE_COOKIES + 1;
+/// Its partition for unencrypted requests that must not have the session.
+const PLAIN_HTTP: u64 = SITE_COOKIES + 2;
+/// Proxies whose connections are kept.
+const MAX_PROXIES: usize = 1_024;
+
+/// The crawl's fetcher, and one more for each proxy that middleware chooses.
+pub(crate) struct Fetchers {
+    pub default: Fetcher,
+    config: FetcherConfig,
+    transport: TransportOptions,
+    proxied: Mutex<LruCache<Url, Fetcher>>,
+}
+
+impl Fetchers {
+    pub(crate) fn new(config: FetcherConfig, transport: TransportOptions) -> Result<Self, ConfigError> {
+        Ok(Self {
+            default: Fetcher::with_transport(config.clone(), &transport)?,
+            config,
+            transport,
+            proxied: Mutex::new(LruCache::unbounded()),
+        })
+    }
+
+    fn get(&self, proxy: Option<Url>) -> Result<Fetcher, ConfigError> {
+        let Some(proxy) = proxy else { return Ok(self.default.clone()) };
+        let mut proxied = self.proxied.lock().unwrap_or_else(PoisonError::into_inner);
+        if proxied.len() > MAX_PROXIES {
+            proxied.pop_lru();
+        }
+        let create = || {
+            Fetcher::with_transport(
+                FetcherConfig { proxy: Some(proxy.clone()), ..self.config.clone() },
+                &self.transport,
+            )
+        };
+        proxied.try_get_or_insert(proxy.clone(), create).cloned()
+    }
+}
+
+pub(crate) struct Sender<'a> {
+    pub requester: &'a Requester,
+    /// Called when a request goes out.
+    pub sent: &'a (dyn Fn() + Send + Sync),
+}
+
+impl Sender<'_> {
+    /// Adds the credential headers, and removes those that the call must not have.
+    fn authorize(&self, call: &mut Call<'_>) {
+        let credentials = &self.requester.credentials;
+        let mut headers = credentials.headers(&call.request.url);
+        if call.proxy.is_some() {
+            // It is meant for `--proxy`.
+            headers.remove(header::PROXY_AUTHORIZATION);
+        }
+        headers.extend(std::mem::take(&mut call.request.headers));
+        let is_secret = |(name, value): &(&HeaderName, &HeaderValue)| {
+            value.is_sensitive() && *name != header::PROXY_AUTHORIZATION
+        };
+        // The user has written a mirror's address with its scheme.
+        if headers.iter().any(|it| is_secret(&it))
+            && (call.is_anonymous || !call.is_mirrored && self.withholds_from(&call.request.url))
+        {
+            let kept = headers.iter().filter(|it| !is_secret(it));
+            headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+        }
+        call.request.headers = headers;
+    }
+
+    /// Imports the call's cookies, and returns the partition of the jar that it uses.
+    fn jar(&self, call: &Call<'_>) -> u64 {
+        let Requester { credentials, cookies, .. } = self.requester;
+        let url = &call.request.url;
+        let jar = if call.is_mirrored { MIRRORS } else { SITE_COOKIES };
+        cookies.import(jar, &call.cookies);
+        if call.is_mirrored || !credentials.would_leak_cookies(url) {
+            return jar;
+        }
+        if !call.is_anonymous && self.requester.has_cookies(url) {
+            self.requester.report_plain_http(url);
+        }
+        PLAIN_HTTP
+    }
+
+    /// Sends an authorized call with its cookies.
+    pub(crate) async fn exchange(&self, call: Call<'_>) -> Reply {
+        let Requester { fetchers, cookies, .. } = self.requester;
+        let jar = self.jar(&call);
+        let mut request = call.request;
+        let url = request.url.clone();
+        if !call.is_anonymous
+            && let Some(cookie) = cookies.header(jar, &url)
+        {
+            merge_cookies(&mut request.headers, cookie);
+        }
+        let fetcher = match fetchers.get(call.proxy) {
+            Ok(fetcher) => fetcher,
+            Err(error) => return Reply::unsent(FailureKind::InvalidRequest, error.to_string()),
+        };
+        let result = self.requester.telemetry.fetch(&fetcher, request, call.body, self.sent).await;
+        let cookies_changed = !call.is_anonymous
+            && result.as_ref().is_ok_and(|response| cookies.store(jar, &url, &response.headers));
+        if let Some(site) = cookies.take_first_eviction() {
+            self.announce(format!(
+                "warning: {site} has over {MAX_PER_SITE} cookies or 7 KiB of them, so some are dropped; if a login is \
+                 lost, give fewer cookies. Further sites are not reported"
+            ));
+        }
+        Reply { cookies_changed, ..Reply::new(result) }
+    }
+}
+
+impl Transport for Sender<'_> {
+    fn send<'a>(&'a self, mut call: Call<'a>) -> BoxFuture<'a, Reply> {
+        let url = &call.request.url;
+        let has_password = || str::from_utf8(&call.body).ok().and_then(secrets::mask_body).is_some();
+        if self.requester.credentials.would_leak(url) && has_password() {
+            self.requester.report_plain_http(url);
+            let message = "its body has a password, which is not sent unencrypted".to_owned();
+            return Box::pin(std::future::ready(Reply::unsent(FailureKind::InvalidRequest, message)));
+        }
+        self.authorize(&mut call);
+        match self.requester.accounts.of(&call.request.headers) {
+            Some(account) => Box::pin(async move { account.send(self, call).await }),
+            None => Box::pin(self.exchange(call)),
+        }
+    }
+
+    fn withholds_from(&self, url: &Url) -> bool {
+        let withholds = self.requester.credentials.would_leak(url);
+        if withholds {
+            self.requester.report_plain_http(url);
+        }
+        withholds
+    }
+
+    fn attempts(&self) -> Option<&Attempts> {
+        Some(&self.requester.attempts)
+    }
+
+    fn cookies(&self) -> Option<&CookieJar> {
+        Some(&self.requester.cookies)
+    }
+
+    fn announce(&self, text: String) {
+        (self.requester.announce)(text);
+    }
+}

@@ -1,0 +1,252 @@
+//! Extraction during a crawl: the current version of the rules, and its reload from a file or from the cluster.
+
+use std::{
+    convert::Infallible,
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use dolomedes_document::scan::ContentType;
+use dolomedes_items as items;
+use dolomedes_items::{Comparison, Input, Output, Pending, RuleVersion};
+use dolomedes_netproto::fetch::Fetched;
+use dolomedes_options::{ChangeBy, clock::Clock};
+use dolomedes_rules::{Content, ContentFormat, Problem};
+use dolomedes_sink::sink::{Catalog, ColumnTypes};
+
+use crate::{
+    config::CrawlConfig, frontier::Frontier, model::job::JobDirs, stages::s1_plan::Plan, status::watch::Watch,
+};
+
+/// How often the rules are read again. Reading by path also follows renames and symlink swaps, on any file system.
+const POLL: Duration = Duration::from_millis(250);
+
+/// The source of new versions.
+enum Origin {
+    None,
+    File(PathBuf),
+    Published(Frontier),
+}
+
+pub(crate) struct Extractor {
+    current: Mutex<Option<Arc<RuleVersion>>>,
+    content: Option<Content>,
+    pub metadata: bool,
+    /// Whether the text is extracted only to compare it.
+    compares_text: bool,
+    /// Whether the run was started with a browser.
+    renders: bool,
+    origin: Origin,
+    catalog: Catalog,
+    job: String,
+    watch: Arc<Watch>,
+    clock: Clock,
+}
+
+impl Extractor {
+    /// Starts with the newest version of the rules, if the job has any.
+    pub(crate) async fn open(
+        config: &CrawlConfig,
+        frontier: &Frontier,
+        place: &JobDirs,
+        watch: Arc<Watch>,
+        clock: Clock,
+    ) -> anyhow::Result<Self> {
+        let compares_text =
+            config.run.change_by == Some(ChangeBy::Content) && config.extract.content.is_none();
+        let (renders, config) = (config.render.is_enabled, &config.extract);
+        let origin = match (frontier, &config.rules_file) {
+            (Frontier::Cluster(_), _) if config.rules.is_some() => Origin::Published(frontier.clone()),
+            // A pipe cannot be read again.
+            (_, Some(path)) if path.is_file() => Origin::File(path.clone()),
+            _ => Origin::None,
+        };
+        let this = Self {
+            current: Mutex::default(),
+            content: config
+                .content
+                .or(compares_text.then_some(Content { format: ContentFormat::Text, main: false })),
+            metadata: config.metadata,
+            compares_text,
+            renders,
+            origin,
+            catalog: Catalog::new(&place.sinks),
+            job: place.job.clone(),
+            watch,
+            clock,
+        };
+        if let Some(text) = &config.rules {
+            this.install(RuleVersion::parse(text.clone())?)?;
+        }
+        if matches!(this.origin, Origin::Published(_)) {
+            this.update(Ok(this.read().await?));
+        }
+        Ok(this)
+    }
+
+    /// The version for the next page.
+    pub(crate) fn current(&self) -> Option<Arc<RuleVersion>> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether records have a `content` key.
+    pub(crate) fn adds_content(&self) -> bool {
+        self.content.is_some() && !self.compares_text
+    }
+
+    /// Extracts from a successful response under one version of the rules. Without one, the items in `with` are gone.
+    pub(crate) async fn extract(
+        &self,
+        version: Option<Arc<RuleVersion>>,
+        plan: &Plan<'_>,
+        response: &Fetched,
+        fetched_at: &str,
+        with: Comparison,
+    ) -> Output {
+        let needs_only_rules = self.content.is_none() && !self.metadata && with.last.is_empty();
+        if version.is_none() && needs_only_rules {
+            return Output::default();
+        }
+        let input = Input {
+            url: plan.work.url.clone(),
+            request: plan.request().clone(),
+            content_type: ContentType::of(&response.headers),
+            body: response.body.clone(),
+            truncated: response.truncated.is_some(),
+            fetched_at: fetched_at.to_owned(),
+        };
+        // If no rule applies any more, the last visit's items are gone.
+        let must_run =
+            !with.last.is_empty() || !input.request.rules.is_empty() || input.request.paging.is_some();
+        let version = version.filter(|it| must_run || it.rules.applies_to(&input.page(), &input.request));
+        if version.is_none() && needs_only_rules {
+            return Output::default();
+        }
+        Pending::start(input, version, self.content, self.metadata, with).finish().await
+    }
+
+    /// Counts an output that is going to be recorded.
+    pub(crate) fn count(&self, output: &Output) {
+        if !output.rest.notes.is_empty() {
+            self.watch.stats.error("extraction");
+        }
+        if let Some((_, note)) = output.problems.iter().find(|(problem, _)| *problem == Problem::Rule) {
+            self.watch.warn("rules", &self.job, self.clock.now_ms(), note.clone());
+        }
+        if !output.duplicates.is_empty() {
+            self.watch.stats.rule_health().count_duplicates(&output.duplicates);
+        }
+        if !output.rest.counts.is_empty() {
+            let warnings = self.watch.stats.rule_health().count(&output.rest.counts);
+            warnings
+                .into_iter()
+                .for_each(|text| self.watch.warn("rules", &self.job, self.clock.now_ms(), text));
+        }
+    }
+
+    /// Reports the health of the rules at the end of a run.
+    pub(crate) fn report(&self) {
+        let (health, now) = (self.watch.stats.rule_health(), self.clock.now_ms());
+        health
+            .counts()
+            .iter()
+            .for_each(|(name, counts)| self.watch.say(&self.job, now, items::describe(name, counts)));
+        health.duplicates().for_each(|text| self.watch.announce(&self.job, now, text));
+        health.review().into_iter().for_each(|text| self.watch.warn("rules", &self.job, now, text));
+    }
+
+    /// Installs new versions until dropped.
+    pub(crate) async fn reload(&self) -> Infallible {
+        if matches!(self.origin, Origin::None) {
+            return std::future::pending().await;
+        }
+        let (mut previous, mut handled) = (Ok(None), Ok(None));
+        loop {
+            tokio::time::sleep(POLL).await;
+            let read = self.read().await.map_err(|error| format!("{error:#}"));
+            // Two reads must agree, because an editor may be halfway through saving.
+            if read == previous && read != handled {
+                handled = read.clone();
+                self.update(read.clone());
+            }
+            previous = read;
+        }
+    }
+
+    async fn read(&self) -> anyhow::Result<Option<String>> {
+        match &self.origin {
+            Origin::None => Ok(None),
+            Origin::File(path) => {
+                let path = path.clone();
+                tokio::task::spawn_blocking(move || items::read_rules(&path).map(Some)).await?
+            }
+            Origin::Published(frontier) => {
+                let published = frontier.checkpoint(&items::checkpoint_name(&self.job)).await?;
+                let text = published.map(|text| String::from_utf8_lossy(&text).into_owned());
+                let is_new = text.is_some()
+                    && self.current().is_none_or(|current| Some(&current.text) != text.as_ref());
+                if is_new
+                    && let Some(columns) =
+                        frontier.checkpoint(&ColumnTypes::checkpoint_name(&self.job)).await?
+                {
+                    // Any client with write access can spoil a checkpoint, which must not stop the job.
+                    match ColumnTypes::decode(&columns) {
+                        Ok(columns) => self.catalog.adopt(columns)?,
+                        Err(error) => {
+                            tracing::warn!(job = self.job, "published column types are ignored: {error:#}")
+                        }
+                    }
+                }
+                Ok(text)
+            }
+        }
+    }
+
+    fn update(&self, read: Result<Option<String>, String>) {
+        let (Some(old), Some(read)) = (self.current(), read.transpose()) else { return };
+        let installed = match read.map_err(anyhow::Error::msg).and_then(RuleVersion::parse) {
+            Ok(new) if new.id == old.id => return,
+            parsed => parsed.and_then(|new| {
+                if let Origin::Published(Frontier::Cluster(shared)) = &self.origin {
+                    let is_known = new.rules.cluster_version() <= shared.node.cluster_version().max(2);
+                    anyhow::ensure!(is_known, "they need a newer release on every node");
+                }
+                anyhow::ensure!(
+                    self.renders || !new.rules.renders(),
+                    "they need a browser; start the crawl again, or submit a new job with them"
+                );
+                if !new.rules.start().eq(old.rules.start()) {
+                    let text = match self.watch.shard {
+                        None => {
+                            "a changed `start` takes effect when the crawl or node starts again".to_owned()
+                        }
+                        Some(_) => {
+                            "a changed `start` takes effect after `job pause` and `job resume`".to_owned()
+                        }
+                    };
+                    self.watch.warn("rules", &self.job, self.clock.now_ms(), text);
+                }
+                self.install(new)
+            }),
+        };
+        let message = match installed {
+            Ok(id) => format!("rules reloaded: version {id}"),
+            Err(error) => format!("warning: rules not reloaded, keeping version {}: {error:#}", old.id),
+        };
+        self.watch.notify(message.clone());
+        self.watch.say(&self.job, self.clock.now_ms(), message);
+    }
+
+    /// Returns the version's id.
+    fn install(&self, version: RuleVersion) -> anyhow::Result<String> {
+        self.catalog.record(&version)?;
+        let id = version.id.clone();
+        for warning in version.rules.warnings() {
+            self.watch.warn("rules", &self.job, self.clock.now_ms(), format!("in the rules: {warning}"));
+        }
+        self.watch.stats.rule_health().set_rules(version.rules.names());
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(version));
+        Ok(id)
+    }
+}

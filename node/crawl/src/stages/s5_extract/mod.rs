@@ -1,0 +1,94 @@
+//! Stage 5: reads the items, the content and the links of a page.
+
+pub(crate) mod extractor;
+pub(crate) mod listings;
+pub(crate) mod page;
+
+use dolomedes_document::scan::{ContentType, DocumentKind};
+use dolomedes_items::Output;
+use dolomedes_netproto::fetch::{Cut, Fetched};
+use dolomedes_rules::Problem;
+use dolomedes_sink::record::UrlOutcome;
+
+use self::page::{Parsed, RuleResults, parse_response};
+use crate::{
+    links::rules::Source,
+    model::{shortfall::Kind, task::TaskKind},
+    observe,
+    stages::{Draft, Links, s1_plan::Plan},
+    status::reporter::Reporter,
+};
+
+/// Bodies up to this size are parsed inline. Larger ones would delay the thread's other requests, so they are
+/// parsed in a blocking section.
+const INLINE_BODY: usize = 256 << 10;
+
+/// Whether a successful response is for the browser and the rules, unlike a download or a sitemap.
+pub(crate) fn has_content(source: &Source<'_>, response: &Fetched) -> bool {
+    if source.request.download.is_some() {
+        return false;
+    }
+    if source.task.kind == TaskKind::Page {
+        return true;
+    }
+    // A URL is fetched once, so a page or feed that was announced as a sitemap gets its rules now.
+    let kind = DocumentKind::of(ContentType::of(&response.headers).as_ref(), &response.body);
+    matches!(kind, DocumentKind::Html | DocumentKind::Xhtml | DocumentKind::Feed)
+        && source.scope(source.url).is_in()
+}
+
+/// Reads the links of a response, and returns whether it is a page or a sitemap.
+pub(crate) fn read_links(
+    source: &Source<'_>,
+    response: &Fetched,
+    results: RuleResults<'_>,
+    draft: &mut Draft,
+    reporter: &Reporter,
+) -> (UrlOutcome, Links) {
+    let mut parse = || {
+        let _span = observe::parse_span();
+        parse_response(source, response, results, draft)
+    };
+    let Parsed { links, traps, warnings, is_page } =
+        if response.body.len() <= INLINE_BODY { parse() } else { tokio::task::block_in_place(parse) };
+    for reason in traps {
+        if reporter.stats().skip(&reason.pattern) {
+            reporter.warn("traps", format!("{reason}; skipping its links (--traps off follows them)"));
+        }
+    }
+    for (topic, text) in warnings {
+        reporter.warn(topic, text);
+    }
+    if links.depend_on_depth && matches!(response.truncated, Some(Cut::WireSize | Cut::DecodedSize)) {
+        let text =
+            format!("{} is larger than --max-body, so its last links are not followed", source.task.url);
+        reporter.warn("large pages", text);
+    }
+    (if is_page { UrlOutcome::Fetched } else { UrlOutcome::Sitemap }, links)
+}
+
+/// Moves the items, the content and the problems of an extraction into the draft.
+pub(crate) fn keep(output: Output, plan: &Plan<'_>, draft: &mut Draft, reporter: &Reporter) {
+    listings::warn_of_redirect(&output, plan, reporter);
+    for (problem, cause) in output.problems {
+        match problem {
+            Problem::Rule => draft.shortfalls.add(Kind::Rule, cause),
+            Problem::Document => draft.shortfalls.add(Kind::Extraction, cause),
+            Problem::Markup => {}
+        }
+    }
+    if let Some(cause) = output.field_error {
+        draft.shortfalls.add(Kind::Field, cause);
+    }
+    if let Some(request) = &mut draft.optional.request {
+        request.repeats = output.repeats;
+    }
+    if let Some(content) = &mut draft.optional.content {
+        *content = output.rest.content;
+    }
+    if output.metadata.is_some() {
+        draft.optional.metadata = output.metadata;
+    }
+    draft.items = output.lines;
+    draft.page.notes.extend(output.rest.notes);
+}

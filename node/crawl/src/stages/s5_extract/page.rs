@@ -1,0 +1,627 @@
+//! Parses a fetched page or sitemap into a record and outlinks: decodes the charset, extracts the title,
+//! links and directives in one pass, and classifies each link. A pure core, and the hot path of a crawl.
+
+mod sitemap;
+
+use std::collections::{HashMap, HashSet};
+
+use dolomedes_document::{
+    scan::{
+        self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax,
+        links::MAX_LINKS,
+    },
+    sitemap::{after_notices, is_sitemap},
+    trap::{self, SuspectedTrap},
+    url::{canonical::doubtful_session_id, host_key, route},
+};
+use dolomedes_netproto::fetch::{Fetched, link_header};
+use dolomedes_raft::command::NewMessage;
+use dolomedes_rules::{Follow, Planned, RuleSet};
+use dolomedes_sink::record::{PageRecord, RobotsFlags, SkipReason, blake3_digest};
+use http::{HeaderMap, header};
+use url::Url;
+
+use crate::{
+    links::{
+        actions,
+        redirect::{self, Hop},
+        rules::{LinkRules, LinkVerdict, Source},
+        skips::Skips,
+    },
+    model::{
+        error_code::ErrorCode,
+        shortfall::{Kind, Shortfalls},
+        task::{Task, TaskKind},
+    },
+    stages::{
+        Draft, Links,
+        s3_judge::document::{MAX_REDIRECT_DELAY, refresh_header},
+    },
+};
+
+/// Different session ids on one page that suggest that they are something else.
+const SESSION_IDS: usize = 4;
+/// Maximum number of notes per record.
+const MAX_NOTES: usize = 8;
+/// Maximum total size of one page's outlink messages.
+const OUTLINK_BYTES: usize = 8 << 20;
+
+/// The approximate size of an outlink message.
+pub(crate) fn message_bytes(message: &NewMessage) -> usize {
+    size_of::<NewMessage>() + message.key.len() + message.payload.len()
+}
+
+/// The links and other results of parsing a response.
+pub(crate) struct Parsed {
+    pub links: Links,
+    /// One entry for each link that was skipped as part of a trap.
+    pub traps: Vec<SuspectedTrap>,
+    /// For the user, each with its topic.
+    pub warnings: Vec<(&'static str, String)>,
+    /// False for a sitemap that robots.txt or an index named.
+    pub is_page: bool,
+}
+
+/// What extraction rules found on a page.
+#[derive(Clone, Copy)]
+pub(crate) struct RuleResults<'a> {
+    pub links: &'a [Follow],
+    pub requests: &'a [Planned],
+    /// The entry of `requests` that continues a listing.
+    pub next_page: Option<&'a Planned>,
+    /// The rules, if other links are not followed.
+    pub only: Option<&'a RuleSet>,
+    pub data_hash: Option<u64>,
+    /// The last visit processed the same body under the same options, which does not indicate a trap.
+    pub unchanged: bool,
+    /// The page is read again for its links, so the trap detector has seen it.
+    pub links_only: bool,
+    /// Where a script tried to take the browser.
+    pub navigation: Option<&'a Url>,
+    /// The page has nothing but its refresh.
+    pub is_stub: bool,
+}
+
+/// Parses the response to `source`: fills the record's content fields and returns the links to queue.
+pub(crate) fn parse_response(
+    source: &Source<'_>,
+    response: &Fetched,
+    follow: RuleResults<'_>,
+    draft: &mut Draft,
+) -> Parsed {
+    let Source { rules, requested: url, task, .. } = *source;
+    let Fetched { headers, body, .. } = response;
+    let mut basket = LinkCollector {
+        follow,
+        followed_by_rules: follow
+            .links
+            .iter()
+            .map(|link| link.url.as_str())
+            .chain(follow.requests.iter().map(|planned| planned.url.as_str()))
+            .filter(|_| follow.only.is_some())
+            .collect(),
+        marked_actions: HashMap::new(),
+        source,
+        rules,
+        task,
+        record: &mut draft.page,
+        shortfalls: &mut draft.shortfalls,
+        outlinks: Vec::new(),
+        traps: Vec::new(),
+        skips: &mut draft.skips,
+        has_links: false,
+        warnings: Vec::new(),
+        outlink_room: OUTLINK_BYTES,
+        nofollow_page: false,
+        leads_to: None,
+    };
+    let content_type = ContentType::of(headers);
+    basket.describe(response, content_type.as_ref());
+    let mut robots = MetaRobots::default();
+    for value in headers.get_all("x-robots-tag") {
+        robots.add_header(&String::from_utf8_lossy(value.as_bytes()), &rules.agent);
+    }
+    let kind = DocumentKind::of(content_type.as_ref(), body);
+    // Skip an error page's links: they are either known navigation or junk.
+    let readable = response.status.is_success();
+    let labelled_html = matches!(kind, DocumentKind::Html | DocumentKind::Xhtml);
+    let body = match task.kind {
+        TaskKind::Sitemap { .. } => after_notices(body),
+        TaskKind::Page => &body[..],
+    };
+    // Scripts often serve sitemaps and feeds as text/html.
+    let is_sitemap = readable
+        && !(labelled_html && DocumentKind::of(None, body) == DocumentKind::Html)
+        && is_sitemap(body);
+    let is_html = readable && labelled_html && !is_sitemap;
+    // A URL is fetched once, so a page that was announced as a sitemap still has to be read as a page.
+    let is_page = task.kind == TaskKind::Page || is_html && source.scope(source.url).is_in();
+    if readable && is_page && task.kind != TaskKind::Page {
+        basket.note(|| "it was announced as a sitemap, but is an HTML page; its links were read".into());
+    }
+    match task.kind {
+        _ if source.request.download.is_some() => {}
+        TaskKind::Sitemap { .. } if !readable => {}
+        TaskKind::Sitemap { nesting } if !is_page => basket.sitemap(url, body, nesting),
+        _ if is_html => basket.page(url, body, content_type.as_ref(), kind, headers, robots),
+        _ => {
+            basket.directives(robots);
+            if readable {
+                let digest = basket.record.digest.clone().unwrap_or_default();
+                basket.rule_links();
+                basket.header_links(url, headers);
+                if rules.assets && content_type.as_ref().is_some_and(|it| it.essence == "text/css") {
+                    let named =
+                        scan::css::style_sheet(String::from_utf8_lossy(body).trim_start_matches('\u{feff}'));
+                    basket.assets(named.len(), named.iter().filter_map(|it| url.join(it).ok()));
+                }
+                basket.skip_traps(&digest, false);
+                basket.refresh(None, headers);
+            }
+            if is_sitemap && (task.is_seed() || rules.sitemaps) {
+                basket.sitemap(url, body, 0);
+            }
+        }
+    }
+    basket.built_requests();
+    let links = Links {
+        messages: basket.outlinks,
+        leads_to: basket.leads_to,
+        depend_on_depth: basket.has_links,
+        go_first: false,
+    };
+    Parsed { links, traps: basket.traps, warnings: basket.warnings, is_page }
+}
+
+fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<&'a str> {
+    std::str::from_utf8(headers.get(name)?.as_bytes()).ok()
+}
+
+struct LinkCollector<'a> {
+    follow: RuleResults<'a>,
+    /// With `follow-only`, the links that rules selected.
+    followed_by_rules: HashSet<&'a str>,
+    /// The links whose markup shows an action.
+    marked_actions: HashMap<String, SkipReason>,
+    source: &'a Source<'a>,
+    rules: &'a LinkRules,
+    task: &'a Task,
+    record: &'a mut PageRecord,
+    outlinks: Vec<NewMessage>,
+    traps: Vec<SuspectedTrap>,
+    skips: &'a mut Skips,
+    shortfalls: &'a mut Shortfalls,
+    has_links: bool,
+    warnings: Vec<(&'static str, String)>,
+    /// Bytes left for outlinks.
+    outlink_room: usize,
+    nofollow_page: bool,
+    leads_to: Option<u128>,
+}
+
+impl LinkCollector<'_> {
+    fn describe(&mut self, response: &Fetched, content_type: Option<&ContentType>) {
+        let text = |name| header_text(&response.headers, &name).map(str::to_owned);
+        self.record.content_type = content_type.map(|parsed| parsed.essence.clone());
+        self.record.etag = text(header::ETAG);
+        self.record.last_modified = text(header::LAST_MODIFIED);
+        self.record.digest = Some(blake3_digest(&response.body));
+    }
+
+    fn note(&mut self, note: impl FnOnce() -> String) {
+        if self.record.notes.len() < MAX_NOTES {
+            let note = note();
+            if !self.record.notes.contains(&note) {
+                self.record.notes.push(note);
+            }
+        }
+    }
+
+    /// A note on data that is dropped.
+    fn lose(&mut self, kind: Kind, cause: &str) {
+        self.note(|| cause.to_owned());
+        self.shortfalls.add(kind, cause);
+    }
+
+    /// The same for links, unless they would not have been followed anyway.
+    fn lose_links(&mut self, cause: &str) {
+        if self.nofollow_page || self.withheld().is_some() {
+            self.note(|| cause.to_owned());
+        } else {
+            self.lose(Kind::Links, cause);
+        }
+    }
+
+    /// A note that the user also gets as a warning.
+    fn warn(&mut self, topic: &'static str, text: String) {
+        if self.warnings.len() < MAX_NOTES && self.warnings.iter().all(|(_, known)| *known != text) {
+            self.note(|| text.clone());
+            self.warnings.push((topic, text));
+        }
+    }
+
+    /// Takes the resources of a page or style sheet, whatever its depth. `uncounted` of them are not yet in `links.found`.
+    fn assets(&mut self, uncounted: usize, urls: impl Iterator<Item = Url>) {
+        let links = &mut self.record.links;
+        links.found = links.found.saturating_add(u32::try_from(uncounted).unwrap_or(u32::MAX));
+        if uncounted >= MAX_LINKS {
+            self.lose(Kind::Links, "the page has too many links; the rest were ignored");
+        }
+        let mut taken = HashSet::new();
+        for url in urls.filter(|url| taken.insert(self.rules.fingerprint(url.as_str()))) {
+            if self.nofollow_page {
+                self.nofollow(url.as_str());
+            } else if self.follow.only.is_some() {
+                self.withhold(url.as_str(), SkipReason::FollowOnly);
+            } else {
+                self.take(url.as_str(), self.source.asset(url.as_str()));
+            }
+        }
+    }
+
+    fn directives(&mut self, robots: MetaRobots) {
+        self.record.robots =
+            RobotsFlags { noindex: robots.noindex, nofollow: robots.nofollow, noarchive: robots.noarchive };
+        self.nofollow_page = robots.nofollow && !self.rules.ignore_robots;
+    }
+
+    fn page(
+        &mut self,
+        url: &Url,
+        body: &[u8],
+        content_type: Option<&ContentType>,
+        kind: DocumentKind,
+        headers: &HeaderMap,
+        robots: MetaRobots,
+    ) {
+        let is_xml = kind == DocumentKind::Xhtml;
+        let hints = CharsetHints {
+            header: content_type.and_then(|parsed| parsed.charset.as_deref()),
+            tld: url.host_str().and_then(|host| host.rsplit('.').next()),
+            is_xml,
+        };
+        let text = scan::decode(body, hints);
+        self.record.charset = Some(text.encoding.name().to_ascii_lowercase());
+        if text.replaced {
+            self.note(|| "bytes that are invalid in the page's charset were replaced".into());
+        }
+        let options = ScanOptions {
+            syntax: if is_xml { Syntax::Xml } else { Syntax::Html },
+            assets: self.rules.assets,
+            agent: &self.rules.agent,
+            ..ScanOptions::default()
+        };
+        let page = scan::scan(&text.text, &options);
+        self.record.title.clone_from(&page.title);
+        self.record.lang = page.lang.as_deref().map(str::to_owned);
+        let base = scan::resolve::base_of(&page, url);
+        let absolute = |href: &str| scan::resolve_one(href, &base, text.encoding);
+        self.record.canonical = page.canonical.as_deref().and_then(absolute).map(String::from);
+        self.directives(robots.union(page.robots));
+        if page.capped.links {
+            self.lose_links("the page has too many links; the rest were ignored");
+        }
+        // These are inline images and junk, and no URLs that a server would accept.
+        for (hit, what) in [
+            (page.capped.attributes, "a tag has too many attributes; the rest were ignored"),
+            (page.capped.values, "an attribute longer than 64 KiB was ignored"),
+        ] {
+            if hit {
+                self.note(|| what.into());
+            }
+        }
+        self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
+        if let Some(guard) = &self.rules.actions {
+            for (href, mark) in scan::action_links::find(&text.text, options.syntax) {
+                let Some(url) = absolute(&href) else { continue };
+                let Some(reason) = guard.check_marked(&url) else { continue };
+                let link = &url[..url::Position::AfterQuery];
+                self.marked_actions.insert(link.to_owned(), reason);
+                if mark == scan::action_links::Mark::Confirmation
+                    && let Ok(canonical) = self.rules.parse(link)
+                {
+                    self.rules.confirmed.insert(self.rules.fingerprint(canonical.as_str()));
+                }
+            }
+        }
+        self.rule_links();
+        let (links, withheld) = (scan::resolve(&page, url, text.encoding), self.withheld());
+        if links.counts.too_long > 0 {
+            *self.skips.counts.entry(SkipReason::TooLong).or_default() += links.counts.too_long as u64;
+            self.lose_links("links longer than 8 KiB were ignored");
+        }
+        let mut session_ids = HashSet::new();
+        for link in links.iter().filter(|link| !link.kind.is_asset()) {
+            if withheld.is_none()
+                && self.rules.canonical.strip_session_ids
+                && let Some(id) = doubtful_session_id(link.url)
+                && session_ids.insert(id.to_owned())
+                && session_ids.len() == SESSION_IDS
+            {
+                let (name, host) = (id.split('=').next().unwrap_or_default(), host_key(url));
+                self.warn("session ids", format!(
+                    "links on {host} that differ only in `{name}` count as one URL, but one page has many values of it; if \
+                     it selects content, pass --keep-tracking --fresh"
+                ));
+            }
+            let shuns = link.rel.nofollow && !self.rules.ignore_robots && link.kind != LinkKind::Canonical;
+            self.link(link.url, shuns, withheld);
+        }
+        if self.rules.renders {
+            self.routes(&page, &base, &text.text, withheld);
+        }
+        self.header_links(url, headers);
+        if self.rules.assets {
+            let further = scan::css::page(&text.text, options.syntax);
+            let scanned = page.links.iter().filter(|link| link.kind.is_asset()).map(|link| &*link.href);
+            self.assets(
+                further.len(),
+                scanned.chain(further.iter().map(String::as_str)).filter_map(absolute),
+            );
+        }
+        self.skip_traps(&text.text, true);
+        let meta =
+            || page.refresh.as_ref().and_then(|refresh| Some((refresh.delay, absolute(&refresh.href)?)));
+        self.refresh(self.follow.navigation.map(|target| (0, target.clone())).or_else(meta), headers);
+    }
+
+    /// Takes the links to routes. The other links are resolved without their fragments.
+    fn routes(&mut self, page: &scan::PageScan<'_>, base: &Url, html: &str, withheld: Option<SkipReason>) {
+        let mut taken = HashSet::new();
+        for link in page.links.iter().filter(|link| !link.kind.is_asset() && link.href.contains('#')) {
+            let Ok(url) = base.join(&link.href) else { continue };
+            if route::of(&url).is_some()
+                && taken.insert(&link.href)
+                && !route::is_anchor(&url, self.source.url, html)
+            {
+                self.link(url.as_str(), link.rel.nofollow && !self.rules.ignore_robots, withheld);
+            }
+        }
+    }
+
+    /// Takes the links that rules selected. They go first, so that their priority wins over a plain link's.
+    fn rule_links(&mut self) {
+        let withheld = self.at_last_depth().then_some(SkipReason::Depth);
+        for link in self.follow.links {
+            let position = self.outlinks.len();
+            self.record.links.found = self.record.links.found.saturating_add(1);
+            self.link(link.url.as_str(), false, withheld);
+            if let Some((message, priority)) = self.outlinks.get_mut(position).zip(link.priority) {
+                message.priority = priority;
+            }
+        }
+    }
+
+    /// Takes the requests that rules built. They are no trap, and go first, so that a listing's state wins over a plain link.
+    fn built_requests(&mut self) {
+        if self.follow.requests.is_empty() {
+            return;
+        }
+        let links = std::mem::take(&mut self.outlinks);
+        for planned in self.follow.requests {
+            let link = planned.url.as_str();
+            self.record.links.found = self.record.links.found.saturating_add(1);
+            self.has_links |= !self.nofollow_page;
+            if self.nofollow_page {
+                self.nofollow(link);
+            } else if self.at_last_depth() {
+                self.skips.add(self.source, link, SkipReason::Depth, None);
+            } else {
+                let is_next = self.follow.next_page.is_some_and(|next| next.is_same(planned));
+                let verdict = self.source.built(planned, is_next);
+                let verdict = if planned.is_link { self.unless_marked(link, verdict) } else { verdict };
+                if let (true, LinkVerdict::New(message)) = (is_next, &verdict) {
+                    self.leads_to = self.leads_to.or(message.fingerprint);
+                }
+                self.take(link, verdict);
+            }
+        }
+        self.outlinks.extend(links);
+    }
+
+    /// Passes the page to the trap detector and removes the links that only lead further into a trap.
+    fn skip_traps(&mut self, content: &str, is_html: bool) {
+        if self.follow.unchanged {
+            // The first visit has queued or skipped each of them.
+            return self.outlinks.clear();
+        }
+        let traps = self.rules.traps.as_ref().filter(|_| !self.follow.links_only);
+        let (Some(traps), Some(referrer)) = (traps, self.task.referrer_url()) else { return };
+        let title = self.record.title.as_deref().unwrap_or_default();
+        let reproduction =
+            trap::reproduces(referrer, self.source.url.as_str()).map(|link| self.rules.fingerprint(&link));
+        let page = trap::Page {
+            reproduces: reproduction.is_some()
+                && self.outlinks.iter().any(|link| link.fingerprint == reproduction),
+            url: self.source.url,
+            referrer,
+            depth: self.task.depth,
+            title,
+            content,
+            is_html,
+            data: self.follow.data_hash,
+        };
+        let Some(stale) = traps.observe(&page) else { return };
+        let target = |message: &NewMessage| Url::parse(&Task::decode(&message.payload).ok()?.url).ok();
+        let Some(links) = self.outlinks.iter().map(target).collect::<Option<Vec<Url>>>() else { return };
+        let reasons = traps.check(&page, &stale, &links);
+        for ((message, reason), link) in
+            std::mem::take(&mut self.outlinks).into_iter().zip(reasons).zip(&links)
+        {
+            match reason {
+                None => self.outlinks.push(message),
+                Some(reason) => {
+                    self.record.links.followed -= 1;
+                    self.record.links.trap += 1;
+                    self.note(|| reason.to_string());
+                    let detail = format!("{}: {}", reason.kind, reason.pattern);
+                    self.skips.add(self.source, link.as_str(), SkipReason::Trap, Some(&detail));
+                    self.traps.push(reason);
+                }
+            }
+        }
+    }
+
+    fn at_last_depth(&self) -> bool {
+        self.rules.max_depth.is_some_and(|most| self.task.depth >= most)
+    }
+
+    /// Why the page may not follow its ordinary links.
+    fn withheld(&self) -> Option<SkipReason> {
+        self.at_last_depth().then_some(SkipReason::Depth).or(self.follow.only.map(|_| SkipReason::FollowOnly))
+    }
+
+    fn withhold(&mut self, link: &str, reason: SkipReason) {
+        let is_followed = reason == SkipReason::FollowOnly && self.followed_by_rules.contains(link);
+        if !is_followed && let Some(reason) = self.source.withheld(link, reason) {
+            self.skips.add(self.source, link, reason, None);
+        }
+    }
+
+    fn nofollow(&mut self, link: &str) {
+        self.record.links.nofollow += 1;
+        let place = if self.nofollow_page { "meta robots or X-Robots-Tag" } else { "rel attribute" };
+        self.skips.add(self.source, link, SkipReason::Nofollow, Some(place));
+    }
+
+    fn link(&mut self, link: &str, nofollow: bool, withheld: Option<SkipReason>) {
+        if nofollow || self.nofollow_page {
+            return self.nofollow(link);
+        }
+        self.has_links = true;
+        match withheld {
+            Some(reason) => self.withhold(link, reason),
+            None => {
+                let verdict = self.source.link(link, self.task.depth + 1, TaskKind::Page, None);
+                self.take(link, self.unless_marked(link, verdict));
+            }
+        }
+    }
+
+    fn unless_marked(&self, link: &str, verdict: LinkVerdict) -> LinkVerdict {
+        match (verdict, self.marked_actions.get(link)) {
+            (LinkVerdict::New(_), Some(reason)) => LinkVerdict::Skipped(*reason),
+            (verdict, _) => verdict,
+        }
+    }
+
+    fn take(&mut self, link: &str, verdict: LinkVerdict) {
+        let reason = match verdict {
+            LinkVerdict::Unusable => return,
+            LinkVerdict::Known => return self.record.links.followed += 1,
+            // Short links resolved against a long base URL can be far larger than the page itself.
+            LinkVerdict::New(message) if message_bytes(&message) > self.outlink_room => SkipReason::TooMany,
+            LinkVerdict::New(message) => {
+                self.outlink_room -= message_bytes(&message);
+                self.record.links.followed += 1;
+                return self.outlinks.push(message);
+            }
+            LinkVerdict::Skipped(reason) => reason,
+        };
+        self.skips.add(self.source, link, reason, None);
+        match reason {
+            SkipReason::TooMany => {
+                return self.lose(Kind::Links, "the page's links exceed 8 MiB; the rest were ignored");
+            }
+            SkipReason::TooLong => {
+                const CAUSE: &str =
+                    "link skipped: it is over the limit of 4096 bytes, or its request over 63 KiB";
+                if Url::parse(link).is_ok_and(|url| self.source.scope(&url).is_in()) {
+                    self.shortfalls.add(Kind::Links, CAUSE);
+                }
+                return self.note(|| CAUSE.into());
+            }
+            SkipReason::AssetsHost => {
+                let url = Url::parse(link).ok();
+                let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
+                self.warn(
+                    "assets",
+                    format!("the assets on {host} are left out; --assets-host {host} fetches them"),
+                );
+            }
+            SkipReason::Logout | SkipReason::Action => {
+                if let Ok(url) = dolomedes_document::url::canonical::parse(link, &self.rules.canonical) {
+                    self.warn("actions", actions::warning(&url, reason));
+                }
+            }
+            _ => {}
+        }
+        self.record.links.out_of_scope += 1;
+    }
+
+    /// A `Refresh` header, or else a meta refresh, is a redirect: its target takes this page's depth and one hop more.
+    fn refresh(&mut self, meta: Option<(u32, Url)>, headers: &HeaderMap) {
+        let from_header = refresh_header(self.source.requested, headers);
+        let Some((delay, target)) = from_header.or(meta).filter(|_| !self.nofollow_page) else { return };
+        if delay > MAX_REDIRECT_DELAY {
+            return self.link(target.as_str(), false, self.withheld());
+        }
+        let canonical = |url: &Url| self.rules.page_url(url.clone()).ok();
+        // A page that reloads itself with a new session id each time is followed once.
+        if !self.task.via.is_empty() && canonical(&target) == canonical(self.source.url) {
+            return self.end_refresh(ErrorCode::RedirectLoop);
+        }
+        let (url, hop) =
+            match redirect::next_hop(self.source, target, 303, headers.contains_key(header::SET_COOKIE)) {
+                Ok(next) => next,
+                Err(error) => {
+                    self.end_refresh(ErrorCode::RedirectInvalid);
+                    return self.note(|| error.to_string());
+                }
+            };
+        let shown = hop.shown(&url);
+        match hop {
+            Hop::ToItself => return self.end_refresh(ErrorCode::RedirectLoop),
+            Hop::Follow(message) => {
+                self.record.links.followed += 1;
+                (self.leads_to, self.has_links) = (message.fingerprint, true);
+                // Ahead of a plain link to the same URL, which would add to its depth.
+                self.outlinks.insert(0, message);
+            }
+            Hop::Skipped(reason) => self.take(url.as_str(), LinkVerdict::Skipped(reason)),
+            Hop::Loop => {
+                self.note(|| "the refresh is not followed: redirect loop".into());
+                self.end_refresh(ErrorCode::RedirectLoop);
+            }
+            Hop::TooMany => {
+                self.note(|| "the refresh is not followed: too many redirects".into());
+                self.end_refresh(ErrorCode::TooManyRedirects);
+            }
+        }
+        self.record.redirect_to = Some(shown);
+    }
+
+    /// A refresh that cannot be followed loses a page only if it is all that this one has.
+    fn end_refresh(&mut self, code: ErrorCode) {
+        if self.follow.is_stub {
+            self.shortfalls.add_error(code);
+        }
+    }
+
+    /// `Link` headers (RFC 8288) of the relations that lead to pages.
+    fn header_links(&mut self, url: &Url, headers: &HeaderMap) {
+        if !headers.contains_key(header::LINK) {
+            return;
+        }
+        for link in link_header::links(headers) {
+            // With an anchor it is about another resource.
+            if link.anchor.is_some() {
+                continue;
+            }
+            let Ok(mut target) = url.join(&link.target) else { continue };
+            target.set_fragment(None);
+            if link.has_rel("canonical") && self.record.canonical.is_none() {
+                self.record.canonical = Some(target.as_str().to_owned());
+            }
+            let leads = ["canonical", "alternate", "next", "prev", "first", "last"];
+            if leads.iter().any(|rel| link.has_rel(rel)) {
+                self.record.links.found += 1;
+                self.link(
+                    target.as_str(),
+                    link.has_rel("nofollow") && !self.rules.ignore_robots,
+                    self.withheld(),
+                );
+            }
+        }
+    }
+}

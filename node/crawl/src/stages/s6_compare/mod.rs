@@ -1,0 +1,223 @@
+//! Stage 6: compares a result with the URL's last visit, marks its `change`, and makes the memory for the next.
+
+pub(crate) mod keys;
+pub(crate) mod reading;
+
+use std::sync::Arc;
+
+use dolomedes_items as items;
+use dolomedes_items::{Comparison, Digests, Held, RuleVersion};
+use dolomedes_netproto::fetch::Cut;
+use dolomedes_options::ChangeBy;
+use dolomedes_raft::{
+    command::{
+        NewMessage,
+        rounds::{Schedule, Visit},
+        shortfalls::Shortfall,
+    },
+    machine::limits::PAYLOAD_BYTES,
+};
+use dolomedes_sink::record::{Capture, Exchange, PageRecord, UrlOutcome};
+use prost::Message as _;
+
+use self::reading::Reading;
+use crate::{
+    config::CrawlConfig,
+    links::rules::{LinkRules, message},
+    model::{
+        memory::{Body, Change, Found, redirect_key},
+        shortfall::Kind,
+    },
+    stages::{Draft, Links, s1_plan::Plan},
+    status::reporter::Reporter,
+};
+
+/// The result of a comparison.
+pub(crate) struct Compared {
+    /// What the frontier stores.
+    pub visit: Visit,
+    /// The archived response that a 304 confirms, or may confirm later.
+    pub capture: Option<Capture>,
+    /// The shortfalls of the body that a 304 has confirmed.
+    pub confirmed: Vec<Shortfall>,
+    /// The items with a key that the URL had before it lost its page.
+    pub gone: Vec<Held>,
+}
+
+pub(crate) struct Comparer {
+    links: Arc<LinkRules>,
+    reporter: Reporter,
+    schedule: Option<Schedule>,
+    change_by: ChangeBy,
+    only_changes: bool,
+    /// Whether first visits get a `change` too.
+    recrawls: bool,
+}
+
+impl Comparer {
+    pub(crate) fn new(config: &CrawlConfig, links: Arc<LinkRules>, reporter: Reporter) -> Self {
+        let run = &config.run;
+        Self {
+            links,
+            reporter,
+            schedule: run.schedule(),
+            change_by: run.change_by.unwrap_or_default(),
+            only_changes: run.only_changes,
+            recrawls: config.refresh || run.every_ms.is_some() || run.change_by.is_some() || run.only_changes,
+        }
+    }
+
+    pub(crate) fn marks_changes(&self, plan: &Plan<'_>) -> bool {
+        self.recrawls || plan.round() > 0 || plan.revisit.legacy.is_some()
+    }
+
+    /// What the extraction compares the page's items with.
+    pub(crate) fn comparison(&self, plan: &Plan<'_>) -> Comparison {
+        let mut id_url = None;
+        if plan.returns() {
+            id_url = self.links.page_url(plan.work.url.clone()).ok().map(String::from);
+        }
+        if let Some(request) = &plan.revisit.request {
+            id_url =
+                items::id_url(id_url.as_deref().unwrap_or(&plan.work.task.url), &request.record()).or(id_url);
+        }
+        Comparison {
+            last: plan.memory.body.as_ref().and_then(|body| body.items.clone()).unwrap_or_default(),
+            marks: self.marks_changes(plan),
+            only_changes: self.only_changes,
+            id_url,
+            is_partial: false,
+        }
+    }
+
+    /// Takes the memory out of the plan.
+    pub(crate) fn compare(
+        &self,
+        plan: &mut Plan<'_>,
+        rules: Option<&RuleVersion>,
+        Reading { mut body, listing }: Reading,
+        links: &Links,
+        exchange: Option<&Exchange>,
+        draft: &mut Draft,
+    ) -> Compared {
+        let mut memory = std::mem::take(&mut plan.memory);
+        let mut found = self.found(plan, &draft.page, &mut body);
+        let mut confirmed = Vec::new();
+        match (&mut found, &mut memory.body) {
+            (Some(Found::Body(new)), _) if new.etag.is_some() || new.last_modified.is_some() => {
+                new.capture = exchange.map(Capture::of);
+                new.shortfalls = draft.shortfalls.at(&draft.page.url, false);
+            }
+            (Some(Found::NotModified), Some(last)) => {
+                last.confirm(&mut draft.page);
+                confirmed.clone_from(&last.shortfalls);
+                if let Some(items) = &last.items {
+                    self.reporter.stats().rule_health().confirm(items);
+                }
+            }
+            _ => {}
+        }
+        let has_content = matches!(found, Some(Found::Body(_) | Found::NotModified));
+        let mut has_new_memory = found.is_some();
+        let mut change = None;
+        let mut gone = Vec::new();
+        if let Some(found) = found {
+            let (result, lost) = memory.update(found, self.change_by, plan.returns());
+            change = Some(result);
+            if let Some(schedule) = self.schedule {
+                memory.adapt(result, schedule);
+            }
+            if let Some(last) = lost.and_then(|body| body.items) {
+                let with = Comparison { last, ..self.comparison(plan) };
+                let PageRecord { url, fetched_at, .. } = &draft.page;
+                draft.items = with.gone_lines(&Digests::default(), url, fetched_at, rules).into();
+                gone = with.gone_keys(&Digests::default(), url, fetched_at, rules);
+            }
+        } else if let Some(items) = body.and_then(|body| body.items)
+            && let Some(last) = &mut memory.body
+        {
+            // The items of an incomplete body were written, so the next ones must be compared with them.
+            last.items = Some(items);
+            last.context = None;
+            has_new_memory = true;
+        }
+        if memory.encoded_len() > PAYLOAD_BYTES
+            && let Some(body) = &mut memory.body
+        {
+            const CAUSE: &str = "the page has too many items to compare; they count as new at each visit";
+            body.items = None;
+            draft.page.notes.push(CAUSE.into());
+            if self.only_changes {
+                draft.shortfalls.add(Kind::Rule, CAUSE);
+            }
+        }
+        self.mark(plan, change, draft);
+        if listing.has_dependents && self.only_changes && plan.round() > 0 {
+            let text = "items of requests with carried values or a body are not marked `gone` when no page makes the request any more";
+            self.reporter.warn("recrawls", text.to_owned());
+        }
+        // Other URLs are revisited only as often as the redirect, sitemap or listing that leads to them.
+        let leads_on = links.leads_to.is_some()
+            || listing.makes_requests
+            || UrlOutcome::parse(&draft.page.outcome) == Some(UrlOutcome::Sitemap);
+        let visit = Visit {
+            fingerprint: plan.identity.into(),
+            memory: has_new_memory.then(|| memory.encode_to_vec().into()),
+            answered: change.is_some() && !(listing.may_lack_next_page && links.leads_to.is_none()),
+            leads_to: links.leads_to.map(Into::into),
+            has_content,
+            interval_ms: if leads_on { 0 } else { memory.interval_ms },
+            rank: self.links.rank(plan.work.task.depth),
+            last: plan.is_last(),
+            has_links: self.links.max_depth.is_some()
+                && (links.depend_on_depth || draft.page.status == Some(304)),
+            ..Visit::default()
+        };
+        let capture = memory.body.filter(|_| has_content).and_then(|body| body.capture);
+        Compared { visit, capture, confirmed, gone }
+    }
+
+    /// `None` if the record does not show what the URL holds, as after a timeout or a 403.
+    fn found(&self, plan: &Plan<'_>, page: &PageRecord, body: &mut Option<Box<Body>>) -> Option<Found> {
+        // A chain's return has no content of its own.
+        if plan.is_last() {
+            return (!plan.returns()).then_some(Found::Gone);
+        }
+        match page.status? {
+            404 | 410 => Some(Found::Gone),
+            _ if page.error.is_some() || page.cap.as_deref() == Some(Cut::Incomplete.as_str()) => None,
+            304 if plan.conditional.is_some() => Some(Found::NotModified),
+            200..=299 => body.take().map(Found::Body),
+            status => {
+                let target = redirect_key(page.redirect_to.as_ref()?, &self.links.canonical);
+                let for_good =
+                    matches!(status, 301 | 308) && target != redirect_key(&page.url, &self.links.canonical);
+                Some(Found::Redirect { target, for_good, round: plan.round() })
+            }
+        }
+    }
+
+    fn mark(&self, plan: &Plan<'_>, change: Option<Change>, draft: &mut Draft) {
+        if !self.marks_changes(plan) {
+            return;
+        }
+        if !(change == Some(Change::New) && plan.revisit.has_no_history()) {
+            draft.optional.change = change.map(Change::as_str);
+        }
+        self.reporter.stats().count_change(draft.optional.change.unwrap_or("unknown"));
+    }
+
+    /// The URL's next visit under `--every`, in a cluster that cannot have rounds yet.
+    pub(crate) fn next_legacy_visit(&self, plan: &Plan<'_>, record: &PageRecord) -> Option<NewMessage> {
+        let delay_ms = self.schedule.filter(|_| !self.links.has_rounds)?.min_ms;
+        let work = plan.work;
+        let of_round = |round| {
+            message(
+                &work.url,
+                &work.task,
+                self.links.fingerprint(&format!("{} round {round}", work.task.url)),
+            )
+        };
+        Some(plan.revisit.legacy.clone().unwrap_or_default().next(of_round, record, delay_ms))
+    }
+}

@@ -1,0 +1,216 @@
+//! Turns the draft of a visit into its spool record and its outcome in the frontier.
+
+use bytes::Bytes;
+use dolomedes_netproto::fetch::Cut;
+use dolomedes_raft::command::{NewMessage, Outcome, QueueId, shards::slot_of};
+use dolomedes_sink::{
+    record::{Exchange, Extras, PageRecord, UrlOutcome},
+    totals::Class,
+};
+
+use super::Recorded;
+use crate::{
+    frontier::Frontier,
+    model::{
+        error_code::ErrorCode,
+        shortfall::{self, Kind},
+    },
+    observe,
+    politeness::FetchResult,
+    schedule::scheduler::Feedback,
+    stages::{Again, Draft, End, Links, s1_plan::Plan, s6_compare::Compared},
+    status::{reporter::Reporter, stats::Stats},
+};
+
+/// The result of a visit, for the scheduler and the finisher.
+pub(crate) struct Visited {
+    pub outcome: Outcome,
+    pub outlinks: Vec<NewMessage>,
+    pub record: Option<Recorded>,
+    pub extras: Option<Box<Extras>>,
+    /// The result for the host throttle, or `None` if no request was due.
+    pub host: Option<FetchResult>,
+    pub feedback: Option<Feedback>,
+    /// See [`Links::go_first`].
+    pub yields_host: bool,
+}
+
+impl Visited {
+    fn new(outcome: Outcome, outlinks: Vec<NewMessage>) -> Self {
+        Self { outcome, outlinks, record: None, extras: None, host: None, feedback: None, yields_host: false }
+    }
+
+    /// A visit that was cancelled by shutdown.
+    pub(crate) fn given_back() -> Self {
+        Self { host: Some(FetchResult::Abandoned), ..Again::now("given_back").into() }
+    }
+}
+
+impl From<Again> for Visited {
+    fn from(Again { reason, after_ms, is_free, first, throttle }: Again) -> Self {
+        Self { host: throttle, ..Self::new(Outcome::Retry { after_ms, reason, free: is_free }, first) }
+    }
+}
+
+/// All parts of a visit's result but its draft.
+pub(crate) struct Parts {
+    pub end: End,
+    pub links: Links,
+    pub compared: Compared,
+    pub exchange: Option<Exchange>,
+    /// With the file and the rendering.
+    pub extras: Box<Extras>,
+}
+
+pub(crate) struct Recorder {
+    pub frontier: Frontier,
+    pub queue: QueueId,
+    pub reporter: Reporter,
+    /// Without them, the spool cannot hold a record's [`Extras`].
+    pub has_rounds: bool,
+}
+
+impl Recorder {
+    pub(crate) fn record(&self, plan: &Plan<'_>, parts: Parts, mut draft: Draft) -> Visited {
+        let Parts { end, links, compared, exchange, mut extras } = parts;
+        let Compared { mut visit, capture, confirmed, .. } = compared;
+        let outcome = outcome(plan, end, &draft);
+        if let Some(code) = end.error().filter(|code| is_shortfall(plan, *code)) {
+            draft.shortfalls.add_error(code);
+        }
+        draft.optional.shortfalls =
+            draft.shortfalls.at(&draft.page.url, matches!(outcome, Outcome::Dead { .. }));
+        draft.optional.shortfalls.extend(confirmed);
+        if !draft.optional.shortfalls.is_empty() && self.frontier.has_account() {
+            visit.shortfalls.clone_from(&draft.optional.shortfalls);
+        }
+        if links.leads_to.is_some() {
+            // The target may be in another shard.
+            let target = links.messages.iter().find(|link| link.fingerprint == links.leads_to);
+            visit.leads_to_slot = target.map(|link| slot_of(&link.key));
+        }
+        extras.visit = Some(visit);
+        extras.capture = capture;
+        extras.skipped = self.take_skips(&mut draft);
+        self.count(plan, end, &draft);
+        // The end of a redirect is no failure.
+        let class =
+            if end == End::Retired { Class::Redirect } else { end.outcome().class(end.error().is_some()) };
+        let line = line(&draft);
+        Visited {
+            record: Some(Recorded {
+                trace_id: plan.identity,
+                class,
+                line,
+                items: draft.items,
+                exchange,
+                _room: None,
+            }),
+            extras: self.has_rounds.then_some(extras),
+            yields_host: links.go_first,
+            ..Visited::new(outcome, links.messages)
+        }
+    }
+
+    /// Ends a visit that only read the links of a page again. It has a record already.
+    pub(crate) async fn keep_links(&self, plan: &Plan<'_>, end: End, links: Links) -> Visited {
+        if let Some(error) = end.error() {
+            let url = &plan.work.task.url;
+            let cause = format!(
+                "cannot read the links of {url} again after a shorter path to it was found ({}), so pages within --max-depth \
+                 may be missing; a refresh adds them",
+                error.text()
+            );
+            self.frontier.set_shortfall(self.queue, url, Kind::Links.at(url, &cause), false).await;
+            self.reporter.stats().error("links_unread");
+            self.reporter.warn("the depth limit", cause);
+        }
+        Visited {
+            yields_host: links.go_first,
+            ..Visited::new(Outcome::Done { units: 0, bytes: 0 }, links.messages)
+        }
+    }
+
+    /// Counts the skipped links, and returns their lines.
+    fn take_skips(&self, draft: &mut Draft) -> Bytes {
+        let skips = std::mem::take(&mut draft.skips);
+        for (pattern, count) in skips.actions {
+            self.reporter.stats().count_actions(pattern, count);
+        }
+        if skips.is_cut {
+            draft.page.notes.push("its skipped links exceed 16 MiB; the rest are only counted".into());
+        }
+        self.reporter.stats().count_skips(&skips.counts);
+        draft.optional.skips = skips.counts;
+        skips.lines.into()
+    }
+
+    fn count(&self, plan: &Plan<'_>, end: End, draft: &Draft) {
+        let stats = self.reporter.stats();
+        observe::recorded(&draft.page);
+        self.reporter.watch.activity().record(&draft.page, &draft.items);
+        match end {
+            End::Retired | End::Answered(_, None) => {}
+            End::Answered(UrlOutcome::Sitemap, Some(_)) => stats.error("sitemap_unavailable"),
+            End::Answered(_, Some(code)) | End::GivenUp(_, code) | End::Refused(code) => {
+                stats.error(&code.text())
+            }
+        }
+        match end {
+            End::Answered(UrlOutcome::Fetched, error) => {
+                Stats::add(&stats.pages, 1);
+                Stats::add(&stats.ok, u64::from(error.is_none()));
+            }
+            End::Answered(UrlOutcome::Failed, Some(code)) => self.reporter.warn_of_seed(
+                plan.work,
+                format_args!("has a broken redirect ({}); inspect it with `dolomedes fetch`", code.text()),
+            ),
+            End::GivenUp(..) => Stats::add(&stats.failed, 1),
+            _ => {}
+        }
+    }
+}
+
+fn is_shortfall(plan: &Plan<'_>, code: ErrorCode) -> bool {
+    // A seed that is missing from the start is more likely mistyped than removed.
+    let is_mistyped = code == ErrorCode::Status(404) && plan.work.task.is_seed() && plan.round() == 0;
+    is_mistyped || !shortfall::is_intended(code)
+}
+
+/// A URL becomes a dead letter, which `--retry-failed` reaches, if another attempt could give more.
+fn outcome(plan: &Plan<'_>, end: End, draft: &Draft) -> Outcome {
+    const ENDED_EARLY: ErrorCode = ErrorCode::Body(Cut::Incomplete);
+    let mut units = 0;
+    let mut bytes = 0;
+    let reason = match end {
+        End::Answered(outcome, error) => {
+            units = u32::from(outcome == UrlOutcome::Fetched);
+            bytes = draft.page.bytes_decoded;
+            let ended_early = draft.shortfalls.has(Kind::Page(ENDED_EARLY)).then_some(ENDED_EARLY);
+            error.filter(|code| code.may_pass()).or(ended_early)
+        }
+        End::GivenUp(_, code) => Some(code),
+        End::Refused(_) | End::Retired => None,
+    };
+    match reason {
+        // The item of a download has been passed on, and a redrive would write it a second time.
+        Some(code) if plan.request().download.is_none() => {
+            Outcome::Dead { reason: code.text().into(), units, bytes }
+        }
+        _ => Outcome::Done { units, bytes },
+    }
+}
+
+fn line(draft: &Draft) -> Bytes {
+    match draft.page.to_line_with(&draft.optional) {
+        Ok(line) => line.into(),
+        Err(reason) => {
+            tracing::error!(url = draft.page.url, %reason, "cannot serialize a record as JSON");
+            let outcome = UrlOutcome::Failed.as_str().into();
+            PageRecord { url: draft.page.url.clone(), outcome, ..PageRecord::default() }
+                .to_line()
+                .unwrap_or_default()
+                .into()
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! What a crawl reports: live statistics, recent activity and the final summary.
+
+pub mod activity;
+pub mod blocked;
+pub mod completeness;
+pub(crate) mod control;
+pub(crate) mod log;
+pub(crate) mod reporter;
+pub(crate) mod stats;
+pub(crate) mod summary;
+pub(crate) mod watch;

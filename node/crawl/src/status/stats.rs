@@ -1,0 +1,152 @@
+//! Live statistics of a crawl, in relaxed atomics. They are for display only: the state machine's counters and the records
+//! are authoritative.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use dolomedes_items::Health;
+use dolomedes_sink::record::SkipCounts;
+
+/// Patterns of traps or actions counted one by one; further ones are summed up as `other`.
+const MAX_PATTERNS: usize = 1_000;
+
+/// Counts since the start of this process.
+#[derive(Debug, Default)]
+pub struct Stats {
+    /// Pages recorded (responses that are not redirects).
+    pub pages: AtomicU64,
+    /// Pages with a 2xx status.
+    pub ok: AtomicU64,
+    /// URLs that failed permanently.
+    pub failed: AtomicU64,
+    /// Attempts that will be repeated.
+    pub retries: AtomicU64,
+    /// Body bytes received.
+    pub bytes_wire: AtomicU64,
+    /// Body bytes after decompression.
+    pub bytes_decoded: AtomicU64,
+    /// Requests in flight.
+    pub in_flight: AtomicU64,
+    /// The current concurrency limit.
+    pub limit: AtomicU64,
+    /// Leased hosts.
+    pub hosts: AtomicU64,
+    /// The node's load-balancing weight, as a percentage of its fair share.
+    pub weight: AtomicU64,
+    /// Circuit breakers for 403 and 429 that this node opened and that are still open.
+    pub open_breakers: AtomicU64,
+    /// How often this node has opened one.
+    pub breaker_trips: AtomicU64,
+    /// Failures by error code. The set of codes is fixed, so the map is bounded.
+    errors: Mutex<BTreeMap<String, u64>>,
+    /// Links skipped as parts of traps, by URL pattern.
+    skipped: Mutex<BTreeMap<String, u64>>,
+    actions: Mutex<BTreeMap<String, u64>>,
+    skips: Mutex<SkipCounts>,
+    changes: Mutex<BTreeMap<&'static str, u64>>,
+    rule_health: Mutex<Health>,
+    shells: AtomicU64,
+    pub(crate) over_host_budget: AtomicU64,
+}
+
+impl Stats {
+    /// Counts a failure of a kind.
+    pub fn error(&self, kind: &str) {
+        let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        match errors.get_mut(kind) {
+            Some(count) => *count += 1,
+            None => {
+                errors.insert(kind.to_owned(), 1);
+            }
+        }
+    }
+
+    /// Failures by kind, so far.
+    pub fn errors(&self) -> BTreeMap<String, u64> {
+        self.errors.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Counts a link that was skipped as part of a trap, and returns whether it is the first of its pattern.
+    pub(crate) fn skip(&self, pattern: &str) -> bool {
+        let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        let fits = skipped.len() < MAX_PATTERNS || skipped.contains_key(pattern);
+        let count = skipped.entry(if fits { pattern } else { "other" }.to_owned()).or_default();
+        *count += 1;
+        *count == 1
+    }
+
+    /// Links skipped as parts of traps so far, by URL pattern.
+    pub fn skipped(&self) -> BTreeMap<String, u64> {
+        self.skipped.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn count_actions(&self, pattern: String, count: u64) {
+        let mut actions = self.actions.lock().unwrap_or_else(PoisonError::into_inner);
+        let fits = actions.len() < MAX_PATTERNS || actions.contains_key(&pattern);
+        *actions.entry(if fits { pattern } else { "other".to_owned() }).or_default() += count;
+    }
+
+    /// The links and requests skipped as actions so far, by URL pattern.
+    #[doc(hidden)]
+    pub fn actions(&self) -> BTreeMap<String, u64> {
+        self.actions.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn count_skips(&self, counts: &SkipCounts) {
+        if !counts.is_empty() {
+            let mut skips = self.skips.lock().unwrap_or_else(PoisonError::into_inner);
+            counts.iter().for_each(|(reason, count)| *skips.entry(*reason).or_default() += count);
+        }
+    }
+
+    /// All skipped links so far, by reason.
+    #[doc(hidden)]
+    pub fn skips(&self) -> SkipCounts {
+        self.skips.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns whether it is the first.
+    pub(crate) fn count_shell(&self) -> bool {
+        self.shells.fetch_add(1, Relaxed) == 0
+    }
+
+    /// Pages that were not rendered, and have scripts but almost no text.
+    #[doc(hidden)]
+    pub fn shells(&self) -> u64 {
+        self.shells.load(Relaxed)
+    }
+
+    /// The URLs that an embedded crawl has left at its end, because their host has used up its budget.
+    #[doc(hidden)]
+    pub fn over_host_budget(&self) -> u64 {
+        self.over_host_budget.load(Relaxed)
+    }
+
+    pub(crate) fn count_change(&self, change: &'static str) {
+        *self.changes.lock().unwrap_or_else(PoisonError::into_inner).entry(change).or_default() += 1;
+    }
+
+    /// The records of a recrawl by their `change`; `unknown` counts those without one.
+    pub fn changes(&self) -> BTreeMap<&'static str, u64> {
+        self.changes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn rule_health(&self) -> MutexGuard<'_, Health> {
+        self.rule_health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds to a counter.
+    pub fn add(counter: &AtomicU64, amount: u64) {
+        counter.fetch_add(amount, Relaxed);
+    }
+
+    /// Reads a counter.
+    pub fn get(counter: &AtomicU64) -> u64 {
+        counter.load(Relaxed)
+    }
+}

@@ -1,0 +1,216 @@
+//! The summary of a crawl, as text or JSON.
+
+use std::{collections::BTreeMap, fmt, path::PathBuf};
+
+use dolomedes_items as items;
+use dolomedes_netproto::wire::v1::ShortfallList;
+use dolomedes_rules::RuleCounts;
+use dolomedes_sink::record::SkipCounts;
+use serde::Serialize;
+
+use super::completeness;
+
+/// Why a run ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum End {
+    /// Nothing is left to fetch.
+    Finished,
+    /// A budget of the job is used up.
+    BudgetReached,
+    /// The run was interrupted; the same command resumes it.
+    Stopped,
+}
+
+/// A job's totals. They cover all its runs, unless a field says otherwise.
+#[derive(Clone, Debug, Serialize)]
+pub struct Summary {
+    /// Why this run ended.
+    pub end: End,
+    /// Pages fetched (responses that are not redirects).
+    pub pages: u64,
+    /// Pages with a 2xx status.
+    pub ok: u64,
+    /// URLs that ended with neither a 2xx status nor a redirect: disallowed, error statuses and dead letters.
+    pub failed: u64,
+    /// Redirects.
+    pub redirects: u64,
+    /// Decoded bytes of bodies.
+    pub bytes: u64,
+    /// Duration of this run.
+    pub seconds: f64,
+    /// Pages of this run per second.
+    pub pages_per_second: f64,
+    /// URLs known.
+    pub urls: u64,
+    /// URLs still to fetch.
+    pub queued: u64,
+    /// Dead letters: URLs that will not be retried.
+    pub dead: u64,
+    /// Failures of this run by kind, retried ones included.
+    pub errors: BTreeMap<String, u64>,
+    /// Links that this run skipped as parts of traps, by URL pattern.
+    pub skipped: BTreeMap<String, u64>,
+    /// In a recrawl, this run's records by their `change`.
+    pub changes: BTreeMap<&'static str, u64>,
+    /// What each extraction rule yielded in this run.
+    pub rules: BTreeMap<String, RuleCounts>,
+    /// Whether the job was finished before this run began.
+    pub already_finished: bool,
+    /// The output directory.
+    pub out: PathBuf,
+}
+
+/// Patterns listed in the text form.
+const PATTERNS_SHOWN: usize = 10;
+
+/// The key in [`Summary::errors`] of a round that ended without a single page.
+pub(crate) const NOTHING_REACHED: &str = "nothing_reached";
+/// The key that counts the URLs which failed because the site refuses the login.
+pub(crate) const LOGIN_REFUSED: &str = "login_refused";
+
+impl Summary {
+    /// Whether this run lacks pages because a site has refused its login.
+    pub fn login_refused(&self) -> bool {
+        self.errors.contains_key(LOGIN_REFUSED)
+    }
+
+    /// Whether the crawl, or its last round, ended without a single page because its seeds failed.
+    pub fn no_seed_reached(&self) -> bool {
+        self.end == End::Finished && self.pages == 0 && self.dead > 0
+            || self.errors.contains_key(NOTHING_REACHED)
+    }
+}
+
+/// What `crawl` prints. The released [`Summary`] cannot get further fields.
+#[derive(Debug, Serialize)]
+pub struct FullSummary<'a> {
+    /// The released keys.
+    #[serde(flatten)]
+    pub summary: &'a Summary,
+    /// The links that this run skipped.
+    pub skips: SkipCounts,
+    /// The links and requests that it skipped as actions, by URL pattern.
+    pub actions: BTreeMap<String, u64>,
+    /// The pages of this run that seem to need rendering.
+    pub shells: u64,
+    /// The part of `dead` that only waits, because its host has used up its budget.
+    pub over_host_budget: u64,
+    /// The keys `complete` and `shortfalls`.
+    #[serde(flatten)]
+    pub completeness: ShortfallList,
+}
+
+impl fmt::Display for FullSummary<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.summary.write(f, &self.skips, &self.actions, self.shells, self.over_host_budget)?;
+        f.write_str(&completeness::text(&self.completeness, None))
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, &SkipCounts::new(), &BTreeMap::new(), 0, 0)
+    }
+}
+
+impl Summary {
+    fn write(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        skips: &SkipCounts,
+        actions: &BTreeMap<String, u64>,
+        shells: u64,
+        over_host_budget: u64,
+    ) -> fmt::Result {
+        let given_up = self.dead.saturating_sub(over_host_budget);
+        let head = match (self.end, self.already_finished) {
+            _ if self.login_refused() => {
+                "failed: the login was refused; fix the cause and run again with --retry-failed"
+            }
+            _ if self.no_seed_reached() => {
+                "failed: no seed could be reached; fix the cause and run the same command again"
+            }
+            (_, true) => {
+                "this crawl is finished already; use --refresh to look for changes, or --fresh to start over"
+            }
+            (End::Finished, _) => "finished",
+            (End::BudgetReached, _) => "budget reached; run again with a higher limit to continue",
+            (End::Stopped, _) => "stopped; run the same command to resume",
+        };
+        writeln!(f, "{head}")?;
+        writeln!(
+            f,
+            "  {} pages ({} ok), {} failed, {} redirects, {} bytes",
+            self.pages, self.ok, self.failed, self.redirects, self.bytes
+        )?;
+        writeln!(
+            f,
+            "  {} URLs known, {} queued, {} given up; {:.1} s, {:.1} pages/s",
+            self.urls, self.queued, given_up, self.seconds, self.pages_per_second
+        )?;
+        if !self.changes.is_empty() {
+            let changes: Vec<String> =
+                self.changes.iter().map(|(change, count)| format!("{count} {change}")).collect();
+            writeln!(f, "  this round: {} (the totals above count all rounds)", changes.join(", "))?;
+        }
+        if !self.errors.is_empty() {
+            let errors: Vec<String> =
+                self.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
+            writeln!(f, "  errors: {}", errors.join(", "))?;
+        }
+        if !skips.is_empty() {
+            let skips: Vec<String> =
+                skips.iter().map(|(reason, count)| format!("{} {count}", reason.as_str())).collect();
+            writeln!(f, "  links not followed: {} (`dolomedes why URL` explains one)", skips.join(", "))?;
+        }
+        if !self.skipped.is_empty() {
+            let links: u64 = self.skipped.values().sum();
+            writeln!(f, "  links skipped as traps: {links} (--traps off --fresh follows them)")?;
+            write_patterns(f, &self.skipped)?;
+        }
+        if !actions.is_empty() {
+            let links: u64 = actions.values().sum();
+            writeln!(
+                f,
+                "  skipped as actions: {links} (--follow-action REGEX --refresh follows those that match)"
+            )?;
+            write_patterns(f, actions)?;
+        }
+        if shells > 0 {
+            writeln!(
+                f,
+                "  pages with scripts but almost no text: {shells} (--render auto --fresh runs their JavaScript)"
+            )?;
+        }
+        if over_host_budget > 0 {
+            writeln!(
+                f,
+                "  URLs over their host's budget: {over_host_budget} (run again with a higher limit to fetch them)"
+            )?;
+        }
+        if given_up > 0 && !self.no_seed_reached() {
+            let condition = if over_host_budget > 0 { ", if their host has budget left" } else { "" };
+            writeln!(f, "  --retry-failed retries the URLs that were given up{condition}")?;
+        }
+        for (name, counts) in &self.rules {
+            writeln!(f, "  {}", items::describe(name, counts))?;
+        }
+        if !self.rules.is_empty() {
+            writeln!(f, "  items: {}", self.out.join(items::FILE).display())?;
+        }
+        write!(f, "  records: {}", self.out.join("pages.jsonl").display())
+    }
+}
+
+fn write_patterns(f: &mut fmt::Formatter<'_>, counts: &BTreeMap<String, u64>) -> fmt::Result {
+    let mut patterns: Vec<_> = counts.iter().collect();
+    patterns.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+    for (pattern, count) in patterns.iter().take(PATTERNS_SHOWN) {
+        writeln!(f, "    {count} {pattern}")?;
+    }
+    if patterns.len() > PATTERNS_SHOWN {
+        writeln!(f, "    and {} more patterns; see `notes` in the records", patterns.len() - PATTERNS_SHOWN)?;
+    }
+    Ok(())
+}

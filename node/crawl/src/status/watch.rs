@@ -1,0 +1,223 @@
+//! The live status of a crawl: its statistics, the job's counters, and a line per busy host.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use dolomedes_netproto::wire::v1::ShortfallList;
+use dolomedes_raft::command::Counters;
+use dolomedes_sink::sink::{Progress, SinkStatus};
+use tokio::sync::Notify;
+
+use super::{activity::Activity, control::Control, log::JobLog, stats::Stats};
+use crate::schedule::host_state::BlockedHost;
+
+/// Distinct warnings per topic and run. The records have the details of all others.
+const MAX_WARNINGS: usize = 50;
+/// The maximum number of unread notices. A cluster node never reads them.
+const MAX_NOTICES: usize = 256;
+
+/// Status that the crawl writes, and that progress output, metrics and the dashboard read.
+#[derive(Debug, Default)]
+pub struct Watch {
+    /// Counts of this process.
+    pub stats: Stats,
+    counters: Mutex<Counters>,
+    hosts: Mutex<Vec<String>>,
+    pub(crate) blocked: Mutex<BTreeMap<String, BlockedHost>>,
+    resumed: OnceLock<Counters>,
+    resumed_set: Notify,
+    activity: Arc<Activity>,
+    control: Control,
+    log: Arc<JobLog>,
+    warned: Mutex<HashMap<&'static str, HashSet<String>>>,
+    /// Messages for the terminal.
+    notices: Mutex<Vec<String>>,
+    noticed: Notify,
+    seeds_read: AtomicU64,
+    completeness: Mutex<ShortfallList>,
+    delivery: Mutex<Option<Progress>>,
+    /// Set if the crawl is that of one shard.
+    pub(crate) shard: Option<u32>,
+}
+
+impl Watch {
+    /// Creates the status of a crawl that logs its events to `log`.
+    #[doc(hidden)]
+    pub fn new(log: Arc<JobLog>) -> Self {
+        Self { log, ..Self::default() }
+    }
+
+    /// Takes over the activity of the job's previous run.
+    #[doc(hidden)]
+    pub fn continuing(self, previous: &Self) -> Self {
+        previous.activity.carry_over(previous.stats.errors());
+        Self { activity: previous.activity.clone(), shard: previous.shard, ..self }
+    }
+
+    /// The status of a shard, which shares its activity with another shard of the job on this node.
+    #[doc(hidden)]
+    pub fn of_shard(shard: u32, sibling: Option<&Self>) -> Self {
+        Self {
+            shard: Some(shard),
+            activity: sibling.map(|it| it.activity.clone()).unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn activity(&self) -> &Activity {
+        &self.activity
+    }
+
+    #[doc(hidden)]
+    pub fn control(&self) -> &Control {
+        &self.control
+    }
+
+    /// Writes an event to the process log and the job's log.
+    #[doc(hidden)]
+    pub fn say(&self, job: &str, at_ms: u64, text: String) {
+        tracing::info!(job, "{text}");
+        self.log.say(at_ms, text);
+    }
+
+    /// Warns once, on the terminal and in the job's log.
+    pub(crate) fn warn(&self, topic: &'static str, job: &str, at_ms: u64, mut text: String) {
+        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let warned = warned.entry(topic).or_default();
+        if warned.len() > MAX_WARNINGS || !warned.insert(text.clone()) {
+            return;
+        }
+        if warned.len() > MAX_WARNINGS {
+            text = format!("further warnings about {topic} are not shown; see the records and the summary");
+        }
+        // Parts of it come from servers.
+        text.retain(|c| !c.is_control());
+        if !dolomedes_telemetry::logs_json() {
+            self.notify(format!("warning: {text}"));
+        }
+        tracing::warn!(job, "{text}");
+        self.log.say(at_ms, text);
+    }
+
+    /// One of this run's warnings about seeds.
+    #[doc(hidden)]
+    pub fn seed_warning(&self) -> Option<String> {
+        let warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        warned.get("seeds")?.iter().min().map(|text| text.replace(char::is_control, ""))
+    }
+
+    /// Reports an event on the terminal and in the job's log.
+    pub(crate) fn announce(&self, job: &str, at_ms: u64, text: String) {
+        if !dolomedes_telemetry::logs_json() {
+            self.notify(text.clone());
+        }
+        self.say(job, at_ms, text);
+    }
+
+    /// Queues a message for the terminal.
+    #[doc(hidden)]
+    pub fn notify(&self, text: String) {
+        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        if notices.len() < MAX_NOTICES {
+            notices.push(text);
+        }
+        self.noticed.notify_one();
+    }
+
+    /// Removes and returns the messages for the user: warnings, bad lines of a seed file, added seeds.
+    pub fn take_notices(&self) -> Vec<String> {
+        std::mem::take(&mut self.notices.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Waits until [`Watch::take_notices`] may have something new.
+    pub async fn noticed(&self) {
+        self.noticed.notified().await;
+    }
+
+    /// URLs read so far while a seed file is being queued; otherwise 0.
+    #[doc(hidden)]
+    pub fn seeds_read(&self) -> u64 {
+        self.seeds_read.load(Relaxed)
+    }
+
+    pub(crate) fn set_seeds_read(&self, seeds: u64) {
+        self.seeds_read.store(seeds, Relaxed);
+    }
+
+    /// The status of the default files, then of each `--sink`. Empty until the job is open.
+    pub fn sinks(&self) -> Vec<SinkStatus> {
+        self.delivery().map(|progress| progress.sinks()).unwrap_or_default()
+    }
+
+    /// Once an embedded crawl has returned: whether its result is complete, and what it lacks.
+    pub fn completeness(&self) -> ShortfallList {
+        self.completeness.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_completeness(&self, list: ShortfallList) {
+        *self.completeness.lock().unwrap_or_else(PoisonError::into_inner) = list;
+    }
+
+    /// The size of the spool in bytes.
+    pub fn spool_bytes(&self) -> u64 {
+        self.delivery().map_or(0, |progress| progress.spool_bytes())
+    }
+
+    /// See [`Progress::files_complete`].
+    #[doc(hidden)]
+    pub fn files_complete(&self) -> bool {
+        self.delivery().is_some_and(|progress| progress.files_complete())
+    }
+
+    fn delivery(&self) -> Option<Progress> {
+        self.delivery.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_delivery(&self, progress: Progress) {
+        *self.delivery.lock().unwrap_or_else(PoisonError::into_inner) = Some(progress);
+    }
+
+    /// The job's counters, at most about a second old.
+    pub fn counters(&self) -> Counters {
+        *self.counters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// One line for each of up to `limit` hosts, the busiest first.
+    pub fn hosts(&self, limit: usize) -> Vec<String> {
+        self.hosts.lock().unwrap_or_else(PoisonError::into_inner).iter().take(limit).cloned().collect()
+    }
+
+    /// Waits for the counters that the previous run ended with. Never returns for a new job.
+    pub async fn resumed(&self) -> Counters {
+        loop {
+            let resumed_set = self.resumed_set.notified();
+            if let Some(counters) = self.resumed.get() {
+                return *counters;
+            }
+            resumed_set.await;
+        }
+    }
+
+    pub(crate) fn set_resumed(&self, counters: Counters) {
+        // Only the first value of a run counts.
+        let _ = self.resumed.set(counters);
+        self.resumed_set.notify_waiters();
+    }
+
+    pub(crate) fn set_counters(&self, counters: Counters) {
+        if self.shard.is_none() {
+            self.activity.counters(&counters);
+        }
+        *self.counters.lock().unwrap_or_else(PoisonError::into_inner) = counters;
+    }
+
+    pub(crate) fn set_hosts(&self, hosts: Vec<String>) {
+        *self.hosts.lock().unwrap_or_else(PoisonError::into_inner) = hosts;
+    }
+}

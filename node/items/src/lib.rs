@@ -1,0 +1,441 @@
+//! Runs the extraction engine ([`dolomedes_rules`]) for crawls and commands: versions of a rule file, the CPU pool, the lines
+//! of `items.jsonl`, and rule health.
+//!
+//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
+
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod changes;
+mod health;
+mod held;
+pub mod pdf;
+mod pool;
+
+use std::{collections::HashSet, path::Path, sync::Arc};
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use dolomedes_document::scan::ContentType;
+use dolomedes_options::document::read_text;
+use dolomedes_rules as rules;
+use dolomedes_rules::{
+    Content, ContentFormat, Extraction, FieldError, Item, Metadata, Page, Planned, Problem, Request, RuleSet,
+};
+use serde::Serialize;
+use tokio::sync::oneshot;
+use url::Url;
+
+use self::changes::Change;
+pub use self::changes::Digests;
+pub use self::health::{Health, describe};
+pub use self::held::Held;
+pub use self::pool::submit as on_pool;
+
+/// The name of the output file.
+pub const FILE: &str = "items.jsonl";
+const TRUNCATED: &str = "the page is incomplete, so values may be cut off or missing; `cap` in its record says why, and --max-body raises the size limit";
+/// Bytes of item lines per page. Each line repeats the URL, so the engine's limit on field data does not bound them.
+const MAX_ITEM_BYTES: usize = 32 << 20;
+
+/// One version of a rule file.
+#[derive(Debug)]
+pub struct RuleVersion {
+    /// The `rules_version` of its items.
+    pub id: String,
+    /// The rule file.
+    pub text: String,
+    /// Its compiled rules.
+    pub rules: RuleSet,
+}
+
+impl RuleVersion {
+    /// Compiles the text of a rule file.
+    pub fn parse(text: String) -> anyhow::Result<Self> {
+        Ok(Self { id: version_id(&text), rules: RuleSet::parse(&text)?, text })
+    }
+
+    /// Reads and compiles a rule file.
+    pub fn load(path: &Path) -> anyhow::Result<Self> {
+        Self::parse(read_rules(path)?).with_context(|| format!("in the rule file `{}`", path.display()))
+    }
+}
+
+/// Identifies a rule file by its text, so that the id is the same on every node and in every command.
+pub fn version_id(text: &str) -> String {
+    blake3::hash(text.as_bytes()).to_hex()[..12].to_owned()
+}
+
+/// The text of a rule file, with normalised encoding and line ends.
+pub fn read_rules(path: &Path) -> anyhow::Result<String> {
+    let read = || {
+        let limit = rules::MAX_FILE as u64;
+        ensure!(path.metadata()?.len() <= limit, "it is larger than {limit} bytes; remove some rules");
+        read_text(path, limit)
+    };
+    read().with_context(|| format!("cannot read the rule file `{}`", path.display()))
+}
+
+/// The checkpoint that holds the rules published for a job.
+pub fn checkpoint_name(job: &str) -> String {
+    format!("job/{job}/rules")
+}
+
+/// A fetched document.
+#[derive(Clone)]
+pub struct Input {
+    /// Where it was fetched from.
+    pub url: Url,
+    /// What a rule has added to the request.
+    pub request: Arc<Request>,
+    /// Its declared media type.
+    pub content_type: Option<ContentType>,
+    /// Its body, decompressed.
+    pub body: Bytes,
+    /// Whether the body is incomplete.
+    pub truncated: bool,
+    /// RFC 3339.
+    pub fetched_at: String,
+}
+
+impl Input {
+    /// The document as the engine takes it.
+    pub fn page(&self) -> Page<'_> {
+        Page { url: &self.url, content_type: self.content_type.as_ref(), body: &self.body }
+    }
+}
+
+/// How a page's items relate to those of its last visit.
+#[derive(Clone, Default)]
+pub struct Comparison {
+    /// The items of that visit.
+    pub last: Digests,
+    /// Whether each item says how it has changed.
+    pub marks: bool,
+    /// Whether unchanged items are left out, and gone ones added.
+    pub only_changes: bool,
+    /// The URL in the items' ids, if it is not the requested one, which may hold a session id or stand for several requests.
+    pub id_url: Option<String>,
+    /// Whether the page may lack some of its content, so that no item counts as gone.
+    pub is_partial: bool,
+}
+
+impl Comparison {
+    /// The lines for the items of the last visit that `now` lacks.
+    pub fn gone_lines(
+        &self,
+        now: &Digests,
+        url: &str,
+        fetched_at: &str,
+        version: Option<&RuleVersion>,
+    ) -> Vec<u8> {
+        let mut lines = Vec::new();
+        for (rule, old_version, position) in self.last.gone(now).filter(|_| self.only_changes) {
+            let line = Line {
+                id: &item_id(self.id_url.as_deref().unwrap_or(url), position, rule),
+                url,
+                rule,
+                rules_version: known_version(rule, old_version, version),
+                fetched_at,
+                data: &serde_json::Map::new(),
+                errors: &[],
+                change: Some("gone"),
+                changed_fields: None,
+            };
+            line.append_to(&mut lines);
+        }
+        lines
+    }
+
+    /// The items with a key that `now` lacks. Whether one is gone from the crawl depends on the other pages.
+    pub fn gone_keys(
+        &self,
+        now: &Digests,
+        url: &str,
+        fetched_at: &str,
+        version: Option<&RuleVersion>,
+    ) -> Vec<Held> {
+        let gone = |(rule, old_version, key): (&str, &str, u128)| {
+            let mut held = Held::default();
+            (held.key, held.id, held.rule) = (Some(key), format!("{key:032x}"), rule.to_owned());
+            (held.url, held.fetched_at) = (url.to_owned(), fetched_at.to_owned());
+            held.rules_version = known_version(rule, old_version, version).to_owned();
+            held.change = Some("gone".into());
+            held
+        };
+        self.last.gone_keys(now).into_iter().map(gone).collect()
+    }
+}
+
+/// Table sinks look up the columns by version, and this node may never have had the old one.
+fn known_version<'a>(rule: &str, old: &'a str, current: Option<&'a RuleVersion>) -> &'a str {
+    current
+        .filter(|version| version.rules.names().any(|name| name == rule))
+        .map_or(old, |version| &version.id)
+}
+
+/// What was extracted from a document.
+#[derive(Default)]
+pub struct Output {
+    /// The items, as JSON lines.
+    pub lines: Bytes,
+    /// The items that have a key or files, which are not in `lines`. Each key occurs once.
+    pub held: Vec<Held>,
+    /// The rule of each item that was dropped because an earlier one has its key.
+    pub duplicates: Vec<String>,
+    /// The requests that are more than a plain link.
+    pub requests: Vec<Planned>,
+    /// See [`rules::Results::next_page`].
+    pub next_page: Option<Planned>,
+    /// See [`rules::Results::repeats`].
+    pub repeats: Option<String>,
+    /// Hash of the items' fields, if a rule with fields matched. It shows the trap detector what is new.
+    pub data_hash: Option<u64>,
+    /// What to compare the next visit with.
+    pub digests: Digests,
+    /// Whether the extraction ended in an internal error, so that the other fields say nothing about the page.
+    pub failed: bool,
+    /// If it was asked for.
+    pub metadata: Option<Metadata>,
+    /// The notes of `rest` that the extraction itself has caused, each with its kind.
+    pub problems: Vec<(Problem, String)>,
+    /// The first error of a field, with the names of its rule and field.
+    pub field_error: Option<String>,
+    /// Everything but the items.
+    pub rest: Extraction,
+}
+
+impl Output {
+    /// Appends the held items to `lines` without fetching files, except those whose key is in `seen`.
+    pub fn settle_offline(&mut self, seen: &mut HashSet<u128>) {
+        let mut lines = Vec::from(std::mem::take(&mut self.lines));
+        for held in std::mem::take(&mut self.held) {
+            if held.key.is_none_or(|key| seen.insert(key)) {
+                held.append_to(&mut lines);
+            } else {
+                self.duplicates.push(held.rule);
+            }
+        }
+        self.lines = lines.into();
+        self.discount_duplicates();
+    }
+
+    /// Takes `duplicates` out of the counts of their rules.
+    pub fn discount_duplicates(&mut self) {
+        for (name, counts) in &mut self.rest.counts {
+            let dropped = self.duplicates.iter().filter(|rule| *rule == name).count();
+            counts.items = counts.items.saturating_sub(dropped as u64);
+        }
+    }
+}
+
+/// An extraction that is queued or running. Dropping it cancels a queued one.
+pub struct Pending(oneshot::Receiver<Output>);
+
+impl Pending {
+    /// Queues a document on the CPU pool. The caller bounds how many it has pending.
+    pub fn start(
+        input: Input,
+        version: Option<Arc<RuleVersion>>,
+        content: Option<Content>,
+        metadata: bool,
+        with: Comparison,
+    ) -> Self {
+        Self(pool::submit(move || extract(&input, version.as_deref(), content, metadata, &with)))
+    }
+
+    /// Waits for the result.
+    pub async fn finish(self) -> Output {
+        self.0.await.unwrap_or_else(|_| failed())
+    }
+
+    /// The same outside a runtime.
+    pub fn wait(self) -> Output {
+        self.0.blocking_recv().unwrap_or_else(|_| failed())
+    }
+}
+
+fn failed() -> Output {
+    let mut output = Output { failed: true, ..Output::default() };
+    let note = "extraction failed with an internal error; please report this page";
+    output.rest.notes.push(note.to_owned());
+    output.problems.push((Problem::Document, note.to_owned()));
+    output
+}
+
+#[derive(Serialize)]
+struct Line<'a, D> {
+    id: &'a str,
+    url: &'a str,
+    rule: &'a str,
+    rules_version: &'a str,
+    fetched_at: &'a str,
+    data: &'a D,
+    errors: &'a [FieldError],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changed_fields: Option<&'a [String]>,
+}
+
+impl<D: Serialize> Line<'_, D> {
+    /// Returns whether the line could be written.
+    fn append_to(&self, lines: &mut Vec<u8>) -> bool {
+        let start = lines.len();
+        let written = serde_json::to_writer(&mut *lines, self).is_ok();
+        if written {
+            lines.push(b'\n')
+        } else {
+            lines.truncate(start)
+        }
+        written
+    }
+}
+
+/// See [`Comparison::id_url`]. `None` if that is `url`.
+pub fn id_url(url: &str, request: &rules::RequestRecord) -> Option<String> {
+    (!request.id.is_empty()).then(|| format!("{url} {}", request.id))
+}
+
+fn item_id(url: &str, position: u32, rule: &str) -> String {
+    blake3::hash(format!("{url} {position} {rule}").as_bytes()).to_hex()[..32].to_owned()
+}
+
+fn key_hash(item: &Item, version: Option<&RuleVersion>) -> Option<u128> {
+    let text = serde_json::json!([item.rule, version?.rules.key_of(item)?]).to_string();
+    Some(u128::from_be_bytes(*blake3::hash(text.as_bytes()).as_bytes().first_chunk()?))
+}
+
+/// Extracts on this thread, which must be one of the [pool](on_pool).
+pub fn extract(
+    input: &Input,
+    version: Option<&RuleVersion>,
+    content: Option<Content>,
+    wants_metadata: bool,
+    with: &Comparison,
+) -> Output {
+    let rules::Results { extraction: mut rest, requests, next_page, repeats, mut metadata, mut problems } =
+        rules::extract_response(
+            &input.page(),
+            &input.request,
+            version.map(|version| &version.rules),
+            content,
+            wants_metadata,
+        );
+    let as_text = content.filter(|content| content.format != ContentFormat::Html);
+    if (as_text.is_some() || wants_metadata) && input.page().is_pdf() {
+        let reply = pdf::read(&input.body, as_text);
+        metadata = metadata.map(|_| reply.metadata());
+        rest.content = as_text.and(reply.content);
+        problems.extend(reply.notes.iter().map(|note| (Problem::Document, note.clone())));
+        rest.notes.extend(reply.notes);
+    }
+    let field_error = rest.items.iter().find_map(|item| {
+        let FieldError { field, message } = item.errors.first()?;
+        Some(format!("rule `{}`, field `{field}`: {message}", item.rule))
+    });
+    let (mut lines, mut dropped) = (Vec::new(), 0);
+    let mut data = Vec::new();
+    let mut data_hash = rest.counts.iter().any(|(_, counts)| counts.items + counts.empty > 0).then_some(0);
+    if input.truncated {
+        rest.notes.push(TRUNCATED.to_owned());
+    }
+    let rules_version = version.map_or("", |version| &version.id);
+    let (mut items, mut keyed, mut keys, mut duplicates) =
+        (Vec::new(), Vec::new(), HashSet::new(), Vec::new());
+    for mut item in std::mem::take(&mut rest.items) {
+        if input.truncated {
+            item.errors.push(FieldError { field: String::new(), message: TRUNCATED.to_owned() });
+        }
+        data.clear();
+        if serde_json::to_writer(&mut data, &item.data).is_ok() {
+            data_hash = data_hash.map(|hash| xxhash_rust::xxh3::xxh3_64_with_seed(&data, hash));
+        }
+        match key_hash(&item, version) {
+            None => items.push(item),
+            Some(key) if keys.insert(key) => keyed.push((key, item)),
+            Some(_) => duplicates.push(item.rule),
+        }
+    }
+    let mut digests = Digests::of(&items, rules_version);
+    let marked = with.marks.then(|| with.last.changes(&items, &digests));
+    let id_url = with.id_url.as_deref().unwrap_or(input.url.as_str());
+    let downloads: Vec<_> = version.into_iter().flat_map(|version| version.rules.downloads()).collect();
+    let hold = |item: Item, id: String| {
+        let rule = item.rule.clone();
+        let mut held =
+            Held::of(item, downloads.iter().filter(|(own, _)| *own == rule).map(|(_, field)| *field));
+        (held.id, held.url) = (id, input.url.to_string());
+        (held.rules_version, held.fetched_at) = (rules_version.to_owned(), input.fetched_at.clone());
+        held
+    };
+    let mut held = Vec::new();
+    for (key, item) in keyed {
+        digests.add_keyed(&item, rules_version, key);
+        let mut item = hold(item, format!("{key:032x}"));
+        item.key = Some(key);
+        held.push(item);
+    }
+    let mut changes = marked.into_iter().flatten();
+    for item in items {
+        let change = changes.next();
+        let (change, changed_fields) = match &change {
+            Some(Change::Unchanged) if with.only_changes => continue,
+            Some(Change::Unchanged) => (Some("unchanged"), None),
+            Some(Change::Changed(fields)) => (Some("changed"), fields.as_deref()),
+            Some(Change::New) => (Some("new"), None),
+            None => (None, None),
+        };
+        let id = item_id(id_url, item.index, &item.rule);
+        if downloads.iter().any(|(rule, _)| *rule == item.rule) {
+            let mut item = hold(item, id);
+            (item.change, item.changed_fields) =
+                (change.map(str::to_owned), changed_fields.map(<[_]>::to_vec));
+            held.push(item);
+            continue;
+        }
+        let line = Line {
+            id: &id,
+            url: input.url.as_str(),
+            rule: &item.rule,
+            rules_version,
+            fetched_at: &input.fetched_at,
+            data: &item.data,
+            errors: &item.errors,
+            change,
+            changed_fields,
+        };
+        dropped += usize::from(lines.len() >= MAX_ITEM_BYTES || !line.append_to(&mut lines));
+    }
+    if dropped > 0 {
+        let note = format!("{dropped} items exceed the output limit of one page; narrow the `each` selector");
+        rest.notes.push(note.clone());
+        problems.push((Problem::Rule, note));
+    }
+    if with.is_partial
+        && (with.last.gone(&digests).next().is_some() || !with.last.gone_keys(&digests).is_empty())
+    {
+        rest.notes.push("items of the last visit are missing, but are not marked as gone, because the page may be incomplete".into());
+    }
+    if rest.notes.is_empty() {
+        lines.extend(with.gone_lines(&digests, input.url.as_str(), &input.fetched_at, version));
+        held.extend(with.gone_keys(&digests, input.url.as_str(), &input.fetched_at, version));
+    } else {
+        // A note means that items may be missing although the page has them.
+        digests.keep_missing(&with.last);
+    }
+    Output {
+        lines: lines.into(),
+        held,
+        duplicates,
+        requests,
+        next_page,
+        repeats,
+        data_hash,
+        digests,
+        failed: false,
+        metadata,
+        problems,
+        field_error,
+        rest,
+    }
+}

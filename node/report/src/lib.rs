@@ -1,0 +1,257 @@
+//! The findings in a crawl's output, as JSON or as one HTML page. docs/why.md describes them.
+//!
+//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
+
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod records;
+mod shortfalls;
+mod simhash;
+mod tally;
+mod texts;
+
+use std::{
+    cmp::Reverse,
+    collections::{HashMap, HashSet},
+    path::Path,
+};
+
+use anyhow::{Context as _, ensure};
+use dolomedes_raft::command::shortfalls::Account;
+use dolomedes_sink::record::{SKIPPED_FILE, SkipCounts, SkipReason, SkippedLink};
+use serde::Serialize;
+
+use self::{
+    records::{JsonLines, Record},
+    tally::{MAX_DEPTH, TIME_BOUNDS, Tally},
+    texts::Texts,
+};
+
+/// URLs that are shown of one group, and examples of one reason to skip.
+const MAX_EXAMPLES: usize = 10;
+
+/// Takes the name of a step and its count so far.
+pub type Progress<'a> = &'a mut dyn FnMut(&str, usize);
+
+/// The findings.
+#[derive(Serialize)]
+pub struct Report {
+    /// The first URL.
+    start: String,
+    urls: usize,
+    period: Option<(String, String)>,
+    results: Vec<Bar>,
+    response_times: Vec<Bar>,
+    depths: Vec<Bar>,
+    shortfalls: Account,
+    broken: List<Page>,
+    redirects: List<Vec<Page>>,
+    slow: List<Page>,
+    duplicate_titles: List<Group>,
+    near_duplicates: List<Group>,
+    /// HTML pages whose text was not available, and that were compared by their bytes.
+    pages_without_text: u64,
+    skips: Vec<Skips>,
+    disallowed: u64,
+    /// What could not be read.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Bar {
+    label: String,
+    count: u64,
+}
+
+/// The first `rows` of `total`.
+#[derive(Serialize)]
+struct List<T> {
+    total: usize,
+    rows: Vec<T>,
+}
+
+impl<T> List<T> {
+    fn of<S>(all: Vec<S>, limit: usize, row: impl FnMut(S) -> anyhow::Result<T>) -> anyhow::Result<Self> {
+        Ok(Self {
+            total: all.len(),
+            rows: all.into_iter().take(limit).map(row).collect::<anyhow::Result<_>>()?,
+        })
+    }
+}
+
+#[derive(Default, Serialize)]
+struct Page {
+    url: String,
+    status: Option<u16>,
+    error: Option<String>,
+    title: Option<String>,
+    referrer: Option<String>,
+    hops: u32,
+    ms: Option<f64>,
+    bytes: u64,
+}
+
+impl From<Record> for Page {
+    fn from(
+        Record { url, status, error, title, referrer, hops, timings, bytes_decoded, .. }: Record,
+    ) -> Self {
+        Self { url, status, error, title, referrer, hops, ms: timings.total, bytes: bytes_decoded }
+    }
+}
+
+type Group = List<Page>;
+
+#[derive(Serialize)]
+struct Skips {
+    reason: SkipReason,
+    count: u64,
+    cause: &'static str,
+    remedy: &'static str,
+    /// From skipped.jsonl.
+    examples: Vec<SkippedLink<'static>>,
+}
+
+impl Report {
+    /// Reads the output directory `out`. Each list gets up to `limit` rows.
+    pub fn read(out: &Path, limit: usize, progress: Progress<'_>) -> anyhow::Result<Self> {
+        let path = out.join("pages.jsonl");
+        let mut file = JsonLines::open(&path).with_context(|| {
+            format!("cannot read `{}`; pass the --out directory of `crawl` or `job export`", path.display())
+        })?;
+        let (latest, unreadable) = records::latest(&mut file, progress)?;
+        ensure!(!latest.is_empty(), "`{}` has no records", path.display());
+        let mut warnings = Vec::new();
+        warnings.extend(
+            (unreadable > 0)
+                .then(|| format!("{unreadable} lines of pages.jsonl are not records and were left out")),
+        );
+        let texts = Texts::from_archives(out, &mut warnings, progress)?;
+
+        let (mut tally, mut pages_without_text, mut start, mut count) = (Tally::default(), 0, None, 0);
+        let mut with_shortfalls = HashSet::new();
+        file.each(|offset, record: Record| {
+            if !record.shortfalls.is_empty() {
+                with_shortfalls.insert(record.key());
+            }
+            if latest.get(&record.key()) == Some(&offset) {
+                pages_without_text += u64::from(record.is_page() && !texts.has(&record));
+                tally.add(offset, &record, record.is_page().then(|| texts.simhash(&record)).flatten(), limit);
+                count += 1;
+                progress("URLs compared", count);
+            }
+            if record.referrer.is_none() {
+                start.get_or_insert(record.url);
+            }
+        })?;
+
+        let shortfalls = shortfalls::read(&mut file, with_shortfalls)?;
+        let cut = tally.truncated;
+        warnings.extend((cut > 0).then(|| format!("{cut} bodies are incomplete, so links may be missing; their records have `truncated` and `cap`")));
+        let redirects = chains(&tally, &latest, &mut file, limit)?;
+        let mut page = |offset| file.at(offset).map(Page::from);
+        let slowest =
+            tally.slowest.into_sorted_vec().into_iter().map(|Reverse((_, offset))| offset).collect();
+        let slow = List { total: tally.slow as usize, ..List::of(slowest, limit, &mut page)? };
+        let broken = List::of(tally.broken, limit, &mut page)?;
+        let mut groups =
+            |keyed| List::of(tally::groups(keyed), limit, |group| List::of(group, MAX_EXAMPLES, &mut page));
+        let depth = |depth| if depth < MAX_DEPTH { format!("{depth}") } else { format!("{depth} or more") };
+        let bounds = TIME_BOUNDS.iter().map(|bound| format!("under {bound} ms")).chain(["longer".to_owned()]);
+        Ok(Self {
+            start: start.unwrap_or_default(),
+            urls: latest.len(),
+            period: tally.period,
+            results: tally
+                .results
+                .into_iter()
+                .map(|(label, count)| Bar { label: label.into(), count })
+                .collect(),
+            response_times: bounds.zip(tally.times).map(|(label, count)| Bar { label, count }).collect(),
+            depths: tally.depths.into_iter().map(|(at, count)| Bar { label: depth(at), count }).collect(),
+            shortfalls,
+            broken,
+            redirects,
+            slow,
+            duplicate_titles: groups(tally.titles)?,
+            near_duplicates: groups(tally.texts)?,
+            pages_without_text,
+            skips: skips(out, tally.skips)?,
+            disallowed: tally.disallowed,
+            warnings,
+        })
+    }
+
+    /// The totals in one line.
+    pub fn headline(&self) -> String {
+        format!(
+            "{} URLs: {} broken, {} redirect chains, {} slow, {} duplicate titles, {} groups of near-duplicates, {} shortfalls",
+            self.urls,
+            self.broken.total,
+            self.redirects.total,
+            self.slow.total,
+            self.duplicate_titles.total,
+            self.near_duplicates.total,
+            self.shortfalls.count()
+        )
+    }
+
+    /// A page that loads nothing and runs no script.
+    pub fn to_html(&self) -> anyhow::Result<String> {
+        let mut templates = minijinja::Environment::new();
+        templates.set_auto_escape_callback(|_| minijinja::AutoEscape::Html);
+        templates.add_filter("commas", |number: u64| {
+            let digits = number.to_string();
+            digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect::<Vec<_>>().join(",")
+        });
+        Ok(templates.render_str(include_str!("page.html"), minijinja::value::Serde(self))?)
+    }
+}
+
+/// The redirect chains, the longest first. A target without a record has no status.
+fn chains(
+    tally: &Tally,
+    latest: &HashMap<u64, u64>,
+    file: &mut JsonLines,
+    limit: usize,
+) -> anyhow::Result<List<Vec<Page>>> {
+    let mut starts = tally.chain_starts.clone();
+    starts.sort_by_cached_key(|start| Reverse(tally.chain(*start).len()));
+    List::of(starts, limit, |start| {
+        let (mut pages, mut target) = (Vec::new(), None);
+        for url in tally.chain(start) {
+            match latest.get(&url).map(|offset| file.at(*offset)).transpose()? {
+                Some(mut record) => {
+                    target = record.redirect_to.take();
+                    pages.push(record.into());
+                }
+                None => pages.extend(target.take().map(|url| Page { url, ..Page::default() })),
+            }
+        }
+        Ok(pages)
+    })
+}
+
+fn skips(out: &Path, counts: SkipCounts) -> anyhow::Result<Vec<Skips>> {
+    let row = |(reason, count): (SkipReason, u64)| Skips {
+        reason,
+        count,
+        cause: reason.cause(),
+        remedy: reason.remedy(),
+        examples: Vec::new(),
+    };
+    let mut rows: Vec<Skips> = counts.into_iter().map(row).collect();
+    rows.sort_by_key(|row| Reverse(row.count));
+    let path = out.join(SKIPPED_FILE);
+    if path.exists() {
+        let mut file = JsonLines::open(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
+        file.each(|_, link: SkippedLink<'static>| {
+            if let Some(Skips { examples, .. }) = rows.iter_mut().find(|row| row.reason == link.reason)
+                && examples.len() < MAX_EXAMPLES
+                && examples.iter().all(|known| known.url != link.url)
+            {
+                examples.push(link);
+            }
+        })?;
+    }
+    Ok(rows)
+}
