@@ -16,6 +16,7 @@ def counts(shown):
 
 def strictly(job, *more):
     child = job.start("--strict", "--json", *more).finish(None)
+    assert child.stdout, child.stderr
     summary = json.loads(child.stdout)
     assert (child.process.returncode, summary["complete"]) == ((3, False) if counts(summary) else (0, True))
     return counts(summary)
@@ -71,10 +72,10 @@ def test_a_304_confirms_the_shortfalls_of_its_body_and_clears_a_failure():
 
 def test_a_request_that_no_page_makes_any_more_is_no_shortfall():
     site = Server(default=FORBIDDEN, routes={"/robots.txt": Response()})
-    rules = rule_file({"name": "page", "fields": {"file": {"css": "i", "type": "url", "download": True}}})
+    rules = rule_file({"name": "page", "fields": {"file": {"css": "img", "download": True}}})
     job = Crawl(site.url(), "--rules", rules, "--refresh")
     for number in range(4):
-        site.routes["/"] = html(f"<i>/file{number}</i>")
+        site.routes["/"] = html(f"<img src=/file{number}>")
         assert strictly(job) == {"status_403": 1}
     site.routes["/"] = html("No file")
     assert strictly(job) == {}
@@ -103,7 +104,8 @@ def test_a_job_adds_up_its_nodes_and_shards():
     text = run("job", "submit", "--name", "a", *seeds, *LOCAL, *QUICK, "--shards", "3", "--wait", "--strict", code=3)
     contains(text, "incomplete: 12 shortfalls", "queue redrive job/a")
     shown = [json.loads(run("job", command, "a", "--json")) for command in ("show", "wait")]
-    for answer in [*shown, nodes[2].get("/v1/jobs/a"), nodes[0].get("/api/jobs/a")]:
+    dashboard = nodes[0].call("GET", "/api/jobs/a", headers={"X-Requested-With": "test"}).ok()
+    for answer in [*shown, nodes[2].get("/v1/jobs/a"), dashboard]:
         assert (answer["complete"], counts(answer)) == (False, {"status_403": 12})
     wait_for("the metric", lambda: gauge() == 12)
 

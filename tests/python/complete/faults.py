@@ -39,7 +39,7 @@ FAULTS = {
     "size on the wire": lambda page: after(page, " " * MAX_BODY),
     "decoded size": lambda page: replace(page, body=gzip.compress(after(page, " " * MAX_BODY).body.encode()), headers=GZIP),
     "size of the headers": lambda page: replace(page, headers={"X-Junk": "x" * (1 << 20)}),
-    "size of the content": lambda page: after(page, "<p>" + "x" * (9 << 20)),
+    "size of the content": lambda page: after(page, "<p>" + '"' * (9 << 20)),  # JSON doubles it.
     "number of links": lambda page: after(page, "".join(f"<a href=//far.test/{n}></a>" for n in range(110_000))),
     "nesting": lambda page: after(page, "<div>" * 20_000),
     "length of a URL": lambda page: replace(page, body=page.body.replace('">link', f'?{"x" * 5_000}">link')),
@@ -55,6 +55,7 @@ def failing(page, fault, times):
 
 def run(job, *more):
     child = job.start(*more).finish(None)
+    assert child.stdout, child.stderr
     summary = json.loads(child.stdout)
     assert child.process.returncode == (0 if summary["complete"] else 3), child.stderr
     items = {item["url"]: item["data"] for item in job.items()}
@@ -77,7 +78,7 @@ def test_a_run_is_equal_or_names_the_url(seed):
         targets += [] if number else ["/broken", "/closed", "http://far.test/"]
         healthy[f"/{number}"] = html(f"<h1>Page {number}</h1><b>{chance.randrange(999)}</b>{links(*targets)}")
     site = Server(dict(healthy))
-    rules = rule_file({"name": "page", "fields": {"name": {"css": "h1"}, "price": {"css": "b", "type": "integer"}}})
+    rules = rule_file({"name": "page", "fields": {"name": {"css": "h1"}, "price": {"css": "b", "type": "number"}}})
     options = [site.url("/0"), "--rules", rules, "--content", "text", "--max-body", MAX_BODY, "--strict", "--json"]
     expected, named = run(Crawl(*options))
     assert not named and len(expected) == len(parents) + 3

@@ -115,16 +115,17 @@ impl Attempts {
     pub(crate) async fn begin(&self, account: u64) -> Result<(), Withheld> {
         loop {
             self.check(account).await?;
+            // Taken before the update, during which another host could take it too.
+            let has_retry = self.use_retry(account);
             let mut is_granted = false;
             let count = |old: Refusals| {
-                is_granted = !self.is_paused(account, old);
+                is_granted = has_retry || old.pause_ms(self.clock.now_ms()) == 0;
                 let new =
                     Refusals { pending: old.pending.saturating_add(1), ..old.counted(self.clock.now_ms()) };
                 if is_granted { new } else { old }
             };
             self.update(account, count).await?;
             if is_granted {
-                self.use_retry(account);
                 return Ok(());
             }
         }
@@ -152,10 +153,9 @@ impl Attempts {
         self.store.as_ref().is_some_and(|store| store.retries)
     }
 
-    fn use_retry(&self, account: u64) {
-        if self.retries() {
-            self.retried.lock().unwrap_or_else(PoisonError::into_inner).insert(account);
-        }
+    /// Returns whether the account still had its extra attempt.
+    fn use_retry(&self, account: u64) -> bool {
+        self.retries() && self.retried.lock().unwrap_or_else(PoisonError::into_inner).insert(account)
     }
 
     fn is_paused(&self, account: u64, refusals: Refusals) -> bool {
