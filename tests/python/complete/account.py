@@ -81,6 +81,12 @@ def test_a_request_that_no_page_makes_any_more_is_no_shortfall():
     assert strictly(job) == {}
 
 
+def test_an_error_page_in_place_of_a_sitemap_is_a_shortfall():
+    site = Server(default=html("Oops"))
+    site.routes["/robots.txt"] = Response(f"Sitemap: {site.url('/sitemap.xml')}")
+    assert strictly(Crawl(site.url())) == {"sitemap_unreadable": 1}
+
+
 def test_a_budget_is_no_shortfall_but_a_bad_seed_line_is():
     site = Server(default=html(links("/a", "/b")))
     seeds = write_file("seeds.txt", f"{site.url()}\nhttp://[\n")

@@ -158,7 +158,7 @@ impl Reply {
             Withheld::Paused(..) => Self::failed_login(
                 LoginFailure::Refused,
                 format!(
-                    "cannot log in at {place}: {cause}; check the password and the site, and --exclude any section that the account may not see"
+                    "cannot log in at {place}: {cause}; check the password and the site (a new crawl can --exclude what the account may not see)"
                 ),
             ),
             Withheld::Unknown(_) => Self::unsent(FailureKind::Reset, cause.to_string()),

@@ -61,9 +61,9 @@ impl Kind {
         match self {
             Self::Page(code) => describe(code).1,
             Self::Links => "add the missing URLs or the site's sitemap as seeds",
-            Self::Sitemap => "inspect it with `dolomedes fetch`, or add its pages as seeds",
+            Self::Sitemap => "have the site repair it (a new crawl can use seeds and --no-sitemaps)",
             Self::Rendering => "inspect it with `dolomedes fetch --render always`",
-            Self::Extraction => "inspect it with `dolomedes fetch --body`, or --exclude it",
+            Self::Extraction => "inspect it with `dolomedes fetch --body` (a new crawl can --exclude it)",
             Self::Rule | Self::Field => "check the rule on this page with `dolomedes rules try`",
             Self::Download => "see the items' `errors`",
             Self::Seeds => "correct or remove those lines, and run the same command again",
@@ -136,13 +136,15 @@ fn describe(code: ErrorCode) -> (&'static str, &'static str) {
     const WAIT: &str = "wait until the site works again";
     match code {
         ErrorCode::Fetch(FailureKind::RefusedAddress) => {
-            ("its address is private", "pass --allow-net, or --exclude the host")
+            ("its address is private", "pass --allow-net (a new crawl can --exclude the host)")
         }
         ErrorCode::Fetch(kind) => ("the request got no response", cause::remedy(kind).unwrap_or(INSPECT)),
         ErrorCode::Status(401 | 403) => {
-            ("the server refuses access", "give the crawl a valid login, or --exclude the URL")
+            ("the server refuses access", "give the crawl a valid login (a new crawl can --exclude the URL)")
         }
-        ErrorCode::Status(404 | 410) => ("the seed does not exist", "check its spelling"),
+        ErrorCode::Status(404 | 410) => {
+            ("the seed, or the page that it redirects to, does not exist", "check its spelling")
+        }
         ErrorCode::Status(429) => ("the server asks for fewer requests", "raise --delay"),
         ErrorCode::Status(500..) => ("the server has an error", WAIT),
         ErrorCode::Status(_) => ("the server does not answer with a page", INSPECT),
@@ -152,9 +154,10 @@ fn describe(code: ErrorCode) -> (&'static str, &'static str) {
         ErrorCode::Body(Cut::Incomplete) => ("the body ended early", WAIT),
         ErrorCode::Body(_) => ("the body cannot be decoded", "try --header 'Accept-Encoding: identity'"),
         ErrorCode::Challenge => ("the response is a bot challenge", ASK),
-        ErrorCode::Login => {
-            ("the page needs a login", "check the login, or --exclude what the account may not see")
-        }
+        ErrorCode::Login => (
+            "the page needs a login",
+            "check the login (a new crawl can --exclude what the account may not see)",
+        ),
         ErrorCode::Browser => ("the browser failed", "check the browser and its memory, or lower --browsers"),
         ErrorCode::Resource => ("a script or data request of the page failed", WAIT),
         ErrorCode::RedirectWithoutLocation | ErrorCode::RedirectInvalid | ErrorCode::RedirectScheme => {

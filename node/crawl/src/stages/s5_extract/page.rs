@@ -163,6 +163,12 @@ pub(crate) fn parse_response(
             }
         }
     }
+    // With links, it may be the site's index page. One that an index names may be any page.
+    if is_html && task.kind == (TaskKind::Sitemap { nesting: 0 }) && basket.record.links.found == 0 {
+        basket
+            .shortfalls
+            .add(Kind::Sitemap, "robots.txt names it as a sitemap, but it is a page without links");
+    }
     basket.built_requests();
     let links = Links {
         messages: basket.outlinks,
