@@ -81,6 +81,22 @@ def test_a_request_that_no_page_makes_any_more_is_no_shortfall():
     assert strictly(job) == {}
 
 
+def test_a_seed_is_a_shortfall_until_it_has_existed():
+    site = Server()
+    job = Crawl(site.url(), "--refresh")
+    assert [strictly(job) for _ in range(3)] == [{"status_404": 1}] * 3
+    site.routes["/"] = html("Here")
+    assert strictly(job) == {}
+    site.routes.clear()
+    assert [strictly(job) for _ in range(2)] == [{}] * 2
+
+
+def test_the_shortfall_of_a_download_has_no_password():
+    site = Server({"/": html("<img src=http://user:hunter2@far.test/a.png>")})
+    rules = rule_file({"name": "page", "fields": {"file": {"css": "img", "download": True}}})
+    contains(Crawl(site.url(), "--rules", rules).start().finish().stdout, "download_failed", but_not=["hunter2"])
+
+
 def test_an_error_page_in_place_of_a_sitemap_is_a_shortfall():
     site = Server(default=html("Oops"))
     site.routes["/robots.txt"] = Response(f"Sitemap: {site.url('/sitemap.xml')}")

@@ -58,6 +58,9 @@ pub(crate) struct Memory {
     /// The round in which `hidden` was set.
     #[prost(uint64, tag = "5")]
     pub hidden_in: u64,
+    /// It is a seed that has been missing since the first round.
+    #[prost(bool, tag = "6")]
+    pub never_existed: bool,
 }
 
 /// What a visit found at a URL.

@@ -25,6 +25,7 @@ use crate::{
     config::CrawlConfig,
     links::rules::{LinkRules, message},
     model::{
+        error_code::ErrorCode,
         memory::{Body, Change, Found, redirect_key},
         shortfall::Kind,
     },
@@ -122,7 +123,14 @@ impl Comparer {
         let mut change = None;
         let mut gone = Vec::new();
         if let Some(found) = found {
+            // A seed that is missing from the start is more likely mistyped than removed.
+            let is_missing_seed = draft.page.status == Some(404) && plan.work.task.is_seed();
+            let never_existed = is_missing_seed && (plan.round() == 0 || memory.never_existed);
+            if never_existed {
+                draft.shortfalls.add_error(ErrorCode::Status(404));
+            }
             let (result, lost) = memory.update(found, self.change_by, plan.returns());
+            memory.never_existed = never_existed;
             change = Some(result);
             if let Some(schedule) = self.schedule {
                 memory.adapt(result, schedule);

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use dolomedes_items::Held;
 use dolomedes_netproto::fetch::Fetched;
+use dolomedes_options::redact;
 use dolomedes_raft::command::NewMessage;
 use dolomedes_rules::{Download, Planned, Request};
 use dolomedes_sink::record::{SkipReason, StoredFile};
@@ -117,7 +118,9 @@ impl Downloads {
                 LinkVerdict::Known | LinkVerdict::Unusable => "it is not an http or https URL".to_owned(),
             };
             if is_wanted {
-                draft.shortfalls.add(Kind::Download, format!("{link} is not fetched: {cause}"));
+                draft
+                    .shortfalls
+                    .add(Kind::Download, format!("{} is not fetched: {cause}", redact::url_and_query(link)));
             }
             self.fail_file(item, cause);
         }

@@ -75,7 +75,7 @@ impl Recorder {
         let Parts { end, links, compared, exchange, mut extras } = parts;
         let Compared { mut visit, capture, confirmed, .. } = compared;
         let outcome = outcome(plan, end, &draft);
-        if let Some(code) = end.error().filter(|code| is_shortfall(plan, *code)) {
+        if let Some(code) = end.error().filter(|code| !shortfall::is_intended(*code)) {
             draft.shortfalls.add_error(code);
         }
         draft.optional.shortfalls =
@@ -169,12 +169,6 @@ impl Recorder {
             _ => {}
         }
     }
-}
-
-fn is_shortfall(plan: &Plan<'_>, code: ErrorCode) -> bool {
-    // A seed that is missing from the start is more likely mistyped than removed.
-    let is_mistyped = code == ErrorCode::Status(404) && plan.work.task.is_seed() && plan.round() == 0;
-    is_mistyped || !shortfall::is_intended(code)
 }
 
 /// A URL becomes a dead letter, which `--retry-failed` reaches, if another attempt could give more.
