@@ -9,9 +9,8 @@ use dolomedes_raft::{
     cluster::{ClusterNode, META},
     command::{
         Command, Extension, QueueId, Reply,
-        item_keys::ClaimKeys,
-        rounds,
-        shards::{Action, owner, slot_of},
+        reconcile::{Survey, Surveyed},
+        shards::{Action, Query, owner, shard_name, slot_of, split_name},
         shortfalls::{self, SetShortfall, Shortfall},
     },
     group::{Group, SubmitError},
@@ -19,6 +18,8 @@ use dolomedes_raft::{
 };
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_128;
+
+use crate::model::job::JOB;
 
 /// The delays between attempts to reach a cluster's leader.
 const BACKOFF: Backoff = Backoff::from_millis(20, 500);
@@ -108,14 +109,49 @@ impl Frontier {
         Ok(())
     }
 
-    /// Claims item keys. Those of a job with shards are in the job's own queue.
-    pub(crate) async fn claim_keys(&self, claim: ClaimKeys) -> Option<Reply> {
-        let command = |claim| Extension::ClaimKeys(claim).to_command(rounds::SINCE).ok();
+    /// The job's own queue and its id. `queue` is the id of this one.
+    pub(crate) fn head(&self, queue: QueueId) -> (Self, QueueId) {
         let Some((shared, &ShardOf { head: (group, queue), .. })) = self.shard() else {
-            return self.submit(command(claim)?).await.ok();
+            return (self.clone(), queue);
         };
-        let command = command(ClaimKeys { queue, ..claim })?;
-        shared.with_retries(true, || shared.node.submit(group, command.clone())).await.ok()
+        (
+            Self::Cluster(Shared {
+                group,
+                name: shared.head_name().to_owned(),
+                shard: None,
+                ..shared.clone()
+            }),
+            queue,
+        )
+    }
+
+    /// All queues that have pages of the job.
+    pub(crate) fn with_siblings(&self) -> Vec<Self> {
+        let Some((shared, shard)) = self.shard() else { return vec![self.clone()] };
+        let sibling = |&group: &u32| {
+            Self::Cluster(Shared { group, name: shard_name(shared.head_name(), group), ..shared.clone() })
+        };
+        shard.groups.iter().map(sibling).collect()
+    }
+
+    /// A read for reconciliation. `None` if the queue does not exist.
+    pub(crate) async fn survey(&self, survey: Survey) -> anyhow::Result<Option<Surveyed>> {
+        let query = |name: &str| Query { survey: Some(survey), ..Query::of(name) };
+        let report = match self {
+            Self::Embedded(group) => {
+                // A scan consists of many reads, none of which waits.
+                tokio::task::yield_now().await;
+                group.view(|reader, generation| {
+                    State::new(reader, group.number(), generation).shard_report(&query(JOB), group.now())
+                })?
+            }
+            Self::Cluster(shared) => {
+                shared
+                    .with_retries(true, || shared.node.shard_report(shared.group, query(&shared.name)))
+                    .await?
+            }
+        };
+        Ok(report.surveyed)
     }
 
     /// Whether every replica can keep the account of shortfalls.
@@ -222,6 +258,10 @@ impl Frontier {
 }
 
 impl Shared {
+    fn head_name(&self) -> &str {
+        split_name(&self.name).map_or(&self.name, |(head, _)| head)
+    }
+
     pub(crate) async fn with_retries<T, F: Future<Output = Result<T, SubmitError>>>(
         &self,
         idempotent: bool,

@@ -6,7 +6,7 @@ use regex::Regex;
 
 /// From the bottom to the top.
 const LAYERS: &str = "politeness robots model frontier middleware config credentials seeds schedule status observe links \
-    stages s1_plan s2_send s3_judge s4_render s5_extract s6_compare s7_commit crawl compat";
+    stages s1_plan s2_send s3_judge s4_render s5_extract s6_compare s7_commit reconcile crawl compat";
 
 fn height(name: &str) -> Option<usize> {
     LAYERS.split(' ').position(|layer| layer == name)

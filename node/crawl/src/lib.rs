@@ -18,6 +18,7 @@ pub mod middleware;
 mod model;
 pub mod observe;
 pub mod politeness;
+mod reconcile;
 pub mod robots;
 mod schedule;
 pub mod seeds;

@@ -168,8 +168,9 @@ impl Digests {
         self.rules.iter().find(|rule| rule.name == name)
     }
 
-    pub(super) fn rule_names(&self) -> impl Iterator<Item = &str> {
-        self.rules.iter().map(|rule| rule.name.as_str()).chain(self.keyed.iter().map(|it| it.name.as_str()))
+    /// Drops the keys, which only a cluster of version 3 keeps with their page.
+    pub fn forget_keys(&mut self) {
+        self.keyed.iter_mut().for_each(|rule| rule.keys = Vec::new());
     }
 
     /// Whether the page had no items.
@@ -211,7 +212,7 @@ impl Digests {
     }
 
     /// Adds the positions of `last` after a visit that may have missed items. Their rule's items then all count as changed.
-    pub(super) fn keep_missing(&mut self, last: &Self) {
+    pub fn keep_missing(&mut self, last: &Self) {
         last.gone_keys(self).into_iter().for_each(|(rule, version, key)| self.add_key(rule, version, key));
         for old in &last.rules {
             let new = self.rules.iter_mut().find(|rule| rule.name == old.name);

@@ -73,11 +73,9 @@ impl Health {
         })
     }
 
-    /// Notes that a page still has these items, although it was not downloaded.
-    pub fn confirm(&mut self, items: &super::Digests) {
-        for name in items.rule_names() {
-            self.rules.get_mut(name).into_iter().for_each(|rule| rule.has_unchanged_items = true);
-        }
+    /// Notes that a page was not downloaded again, so that any rule may have results that are not counted.
+    pub fn confirm(&mut self) {
+        self.rules.values_mut().for_each(|rule| rule.has_unchanged_items = true);
     }
 
     /// Warnings for the rules that have had no result so far.

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 
 use bytes::Bytes;
-use dolomedes_raft::command::item_keys::MAX_DIGEST_BYTES;
+use dolomedes_raft::command::item_keys::{Label, MAX_DIGEST_BYTES};
 use dolomedes_rules::{Data, FieldError, Item};
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use serde::{Deserialize, Serialize, Serializer};
@@ -21,6 +21,8 @@ const DEFLATED: u8 = 1;
 const PLAIN_BYTES: usize = 4 << 10;
 /// A larger one would not fit in a message even then.
 const MAX_BYTES: usize = 1 << 20;
+/// A `gone` line leaves out a larger key.
+const MAX_KEY_BYTES: usize = 4 << 10;
 
 /// An item with the keys of its line. It is stored in the frontier while it waits for a file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -30,6 +32,12 @@ pub struct Held {
     pub key: Option<u128>,
     /// The name of its rule.
     pub rule: String,
+    /// Its `version`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    /// Tells its files from those of an item with the same key that it replaces within a round.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turn: Option<std::num::NonZeroU32>,
     pub(super) id: String,
     pub(super) url: String,
     pub(super) rules_version: String,
@@ -85,9 +93,12 @@ impl Held {
         }
     }
 
-    /// Whether it stands for an item that its page no longer has.
-    pub fn is_gone(&self) -> bool {
-        self.change.as_deref() == Some("gone")
+    /// What its `gone` line would say. `key` names its key fields.
+    pub fn label(&self, key: &[String]) -> Label {
+        let fields = Fields(self.fields.iter().filter(|(name, _)| key.contains(name)).cloned().collect());
+        let key =
+            serde_json::to_string(&fields).ok().filter(|key| key.len() <= MAX_KEY_BYTES).unwrap_or_default();
+        Label { rule: self.rule.clone(), rules_version: self.rules_version.clone(), key, missed_in: None }
     }
 
     /// What the next round compares the item with.
@@ -122,7 +133,8 @@ impl Held {
 
     /// The URL of the next file that it needs, and an id of that need.
     pub fn next_file(&self) -> Option<(&str, String)> {
-        Some((&self.files.get(self.settled)?.url, format!("{} {}", self.id, self.settled)))
+        let turn = self.turn.map(|turn| format!(" {turn}")).unwrap_or_default();
+        Some((&self.files.get(self.settled)?.url, format!("{} {}{turn}", self.id, self.settled)))
     }
 
     /// Takes the path of the next file, or why there is none.
@@ -163,6 +175,8 @@ impl Held {
             errors: &errors,
             change: self.change.as_deref(),
             changed_fields: self.changed_fields.as_deref(),
+            version: self.version,
+            key: None,
         };
         line.append_to(lines);
     }

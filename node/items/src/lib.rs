@@ -6,6 +6,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod changes;
+mod gone;
 mod health;
 mod held;
 pub mod pdf;
@@ -19,7 +20,8 @@ use dolomedes_document::scan::ContentType;
 use dolomedes_options::document::read_text;
 use dolomedes_rules as rules;
 use dolomedes_rules::{
-    Content, ContentFormat, Extraction, FieldError, Item, Metadata, Page, Planned, Problem, Request, RuleSet,
+    Content, ContentFormat, Extraction, FieldError, Item, ListingPage, Metadata, Page, Planned, Problem,
+    Profile, Request, RuleSet,
 };
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -27,6 +29,7 @@ use url::Url;
 
 use self::changes::Change;
 pub use self::changes::Digests;
+pub use self::gone::{GONE_FILE, Missed};
 pub use self::health::{Health, describe};
 pub use self::held::Held;
 pub use self::pool::submit as on_pool;
@@ -46,12 +49,25 @@ pub struct RuleVersion {
     pub text: String,
     /// Its compiled rules.
     pub rules: RuleSet,
+    /// One for each of them.
+    pub profiles: Vec<Profile>,
 }
 
 impl RuleVersion {
     /// Compiles the text of a rule file.
     pub fn parse(text: String) -> anyhow::Result<Self> {
-        Ok(Self { id: version_id(&text), rules: RuleSet::parse(&text)?, text })
+        let rules = RuleSet::parse(&text)?;
+        Ok(Self { id: version_id(&text), profiles: rules.profiles(), rules, text })
+    }
+
+    /// The profile of the rule with this name.
+    pub fn profile(&self, rule: &str) -> Option<&Profile> {
+        self.profiles.iter().find(|profile| profile.name == rule)
+    }
+
+    /// Whether any rule has a `key`.
+    pub fn has_keys(&self) -> bool {
+        self.profiles.iter().any(|profile| !profile.key.is_empty())
     }
 
     /// Reads and compiles a rule file.
@@ -111,66 +127,14 @@ pub struct Comparison {
     pub last: Digests,
     /// Whether each item says how it has changed.
     pub marks: bool,
-    /// Whether unchanged items are left out, and gone ones added.
+    /// Whether unchanged items are left out.
     pub only_changes: bool,
     /// The URL in the items' ids, if it is not the requested one, which may hold a session id or stand for several requests.
     pub id_url: Option<String>,
     /// Whether the page may lack some of its content, so that no item counts as gone.
     pub is_partial: bool,
-}
-
-impl Comparison {
-    /// The lines for the items of the last visit that `now` lacks.
-    pub fn gone_lines(
-        &self,
-        now: &Digests,
-        url: &str,
-        fetched_at: &str,
-        version: Option<&RuleVersion>,
-    ) -> Vec<u8> {
-        let mut lines = Vec::new();
-        for (rule, old_version, position) in self.last.gone(now).filter(|_| self.only_changes) {
-            let line = Line {
-                id: &item_id(self.id_url.as_deref().unwrap_or(url), position, rule),
-                url,
-                rule,
-                rules_version: known_version(rule, old_version, version),
-                fetched_at,
-                data: &serde_json::Map::new(),
-                errors: &[],
-                change: Some("gone"),
-                changed_fields: None,
-            };
-            line.append_to(&mut lines);
-        }
-        lines
-    }
-
-    /// The items with a key that `now` lacks. Whether one is gone from the crawl depends on the other pages.
-    pub fn gone_keys(
-        &self,
-        now: &Digests,
-        url: &str,
-        fetched_at: &str,
-        version: Option<&RuleVersion>,
-    ) -> Vec<Held> {
-        let gone = |(rule, old_version, key): (&str, &str, u128)| {
-            let mut held = Held::default();
-            (held.key, held.id, held.rule) = (Some(key), format!("{key:032x}"), rule.to_owned());
-            (held.url, held.fetched_at) = (url.to_owned(), fetched_at.to_owned());
-            held.rules_version = known_version(rule, old_version, version).to_owned();
-            held.change = Some("gone".into());
-            held
-        };
-        self.last.gone_keys(now).into_iter().map(gone).collect()
-    }
-}
-
-/// Table sinks look up the columns by version, and this node may never have had the old one.
-fn known_version<'a>(rule: &str, old: &'a str, current: Option<&'a RuleVersion>) -> &'a str {
-    current
-        .filter(|version| version.rules.names().any(|name| name == rule))
-        .map_or(old, |version| &version.id)
+    /// The `version` of the items without a key.
+    pub version: Option<u64>,
 }
 
 /// What was extracted from a document.
@@ -200,6 +164,20 @@ pub struct Output {
     pub problems: Vec<(Problem, String)>,
     /// The first error of a field, with the names of its rule and field.
     pub field_error: Option<String>,
+    /// The items of the last visit that the page lacks.
+    pub missed: Vec<Missed>,
+    /// The ids of the items without a key, if they have a `version`.
+    pub unkeyed: Vec<u128>,
+    /// Whether one of those should have had a key.
+    pub lacks_key: bool,
+    /// See [`rules::Results::listings`].
+    pub listings: Vec<ListingPage>,
+    /// See [`rules::Results::filled`].
+    pub filled: Vec<Vec<u32>>,
+    /// See [`rules::Results::left_out`].
+    pub left_out: Vec<u32>,
+    /// See [`rules::Results::warnings`].
+    pub warnings: Vec<String>,
     /// Everything but the items.
     pub rest: Extraction,
 }
@@ -275,6 +253,10 @@ struct Line<'a, D> {
     change: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     changed_fields: Option<&'a [String]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a serde_json::value::RawValue>,
 }
 
 impl<D: Serialize> Line<'_, D> {
@@ -296,13 +278,17 @@ pub fn id_url(url: &str, request: &rules::RequestRecord) -> Option<String> {
     (!request.id.is_empty()).then(|| format!("{url} {}", request.id))
 }
 
-fn item_id(url: &str, position: u32, rule: &str) -> String {
-    blake3::hash(format!("{url} {position} {rule}").as_bytes()).to_hex()[..32].to_owned()
+fn item_id(url: &str, position: u32, rule: &str) -> u128 {
+    hash(&format!("{url} {position} {rule}"))
+}
+
+fn hash(text: &str) -> u128 {
+    u128::from_be_bytes(blake3::hash(text.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default())
 }
 
 fn key_hash(item: &Item, version: Option<&RuleVersion>) -> Option<u128> {
     let text = serde_json::json!([item.rule, version?.rules.key_of(item)?]).to_string();
-    Some(u128::from_be_bytes(*blake3::hash(text.as_bytes()).as_bytes().first_chunk()?))
+    Some(hash(&text))
 }
 
 /// Extracts on this thread, which must be one of the [pool](on_pool).
@@ -313,14 +299,24 @@ pub fn extract(
     wants_metadata: bool,
     with: &Comparison,
 ) -> Output {
-    let rules::Results { extraction: mut rest, requests, next_page, repeats, mut metadata, mut problems } =
-        rules::extract_response(
-            &input.page(),
-            &input.request,
-            version.map(|version| &version.rules),
-            content,
-            wants_metadata,
-        );
+    let rules::Results {
+        extraction: mut rest,
+        requests,
+        next_page,
+        repeats,
+        mut metadata,
+        mut problems,
+        listings,
+        filled,
+        left_out,
+        warnings,
+    } = rules::extract_response(
+        &input.page(),
+        &input.request,
+        version.map(|version| &version.rules),
+        content,
+        wants_metadata,
+    );
     let as_text = content.filter(|content| content.format != ContentFormat::Html);
     if (as_text.is_some() || wants_metadata) && input.page().is_pdf() {
         let reply = pdf::read(&input.body, as_text);
@@ -376,7 +372,13 @@ pub fn extract(
         held.push(item);
     }
     let mut changes = marked.into_iter().flatten();
+    let mut unkeyed = Vec::new();
+    let mut lacks_key = false;
     for item in items {
+        let id = item_id(id_url, item.index, &item.rule);
+        unkeyed.extend(with.version.map(|_| id));
+        lacks_key |= !item.errors.is_empty()
+            && version.and_then(|it| it.profile(&item.rule)).is_some_and(|it| !it.key.is_empty());
         let change = changes.next();
         let (change, changed_fields) = match &change {
             Some(Change::Unchanged) if with.only_changes => continue,
@@ -385,9 +387,10 @@ pub fn extract(
             Some(Change::New) => (Some("new"), None),
             None => (None, None),
         };
-        let id = item_id(id_url, item.index, &item.rule);
+        let id = format!("{id:032x}");
         if downloads.iter().any(|(rule, _)| *rule == item.rule) {
             let mut item = hold(item, id);
+            item.version = with.version;
             (item.change, item.changed_fields) =
                 (change.map(str::to_owned), changed_fields.map(<[_]>::to_vec));
             held.push(item);
@@ -403,6 +406,8 @@ pub fn extract(
             errors: &item.errors,
             change,
             changed_fields,
+            version: with.version,
+            key: None,
         };
         dropped += usize::from(lines.len() >= MAX_ITEM_BYTES || !line.append_to(&mut lines));
     }
@@ -411,17 +416,14 @@ pub fn extract(
         rest.notes.push(note.clone());
         problems.push((Problem::Rule, note));
     }
-    if with.is_partial
-        && (with.last.gone(&digests).next().is_some() || !with.last.gone_keys(&digests).is_empty())
-    {
+    let mut missed = with.missed(&digests, input.url.as_str());
+    if with.is_partial && !missed.is_empty() {
         rest.notes.push("items of the last visit are missing, but are not marked as gone, because the page may be incomplete".into());
     }
-    if rest.notes.is_empty() {
-        lines.extend(with.gone_lines(&digests, input.url.as_str(), &input.fetched_at, version));
-        held.extend(with.gone_keys(&digests, input.url.as_str(), &input.fetched_at, version));
-    } else {
+    if !rest.notes.is_empty() {
         // A note means that items may be missing although the page has them.
         digests.keep_missing(&with.last);
+        missed.clear();
     }
     Output {
         lines: lines.into(),
@@ -436,6 +438,13 @@ pub fn extract(
         metadata,
         problems,
         field_error,
+        missed,
+        unkeyed,
+        lacks_key,
+        listings,
+        filled,
+        left_out,
+        warnings,
         rest,
     }
 }

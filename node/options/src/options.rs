@@ -309,7 +309,7 @@ options! {
     #[arg(long, value_name = "SIZE", value_parser = units::mebibytes, help_heading = "Files")]
     #[serde(deserialize_with = "units::de::mebibytes")]
     warc_size: Option<u64> [since 1],
-    /// Also deliver records and items to parquet, csv, - (standard output), clickhouse://HOST/DATABASE or s3://BUCKET/PREFIX (repeatable)
+    /// Also deliver records and items to parquet, csv, - (standard output), clickhouse://HOST/DATABASE, postgres://HOST/DATABASE or s3://BUCKET/PREFIX (repeatable)
     #[arg(long, value_name = "SPEC", help_heading = "Files")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     sink: Vec<String> [since 2],
@@ -423,6 +423,10 @@ options! {
     #[arg(long, help_heading = "Recrawl")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     only_changes: bool [since 3],
+    /// Accept the site as it is now: write the `gone` lines that are held back because most items have vanished
+    #[arg(long, help_heading = "Recrawl")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    accept_gone: bool [since 4],
 
     /// Divide the job's hosts among this many Raft groups, so that more nodes add capacity; a job of one host gains nothing [default: 1]
     #[arg(long, value_name = "N", help_heading = "Cluster")]

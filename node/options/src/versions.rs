@@ -23,15 +23,25 @@ pub fn of(option: &str) -> Option<u32> {
 pub fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, String)> {
     match (option.as_str(), value.as_str()) {
         ("http", Some(value @ ("3" | "tcp"))) => Some((2, format!("http {value}"))),
-        ("rules-text", Some(text)) if RuleSet::parse(text).is_ok_and(|rules| rules.cluster_version() > 2) => {
-            Some((3, "rules with keys, selectors or types of this release".to_owned()))
-        }
+        ("rules-text", Some(text)) => match RuleSet::parse(text).map(|rules| rules.cluster_version()) {
+            Ok(version @ 3..) => {
+                Some((version, "rules with keys, selectors or types of this release".to_owned()))
+            }
+            _ => Some((of(&option)?, option)),
+        },
         ("middleware", _) if value.as_array().is_some_and(|steps| steps.iter().any(has_login)) => {
             Some((3, "middleware with a login".to_owned()))
+        }
+        ("sink", _) if value.as_array().is_some_and(|sinks| sinks.iter().any(is_postgres)) => {
+            Some((4, "sink postgres://".to_owned()))
         }
         ("every", Some(_)) => Some((3, "every with a range".to_owned())),
         _ => Some((of(&option)?, option)),
     }
+}
+
+fn is_postgres(sink: &serde_json::Value) -> bool {
+    sink.as_str().is_some_and(|sink| sink.trim().starts_with("postgres"))
 }
 
 /// A step is a map, or the YAML text of one.

@@ -5,13 +5,17 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Content, Data, Extraction, Follow, Item, Metadata, Problem, RuleCounts, RuleSet, content,
+    Content, Data, Ending, Extraction, Follow, Item, ListingPage, Metadata, Problem, RuleCounts, RuleSet,
+    content,
     document::{Document, Format, Node, Page, Storage},
     fields::{Members, Outcome},
     follow::Requests,
     output::{Results, string_size},
-    request::{Planned, Request, paginate::Next},
-    rule::{Rule, Source},
+    request::{
+        Planned, Request,
+        paginate::{Next, Paging},
+    },
+    rule::{Link, Rule, Source},
     select::Flow,
     template::Variables,
 };
@@ -59,23 +63,24 @@ struct Found {
     items: Vec<Item>,
     requests: Requests,
     counts: RuleCounts,
-    /// Whether there was an item, even one that is left out.
-    has_match: bool,
     /// With `paginate`, one for each item and link.
     hashes: Vec<u64>,
+    /// Its items, including those that are left out.
+    entries: u32,
+    filled: Vec<u32>,
 }
 
 impl<'a> Evaluator<'a> {
     fn run(&self, set: &RuleSet) -> Results {
         let document = self.document;
         let applies = |rule: &&Rule| rule.applies(&document.page, document.format, self.request);
-        let rules: Vec<_> = set.rules.iter().filter(applies).collect();
+        let mut rules: Vec<_> = set.rules.iter().filter(applies).collect();
         // An empty page ends a listing, but an error page in another format must not do so in silence.
         let listing = self.request.paging.as_ref().filter(|_| !document.page.body.trim_ascii().is_empty());
         let meant = self.request.rules.iter().map(String::as_str).chain(listing.map(|paging| paging.rule()));
         for name in meant.filter(|name| !rules.iter().any(|rule| rule.name == *name)) {
             document.note_as(
-                Problem::Rule,
+                if listing.is_some() { Problem::Unexpected } else { Problem::Rule },
                 &format!(
                     "the page was requested for rule `{name}`, which {}",
                     if set.names().any(|known| known == name) {
@@ -93,9 +98,17 @@ impl<'a> Evaluator<'a> {
                 .then(|| document.root(&set.projection).inspect_err(|error| document.note(error)).ok())
                 .flatten()
         };
-        let url = Data::Value(document.page.url.as_str().into());
-        let carried = Data::Value(self.request.carried().into());
-        let own = [("url".into(), url.clone()), ("page_url".into(), url), ("carried".into(), carried)];
+        rules.retain(|rule| {
+            let is_expected = self.is_expected(rule, root.as_ref());
+            if !is_expected {
+                document.note_as(
+                    Problem::Unexpected,
+                    &format!("rule `{}`: the page has no match of `expect.page`", rule.name),
+                );
+            }
+            is_expected
+        });
+        let own = self.request.page_variables(document.page.url);
         let variables = Variables { own: &own, outer: None };
         let mut found: Vec<Found> = rules.iter().map(|_| Found::default()).collect();
         if let Some(root) = &root {
@@ -109,27 +122,30 @@ impl<'a> Evaluator<'a> {
             }
             for (rule, found) in rules.iter().zip(&mut found).filter(|(rule, _)| !rule.fields.is_empty()) {
                 self.items(rule, root, &variables, found);
+                self.report(rule, self.follow_outside_items(rule, root, variables, &mut found.requests));
             }
         }
         let (mut results, mut requests) = (Results::default(), Requests::default());
         for (rule, mut found) in rules.into_iter().zip(found) {
-            let hashes = std::mem::take(&mut found.hashes);
-            match rule.paginate.as_ref().map(|it| it.next(&rule.name, hashes, &self.context(variables))) {
-                Some(Ok(Next::Page(next))) => {
-                    found.requests.next_page = Some((*next).clone());
-                    found.requests.add(*next);
+            if rule.is_listing() {
+                let page = self.continue_listing(rule, root.as_ref(), variables, &mut found);
+                if matches!(page.ending, Some(Ending::Repeats | Ending::RepeatsFirst)) {
+                    results.repeats = Some(rule.name.clone());
                 }
-                Some(Ok(Next::Repeats)) => {
-                    (found, results.repeats) = (Found::default(), Some(rule.name.clone()))
-                }
-                Some(Err(error)) => self.report::<()>(rule, Err(error)),
-                Some(Ok(Next::End)) | None => {}
+                results.listings.push(page);
             }
-            let empty = u64::from(!rule.fields.is_empty() && !found.has_match);
+            if found.requests.drops_carried
+                && rule.follow.iter().all(|link| !link.plan.rules.contains(&rule.name))
+            {
+                results.warnings.push(format!("rule `{}`: entries with different carried values lead to one page, which gets only the first; to keep them all, let this rule write its own items", rule.name));
+            }
+            let empty = u64::from(!rule.fields.is_empty() && found.entries == 0);
             results
                 .extraction
                 .counts
                 .push((rule.name.clone(), RuleCounts { pages: 1, empty, ..found.counts }));
+            results.left_out.push(found.entries.saturating_sub(found.items.len() as u32));
+            results.filled.push(found.filled);
             results.extraction.items.append(&mut found.items);
             results.next_page = results.next_page.or(found.requests.next_page);
             found.requests.list.into_iter().for_each(|planned| _ = requests.add(planned));
@@ -141,6 +157,64 @@ impl<'a> Evaluator<'a> {
             plain.into_iter().map(|it| Follow { url: it.url, priority: it.priority }).collect();
         results.requests = built;
         results
+    }
+
+    /// Adds the request for the listing's next page to `found`, or drops what a page only repeats.
+    fn continue_listing(
+        &self,
+        rule: &Rule,
+        root: Option<&Node<'a>>,
+        variables: Variables<'_>,
+        found: &mut Found,
+    ) -> ListingPage {
+        let has_pages = rule.paginate.is_some() || rule.follow.iter().any(Link::is_cursor);
+        let unfiltered =
+            root.filter(|_| has_pages).map(|root| self.unfiltered(rule, root)).unwrap_or_default();
+        let links = found.requests.list.len().saturating_sub(found.requests.next_page.is_some().into());
+        let selected = if rule.each.is_empty() { links } else { found.entries as usize };
+        let entries = selected.max(unfiltered.len()) as u64;
+        let mut page = self.listing_page(rule, root, entries);
+        if !has_pages {
+            return page;
+        }
+        let before = Paging::of(self.request, &rule.name);
+        let total = root.and_then(|root| self.total(rule, root));
+        if total.is_none() && entries > 0 && !rule.expect.total.is_empty() && self.request.paging.is_none() {
+            self.report::<()>(rule, Err("`expect.total` finds no number on the first page".into()));
+        }
+        let mut state = before.clone();
+        // An error page may well say "0 results".
+        state.add(entries, total.filter(|total| entries > 0 || *total > 0));
+        let mut deficit = state.deficit();
+        if let Some(paginate) = &rule.paginate {
+            let hashes = if found.hashes.is_empty() { unfiltered } else { std::mem::take(&mut found.hashes) };
+            match paginate.next(state, hashes, &self.context(variables)) {
+                Ok(Next::Page(next)) => {
+                    found.requests.next_page = Some((*next).clone());
+                    found.requests.add(*next);
+                }
+                Ok(Next::End(ending)) => page.ending = Some(ending),
+                Err(error) => self.report::<()>(rule, Err(error)),
+            }
+        } else if !rule.expect.total.is_empty()
+            && let Some(next) = &mut found.requests.next_page
+        {
+            next.request.paging = Some(state);
+            let next = next.clone();
+            found.requests.list.iter_mut().filter(|it| it.is_same(&next)).for_each(|it| it.clone_from(&next));
+        }
+        if matches!(page.ending, Some(Ending::Repeats | Ending::RepeatsFirst)) {
+            *found = Found::default();
+            page.layout = None;
+            deficit = before.deficit();
+        }
+        if found.requests.next_page.is_none()
+            && page.ending != Some(Ending::Max)
+            && let Some(deficit) = deficit
+        {
+            self.document.note_as(Problem::Unexpected, &format!("rule `{}`: {deficit}", rule.name));
+        }
+        page
     }
 
     fn report<T>(&self, rule: &Rule, result: Result<T, String>) {
@@ -200,7 +274,7 @@ impl<'a> Evaluator<'a> {
                 {
                     return Ok(());
                 }
-                found.has_match = true;
+                found.entries += 1;
                 if rule.paginate.is_some() {
                     found.hashes.push(selected_hash(rule, &members));
                 }
@@ -228,6 +302,12 @@ impl<'a> Evaluator<'a> {
         is_wanted: bool,
         found: &mut Found,
     ) -> Result<(), String> {
+        if is_wanted {
+            found.filled.resize(members.len(), 0);
+            for (count, (_, value)) in found.filled.iter_mut().zip(&members) {
+                *count += u32::from(value.is_filled());
+            }
+        }
         let data = Data::Object(members);
         if let Some(name) = rule.key.iter().find(|name| is_wanted && data.key_part(name).is_none()) {
             outcome.fail(name, "the key field is missing, so this item is not deduplicated".into());

@@ -13,7 +13,7 @@ use super::evaluate::Evaluator;
 use super::request::Planned;
 use super::request::form::Form;
 use super::request::plan::{Context, crawlable};
-use super::rule::{Link, Source, Target};
+use super::rule::{Link, Rule, Source, Target};
 use super::select::Flow;
 use super::template::Variables;
 use super::values::Reader;
@@ -24,6 +24,8 @@ pub(super) struct Requests {
     pub list: Vec<Planned>,
     /// The first of them that continues a listing.
     pub next_page: Option<Planned>,
+    /// Whether one was made again with other carried values, which are dropped.
+    pub drops_carried: bool,
     positions: HashMap<(Url, String), usize>,
 }
 
@@ -34,6 +36,7 @@ impl Requests {
         let at = *self.positions.entry((planned.url.clone(), planned.request.identity())).or_insert(next);
         match self.list.get_mut(at) {
             Some(known) => {
+                self.drops_carried |= known.request.carried != planned.request.carried;
                 known.priority = known.priority.max(planned.priority);
                 known.request.paging = known.request.paging.take().or(planned.request.paging);
             }
@@ -133,6 +136,27 @@ impl<'a> Evaluator<'a> {
         }
     }
 
+    /// Follows the next links that a field's name has tied to the items, if no item has them and they only pass on carried values.
+    pub(super) fn follow_outside_items(
+        &self,
+        rule: &Rule,
+        root: &Node<'a>,
+        variables: Variables<'_>,
+        requests: &mut Requests,
+    ) -> Result<(), String> {
+        for link in &rule.follow {
+            let is_next = link.starts_at_item && link.when.is_none() && link.plan.rules.contains(&rule.name);
+            if is_next
+                && matches!(link.target, Target::Links(_))
+                && requests.list.iter().all(|planned| planned.request.rules != link.plan.rules)
+                && link.plan.carry.iter().all(|name| self.request.carried().contains_key(name))
+            {
+                self.follow(link, [root, root], variables, requests)?;
+            }
+        }
+        Ok(())
+    }
+
     /// The first selected form in the item, or else on the page outside the item's siblings.
     fn form(&self, sources: &[Source], root: &Node<'a>, item: &Node<'a>) -> Result<Option<Form>, String> {
         let document = self.document;
@@ -163,7 +187,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Visits the texts and numbers of the first source that has one which `take` accepts.
-    fn selected(
+    pub(super) fn selected(
         &self,
         sources: &[Source],
         node: &Node<'a>,

@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 use url::Url;
 
-use super::{Metadata, Planned};
+use super::{ListingPage, Metadata, Planned};
 
 /// An [`Extraction`] with what that released type cannot hold.
 #[derive(Debug, Default)]
@@ -23,6 +23,14 @@ pub struct Results {
     pub metadata: Option<Metadata>,
     /// The notes of `extraction`, each with its kind.
     pub problems: Vec<(Problem, String)>,
+    /// One for each rule that has read entries or links.
+    pub listings: Vec<ListingPage>,
+    /// For each rule in the `counts` of `extraction`, how many of its items have a value in each field.
+    pub filled: Vec<Vec<u32>>,
+    /// For each of those rules, its matches that `when` has left out.
+    pub left_out: Vec<u32>,
+    /// For the user. They do not make the results incomplete.
+    pub warnings: Vec<String>,
 }
 
 /// What a note is about.
@@ -32,6 +40,8 @@ pub enum Problem {
     Rule,
     /// The page is unreadable, or exceeds a limit.
     Document,
+    /// The page is not what its rule or listing expects. Another attempt may get the right one.
+    Unexpected,
     /// Optional markup is invalid, as it is for every reader.
     Markup,
 }
@@ -76,6 +86,15 @@ pub enum Data {
 }
 
 impl Data {
+    /// Whether it is more than null, empty text or an empty list.
+    pub(super) fn is_filled(&self) -> bool {
+        match self {
+            Self::Value(value) => !value.is_null() && value != "",
+            Self::List(values) => !values.is_empty(),
+            Self::Object(fields) => fields.iter().any(|(_, value)| value.is_filled()),
+        }
+    }
+
     /// The text of a field in an item's key, unless it is missing. `7` and `"7"` are the same.
     pub(super) fn key_part(&self, name: &str) -> Option<String> {
         let Self::Object(fields) = self else { return None };

@@ -7,6 +7,7 @@ use url::Url;
 
 use super::convert::Conversion;
 use super::document::{Format, Page};
+use super::expect::Expect;
 use super::json::Projection;
 use super::pattern::Regex;
 use super::render::Rendering;
@@ -26,8 +27,8 @@ pub struct RuleSet {
     pub(super) sitemaps: Option<bool>,
     /// Likely mistakes, each with its position.
     pub(super) warnings: Vec<String>,
-    /// Whether it uses syntax that only cluster version 3 knows.
-    pub(super) is_extended: bool,
+    /// The first that knows all of its syntax.
+    pub(super) cluster_version: u32,
     /// The parts of a JSON page that any rule can read.
     pub(super) projection: Projection,
 }
@@ -68,7 +69,7 @@ impl RuleSet {
     /// The cluster version that it needs.
     #[doc(hidden)]
     pub fn cluster_version(&self) -> u32 {
-        if self.is_extended { 3 } else { 2 }
+        self.cluster_version
     }
 
     /// Whether the crawl follows only the links that the rules select.
@@ -98,6 +99,13 @@ impl RuleSet {
     #[doc(hidden)]
     pub fn wants(&self, url: &Url) -> bool {
         self.rules.iter().any(|rule| !rule.is_named && rule.filter.accepts_url(url))
+    }
+
+    /// The rules that may run on the response to a request, each with whether it makes requests itself.
+    #[doc(hidden)]
+    pub fn meant_for(&self, url: &Url, request: &Request) -> Vec<(&str, bool)> {
+        let meant = self.rules.iter().filter(|rule| rule.is_meant(request) && rule.filter.accepts_url(url));
+        meant.map(|rule| (rule.name.as_str(), !rule.follow.is_empty() || rule.paginate.is_some())).collect()
     }
 
     /// Whether the sitemaps in robots.txt are read. Under `follow-only`, rules with links of their own must ask for them.
@@ -155,6 +163,9 @@ pub(super) struct Rule {
     pub follow: Vec<Link>,
     pub paginate: Option<Paginate>,
     pub rendering: Rendering,
+    pub expect: Expect,
+    /// Selects a listing's entries, including those that a condition in its own selector leaves out.
+    pub unfiltered: Option<Box<dyn Selector>>,
 }
 
 /// A rule's `match`. An empty list accepts every page.
@@ -214,6 +225,10 @@ pub(super) enum Target {
 }
 
 impl Link {
+    pub(super) fn is_cursor(&self) -> bool {
+        matches!(self.target, Target::Cursor(..))
+    }
+
     pub(super) fn sources(&self) -> &[Source] {
         match &self.target {
             Target::Links(sources) | Target::Cursor(sources, _) | Target::Submit(sources) => sources,
@@ -223,10 +238,16 @@ impl Link {
 }
 
 impl Rule {
+    fn is_meant(&self, request: &Request) -> bool {
+        if request.rules.is_empty() { !self.is_named } else { request.rules.contains(&self.name) }
+    }
+
+    pub(super) fn is_listing(&self) -> bool {
+        !self.each.is_empty() || !self.follow.is_empty() || self.paginate.is_some()
+    }
+
     pub(super) fn applies(&self, page: &Page<'_>, format: Format, request: &Request) -> bool {
-        let is_meant =
-            if request.rules.is_empty() { !self.is_named } else { request.rules.contains(&self.name) };
-        is_meant && (self.reads(format) || self.reads_nothing()) && self.filter.accepts(page)
+        self.is_meant(request) && (self.reads(format) || self.reads_nothing()) && self.filter.accepts(page)
     }
 
     fn reads(&self, format: Format) -> bool {
@@ -258,6 +279,8 @@ impl Rule {
         for link in &self.follow {
             project(link.sources(), &[], root);
         }
+        project(&self.expect.page, &[], root);
+        project(&self.expect.total, &[], root);
     }
 }
 

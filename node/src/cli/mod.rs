@@ -11,6 +11,7 @@ mod crawl;
 mod extract;
 mod fetch;
 mod generate;
+mod items;
 mod job;
 mod lock;
 mod node;
@@ -74,6 +75,8 @@ enum Command {
     Fetch(Box<fetch::FetchArgs>),
     /// Explain why a crawl has fetched a URL, or has not
     Why(why::WhyArgs),
+    /// Write the current items of a crawl as JSON Lines, CSV or Parquet
+    Items(items::ItemsArgs),
     /// Write an HTML report on a crawl's output: broken links, redirects, slow pages, duplicates and skipped links
     Report(report::ReportArgs),
     /// Check and try extraction rules, and publish them to a job
@@ -153,6 +156,7 @@ pub fn main() -> ExitCode {
         Command::Crawl(options) => crawl::run(*options),
         Command::Fetch(args) => fetch::run(*args),
         Command::Why(args) => why::run(args),
+        Command::Items(args) => items::run(&args),
         Command::Report(args) => report::run(&args),
         Command::Rules(args) => rules::run(args),
         Command::Extract(args) => extract::run(&args),

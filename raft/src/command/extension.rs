@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::{Command, Refusal, filtered_put, item_keys, placement, rounds, shards, shortfalls};
+use super::{Command, Refusal, filtered_put, item_keys, placement, reconcile, rounds, shards, shortfalls};
 
 /// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
 /// [`Reply`](super::Reply).
@@ -33,6 +33,8 @@ pub enum Extension {
     Shards(shards::ShardCommand),
     #[doc(hidden)]
     SetShortfall(shortfalls::SetShortfall),
+    #[doc(hidden)]
+    Reconcile(reconcile::Reconcile),
     /// Writes the checkpoint with this name.
     #[cfg(test)]
     Example(String),
@@ -64,6 +66,7 @@ impl Extension {
             Self::SetPlacement(_) => placement::SINCE,
             Self::Shards(_) => shards::SINCE,
             Self::SetShortfall(_) => shortfalls::SINCE,
+            Self::Reconcile(_) => reconcile::SINCE,
             Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) | Self::ClaimKeys(_) => {
                 rounds::SINCE
             }
@@ -108,6 +111,7 @@ impl Extension {
             Self::SetPlacement(set) => (7, set.encode_to_vec()),
             Self::Shards(command) => (8, command.encode_to_vec()),
             Self::SetShortfall(set) => (9, set.encode_to_vec()),
+            Self::Reconcile(command) => (10, command.encode_to_vec()),
         };
         EncodedExtension { number, body: body.into() }
     }
@@ -165,6 +169,7 @@ impl EncodedExtension {
             7 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetPlacement),
             8 => prost::Message::decode(self.body.clone()).ok().map(Extension::Shards),
             9 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetShortfall),
+            10 => prost::Message::decode(self.body.clone()).ok().map(Extension::Reconcile),
             _ => None,
         };
         // prost skips unknown fields, which would let replicas of different releases apply different commands.

@@ -9,10 +9,14 @@ mod extension;
 #[doc(hidden)]
 pub mod filtered_put;
 #[doc(hidden)]
+pub mod inventory;
+#[doc(hidden)]
 pub mod item_keys;
 #[doc(hidden)]
 pub mod placement;
 mod queue;
+#[doc(hidden)]
+pub mod reconcile;
 #[doc(hidden)]
 pub mod rounds;
 #[doc(hidden)]

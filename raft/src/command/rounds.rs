@@ -6,7 +6,12 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{Command, EncodedExtension, Entry, Extension, shortfalls::Shortfall};
+use super::{
+    Command, EncodedExtension, Entry, Extension,
+    inventory::{Inventory, Reach},
+    reconcile::Backlog,
+    shortfalls::Shortfall,
+};
 use crate::codec::{decode_entry, encode_entry};
 
 /// The cluster version that introduced rounds.
@@ -82,6 +87,18 @@ pub struct Recurring {
     /// the puts of that visit, and the copy is deleted when it ends.
     #[prost(bool, tag = "14")]
     pub links_only: bool,
+    /// In a grant: its log time. This and the next three fields are set only in a queue that is reconciled.
+    #[prost(uint64, tag = "15")]
+    pub now: u64,
+    /// In a grant: the log time at which the last visit ended.
+    #[prost(uint64, tag = "16")]
+    pub ended_at: u64,
+    /// In a grant: what reconciliation has found.
+    #[prost(enumeration = "Reach", tag = "17")]
+    pub reach: i32,
+    /// In a grant: reconciliation has asked for this visit, because the page has items that the output lacks.
+    #[prost(bool, tag = "18")]
+    pub is_repeat: bool,
 }
 
 impl Recurring {
@@ -215,6 +232,9 @@ pub struct Visit {
     /// They replace those of the last visit. Only from cluster version [`super::shortfalls::SINCE`].
     #[prost(message, repeated, tag = "12")]
     pub shortfalls: Vec<Shortfall>,
+    /// Only from cluster version [`super::reconcile::SINCE`].
+    #[prost(message, optional, tag = "13")]
+    pub inventory: Option<Inventory>,
 }
 
 /// A [`Command::Complete`] whose accepted results also store their visits. → [`Reply::Completed`](super::Reply::Completed)
@@ -280,6 +300,9 @@ pub struct Rounds {
     /// Ended messages without a fingerprint are deleted instead of coming due.
     #[prost(bool, tag = "12")]
     pub(crate) drops_untracked: bool,
+    /// Present once the queue is reconciled at all.
+    #[prost(message, optional, tag = "13")]
+    pub(crate) backlog: Option<Backlog>,
 }
 
 impl Rounds {

@@ -410,6 +410,9 @@ pub struct Query {
     /// Whether to read the queue's shortfalls.
     #[prost(bool, tag = "4")]
     pub with_account: bool,
+    /// A read for reconciliation, in place of all others.
+    #[prost(message, optional, tag = "5")]
+    pub survey: Option<super::reconcile::Survey>,
 }
 
 impl Query {
@@ -437,6 +440,9 @@ pub struct Report {
     /// See [`Query::with_account`]. Any kind of queue has one. That of a head does not include its shards'.
     #[prost(message, optional, tag = "5")]
     pub account: Option<super::shortfalls::Account>,
+    /// See [`Query::survey`].
+    #[prost(message, optional, tag = "6")]
+    pub surveyed: Option<super::reconcile::Surveyed>,
 }
 
 /// See [`Report`].

@@ -119,6 +119,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Extension::Adopt(ref adopt) => self.adopt(adopt),
             Extension::ClaimKeys(ref claim) => self.claim_keys(claim),
             Extension::SetShortfall(ref set) => self.set_shortfall(set),
+            Extension::Reconcile(ref command) => self.reconcile(command),
             Extension::FilteredPut(ref put) => self.put_filtered(put),
             Extension::SetPlacement(ref set) => self.set_placement(set),
             Extension::Shards(ref command) => self.run_for_shards(command),
@@ -277,7 +278,8 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
     pub(super) fn update_state(&mut self, id: QueueId) -> Result<()> {
         let queue = self.existing(id)?;
         let recurs = queue.rounds.as_ref().is_some_and(|it| it.schedule.is_some() || it.pass.is_some());
-        let is_pending = queue.review.is_some() || recurs;
+        let is_pending =
+            queue.review.is_some() || recurs || queue.backlog().is_some_and(|it| it.since.is_some());
         let sharded = queue.follow_phase(is_pending);
         if matches!(queue.state, QueueState::Paused | QueueState::Cancelled) {
             return Ok(());

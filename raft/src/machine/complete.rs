@@ -149,10 +149,11 @@ impl ApplyContext<'_, '_> {
         } else {
             for result in &completion.results {
                 let earlier = tracker.earlier(result.sequence);
+                let is_batch = earlier.is_none() && self.accept_batch(id, &completion.lease)?;
                 if earlier.is_none() {
-                    tracker.record(result.sequence, false);
+                    tracker.record(result.sequence, is_batch);
                 }
-                accepted.push(earlier.unwrap_or(false));
+                accepted.push(earlier.unwrap_or(is_batch));
                 dead.push(false);
             }
         }

@@ -25,6 +25,7 @@ mod put;
 mod queue;
 mod rank;
 pub mod read;
+mod reconcile;
 mod records;
 mod recurring;
 mod redrive;

@@ -54,7 +54,7 @@ impl KeyContext<'_, '_> {
     /// The payload to grant.
     pub(super) fn with_memory(&self, payload: Bytes) -> Result<Bytes> {
         let Some(rounds) = &self.queue.rounds else { return Ok(payload) };
-        if rounds.round == 0 && !Recurring::is_one(&payload) {
+        if rounds.round == 0 && rounds.backlog.is_none() && !Recurring::is_one(&payload) {
             return Ok(payload);
         }
         let row = |of: Option<Fingerprint>| {
@@ -62,7 +62,11 @@ impl KeyContext<'_, '_> {
         };
         let mut granted =
             Recurring { round: rounds.round, refreshes: rounds.refreshes, ..Recurring::wrap(&payload) };
+        granted.now = rounds.backlog.map_or(0, |_| self.now);
         if let Some(own) = row(granted.fingerprint)? {
+            granted.ended_at = rounds.backlog.map_or(0, |_| own.ended_at);
+            granted.reach = own.reach;
+            granted.is_repeat = own.is_repeat;
             granted.round = if own.dependent { own.round } else { rounds.round };
             granted.scheduled &= own.better.is_none();
             granted.payload = own.better.unwrap_or(granted.payload);
@@ -203,6 +207,10 @@ impl ApplyContext<'_, '_> {
         }
         let shortfalls = visit.map_or(&[][..], |visit| &visit.shortfalls);
         self.replace_shortfalls(id, fingerprint, &mut row, shortfalls)?;
+        let is_repeat = std::mem::take(&mut row.is_repeat);
+        if let Some(inventory) = visit.and_then(|visit| visit.inventory.clone()) {
+            self.store_inventory(id, fingerprint, inventory, recurring.lost, is_repeat)?;
+        }
         let led_to = row.target();
         if let Some(visit) = visit.filter(|visit| visit.answered) {
             (row.leads_to, row.has_content) =
@@ -310,6 +318,9 @@ impl ApplyContext<'_, '_> {
         take(&mut self.existing(id)?.counters.accepted, 1, "accepted messages")?;
         self.clear_shortfalls(id, fingerprint, row)?;
         self.store.rows.delete(Family::State, self.tables.tracked(id, fingerprint));
+        if self.existing(id)?.backlog().is_some() {
+            self.store.rows.delete(Family::State, self.tables.inventory(id, fingerprint));
+        }
         self.store.rows.delete(Family::Seen, self.tables.seen(id, fingerprint));
         Ok(true)
     }

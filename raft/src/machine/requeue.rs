@@ -33,6 +33,7 @@ impl ApplyContext<'_, '_> {
         if self.queue(id)?.is_none() {
             return Ok(Reply::Refused(Refusal::NoQueue(id)));
         }
+        self.note_lost_worker(id, worker)?;
         let limit = u64::from(limit.min(limits::REQUEUE_MESSAGES));
         let (mut moved, mut visits, mut bytes) = (0, 0, 0);
         let mut cursor = Some(from);

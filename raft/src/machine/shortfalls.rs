@@ -2,12 +2,12 @@
 //!
 //! Its rows belong to a *period*: a round, or [`LASTING`]. A new round therefore ends the shortfalls of the last without a write.
 
-use dolomedes_storage::{Error, Result, engine::Family};
-use prost::Message;
+use dolomedes_storage::{Result, engine::Family};
+use prost::Message as _;
 
 use super::{
     apply::ApplyContext,
-    records::{Tracked, VERSION, open},
+    records::{Tracked, from_row, to_row},
     tables::Table,
 };
 use crate::command::{
@@ -17,16 +17,6 @@ use crate::command::{
 
 /// The period of the shortfalls that stand until their message's next visit.
 pub(super) const LASTING: u64 = u64::MAX;
-const WHAT: &str = "shortfall";
-
-fn to_row(value: &impl Message) -> Vec<u8> {
-    [vec![VERSION], value.encode_to_vec()].concat()
-}
-
-pub(super) fn from_row<T: Message + Default>(row: &[u8]) -> Result<T> {
-    open(WHAT, row)?;
-    T::decode(row.get(1..).unwrap_or_default()).map_err(|error| Error::corrupt(WHAT, error.to_string()))
-}
 
 impl ApplyContext<'_, '_> {
     pub(super) fn set_shortfall(&mut self, set: &SetShortfall) -> Result<Reply> {

@@ -105,12 +105,16 @@ pub(super) enum Table {
     Shortfall = 42,
     /// queue, period, kind → how many of those rows there are.
     ShortfallCount = 43,
+    /// queue, fingerprint → the inventories of a page.
+    Inventory = 44,
+    /// queue → the result of the last reconciliation, and the lease of the next.
+    Reconciliation = 45,
 }
 
 impl Table {
     /// The tables whose rows belong to one queue, all that [`Command::DropQueue`](crate::command::Command::DropQueue)
     /// removes.
-    pub(super) const OF_QUEUE: [Table; 19] = [
+    pub(super) const OF_QUEUE: [Table; 21] = [
         Table::Queue,
         Table::Spec,
         Table::Key,
@@ -130,6 +134,8 @@ impl Table {
         Table::Outbox,
         Table::Shortfall,
         Table::ShortfallCount,
+        Table::Inventory,
+        Table::Reconciliation,
     ];
 }
 
@@ -242,6 +248,10 @@ impl Tables {
 
     pub(super) fn tracked(&self, queue: QueueId, fingerprint: u128) -> Vec<u8> {
         self.start(Table::Tracked).u64(queue).u128(fingerprint).build()
+    }
+
+    pub(super) fn inventory(&self, queue: QueueId, fingerprint: u128) -> Vec<u8> {
+        self.start(Table::Inventory).u64(queue).u128(fingerprint).build()
     }
 
     pub(super) fn item_key(&self, queue: QueueId, key: u128) -> Vec<u8> {

@@ -130,6 +130,7 @@ fn visit(sequence: u64, hints: &str) -> Visit {
         rank: hint(hints, "rank").map_or(0, number),
         last: hint(hints, "last").is_some(),
         has_links: hint(hints, "links").is_some(),
+        inventory: None,
         shortfalls: Vec::new(),
     }
 }

@@ -86,6 +86,7 @@ pub fn job(
          --politeness-by"
     );
     if options.rules.is_none() && options.rules_text.is_none() {
+        ensure!(!options.accept_gone, "--accept-gone applies to items; add --rules");
         ensure!(!options.only_changes, "--only-changes selects items; add --rules");
         ensure!(options.change_by != Some(ChangeBy::Items), "--change-by items compares items; add --rules");
     }

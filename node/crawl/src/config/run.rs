@@ -53,6 +53,8 @@ pub struct RunConfig {
     pub change_by: Option<ChangeBy>,
     /// Whether unchanged items are left out, and gone ones added.
     pub only_changes: bool,
+    /// Whether items may vanish in bulk.
+    pub accept_gone: bool,
     /// What shares the delay and the per-host limit.
     pub politeness_by: PolitenessBy,
     /// The circuit breaker for 403 and 429.
@@ -103,6 +105,7 @@ impl RunConfig {
             every_max_ms: options.every.filter(|it| it.max_ms > it.min_ms).map(|every| every.max_ms),
             change_by: options.change_by,
             only_changes: options.only_changes,
+            accept_gone: options.accept_gone,
             traps: options.traps != Some(Switch::Off),
             politeness_by: options.politeness_by.unwrap_or_default(),
             breaker: RejectionRules {

@@ -18,15 +18,16 @@ use dolomedes_raft::{
     machine::read::QueueInfo,
 };
 use tokio::{
-    sync::mpsc,
+    sync::{Notify, mpsc, oneshot},
     time::{Instant, sleep_until},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{preflight::Preflight, visit::Stages};
 use crate::{
     frontier::Frontier,
     politeness::FetchResult,
+    reconcile::{Order, Reconciler},
     schedule::scheduler::{HostId, HostScheduler},
     stages::{
         s2_send::request::RobotsFetched,
@@ -76,6 +77,8 @@ pub(super) struct Driver {
     pub consumer: Consumer,
     pub finisher: mpsc::Sender<Finished>,
     pub settled: mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>,
+    /// `None` if the job has no rules.
+    pub reconciler: Option<Reconciler>,
     pub watch: Arc<Watch>,
     pub clock: Clock,
     pub stop: CancellationToken,
@@ -105,14 +108,32 @@ struct Run {
     /// Cancels robots.txt requests as soon as the crawl stops.
     robots: CancellationToken,
     state: Option<QueueState>,
+    /// What the reconciler asks for.
+    orders: mpsc::Receiver<anyhow::Result<Order>>,
+    /// Its record that is not committed yet.
+    ordered: Option<(LeaseRef, oneshot::Sender<()>)>,
+    /// Tells it that the pass may have ended.
+    idle: Arc<Notify>,
+    /// Whether results were committed since it was last told.
+    has_committed: bool,
 }
 
 impl Driver {
     /// Runs to the end. On return, every claimed URL is completed or released.
-    pub(super) async fn run(self) -> anyhow::Result<End> {
+    pub(super) async fn run(mut self) -> anyhow::Result<End> {
         let (events_in, events) = mpsc::channel(1_024);
         let visits = CancellationToken::new();
+        let (orders_in, orders) = mpsc::channel(1);
+        let idle = Arc::new(Notify::new());
+        let reconciling = self
+            .reconciler
+            .take()
+            .map(|it| AbortOnDropHandle::new(tokio::spawn(it.run(idle.clone(), orders_in))));
         let run = Run {
+            orders,
+            ordered: None,
+            idle,
+            has_committed: false,
             driver: self,
             events_in,
             events,
@@ -130,6 +151,11 @@ impl Driver {
         };
         let (ended, mut settled) = run.run().await;
         visits.cancel();
+        if let Some(task) = reconciling {
+            // It must let go of the frontier before that is closed.
+            task.abort();
+            let _ = task.await;
+        }
         // The commit stages keep the spool open until they have drained or failed.
         while settled.recv().await.is_some() {}
         ended
@@ -167,6 +193,13 @@ impl Run {
                 settled = self.driver.settled.recv() => match settled {
                     Some(settled) => self.settle(settled?),
                     None => bail!("the commit pipeline stopped"),
+                },
+                Some(order) = self.orders.recv(), if !stopping => match order? {
+                    Order::Commit(result, committed) => {
+                        self.ordered = Some((result.lease().clone(), committed));
+                        self.finish(*result)?;
+                    }
+                    Order::Claim => self.driver.scheduler.want_claim(self.driver.clock.now_ms()),
                 },
                 _ = sleep_until(wake) => {}
                 due = housekeeping.tick() => self.housekeep(due),
@@ -286,6 +319,13 @@ impl Run {
                 };
                 self.state = Some(claimed.state);
                 let got = !claimed.grants.is_empty();
+                if !got
+                    && self.outstanding == 0
+                    && self.driver.scheduler.is_empty()
+                    && std::mem::take(&mut self.has_committed)
+                {
+                    self.idle.notify_one();
+                }
                 for grant in claimed.grants {
                     let lease = grant.lease.clone();
                     if let Some(note) = &grant.note {
@@ -393,9 +433,13 @@ impl Run {
 
     fn settle(&mut self, settled: CommittedBatch) {
         let now = self.driver.clock.now_ms();
+        self.has_committed = true;
         self.outstanding -= settled.results;
         self.outstanding_bytes = self.outstanding_bytes.saturating_sub(settled.bytes);
         for (lease, stands, ready_left) in &settled.leases {
+            if let Some((_, committed)) = self.ordered.take_if(|(own, _)| own == lease) {
+                let _ = committed.send(());
+            }
             self.driver.scheduler.handle_verdict(lease, *stands, *ready_left, now);
         }
         if settled.made_work() || self.outstanding == 0 {

@@ -21,7 +21,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use dolomedes_document::url::scope::{Scope, ScopeKind};
 use dolomedes_options::{PolitenessBy, clock::Clock};
-use dolomedes_raft::{embedded::Embedded, group::Group};
+use dolomedes_raft::{command, embedded::Embedded, group::Group};
 use dolomedes_sink::{sink::WarcOptions, totals::Totals};
 use tokio_util::sync::CancellationToken;
 
@@ -45,6 +45,7 @@ use crate::{
     },
     model::job::JOB,
     politeness::PolitenessRules,
+    reconcile::{self, Reconciler},
     stages::{
         s1_plan::{Planner, large_sitemaps::LargeSitemaps},
         s3_judge::{redirects::Redirects, retries::Retries},
@@ -132,7 +133,7 @@ async fn run_embedded(
     let offsets = (!config.fresh).then(|| config.data_dir.join("sinks"));
     tokio::select! {
         biased;
-        checked = Box::pin(dolomedes_sink::sink::check_crawl(config.sink_settings(), offsets.as_deref())) => checked?,
+        checked = Box::pin(dolomedes_sink::sink::check_crawl(config.sink_settings(), offsets.as_deref(), JOB)) => checked?.into_iter().for_each(|warning| watch.notify(warning)),
         () = stop.cancelled() => anyhow::bail!("stopped while checking the sinks; nothing was changed"),
     }
     let node = open::embedded(&config, &watch, clock).await?;
@@ -314,8 +315,9 @@ async fn work_on(
             renderer: config.render.is_enabled.then(|| Renderer::for_crawl(config, &rules)),
             extractor: extractor.clone(),
             keys: Keys {
-                frontier: frontier.clone(),
-                queue,
+                head: frontier.head(queue),
+                worker: dirs.worker,
+                is_reconciled: rules.is_reconciled,
                 clock,
                 only_changes: run.only_changes,
                 is_scheduled: run.every_ms.is_some(),
@@ -332,6 +334,19 @@ async fn work_on(
             causes: Causes::new(),
         });
         let frontier = frontier.clone();
+        let awaited_version = match has_rounds {
+            true => (version.is_some() && !rules.is_reconciled).then_some(command::reconcile::SINCE),
+            false => Some(command::rounds::SINCE),
+        };
+        let reconciler = rules.is_reconciled.then(|| Reconciler {
+            frontier: frontier.clone(),
+            queue,
+            worker: dirs.worker,
+            run: run.clone(),
+            seeds: reconcile::seeds(config, &rules),
+            extractor: extractor.clone(),
+            reporter: stages.reporter.clone(),
+        });
         let finisher = Finisher {
             frontier: frontier.clone(),
             queue,
@@ -354,10 +369,10 @@ async fn work_on(
         if config.run.politeness_by != PolitenessBy::Host {
             scheduler.enable_groups();
         }
-        // The node starts the job again, and then enables its rounds.
+        // The node starts the job again, and then enables its rounds and their reconciliation.
         let restart = async |frontier: Frontier| {
-            if !has_rounds {
-                recrawl::until_upgraded(&frontier).await;
+            if let Some(version) = awaited_version {
+                recrawl::until_upgraded(&frontier, version).await;
                 stop.cancel();
             }
             std::future::pending::<Infallible>().await
@@ -372,6 +387,7 @@ async fn work_on(
             consumer,
             finisher,
             settled,
+            reconciler,
             watch,
             clock,
             stop,

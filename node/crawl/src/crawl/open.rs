@@ -8,15 +8,15 @@ use bytes::Bytes;
 use dolomedes_items::RuleVersion;
 use dolomedes_options::clock::Clock;
 use dolomedes_raft::{
-    command::{Command, Consumer, Counters, QueueConfig, QueueId, QueueState, Reply},
+    command::{Command, Consumer, Counters, QueueConfig, QueueId, QueueState, Reply, reconcile::Step},
     embedded::{Embedded, EmbeddedOptions},
     group::{Group, GroupOptions},
     machine::read::State,
 };
 use dolomedes_sink::{
     sink::{
-        CommittedOffsets, Downloads, JsonLines, Lines, LinesFile, Origin, Outputs, Sink, SinkError, SkipLog,
-        Warc, WarcOptions,
+        CommittedOffsets, Downloads, GoneLines, JsonLines, Lines, LinesFile, Origin, Outputs, Sink,
+        SinkError, SkipLog, Warc, WarcOptions,
     },
     totals::Class,
 };
@@ -154,7 +154,9 @@ pub(crate) async fn open(
     let records = JsonLines::open(&config.job.out, &offsets)?;
     let skip_log = SkipLog::open(&offsets, records.delivered_upto())?;
     let downloads = Downloads::new(&config.job.out, records.delivered_upto());
-    let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(skip_log), Box::new(downloads), Box::new(records)];
+    let gone = GoneLines::open(&config.job.out, &offsets, records.delivered_upto())?;
+    let mut sinks: Vec<Box<dyn Sink>> =
+        vec![Box::new(skip_log), Box::new(downloads), Box::new(gone), Box::new(records)];
     if config.run.skipped {
         sinks.push(Box::new(Lines::open(LinesFile::Skipped, &config.job.out, &offsets)?));
     }
@@ -191,6 +193,14 @@ pub(crate) async fn open(
     }
     resubmit_undecided(frontier, dirs, spool.reader(), spool.last_seq()).await?;
     rules.has_rounds = recrawl::ensure_enabled(frontier, queue, config.run.schedule()).await?;
+    if let Some(version) = version {
+        rules.is_reconciled = recrawl::enable_reconciliation(frontier, queue).await?;
+        rules.starts =
+            version.rules.start().filter_map(|planned| rules.start(&planned).ok()?.fingerprint).collect();
+        if config.run.accept_gone && !in_cluster {
+            frontier.submit(Step::Request(()).to_command(queue)).await?;
+        }
+    }
     let rules = Arc::new(rules);
     if before.is_some() {
         watch.set_resumed(frontier.info(queue).await?.counters);

@@ -43,6 +43,7 @@ use crate::{
         s5_extract::{self, extractor::Extractor, listings, page::RuleResults},
         s6_compare::{
             Comparer,
+            inventory::Found,
             keys::Keys,
             reading::{self, Reading},
         },
@@ -372,6 +373,9 @@ impl Stages {
             let rules = page.rules.clone().filter(|_| !is_stub);
             output = self.extractor.extract(rules, plan, response, &draft.page.fetched_at, with).await;
         }
+        let tracked = rules.filter(|_| self.links.is_reconciled);
+        let judged = tracked.filter(|_| page.has_content && !is_stub);
+        let listed = judged.and_then(|rules| self.comparer.ends.judge(plan, rules, &mut output));
         let mut listing = listings::review(&mut output, self.links.has_rounds);
         // The response may stay the same while its DOM changes.
         listing.reads_again |= rendered.is_some_and(|it| it.fetched.is_some());
@@ -385,13 +389,24 @@ impl Stages {
             links_only: plan.is_links_only(),
             navigation: rendered.and_then(|it| it.navigation.as_ref()),
             is_stub,
+            lists_known: tracked.is_some_and(RuleVersion::has_keys),
         };
         let (outcome, mut links) = s5_extract::read_links(source, response, results, draft, &self.reporter);
+        let is_listing = listed.is_some()
+            || tracked.is_some_and(|rules| self.comparer.ends.expected(plan, rules).is_some());
+        let found = tracked.map(|rules| Box::new(Found::new(plan, rules, &output, listed, &links, draft)));
+        let missed = std::mem::take(&mut output.missed);
         let mut held = Vec::new();
         if !plan.is_links_only() {
-            if !output.held.is_empty() {
-                held =
-                    Box::pin(self.keys.claim(plan, self.comparer.marks_changes(plan), &mut output)).await?;
+            if let Some(rules) = rules.filter(|_| !output.held.is_empty()) {
+                held = Box::pin(self.keys.claim(
+                    plan,
+                    rules,
+                    self.comparer.marks_changes(plan),
+                    is_listing,
+                    &mut output,
+                ))
+                .await?;
             }
             output.discount_duplicates();
             draft.optional.duplicate_items = Some(output.duplicates.len()).filter(|count| *count > 0);
@@ -414,7 +429,12 @@ impl Stages {
         self.reporter.warn_of_dead_end(plan.work, &draft.page);
         let error = self.error_of(plan, response, draft).or(rendered.and_then(|it| it.error));
         let finding = Finding::new(End::Answered(outcome, error), Some(page.response));
-        Ok(Finding { rendered: page.rendered, links, reading: Reading { body, listing }, ..finding })
+        Ok(Finding {
+            rendered: page.rendered,
+            links,
+            reading: Reading { body, listing, found, missed },
+            ..finding
+        })
     }
 
     /// The `error` of a page's record. A body that only lacks its end has none, but has a shortfall.
@@ -430,7 +450,7 @@ impl Stages {
 
     /// Compares a finding with the last visit, and makes its record.
     async fn commit(&self, plan: &mut Plan<'_>, finding: Finding, mut draft: Draft) -> Visited {
-        let Finding { end, mut response, rendered, mut links, reading, file } = finding;
+        let Finding { end, mut response, rendered, mut links, mut reading, file } = finding;
         if plan.is_links_only() {
             return Box::pin(self.recorder.keep_links(plan, end, links)).await;
         }
@@ -448,14 +468,17 @@ impl Stages {
         }
         let mut exchange = response.and_then(|response| self.archive(plan, response));
         let rules = self.extractor.current();
+        let inventory =
+            self.comparer.take_inventory(plan, rules.as_deref(), end, &mut reading, &mut links, &mut draft);
         let mut compared =
-            self.comparer.compare(plan, rules.as_deref(), reading, &links, exchange.as_ref(), &mut draft);
+            self.comparer.compare(plan, inventory, reading, &links, exchange.as_ref(), &mut draft);
         if let Some(exchange) = &mut exchange {
             exchange.decoded_digest = digest.or_else(|| draft.page.digest.clone());
         }
-        let gone = std::mem::take(&mut compared.gone);
-        if !gone.is_empty()
-            && let Err(again) = Box::pin(self.keys.release(plan, gone, &mut draft)).await
+        let missed = std::mem::take(&mut compared.missed);
+        if !missed.is_empty()
+            && let Err(again) =
+                Box::pin(self.keys.report_missed(plan, rules.as_deref(), missed, &mut draft)).await
         {
             return again.into();
         }

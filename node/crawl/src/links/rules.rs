@@ -79,6 +79,10 @@ pub(crate) struct LinkRules {
     pub confirmed: KnownCache,
     /// Whether the frontier has rounds, and so reads [`Recurring`] payloads.
     pub has_rounds: bool,
+    /// Whether visits have inventories, which needs rules and cluster version 4.
+    pub is_reconciled: bool,
+    /// The fingerprints of the rules' `start` in this run.
+    pub starts: std::collections::HashSet<u128>,
     /// Whether a sitemap's `lastmod` makes a URL due.
     uses_lastmod: bool,
     /// Fingerprints of canonical URLs that the frontier knows.
@@ -95,8 +99,8 @@ pub(crate) struct LinkRules {
 /// The decision about a link.
 #[derive(Debug)]
 pub(crate) enum LinkVerdict {
-    /// Already in the frontier.
-    Known,
+    /// Already in the frontier, under this fingerprint.
+    Known(u128),
     /// To be enqueued.
     New(NewMessage),
     /// Not to be followed.
@@ -157,6 +161,8 @@ impl LinkRules {
             hash_seed,
             confirmed: KnownCache::with_bytes(CONFIRMED_BYTES),
             has_rounds: false,
+            is_reconciled: false,
+            starts: Default::default(),
             uses_lastmod: config.run.every_max_ms.is_some(),
             known: KnownCache::with_bytes(KNOWN_BYTES),
             foreign: KnownCache::with_bytes(FOREIGN_BYTES),
@@ -428,7 +434,7 @@ impl<'a> Source<'a> {
             |fingerprint| modified_ms == 0 && rules.known.contains(known::entry(fingerprint, rank));
         let as_written = rules.fingerprint(link);
         if is_known(as_written) {
-            return LinkVerdict::Known;
+            return LinkVerdict::Known(as_written);
         }
         let url = match self.admit(link, as_written, kind == TaskKind::Page, is_asset) {
             Ok(url) => url,
@@ -436,7 +442,7 @@ impl<'a> Source<'a> {
         };
         let identity = rules.fingerprint(url.as_str());
         if identity != as_written && is_known(identity) {
-            return LinkVerdict::Known;
+            return LinkVerdict::Known(identity);
         }
         let written = (identity != as_written).then(|| Url::parse(link).ok()).flatten();
         if let Some(reason) = rules.action(written.as_ref().unwrap_or(&url)) {

@@ -61,6 +61,29 @@ pub(crate) struct Memory {
     /// It is a seed that has been missing since the first round.
     #[prost(bool, tag = "6")]
     pub never_existed: bool,
+    /// Present if the page has had entries of a listing.
+    #[prost(message, optional, tag = "7")]
+    pub listed: Option<Listed>,
+    /// It has been in the rules' `start`, so it is a seed only while it still is.
+    #[prost(bool, tag = "8")]
+    pub was_start: bool,
+    /// Whether `redirect` is permanent.
+    #[prost(bool, tag = "9")]
+    pub has_moved: bool,
+}
+
+/// What a page of a listing should look like.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Listed {
+    #[prost(string, tag = "1")]
+    pub rule: String,
+    #[prost(string, tag = "2")]
+    pub rules_version: String,
+    #[prost(message, required, tag = "3")]
+    pub layout: dolomedes_rules::Layout,
+    /// The last visit did not find it so.
+    #[prost(bool, tag = "4")]
+    pub was_broken: bool,
 }
 
 /// What a visit found at a URL.
@@ -160,6 +183,7 @@ impl Memory {
                 return (if is_new { Change::New } else { Change::Unchanged }, None);
             }
             Found::Redirect { target, for_good, round } => {
+                self.has_moved = for_good;
                 // A redirect in a later round shows that the first did not return. Within a round, it may still be under way.
                 let lost = self.body.take_if(|_| for_good || self.hidden && self.hidden_in != round);
                 (self.redirect, self.hidden, self.hidden_in) = (Some(target), self.body.is_some(), round);

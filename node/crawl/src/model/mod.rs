@@ -2,6 +2,7 @@
 
 pub(crate) mod cause;
 pub(crate) mod challenge;
+pub(crate) mod contents;
 pub(crate) mod error_code;
 pub(crate) mod job;
 pub(crate) mod known;

@@ -37,10 +37,24 @@ pub(crate) enum Kind {
     Seeds,
     /// A sink has rejected records.
     Sink,
+    /// A page is not what its listing or rule expects.
+    Listing,
+    /// A listing's second page repeats its first.
+    Pagination,
+    /// A rule has too few or too many items.
+    ItemCount,
+    /// Too few items have a value in a field.
+    FieldEmpty,
+    /// Items are missing, but may be on a page that has failed.
+    GoneUnconfirmed,
+    /// Most items of a rule have vanished.
+    GoneHeld,
+    /// The items could not be compared with their pages.
+    Unreconciled,
 }
 
 impl Kind {
-    fn name(self) -> Cow<'static, str> {
+    pub(crate) fn name(self) -> Cow<'static, str> {
         Cow::Borrowed(match self {
             Self::Page(ErrorCode::Body(Cut::WireSize | Cut::DecodedSize)) => "body_too_large",
             Self::Page(ErrorCode::Body(_)) => "body_damaged",
@@ -54,6 +68,13 @@ impl Kind {
             Self::Download => "download_failed",
             Self::Seeds => "seeds_invalid",
             Self::Sink => "sink_rejected",
+            Self::Listing => "listing_broken",
+            Self::Pagination => "pagination_ignored",
+            Self::ItemCount => "item_count",
+            Self::FieldEmpty => "field_empty",
+            Self::GoneUnconfirmed => "gone_unconfirmed",
+            Self::GoneHeld => "gone_held",
+            Self::Unreconciled => "items_unreconciled",
         })
     }
 
@@ -68,6 +89,23 @@ impl Kind {
             Self::Download => "see the items' `errors`",
             Self::Seeds => "correct or remove those lines, and run the same command again",
             Self::Sink => "see `rejected/` in the output for the records and the reasons",
+            Self::Listing => {
+                "wait for the site, or check the rule with `dolomedes rules try` (`expect.page` says what a valid page has)"
+            }
+            Self::Pagination => {
+                "check the rule's `paginate`, or give it `expect.total` if the listing has only one page"
+            }
+            Self::ItemCount => "check the rule with `dolomedes rules try`, or set its `expect.items`",
+            Self::FieldEmpty => {
+                "check the field with `dolomedes rules try`, or set the rule's `expect.filled` (0 for an optional field)"
+            }
+            Self::GoneUnconfirmed => {
+                "wait until that page works again, or pass --accept-gone if it is no listing any more"
+            }
+            Self::GoneHeld => {
+                "check the rule; if the items are really gone, run a round with --accept-gone (for a job, `job update`)"
+            }
+            Self::Unreconciled => "leave out fields that change at each request, or divide the job",
         }
     }
 
@@ -96,6 +134,11 @@ impl Shortfalls {
 
     pub(crate) fn has(&self, kind: Kind) -> bool {
         self.0.iter().any(|(known, _)| *known == kind)
+    }
+
+    /// Whether the page may have items or links that the visit has not seen.
+    pub(crate) fn hide_content(&self) -> bool {
+        self.0.iter().any(|(kind, _)| !matches!(kind, Kind::Field | Kind::Download))
     }
 
     /// Adds an error with its general description, unless a stage has named a more exact cause.

@@ -34,6 +34,8 @@ pub(crate) struct Draft {
 #[derive(Default)]
 pub(crate) struct Links {
     pub messages: Vec<NewMessage>,
+    /// The fingerprints of the other links that it follows, if a rule has a key.
+    pub known: Vec<u128>,
     /// The fingerprint of a redirect's target, or of a listing's next page.
     pub leads_to: Option<u128>,
     /// Whether they would differ at another depth.

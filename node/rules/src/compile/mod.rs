@@ -1,5 +1,6 @@
 //! Validates a rule file and compiles its selectors.
 
+mod expect;
 mod names;
 mod rendering;
 mod requests;
@@ -14,8 +15,8 @@ use super::document::Format;
 use super::json::Projection;
 use super::pattern::Patterns;
 use super::render::reply_selector;
-use super::rule::{Field, Filter, Rule, RuleSet, Source};
-use super::select::{Attribute, Css, EmbeddedJson, JsonLd, JsonPath, Selector, skips_tbody};
+use super::rule::{Field, Filter, Link, Rule, RuleSet, Source};
+use super::select::{Attribute, Css, EmbeddedJson, JsonLd, JsonPath, Selector, skips_tbody, unfiltered};
 use super::template::Template;
 use super::xpath::XPath;
 use super::yaml::{Result, Yaml, unknown};
@@ -26,8 +27,8 @@ const FIELD_KEYS: &[&str] = &[
     "download",
 ];
 const RULE_KEYS: &[&str] = &["name", "match", "each", "fields", "follow", "namespaces", "locale"];
-/// The keys of a rule that need cluster version 3.
-const NEWER_RULE_KEYS: &[&str] = &["within", "when", "emit", "key", "paginate", "render", "steps"];
+/// The keys of a rule that need cluster version 3 or later.
+const NEWER_RULE_KEYS: &[&str] = &["within", "when", "emit", "key", "paginate", "render", "steps", "expect"];
 /// Of one object and those around it. Each field's templates can name all fields above it.
 const MAX_FIELDS: usize = 2_000 + PAGE_NAMES.len();
 /// Each is copied for every item.
@@ -55,12 +56,18 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     }
     let (mut findings, follow_only) = (scope.findings.take(), file.flag_at("follow-only")?.unwrap_or(false));
     names::resolve(&mut findings, &mut rules, &mut start, follow_only)?;
-    let Findings { warnings, is_extended, .. } = findings;
+    let Findings { warnings, is_extended, has_expect, .. } = findings;
     Ok(RuleSet {
         rules,
         start,
         warnings,
-        is_extended,
+        cluster_version: if has_expect {
+            4
+        } else if is_extended {
+            3
+        } else {
+            2
+        },
         follow_only,
         sitemaps: file.flag_at("sitemaps")?,
         projection,
@@ -86,6 +93,7 @@ struct Scope {
 struct Findings {
     warnings: Vec<String>,
     is_extended: bool,
+    has_expect: bool,
     /// Names that are checked once the whole file is read, each with its position.
     rule_uses: Vec<(String, RuleError)>,
     carried_uses: Vec<(String, RuleError)>,
@@ -181,7 +189,11 @@ impl Scope {
                 return Err(name.error(format!("the key has over {MAX_KEY_FIELDS} fields; remove some")));
             }
         }
+        let has_pages = yaml.get("paginate").is_some() || follow.iter().any(Link::is_cursor);
+        let entries = yaml.get("each").or(yaml.list_at("follow")?.first()).filter(|_| has_pages);
         Ok(Rule {
+            expect: self.expect(yaml, if emits { &known } else { &[] }, has_pages)?,
+            unfiltered: entries.and_then(|entries| self.unfiltered(entries)),
             name,
             filter,
             is_named: false,
@@ -196,6 +208,20 @@ impl Scope {
             paginate: yaml.get("paginate").map(|paginate| self.paginate(paginate)).transpose()?,
             rendering: self.rendering(yaml)?,
         })
+    }
+
+    /// A plain CSS or XPath selector without its last condition, if it has one.
+    fn unfiltered(&self, yaml: &Yaml) -> Option<Box<dyn Selector>> {
+        if yaml.get("json").is_some() {
+            return None;
+        }
+        if let Ok(Some(css)) = yaml.string_at("css") {
+            return Some(Box::new(Css::compile(unfiltered::css(&css)?).ok()?));
+        }
+        let xpath = yaml.string_at("xpath").ok()??;
+        Some(Box::new(
+            XPath::compile_within(unfiltered::xpath(&xpath)?, &self.namespaces, &self.patterns).ok()?,
+        ))
     }
 
     /// The `fields` of a rule or field, which are evaluated on the matches of `context`.

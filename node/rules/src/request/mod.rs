@@ -12,7 +12,7 @@ use url::{Url, form_urlencoded};
 use xxhash_rust::xxh3::xxh3_128;
 
 use self::paginate::Paging;
-use crate::secrets;
+use crate::{Data, secrets};
 
 /// The limits keep a request within a frontier message.
 pub(super) const MAX_BODY: usize = 32 << 10;
@@ -225,6 +225,16 @@ impl Request {
             download: self.download.is_some(),
             repeats: None,
         }
+    }
+
+    /// What every template sees on the page at `url`.
+    pub(super) fn page_variables(&self, url: &Url) -> [(std::sync::Arc<str>, Data); 3] {
+        let url = Data::Value(url.as_str().into());
+        [
+            ("url".into(), url.clone()),
+            ("page_url".into(), url),
+            ("carried".into(), Data::Value(self.carried().into())),
+        ]
     }
 
     pub(super) fn carried(&self) -> Map<String, Value> {

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::parameter::Parameter;
 use super::plan::{Context, UrlTemplate};
 use super::{Planned, Request};
-use crate::Data;
+use crate::{Data, Ending, RuleSet, template::Variables};
 
 /// Hashes that are kept of one page.
 const MAX_HASHES: usize = 250;
@@ -41,12 +41,57 @@ pub struct Paging {
     /// Known from an archive.
     #[prost(bool, tag = "5")]
     has_ended: bool,
+    /// The entries of all earlier pages.
+    #[prost(uint64, tag = "6")]
+    entries: u64,
+    /// Those of the previous page.
+    #[prost(uint64, tag = "7")]
+    last_entries: u64,
+    /// Whether that had fewer than the page before it, as a last page does.
+    #[prost(bool, tag = "8")]
+    pub follows_short_page: bool,
+    /// What the listing has stated.
+    #[prost(uint64, optional, tag = "9")]
+    total: Option<u64>,
+    /// The previous page has lost its entries. This one shows whether the listing goes on behind it.
+    #[prost(bool, tag = "10")]
+    pub is_probe: bool,
 }
 
 impl Paging {
     /// The rule that has asked for this page.
-    pub(crate) fn rule(&self) -> &str {
+    pub fn rule(&self) -> &str {
         &self.rule
+    }
+
+    /// What is missing if the listing ends before this page.
+    pub fn deficit(&self) -> Option<String> {
+        let total = self.total.filter(|total| self.entries < *total)?;
+        Some(format!("the listing ends after {} of the {total} entries that it states", self.entries))
+    }
+
+    /// Whether the earlier pages have as many entries as the listing states. It is still read to its end, because sites round
+    /// their totals and repeat promoted entries.
+    pub fn is_whole(&self) -> bool {
+        self.total.is_some_and(|total| self.entries >= total)
+    }
+
+    /// The state that `request` has for `rule`.
+    pub(crate) fn of(request: &Request, rule: &str) -> Self {
+        request
+            .paging
+            .clone()
+            .filter(|state| state.rule == rule)
+            .unwrap_or_else(|| Self { rule: rule.to_owned(), ..Self::default() })
+    }
+
+    /// Counts the entries of one more page.
+    pub(crate) fn add(&mut self, entries: u64, total: Option<u64>) {
+        self.follows_short_page = entries < self.last_entries;
+        self.entries = self.entries.saturating_add(entries);
+        self.last_entries = entries;
+        self.total = total.or(self.total);
+        self.is_probe = false;
     }
 
     pub(super) fn ended(rule: String) -> Self {
@@ -67,27 +112,41 @@ fn summary(mut hashes: Vec<u64>) -> Vec<u64> {
 /// What follows a page of a listing.
 pub(crate) enum Next {
     Page(Box<Planned>),
-    End,
-    /// The page has only what earlier ones had.
-    Repeats,
+    End(Ending),
 }
 
 impl Paginate {
     const DEFAULT_MAX: u32 = 10_000;
 
-    /// `hashes` are those of what the rule found on the page.
-    pub(crate) fn next(&self, rule: &str, hashes: Vec<u64>, context: &Context<'_>) -> Result<Next, String> {
-        let ((url, request), hashes) = (&context.request.original(context.url), summary(hashes));
-        let state = request.paging.clone().filter(|state| state.rule == rule).unwrap_or_default();
+    /// `hashes` are those of what the rule found on the page, which `state` has counted.
+    pub(crate) fn next(
+        &self,
+        mut state: Paging,
+        hashes: Vec<u64>,
+        context: &Context<'_>,
+    ) -> Result<Next, String> {
+        let hashes = summary(hashes);
         if hashes.is_empty() {
-            return Ok(Next::End);
+            return Ok(Next::End(Ending::Empty));
         }
         if state.has_ended || hashes.iter().all(|it| state.first.contains(it) || state.last.contains(it)) {
-            return Ok(Next::Repeats);
+            let is_first = state.count == 1 && hashes == state.first && state.total.is_none();
+            return Ok(Next::End(if is_first { Ending::RepeatsFirst } else { Ending::Repeats }));
         }
+        if state.count == 0 {
+            state.first.clone_from(&hashes);
+        }
+        state.last = hashes;
+        self.advance(state, context)
+    }
+
+    fn advance(&self, state: Paging, context: &Context<'_>) -> Result<Next, String> {
+        let (url, request) = &context.request.original(context.url);
         let count = state.count.saturating_add(1);
         match self.max {
-            Some(max) if count >= max => return Ok(Next::End),
+            Some(max) if count >= max => {
+                return Ok(Next::End(if state.is_whole() { Ending::Total } else { Ending::Max }));
+            }
             None if count >= Self::DEFAULT_MAX => {
                 return Err(format!("the listing has not ended after {count} pages; set `max` to go on"));
             }
@@ -119,9 +178,23 @@ impl Paginate {
                 Planned { url, priority: None, request: Request::clone(request), is_link: false }
             }
         };
-        let first = if state.count == 0 { hashes.clone() } else { state.first };
-        next.request.paging =
-            Some(Paging { rule: rule.to_owned(), count, first, last: hashes, has_ended: false });
+        next.request.paging = Some(Paging { count, ..state });
         Ok(Next::Page(Box::new(next)))
+    }
+}
+
+impl RuleSet {
+    /// The request for the page behind a numbered page that has no entries; see [`Paging::is_probe`].
+    #[doc(hidden)]
+    pub fn probe_after(&self, url: &url::Url, request: &Request) -> Option<Planned> {
+        let state = request.paging.clone().filter(|state| !state.is_probe && state.total.is_none())?;
+        let paginate = self.rules.iter().find(|rule| rule.name == state.rule)?.paginate.as_ref()?;
+        let own = request.page_variables(url);
+        let variables = Variables { own: &own, outer: None };
+        let context = Context { url, request, base: url, variables, work: &super::start::Start::budget() };
+        match paginate.advance(Paging { is_probe: true, ..state }, &context) {
+            Ok(Next::Page(next)) => Some(*next),
+            _ => None,
+        }
     }
 }

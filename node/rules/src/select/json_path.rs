@@ -19,6 +19,8 @@ const REPEAT_STEPS: usize = 8;
 pub(crate) struct JsonPath {
     steps: Vec<Step>,
     remainder: Option<Query>,
+    /// Whether the remainder starts with one.
+    has_filter: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -33,7 +35,7 @@ impl JsonPath {
         let whole = Query::compile(text)?;
         // A filter that refers to `$` needs the whole document.
         let Some(mut rest) = text.strip_prefix('$').filter(|rest| !rest.contains('$')) else {
-            return Ok(Self { steps: Vec::new(), remainder: Some(whole) });
+            return Ok(Self { steps: Vec::new(), remainder: Some(whole), has_filter: false });
         };
         let mut steps = Vec::new();
         while steps.len() < MAX_STEPS
@@ -43,7 +45,7 @@ impl JsonPath {
             rest = after;
         }
         let remainder = (!rest.is_empty()).then(|| Query::compile(&format!("${rest}"))).transpose()?;
-        Ok(Self { steps, remainder })
+        Ok(Self { steps, remainder, has_filter: rest.starts_with("[?") })
     }
 
     fn walk<'a>(
@@ -111,6 +113,19 @@ impl Selector for JsonPath {
             Node::Json(value) => self.walk(&self.steps, value, document, visit),
             _ => Ok(Flow::Continue),
         }
+    }
+
+    fn container<'a>(&self, _: &'a Document<'a>, context: &Node<'a>) -> Option<Option<&'a Value>> {
+        let Node::Json(root) = *context else { return None };
+        let mut value = Some(root);
+        for step in &self.steps {
+            match step {
+                Step::Name(name) => value = value.and_then(|value| value.get(name)),
+                Step::Index(index) => value = value.and_then(|value| value.get(index)),
+                Step::Wildcard => return Some(value),
+            }
+        }
+        self.has_filter.then_some(value)
     }
 
     fn project<'p>(&self, context: &'p mut Projection) -> Option<&'p mut Projection> {

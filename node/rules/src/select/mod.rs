@@ -6,6 +6,7 @@ mod element;
 mod json_ld;
 mod json_path;
 mod pseudo;
+pub(super) mod unfiltered;
 
 use std::fmt::Debug;
 
@@ -49,6 +50,16 @@ pub(super) trait Selector: Debug + Send + Sync {
         context: &Node<'a>,
         visit: Visit<'_, 'a>,
     ) -> Result<Flow, String>;
+
+    /// The JSON value whose children it selects. `None` if it has no such notion, and `Some(None)` if the page lacks it.
+    fn container<'a>(&self, _document: &'a Document<'a>, _context: &Node<'a>) -> Option<Option<&'a Value>> {
+        None
+    }
+
+    /// The selector of the elements, if this one takes an attribute of them.
+    fn elements(&self) -> Option<&dyn Selector> {
+        None
+    }
 
     /// Marks what the selector reads of a JSON page, and returns the projection of its matches if they need one.
     fn project<'p>(&self, _context: &'p mut Projection) -> Option<&'p mut Projection> {
@@ -150,6 +161,10 @@ pub(super) struct Attribute {
 }
 
 impl Selector for Attribute {
+    fn elements(&self) -> Option<&dyn Selector> {
+        Some(&*self.elements)
+    }
+
     fn reads(&self, format: Format) -> bool {
         self.elements.reads(format)
     }
@@ -181,6 +196,21 @@ impl Selector for EmbeddedJson {
 
     fn yields(&self) -> Format {
         Format::Json
+    }
+
+    fn container<'a>(&self, document: &'a Document<'a>, context: &Node<'a>) -> Option<Option<&'a Value>> {
+        self.paths.first()?.container(document, &Node::Json(&Value::Null))?;
+        let mut found = None;
+        let mut search = |node| {
+            for json in &document.embedded_json(&node)?.values {
+                for path in &self.paths {
+                    found = found.or_else(|| path.container(document, &Node::Json(json))?);
+                }
+            }
+            Ok(Flow::Continue)
+        };
+        self.containers.select(document, context, &mut search).ok()?;
+        Some(found)
     }
 
     fn select<'a>(

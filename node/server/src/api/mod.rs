@@ -50,7 +50,7 @@ use tonic::{
     transport::Channel,
 };
 
-pub(crate) use self::results::MAX_REPLY_BYTES as MAX_RESULT_BYTES;
+pub use self::results::MAX_REPLY_BYTES as MAX_RESULT_BYTES;
 pub use self::{auth::CALLER_REMOVED, jobs::describe as describe_job, roles::Role};
 use crate::{
     health::{Monitor, explain_outage},
@@ -133,6 +133,7 @@ pub fn services(
         let shortfalls = jobs::shortfalls::service(api.clone());
         let explain = jobs::explain::service(api.clone(), jobs.clone());
         let results = results::service(api.clone(), jobs.clone());
+        let gone = results::gone_service(api.clone(), jobs.clone());
         let records = records::service(api.clone(), jobs.clone());
         let jobs = v1::jobs_server::JobsServer::new(jobs::JobService { api, jobs })
             .max_decoding_message_size(MESSAGE_BYTES)
@@ -161,6 +162,7 @@ pub fn services(
             .add_service(jobs)
             .add_service(records)
             .add_service(results)
+            .add_service(gone)
             .add_service(rounds)
             .add_service(shortfalls)
             .add_service(explain)

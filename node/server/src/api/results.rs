@@ -1,9 +1,11 @@
-//! The `Results` service: reads a job's output files on all nodes, from a cursor.
+//! The `Results` and `GoneItems` services: they read a job's output files on all nodes, from a cursor.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dolomedes_netproto::wire::v1::{
     self,
+    gone_items_client::GoneItemsClient,
+    gone_items_server::{GoneItems, GoneItemsServer},
     records_server::Records as _,
     results_client::ResultsClient,
     results_server::{Results, ResultsServer},
@@ -29,7 +31,7 @@ const SINCE: u32 = 3;
 const NODE_BYTES: u64 = 1 << 20;
 const REPLY_BYTES: usize = 2 << 20;
 /// Leaves room for the longest line, and for the cursors of the shortest.
-pub(crate) const MAX_REPLY_BYTES: usize = 64 << 20;
+pub const MAX_REPLY_BYTES: usize = 64 << 20;
 /// A node may first wait for its last records.
 const NODE_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -37,6 +39,10 @@ pub(super) struct ResultService(RecordService);
 
 pub(super) fn service(api: Api, jobs: Arc<Jobs>) -> ResultsServer<ResultService> {
     ResultsServer::new(ResultService(RecordService { api, jobs }))
+}
+
+pub(super) fn gone_service(api: Api, jobs: Arc<Jobs>) -> GoneItemsServer<ResultService> {
+    GoneItemsServer::new(ResultService(RecordService { api, jobs }))
 }
 
 fn foreign(error: ForeignCursor) -> Status {
@@ -50,7 +56,58 @@ impl Results for ResultService {
         request: Request<v1::ReadResultsRequest>,
     ) -> Result<Response<v1::ReadResultsReply>, Status> {
         self.0.api.require(SINCE, "reading results").await?;
-        let read = request.into_inner();
+        self.read(request.into_inner(), false).await
+    }
+
+    async fn read_node_results(
+        &self,
+        request: Request<v1::ReadNodeResultsRequest>,
+    ) -> Result<Response<v1::ReadNodeResultsReply>, Status> {
+        let here =
+            |request: v1::ReadNodeResultsRequest| self.read_here(request.read.unwrap_or_default(), false);
+        let there = |channel, request| async move {
+            ResultsClient::new(channel)
+                .max_decoding_message_size(MAX_REPLY_BYTES)
+                .read_node_results(request)
+                .await
+        };
+        self.0.api.serve_on(request.get_ref().node, request, here, there).await
+    }
+}
+
+#[tonic::async_trait]
+impl GoneItems for ResultService {
+    async fn read_gone(
+        &self,
+        request: Request<v1::ReadResultsRequest>,
+    ) -> Result<Response<v1::ReadResultsReply>, Status> {
+        self.0.api.require(dolomedes_raft::command::reconcile::SINCE, "reading current items").await?;
+        self.read(request.into_inner(), true).await
+    }
+
+    async fn read_node_gone(
+        &self,
+        request: Request<v1::ReadNodeResultsRequest>,
+    ) -> Result<Response<v1::ReadNodeResultsReply>, Status> {
+        let here =
+            |request: v1::ReadNodeResultsRequest| self.read_here(request.read.unwrap_or_default(), true);
+        let there = |channel, request| async move {
+            GoneItemsClient::new(channel)
+                .max_decoding_message_size(MAX_REPLY_BYTES)
+                .read_node_gone(request)
+                .await
+        };
+        self.0.api.serve_on(request.get_ref().node, request, here, there).await
+    }
+}
+
+impl ResultService {
+    /// `is_gone`: it reads gone.jsonl.
+    async fn read(
+        &self,
+        read: v1::ReadResultsRequest,
+        is_gone: bool,
+    ) -> Result<Response<v1::ReadResultsReply>, Status> {
         let mut cursor: Cursor = read.cursor.parse().map_err(foreign)?;
         let holders = async || {
             let request = Request::new(v1::ListHandedOverRequest { job: read.name.clone() });
@@ -64,9 +121,14 @@ impl Results for ResultService {
             .map_err(failed)?
             .ok_or_else(|| no_job(&read.name))?;
         let mut missing = info.counters.done + info.counters.dead;
+        if is_gone {
+            let request = Request::new(v1::ShowRoundRequest { name: read.name.clone() });
+            missing += RoundService(self.0.api.clone()).show_round(request).await?.into_inner().past_results;
+        }
         let ask = async |node| {
             let request = Request::new(v1::ReadNodeResultsRequest { read: Some(read.clone()), node });
-            let answer = tokio::time::timeout(NODE_TIMEOUT, self.read_node_results(request)).await;
+            let answer = if is_gone { self.read_node_gone(request) } else { self.read_node_results(request) };
+            let answer = tokio::time::timeout(NODE_TIMEOUT, answer).await;
             (node, answer.unwrap_or_else(|_| Err(Status::unavailable("it does not answer"))))
         };
         let mut reply = v1::ReadResultsReply { is_final: true, ..Default::default() };
@@ -114,23 +176,11 @@ impl Results for ResultService {
         Ok(Response::new(reply))
     }
 
-    async fn read_node_results(
+    async fn read_here(
         &self,
-        request: Request<v1::ReadNodeResultsRequest>,
-    ) -> Result<Response<v1::ReadNodeResultsReply>, Status> {
-        let here = |request: v1::ReadNodeResultsRequest| self.read_here(request.read.unwrap_or_default());
-        let there = |channel, request| async move {
-            ResultsClient::new(channel)
-                .max_decoding_message_size(MAX_REPLY_BYTES)
-                .read_node_results(request)
-                .await
-        };
-        self.0.api.serve_on(request.get_ref().node, request, here, there).await
-    }
-}
-
-impl ResultService {
-    async fn read_here(&self, read: v1::ReadResultsRequest) -> Result<v1::ReadNodeResultsReply, Status> {
+        read: v1::ReadResultsRequest,
+        is_gone: bool,
+    ) -> Result<v1::ReadNodeResultsReply, Status> {
         let (jobs, name) = (&self.0.jobs, &read.name);
         let cursor: Cursor = read.cursor.parse().map_err(foreign)?;
         let (info, frontiers) = jobs.frontiers(name).await.map_err(failed)?.ok_or_else(|| no_job(name))?;
@@ -141,6 +191,7 @@ impl ResultService {
         let dirs = jobs.exportable(&frontiers, is_final).await;
         let dirs = dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?;
         let file = match read.kind() {
+            _ if is_gone => dolomedes_items::GONE_FILE,
             v1::ResultKind::Pages => "pages.jsonl",
             v1::ResultKind::Items => dolomedes_items::FILE,
         };

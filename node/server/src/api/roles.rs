@@ -15,6 +15,7 @@ const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Read, "Checkpoints", &["GetCheckpoint", "CheckpointHistory", "WatchCheckpoints"]),
     (Role::Read, "Cluster", &["Status"]),
     (Role::Read, "Explain", &["Why", "SearchNode"]),
+    (Role::Read, "GoneItems", &["ReadGone", "ReadNodeGone"]),
     (Role::Read, "Jobs", &["ListJobs", "ShowJob", "JobOnNode", "Export"]),
     (Role::Read, "Locks", &["DescribeLock"]),
     (Role::Read, "Monitor", &["Health", "JobActivity"]),

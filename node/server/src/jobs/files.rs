@@ -48,8 +48,13 @@ pub(crate) fn deliverables(dir: &Path) -> anyhow::Result<Vec<Deliverable>> {
             let Ok(file) = entry.file_name().into_string() else { continue };
             let name = if below.is_empty() { file.clone() } else { format!("{below}/{file}") };
             let wanted = match below {
-                "" => ["pages.jsonl", dolomedes_items::FILE, dolomedes_sink::record::SKIPPED_FILE]
-                    .contains(&&*file),
+                "" => [
+                    "pages.jsonl",
+                    dolomedes_items::FILE,
+                    dolomedes_items::GONE_FILE,
+                    dolomedes_sink::record::SKIPPED_FILE,
+                ]
+                .contains(&&*file),
                 _ => file.ends_with(".warc.gz") || (file.ends_with(".cdxj") && file != "index.cdxj"),
             };
             if !wanted {

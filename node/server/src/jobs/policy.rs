@@ -19,10 +19,10 @@ pub struct PolicyFlags {
     /// Refuse jobs with remote sinks, proxies or --allow-net, except as the following flags allow; each of them implies this one; set it on every node
     #[arg(long, help_heading = HEADING)]
     restrict_jobs: bool,
-    /// Let jobs use this node's ClickHouse password or AWS credentials for this server, database, bucket or prefix (repeatable)
+    /// Let jobs use this node's database password or AWS credentials for this server, database, bucket or prefix (repeatable)
     #[arg(long, value_name = "SINK", help_heading = HEADING)]
     credentials_for: Vec<String>,
-    /// Let jobs deliver to this ClickHouse server or database, or to `any`, with a password of their own (repeatable)
+    /// Let jobs deliver to this ClickHouse or PostgreSQL server or database, or to `any`, with a password of their own (repeatable)
     #[arg(long, value_name = "SINK", help_heading = HEADING)]
     allow_job_sink: Vec<String>,
     /// Let jobs pass --allow-net for this address range or a part of it (repeatable)
@@ -85,7 +85,7 @@ impl Policy {
     pub fn warn_if_open(&self) {
         if !self.restricted {
             tracing::warn!(
-                "any client that may submit a job can send this node's CLICKHOUSE_PASSWORD to its own server, use its \
+                "any client that may submit a job can send this node's CLICKHOUSE_PASSWORD or PGPASSWORD to its own server, use its \
                  AWS credentials and reach private addresses; set --restrict-jobs, and name destinations with \
                  --credentials-for"
             );

@@ -32,7 +32,7 @@ pub struct Envelope {
     pub outcome: Outcome,
     /// The host's politeness delay, hold and state.
     pub pace: Option<PolitenessUpdate>,
-    /// The line of pages.jsonl, without its line feed.
+    /// The line of pages.jsonl, without its line feed. Empty if the record only has `gone` lines.
     pub line: Bytes,
     /// The request and response, if they are archived.
     pub exchange: Option<Exchange>,
@@ -97,6 +97,8 @@ const FORMAT: u8 = 1;
 const ITEMS_FORMAT: u8 = 2;
 /// The same with a visit, a capture, skipped links, a file or a rendering.
 const VISIT_FORMAT: u8 = 3;
+/// The same without a page.
+const GONE_FORMAT: u8 = 4;
 
 #[derive(prost::Message)]
 struct Extended {
@@ -118,6 +120,8 @@ struct Extended {
     resources: Vec<Bytes>,
     #[prost(bytes = "bytes", optional, tag = "8")]
     dom: Option<Bytes>,
+    #[prost(bytes = "bytes", tag = "9")]
+    gone: Bytes,
 }
 
 /// What a spool record holds besides its [`Envelope`], so that all of it is committed together.
@@ -135,6 +139,8 @@ pub struct Extras {
     pub file: Option<StoredFile>,
     /// For the WARC.
     pub rendering: Rendering,
+    /// Lines of gone.jsonl.
+    pub gone: Bytes,
 }
 
 /// What a browser has requested for a page, and made of it.
@@ -219,9 +225,13 @@ impl Envelope {
 
     /// The bytes of a spool record with extras, in the oldest format that can hold them.
     #[doc(hidden)]
-    pub fn encode_with(&self, Extras { items, visit, capture, skipped, file, rendering }: Extras) -> Vec<u8> {
+    pub fn encode_with(
+        &self,
+        Extras { items, visit, capture, skipped, file, rendering, gone }: Extras,
+    ) -> Vec<u8> {
         let format = match (&visit, &capture, skipped.is_empty() && file.is_none() && rendering.bytes() == 0)
         {
+            _ if self.line.is_empty() && items.len() + gone.len() > 0 => GONE_FORMAT,
             (None, None, true) if items.is_empty() => return self.encode(),
             (None, None, true) => ITEMS_FORMAT,
             _ => VISIT_FORMAT,
@@ -232,8 +242,17 @@ impl Envelope {
             out.finish().into()
         };
         let (resources, dom) = (rendering.resources.iter().map(encode).collect(), rendering.dom.clone());
-        let record =
-            Extended { envelope: self.encode().into(), items, visit, capture, skipped, file, resources, dom };
+        let record = Extended {
+            envelope: self.encode().into(),
+            items,
+            visit,
+            capture,
+            skipped,
+            file,
+            resources,
+            dom,
+            gone,
+        };
         let mut bytes = Vec::with_capacity(1 + record.encoded_len());
         bytes.push(format);
         record.encode_raw(&mut bytes);
@@ -246,8 +265,8 @@ impl Envelope {
         use dolomedes_storage::Error;
         const PLACE: &str = "a spool record";
         match bytes.first() {
-            Some(&(ITEMS_FORMAT | VISIT_FORMAT)) => {
-                let Extended { envelope, items, visit, capture, skipped, file, resources, dom } =
+            Some(&(ITEMS_FORMAT | VISIT_FORMAT | GONE_FORMAT)) => {
+                let Extended { envelope, items, visit, capture, skipped, file, resources, dom, gone } =
                     Extended::decode(bytes.slice(1..))
                         .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
                 let decode = |bytes: &Bytes| {
@@ -257,13 +276,13 @@ impl Envelope {
                     Rendering { resources: resources.iter().map(decode).collect::<Result<_, _>>()?, dom };
                 Ok((
                     Self::decode_current(&envelope)?,
-                    Extras { items, visit, capture, skipped, file, rendering },
+                    Extras { items, visit, capture, skipped, file, rendering, gone },
                 ))
             }
-            Some(&found) if found > VISIT_FORMAT => Err(Error::UnknownFormat {
+            Some(&found) if found > GONE_FORMAT => Err(Error::UnknownFormat {
                 place: PLACE.into(),
                 found: found.into(),
-                known: VISIT_FORMAT.into(),
+                known: GONE_FORMAT.into(),
             }),
             _ => Ok((Self::decode_current(bytes)?, Extras::default())),
         }

@@ -60,7 +60,7 @@ pub fn save_added_rows(dir: &Path, out: &Path) -> Result<Vec<String>> {
 
 fn appended_files(offsets: &CommittedOffsets, out: &Path) -> Result<Vec<(CommittedFile, Committed)>> {
     let mut files = Vec::new();
-    for name in [jsonl::NAME, LinesFile::Items.name(), LinesFile::Skipped.name()] {
+    for name in [jsonl::NAME, LinesFile::Items.name(), LinesFile::Gone.name(), LinesFile::Skipped.name()] {
         let committed = offsets.load(name)?.unwrap_or_default();
         files.extend(committed.files.iter().map(|file| (file.clone(), committed.clone())));
     }

@@ -58,6 +58,8 @@ pub(super) struct Batch {
     pub records: Vec<Record>,
     /// The records as rows, if the sink has columns. No table is empty.
     pub tables: Vec<Table>,
+    /// The `gone` lines, for [`Columns::Current`].
+    pub removals: Vec<Bytes>,
     /// Lines that could not be made into rows.
     pub rejected: Vec<Rejection>,
 }
@@ -70,12 +72,17 @@ impl Batch {
         stream: &Stream,
     ) -> anyhow::Result<Self> {
         let input = spec.target.input();
-        let mut tables = Tables::new(stream, input.columns != Some(Columns::Text));
+        let mut tables = Tables::new(stream, input.columns.unwrap_or(Columns::Typed));
         let mut records = Vec::new();
+        let mut removals = Vec::new();
         for entry in entries {
-            let (envelope, Extras { items, capture, file, rendering, .. }) =
+            let (envelope, Extras { mut items, capture, file, rendering, gone, .. }) =
                 Envelope::decode_with_extras(&entry.body)?;
-            let page = spec.pages.then(|| envelope.line.clone());
+            let page = (spec.pages && !envelope.line.is_empty()).then(|| envelope.line.clone());
+            // A record without a page has only `gone` lines.
+            if input.columns == Some(Columns::Current) && envelope.line.is_empty() {
+                removals.extend([std::mem::take(&mut items), gone].into_iter().filter(|_| spec.items));
+            }
             let record = Record {
                 envelope,
                 page,
@@ -96,7 +103,7 @@ impl Batch {
         let tables = tables.filter(|table| !table.sources.is_empty()).collect();
         let origin = stream.node.as_ref().unwrap_or(&stream.job);
         let name = format!("{origin}{}{:012}", stream_tag(stream.id), range.start());
-        Ok(Self { range, name, records, tables, rejected })
+        Ok(Self { range, name, records, tables, removals, rejected })
     }
 }
 
@@ -111,7 +118,7 @@ struct Origin<'a> {
 
 struct Tables<'a> {
     stream: &'a Stream,
-    typed: bool,
+    columns: Columns,
     pages: Table,
     has_metadata: bool,
     /// In order of appearance, so that the older type of a field is seen first.
@@ -122,11 +129,11 @@ struct Tables<'a> {
 }
 
 impl<'a> Tables<'a> {
-    fn new(stream: &'a Stream, typed: bool) -> Self {
-        let pages = table(Schema::pages(), stream, typed);
+    fn new(stream: &'a Stream, columns: Columns) -> Self {
+        let pages = table(Schema::pages(), stream, columns);
         Self {
             stream,
-            typed,
+            columns,
             pages,
             has_metadata: false,
             items: Vec::new(),
@@ -139,7 +146,7 @@ impl<'a> Tables<'a> {
         if let Some(line) = &record.page {
             // Quotes within a string are escaped, so this can only be a key.
             if !self.has_metadata && memchr::memmem::find(line, br#","metadata":{"#).is_some() {
-                let wider = table(Schema::pages_with_metadata(), self.stream, self.typed);
+                let wider = table(Schema::pages_with_metadata(), self.stream, self.columns);
                 let earlier = std::mem::replace(&mut self.pages, wider).sources;
                 earlier.into_iter().try_for_each(|source| self.pages.push(source))?;
                 self.has_metadata = true;
@@ -173,7 +180,7 @@ impl<'a> Tables<'a> {
         self.items.push(table(
             if *has_changes { schema.with_changes() } else { schema },
             self.stream,
-            self.typed,
+            self.columns,
         ));
         self.positions.insert(key, self.items.len() - 1);
         Ok(self.items.last_mut())
@@ -185,6 +192,11 @@ impl<'a> Tables<'a> {
     }
 }
 
-fn table(schema: Schema, stream: &Stream, typed: bool) -> Table {
-    Table::new(if typed { schema } else { schema.untyped() }, &stream.job)
+fn table(schema: Schema, stream: &Stream, columns: Columns) -> Table {
+    let schema = match columns {
+        Columns::Typed => schema,
+        Columns::Text => schema.untyped(),
+        Columns::Current => schema.current(),
+    };
+    Table::new(schema, &stream.job)
 }

@@ -1,4 +1,4 @@
-//! Measures delivery from a spool to ClickHouse, through the same pipeline as a crawl.
+//! Measures delivery from a spool to a database, through the same pipeline as a crawl.
 
 use std::{
     path::Path,
@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::bail;
+use dolomedes_items::RuleVersion;
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_raft::command::{Consumer, LeaseRef, MessageId, Outcome};
 use dolomedes_storage::spool::{Spool, SpoolOptions};
@@ -16,33 +17,45 @@ use super::{
     Catalog, Progress, SinkConfig,
     batch::Stream,
     check,
+    destination::Columns,
     offset::{Offset, State},
     pipeline::Pipeline,
     progress::SinkProgress,
 };
 use crate::{
-    record::{Envelope, LinkCounts, PageRecord, Timings, blake3_digest},
+    record::{Envelope, Extras, LinkCounts, PageRecord, Timings, blake3_digest},
     totals::Class,
 };
 
 /// Keeps the generated rows out of the tables of real crawls.
 const TABLE_PREFIX: &str = "bench_";
+const RULES: &str = "rules: [{name: product, key: [sku], fields: {sku: {css: i}, name: {css: h1}, price: {css: b, type: number}}}]";
 const POLL: Duration = Duration::from_millis(5);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Spools `rows` page records in `dir`. Returns how long it then takes to deliver and commit them.
+/// Spools `rows` page records in `dir`, or items for a sink that keeps them current. Returns how long it then takes to deliver and commit them.
 pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Result<Duration> {
     let Some(mut spec) = sinks.specs.pop() else { bail!("name a sink") };
     let Some(target) = spec.target.with_table_prefix(TABLE_PREFIX) else {
-        bail!("expected clickhouse://HOST/DATABASE")
+        bail!("expected clickhouse://HOST/DATABASE or postgres://HOST/DATABASE")
     };
     spec.target = target;
     check::check_one(&spec, None, &[], check::Idle::Wait).await?;
 
     eprintln!("writing {rows} records to a spool");
     let (mut spool, _) = Spool::open(&dir.join("spool"), SpoolOptions::default())?;
+    let rules = RuleVersion::parse(RULES.to_owned())?;
+    Catalog::new(dir).record(&rules)?;
+    spec.items = spec.target.input().columns == Some(Columns::Current);
+    spec.pages = !spec.items;
     for number in 0..rows {
-        spool.append(&record(number)?.encode())?;
+        let mut page = record(number)?;
+        let mut extras = Extras::default();
+        if spec.items {
+            page.line = "{}".into();
+            extras.items = item(number, &rules.id).into();
+        }
+        spool.append(&page.encode_with(extras))?;
         tokio::task::coop::consume_budget().await;
     }
     spool.sync()?;
@@ -74,6 +87,21 @@ pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Re
         }
     }
     Ok(started.elapsed())
+}
+
+fn item(number: u64, rules_version: &str) -> String {
+    let mut random = fastrand::Rng::with_seed(number);
+    let line = serde_json::json!({
+        "id": format!("{:032x}", random.u128(..)),
+        "url": format!("https://shop.example/catalogue?page={}", number / 50),
+        "rule": "product",
+        "rules_version": rules_version,
+        "fetched_at": rfc3339_ms(1_800_000_000_000 + number),
+        "data": {"sku": number.to_string(), "name": format!("Product {number} in the catalogue"), "price": random.u32(..1_000)},
+        "errors": [],
+        "version": 1,
+    });
+    format!("{line}\n")
 }
 
 /// A typical record of about 900 bytes.

@@ -26,8 +26,12 @@ pub(super) fn read_ca(settings: SinkSettings<'_>) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Checks the remote sinks of a standalone crawl, and waits for an idle service to wake. A sink that the last run used may
-/// be down: the spool bridges that. `offsets` is the directory of that run's committed offsets.
-pub async fn check_crawl(settings: SinkSettings<'_>, offsets: Option<&Path>) -> anyhow::Result<()> {
+/// be down: the spool bridges that. `offsets` is the directory of that run's committed offsets. Returns warnings.
+pub async fn check_crawl(
+    settings: SinkSettings<'_>,
+    offsets: Option<&Path>,
+    job: &str,
+) -> anyhow::Result<Vec<String>> {
     let resumed = offsets.filter(|_| !settings.sinks.specs.is_empty());
     let (used, ca) = (resumed.map(Offset::load_all).transpose()?.unwrap_or_default(), read_ca(settings)?);
     let checks = settings.sinks.specs.iter().map(|spec| async {
@@ -38,7 +42,14 @@ pub async fn check_crawl(settings: SinkSettings<'_>, offsets: Option<&Path>) -> 
             checked => checked,
         }
     });
-    try_join_all(checks).await.map(drop)
+    try_join_all(checks).await?;
+    let mut warnings = Vec::new();
+    for spec in settings.sinks.specs.iter().filter(|spec| used.is_empty() && spec.is_remote()) {
+        if let Some(table) = spec.target.leftover(&schemas(spec, settings.rules)?, &ca, job).await? {
+            warnings.push(format!("warning: sink {}: the table {table} has rows of another crawl, which this one may update but never deletes; empty it, or choose another `?prefix=`", spec.name));
+        }
+    }
+    Ok(warnings)
 }
 
 /// Checks the remote sinks of a job within ten seconds. A service that is still waking by then passes.

@@ -135,7 +135,13 @@ impl CommittedOffsets {
         let out = locked.path();
         super::adopt::adopt_files(&offsets, out)?;
         super::offset::discard(dir, out)?;
-        for name in [LinesFile::Items.name(), LinesFile::Skipped.name(), jsonl::NAME, warc::NAME] {
+        for name in [
+            LinesFile::Items.name(),
+            LinesFile::Gone.name(),
+            LinesFile::Skipped.name(),
+            jsonl::NAME,
+            warc::NAME,
+        ] {
             let paths = [offsets.path(name), offsets.off_path(name)];
             for path in &paths {
                 let Some(committed) = read(path)? else { continue };

@@ -173,7 +173,13 @@ impl Delivery {
                 if self.verdicts.pop_front() == Some(Some(true)) {
                     let (record, extras) = Envelope::decode_with_extras(&entry.body)?;
                     for sink in &mut self.sinks {
-                        if entry.seq > sink.delivered_upto() {
+                        if entry.seq <= sink.delivered_upto() {
+                            continue;
+                        }
+                        if record.line.is_empty() {
+                            self.unsynced_bytes +=
+                                sink.write_items(&extras.items)? + sink.write_gone(&extras.gone)?;
+                        } else {
                             extras.file.iter().try_for_each(|file| sink.write_file(file))?;
                             self.unsynced_bytes += sink.write_captured(
                                 entry.seq,

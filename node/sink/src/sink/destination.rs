@@ -50,6 +50,11 @@ pub(super) trait Target: Debug + Send + Sync + RefUnwindSafe {
         Ok(())
     }
 
+    /// A table of current items that has rows from an earlier standalone crawl, which a new one would never delete.
+    async fn leftover(&self, _schemas: &[Schema], _ca: &[u8], _job: &str) -> anyhow::Result<Option<String>> {
+        Ok(None)
+    }
+
     /// The same database with other table names, for `bench sink`. `None` if this is not a database.
     fn with_table_prefix(&self, _prefix: &str) -> Option<Arc<dyn Target>> {
         None
@@ -85,6 +90,8 @@ pub(super) enum Columns {
     Typed,
     /// Everything is text.
     Text,
+    /// Typed, for a table that has only the current version of each item.
+    Current,
 }
 
 /// Runs on its own thread, so it may block on the disk.

@@ -4,6 +4,8 @@
 mod clickhouse;
 pub(super) mod csv;
 pub(super) mod parquet;
+mod password;
+mod postgres;
 mod s3;
 mod stdout;
 
@@ -13,7 +15,7 @@ use dolomedes_options::JobOptions;
 
 use super::{destination::Target, spec::Parameters};
 
-const KINDS: [Kind; 5] = [parquet::KIND, csv::KIND, stdout::KIND, clickhouse::KIND, s3::KIND];
+const KINDS: [Kind; 6] = [parquet::KIND, csv::KIND, stdout::KIND, clickhouse::KIND, postgres::KIND, s3::KIND];
 
 /// Parses a `--sink` without its query, and takes the parameters that it knows.
 type Parse = fn(&str, &mut Parameters, &JobOptions) -> anyhow::Result<Arc<dyn Target>>;

@@ -1,4 +1,4 @@
-//! OUT/items.jsonl and OUT/skipped.jsonl: lines that belong to a page, committed by the page's sequence number.
+//! OUT/items.jsonl, OUT/gone.jsonl and OUT/skipped.jsonl: lines that belong to a record, committed by its sequence number.
 
 use std::path::{Path, PathBuf};
 
@@ -16,6 +16,8 @@ pub enum LinesFile {
     Items,
     /// skipped.jsonl.
     Skipped,
+    /// gone.jsonl.
+    Gone,
 }
 
 impl LinesFile {
@@ -24,6 +26,7 @@ impl LinesFile {
         match self {
             Self::Items => "items",
             Self::Skipped => "skipped",
+            Self::Gone => "gone",
         }
     }
 
@@ -31,6 +34,7 @@ impl LinesFile {
         match self {
             Self::Items => dolomedes_items::FILE,
             Self::Skipped => SKIPPED_FILE,
+            Self::Gone => dolomedes_items::GONE_FILE,
         }
     }
 
@@ -53,12 +57,17 @@ pub struct Lines {
 impl Lines {
     /// Creates the file, or truncates it to its committed offset.
     pub fn open(kind: LinesFile, out: &Path, offsets: &CommittedOffsets) -> Result<Self> {
+        Self::open_at(kind, out, offsets, offsets.start())
+    }
+
+    /// A new file begins after the record `start`.
+    fn open_at(kind: LinesFile, out: &Path, offsets: &CommittedOffsets, start: u64) -> Result<Self> {
         let out = open_out(out)?;
         let (file, delivered) = match offsets.load(kind.name())? {
             Some(committed) if !committed.files.is_empty() => {
                 (Output::resume(&out, &committed.files[0], &committed)?, committed.seq)
             }
-            _ => (Output::create(&out.join(kind.file()), true)?, offsets.start()),
+            _ => (Output::create(&out.join(kind.file()), true)?, start),
         };
         sync_dir(&out)?;
         let mut sink = Self { kind, out, offsets: offsets.clone(), file, delivered };
@@ -109,5 +118,56 @@ impl Sink for Lines {
     /// Fails if the file has been deleted since its last record.
     fn finish(&mut self) -> Result<()> {
         self.file.sync()
+    }
+}
+
+/// The sink of gone.jsonl, which is created with its first line. It must be synced before [`super::JsonLines`].
+#[derive(Debug)]
+pub struct GoneLines {
+    out: PathBuf,
+    offsets: CommittedOffsets,
+    lines: Option<Lines>,
+    /// Its offset while there is no file.
+    delivered: u64,
+}
+
+impl GoneLines {
+    /// `delivered` is the offset of pages.jsonl.
+    pub fn open(out: &Path, offsets: &CommittedOffsets, delivered: u64) -> Result<Self> {
+        let lines = LinesFile::Gone
+            .was_used(offsets)?
+            .then(|| Lines::open(LinesFile::Gone, out, offsets))
+            .transpose()?;
+        Ok(Self { out: out.to_owned(), offsets: offsets.clone(), lines, delivered })
+    }
+}
+
+impl Sink for GoneLines {
+    fn name(&self) -> &'static str {
+        LinesFile::Gone.name()
+    }
+
+    fn delivered_upto(&self) -> u64 {
+        self.lines.as_ref().map_or(self.delivered, Lines::delivered_upto)
+    }
+
+    fn write(&mut self, _: u64, _: &Envelope) -> Result<u64> {
+        Ok(0)
+    }
+
+    fn write_gone(&mut self, lines: &[u8]) -> Result<u64> {
+        if self.lines.is_none() && !lines.is_empty() {
+            self.lines = Some(Lines::open_at(LinesFile::Gone, &self.out, &self.offsets, self.delivered)?);
+        }
+        self.lines.as_mut().map_or(Ok(0), |file| file.append(LinesFile::Gone, lines))
+    }
+
+    fn sync(&mut self, upto: u64) -> Result<()> {
+        self.delivered = self.delivered.max(upto);
+        self.lines.as_mut().map_or(Ok(()), |lines| lines.sync(upto))
+    }
+
+    fn finish(&mut self) -> Result<()> {
+        self.lines.as_mut().map_or(Ok(()), Lines::finish)
     }
 }

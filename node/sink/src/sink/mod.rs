@@ -16,6 +16,7 @@ mod change;
 mod check;
 mod columns;
 mod committed;
+mod current;
 mod delivery;
 mod destination;
 mod downloads;
@@ -48,12 +49,13 @@ pub use change::replace_sinks;
 pub use check::{check_crawl, check_job};
 pub use columns::ColumnTypes;
 pub use committed::CommittedOffsets;
+pub use current::CurrentItems;
 pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
 pub use downloads::Downloads;
 pub use head::{request_head, response_head};
 pub use jsonl::JsonLines;
 pub use ledger::{Ledger, LedgerEntry, Stamp};
-pub use lines::{Lines, LinesFile};
+pub use lines::{GoneLines, Lines, LinesFile};
 pub use offset::finished_files;
 pub use output::files_below;
 pub use outputs::{Origin, Outputs};
@@ -105,6 +107,12 @@ pub trait Sink: Send {
     /// Takes the skipped links of the record just written, as JSON lines. Returns the bytes added to its files.
     #[doc(hidden)]
     fn write_skipped(&mut self, _lines: &[u8]) -> Result<u64> {
+        Ok(0)
+    }
+
+    /// Takes lines of gone.jsonl. Returns the bytes added to its files.
+    #[doc(hidden)]
+    fn write_gone(&mut self, _lines: &[u8]) -> Result<u64> {
         Ok(0)
     }
 

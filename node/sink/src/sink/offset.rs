@@ -37,6 +37,11 @@ pub(super) struct State {
     pub rejected: u64,
     #[prost(message, repeated, tag = "6")]
     pub files: Vec<TableFile>,
+    /// What `only` has left out in the last run.
+    #[prost(bool, tag = "7")]
+    pub omits_pages: bool,
+    #[prost(bool, tag = "8")]
+    pub omits_items: bool,
 }
 
 /// A file that a sink appends a table to, as of the committed offset.

@@ -36,7 +36,7 @@ pub struct Origin {
 pub struct Outputs {
     /// How far each sink has come.
     pub progress: Progress,
-    /// The sinks that are new in this run and lack the records of earlier ones.
+    /// The sinks that are new or take more in this run, and lack the records of earlier ones.
     pub late: Vec<String>,
     files: DeliveryHandle,
     spool: PathBuf,
@@ -75,7 +75,10 @@ impl Outputs {
                 recovered.first_seq,
                 recovered.last_seq
             );
-            if std::mem::replace(&mut state.name, name.clone()).is_empty() && committed > 0 {
+            let is_wider = state.omits_pages && spec.pages || state.omits_items && spec.items;
+            state.omits_pages = !spec.pages;
+            state.omits_items = !spec.items && settings.rules.is_some();
+            if (std::mem::replace(&mut state.name, name.clone()).is_empty() || is_wider) && committed > 0 {
                 late.push(name.clone());
             }
             sinks.push(SinkProgress {

@@ -115,9 +115,13 @@ impl OutDir {
     /// path.
     fn follow_move(&self, offsets: &CommittedOffsets, pages: &Committed) -> Result<()> {
         let out = self.path.display().to_string();
-        for name in
-            [super::LinesFile::Items.name(), super::LinesFile::Skipped.name(), warc::NAME, jsonl::NAME]
-        {
+        for name in [
+            super::LinesFile::Items.name(),
+            super::LinesFile::Gone.name(),
+            super::LinesFile::Skipped.name(),
+            warc::NAME,
+            jsonl::NAME,
+        ] {
             if let Some(committed) = offsets
                 .load_active(name)?
                 .filter(|committed| committed.out == pages.out && committed.out != out)

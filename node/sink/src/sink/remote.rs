@@ -10,6 +10,8 @@ use super::spec::Spec;
 pub(super) struct Address {
     /// The scheme and the server or bucket, in a normal form. TLS has its own scheme.
     pub server: String,
+    /// What turns TLS off where the scheme does not.
+    pub query: &'static str,
     pub user: Option<String>,
     /// The database, or the segments of a prefix.
     pub path: Vec<String>,
@@ -32,7 +34,7 @@ impl RemoteSink {
         Ok(spec.target.address().map(|address| {
             let user = address.user.as_ref().map_or("://".to_owned(), |user| format!("://{user}@"));
             let name = format!("{}/{}", address.server.replacen("://", &user, 1), address.path.join("/"));
-            Self { name: name.escape_debug().to_string(), address }
+            Self { name: name.escape_debug().to_string() + address.query, address }
         }))
     }
 
@@ -49,13 +51,18 @@ pub struct SinkPattern(Address);
 impl SinkPattern {
     /// Reads the form of a `--sink`, without password and parameters.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        const FORM: &str = "expected clickhouse[s]://[USER@]HOST[:PORT][/DATABASE] or s3://BUCKET[/PREFIX], without \
+        const FORM: &str = "expected clickhouse[s]://[USER@]HOST[:PORT][/DATABASE], the same with postgres://, or s3://BUCKET[/PREFIX], without \
             password, parameters or wildcards";
         let parse = || {
-            let (_, rest) = text.split_once("://").context(FORM)?;
+            // PostgreSQL has no scheme for TLS.
+            let place = text
+                .split_once("?sslmode=")
+                .filter(|(_, mode)| !mode.contains('&'))
+                .map_or(text, |(place, _)| place);
+            let (_, rest) = place.split_once("://").context(FORM)?;
             let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
             let user = authority.rsplit_once('@').map(|(user, _)| user);
-            ensure!(!text.contains(['?', '*']) && !user.is_some_and(|user| user.contains(':')), FORM);
+            ensure!(!place.contains(['?', '*']) && !user.is_some_and(|user| user.contains(':')), FORM);
             let mut address = RemoteSink::parse(text).ok().flatten().context(FORM)?.address;
             // A sink has defaults for the parts that a pattern leaves open.
             address.user = address.user.filter(|_| user.is_some());
@@ -71,6 +78,7 @@ impl SinkPattern {
     pub fn matches(&self, sink: &RemoteSink) -> bool {
         let (pattern, sink) = (&self.0, &sink.address);
         pattern.server == sink.server
+            && pattern.query == sink.query
             && (pattern.user.is_none() || pattern.user == sink.user)
             && sink.path.starts_with(&pattern.path)
     }
@@ -94,6 +102,9 @@ mod tests {
             ("clickhouse://u@db/web", "clickhouse://u@db/web2", false),
             ("clickhouse://u@db/web", "clickhouse://u@db", false),
             ("s3://b", " s3://b/x?format=jsonl,warc&only=items", true),
+            ("postgres://db", "postgresql://u@DB:5432/web?sslmode=require", true),
+            ("postgres://db", "postgres://db/web?sslmode=disable", false),
+            ("postgres://db/web?sslmode=disable", "postgres://db/web?sslmode=disable", true),
             ("s3://b", "s3://b2", false),
             ("s3://b/x/", "s3://b/x/y", true),
             ("s3://b/x", "s3://b/xy", false),

@@ -45,7 +45,7 @@ enum BenchCommand {
     Lock(lock::LockBench),
     /// Benchmark registry writes and watch delivery
     Watch(watch::WatchBench),
-    /// Benchmark delivery from a spool to ClickHouse
+    /// Benchmark delivery from a spool to ClickHouse or PostgreSQL
     Sink(sink::SinkBench),
 }
 

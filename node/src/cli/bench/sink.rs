@@ -1,4 +1,4 @@
-//! `dolomedes bench sink`: the rate from a spool to ClickHouse.
+//! `dolomedes bench sink`: the rate from a spool to a database.
 
 use anyhow::Context as _;
 use clap::Args;
@@ -10,7 +10,7 @@ use super::{Exit, run_benchmark};
 
 #[derive(Args)]
 pub(super) struct SinkBench {
-    /// A clickhouse:// address as for --sink; the rows stay in its table `bench_pages`
+    /// A clickhouse:// or postgres:// address as for --sink; the rows stay in its table `bench_pages` or `bench_items_product`
     #[arg(value_name = "SPEC")]
     sink: String,
     /// Number of page records; each takes about 1 kB in the temporary directory

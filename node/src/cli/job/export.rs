@@ -22,7 +22,7 @@ use crate::cli::cluster::health;
 
 const PAGES: &str = "pages.jsonl";
 /// The files that combine the lines of all nodes.
-const COMBINED: [&str; 3] = [PAGES, ITEMS, dolomedes_sink::record::SKIPPED_FILE];
+const COMBINED: [&str; 4] = [PAGES, ITEMS, dolomedes_items::GONE_FILE, dolomedes_sink::record::SKIPPED_FILE];
 /// `--partial` does not wait for a node that has sent no heartbeat for this long.
 const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 

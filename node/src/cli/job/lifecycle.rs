@@ -81,6 +81,10 @@ struct Changes {
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     only_changes: bool,
+    /// Accept the site as it is now: write the `gone` lines that are held back because most items have vanished
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    accept_gone: bool,
 }
 
 fn unsettable() -> Vec<&'static str> {

@@ -121,6 +121,15 @@ enum JobCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Write the current items of a job as JSON Lines, CSV or Parquet
+    Items {
+        #[command(flatten)]
+        to: To,
+        /// Job name
+        name: String,
+        #[command(flatten)]
+        table: super::items::TableArgs,
+    },
 }
 
 #[derive(Args)]
@@ -183,6 +192,7 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
             let lines = show::logs(&to.client()?, &name, lines, json).await?;
             if lines.is_empty() { Ok(Exit::Done) } else { say(&lines.join("\n")) }
         }
+        JobCommand::Items { to, name, table } => super::items::of_job(&to.client()?, &name, table).await,
         JobCommand::Export { to, name, out, replace, partial, json } => {
             let done = export::download(&to.client()?, &name, &out, replace, partial).await?;
             say(&if json { done.json().to_string() } else { done.text() })

@@ -4,6 +4,7 @@ mod cluster;
 mod find;
 mod locks;
 mod pending;
+mod reconcile;
 mod registry;
 mod shards;
 mod shortfalls;

@@ -85,6 +85,9 @@ impl State<'_> {
     #[doc(hidden)]
     pub fn shard_report(&self, query: &Query, now: LogTime) -> Result<Report> {
         let Some((id, queue)) = self.queue_record(&query.name)? else { return Ok(Report::default()) };
+        if let Some(survey) = query.survey {
+            return Ok(Report { surveyed: self.survey(id, survey, now)?, ..Report::default() });
+        }
         let found = query.find.map(|fingerprint| self.find_ended(id, fingerprint.into())).transpose()?;
         let due = self.list(
             self.tables.times(Table::Schedule, id, queue.schedule.from.min(now), now),
@@ -100,6 +103,7 @@ impl State<'_> {
                 shard,
                 found,
                 account,
+                surveyed: None,
                 groups: queue.shard.map(|it| it.groups).unwrap_or_default(),
             });
         };
@@ -114,7 +118,7 @@ impl State<'_> {
             ..Settings::new(head.groups(), &queue.config, spec, rounds.schedule)
         };
         let head = HeadReport { id, state: *head, settings, is_round_due: rounds.is_next_due(now) };
-        Ok(Report { groups: head.state.groups(), head: Some(head), shard, found, account })
+        Ok(Report { groups: head.state.groups(), head: Some(head), shard, found, account, surveyed: None })
     }
 
     /// The oldest batches of a shard for each receiver that is not `excluded`. Any replica will do, however old.

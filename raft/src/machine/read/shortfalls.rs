@@ -10,8 +10,8 @@ use crate::{
         shortfalls::{Account, Shortfall},
     },
     machine::{
-        records::{Dead, Tracked},
-        shortfalls::{LASTING, from_row},
+        records::{Dead, Tracked, from_row},
+        shortfalls::LASTING,
         tables::{Table, under},
     },
 };
@@ -48,6 +48,9 @@ impl State<'_> {
         }
         if account.totals.is_empty() {
             self.add_unexplained(queue, &mut account)?;
+        }
+        for total in self.reconciliation(queue)?.last.shortfalls.totals {
+            account.add(total.count, total.example);
         }
         Ok(account)
     }

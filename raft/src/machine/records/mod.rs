@@ -190,6 +190,18 @@ pub(super) struct Queue {
     pub(super) shard: Option<Box<Shard>>,
 }
 
+/// The row of a value that is a prost message.
+pub(super) fn to_row(value: &impl prost::Message) -> Vec<u8> {
+    [vec![VERSION], value.encode_to_vec()].concat()
+}
+
+/// The inverse of [`to_row`].
+pub(super) fn from_row<T: prost::Message + Default>(row: &[u8]) -> Result<T> {
+    let what = std::any::type_name::<T>();
+    open(what, row)?;
+    T::decode(row.get(1..).unwrap_or_default()).map_err(|error| Error::corrupt(what, error.to_string()))
+}
+
 impl Queue {
     pub(super) fn new(name: String, config: QueueConfig) -> Self {
         Self {
@@ -211,6 +223,11 @@ impl Queue {
 
     pub(super) fn round(&self) -> u64 {
         self.rounds.as_ref().map_or(0, |rounds| rounds.round)
+    }
+
+    /// `None` unless the queue is reconciled.
+    pub(super) fn backlog(&mut self) -> Option<&mut crate::command::reconcile::Backlog> {
+        self.rounds.as_mut()?.backlog.as_mut()
     }
 
     /// The units and bytes that count against the budgets.

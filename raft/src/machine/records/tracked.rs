@@ -59,6 +59,12 @@ pub(in crate::machine) struct Tracked {
     /// The [period](crate::machine::shortfalls) of their rows.
     #[prost(uint64, tag = "19")]
     pub period: u64,
+    /// A [`Reach`](crate::command::inventory::Reach).
+    #[prost(int32, tag = "20")]
+    pub reach: i32,
+    /// Reconciliation has made it ready.
+    #[prost(bool, tag = "21")]
+    pub is_repeat: bool,
 }
 
 impl Tracked {

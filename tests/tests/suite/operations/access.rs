@@ -14,7 +14,7 @@ const ADMIN_ONLY: &str = "RemoveNode DrainNode TransferLeader CreateToken Create
 const READ_ONLY: &str = "Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
     ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad \
     ListHeld ListHandedOver ExportStored ListProblems NodeProblems ShowRound ListShortfalls Why SearchNode \
-    ReadResults ReadNodeResults GetPlacement";
+    ReadResults ReadNodeResults ReadGone ReadNodeGone GetPlacement";
 
 /// Calls `path` with an empty request.
 async fn call(address: &str, token: &Token, path: &str) -> Code {

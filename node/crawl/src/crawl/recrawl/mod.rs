@@ -7,13 +7,13 @@ use anyhow::{Context as _, ensure};
 use dolomedes_raft::{
     cluster::VersionError,
     command::{
-        Command, Extension, QueueId, QueueState, Reply,
+        Command, Extension, QueueId, QueueState, Reply, reconcile,
         rounds::{Adopt, Rounds, SINCE, Schedule, SetRounds},
     },
     machine::read::{QueueInfo, State},
 };
 
-use crate::frontier::Frontier;
+use crate::frontier::{Frontier, Shared};
 
 /// The commands that enable rounds for a cluster job, or set its schedule unless `if_new`. `had_every`: the job's `--every` has
 /// queued a successor for each URL that it completed without rounds.
@@ -50,14 +50,7 @@ pub(super) async fn ensure_enabled(
     schedule: Option<Schedule>,
 ) -> anyhow::Result<bool> {
     let Frontier::Cluster(shared) = frontier else { return Ok(stored(frontier, queue)?.is_some()) };
-    let version = || async {
-        match shared.node.require_version(SINCE, "recrawls").await {
-            Ok(()) => Ok(true),
-            Err(VersionError::NotUpgraded { .. }) => Ok(false),
-            Err(_) => Err(dolomedes_raft::group::SubmitError::Unknown),
-        }
-    };
-    if !shared.with_retries(true, version).await? {
+    if !has_version(shared, SINCE).await? {
         return Ok(false);
     }
     for extension in schedule_commands(queue, schedule, schedule.is_some(), true) {
@@ -66,11 +59,32 @@ pub(super) async fn ensure_enabled(
     Ok(true)
 }
 
-/// Resolves when a cluster that could not have rounds can.
-pub(super) async fn until_upgraded(frontier: &Frontier) {
+/// Enables reconciliation, and returns whether the cluster's version allows it.
+pub(super) async fn enable_reconciliation(frontier: &Frontier, queue: QueueId) -> anyhow::Result<bool> {
+    if let Frontier::Cluster(shared) = frontier
+        && !has_version(shared, reconcile::SINCE).await?
+    {
+        return Ok(false);
+    }
+    Ok(frontier.submit(reconcile::Step::Enable(()).to_command(queue)).await? == Reply::Done)
+}
+
+async fn has_version(shared: &Shared, since: u32) -> anyhow::Result<bool> {
+    let ask = || async {
+        match shared.node.require_version(since, "recrawls").await {
+            Ok(()) => Ok(true),
+            Err(VersionError::NotUpgraded { .. }) => Ok(false),
+            Err(_) => Err(dolomedes_raft::group::SubmitError::Unknown),
+        }
+    };
+    Ok(shared.with_retries(true, ask).await?)
+}
+
+/// Resolves when a cluster has reached `version`.
+pub(super) async fn until_upgraded(frontier: &Frontier, version: u32) {
     let Frontier::Cluster(shared) = frontier else { return std::future::pending().await };
     let mut poll = dolomedes_raft::timer::interval(std::time::Duration::from_secs(1));
-    while shared.node.cluster_version() < SINCE {
+    while shared.node.cluster_version() < version {
         poll.tick().await;
     }
 }

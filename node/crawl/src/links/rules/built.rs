@@ -56,7 +56,7 @@ impl Source<'_> {
         let (identity, rank) = (rules.identity(url.as_str(), request), rules.rank(depth));
         let dependent = is_next_page || request.depends_on_page();
         if !dependent && rules.known.contains(known::entry(identity, rank)) {
-            return LinkVerdict::Known;
+            return LinkVerdict::Known(identity);
         }
         // The files of one item follow each other, and all belong to its page.
         let page = self.task.referrer.clone().filter(|_| self.request.download.is_some());

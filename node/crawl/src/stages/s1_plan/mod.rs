@@ -9,6 +9,7 @@ use dolomedes_document::url::{CanonicalRules, canonicalize};
 use dolomedes_items::RuleVersion;
 use dolomedes_netproto::fetch::Conditional;
 use dolomedes_options::redact::is_credential;
+use dolomedes_raft::command::inventory::{Attempt, Reach};
 use dolomedes_rules::Request;
 use dolomedes_sink::record::SkipReason;
 use prost::Message as _;
@@ -63,6 +64,29 @@ impl Plan<'_> {
         self.revisit.granted.links_only
     }
 
+    /// The fingerprint of its message, which is not `identity` if a redirect chain has returned to the URL.
+    pub(crate) fn page(&self) -> u128 {
+        self.revisit.granted.fingerprint.map_or(self.identity, u128::from)
+    }
+
+    pub(crate) fn attempt(&self) -> Attempt {
+        Attempt {
+            after: self.revisit.granted.ended_at,
+            message: self.work.id.index,
+            number: self.work.attempt,
+        }
+    }
+
+    /// As of the last reconciliation.
+    pub(crate) fn reach(&self) -> Reach {
+        self.revisit.granted.reach()
+    }
+
+    /// Whether the page is visited a second time in its round, for items that the output lacks.
+    pub(crate) fn is_repeat(&self) -> bool {
+        self.revisit.granted.is_repeat
+    }
+
     /// Whether the frontier is about to forget the URL.
     pub(crate) fn is_last(&self) -> bool {
         self.revisit.granted.last
@@ -104,7 +128,9 @@ pub(crate) struct Planner {
 impl Planner {
     /// `seeds` are those that define the scope.
     pub(crate) fn new(config: &CrawlConfig, seeds: &[String], links: Arc<LinkRules>) -> Self {
-        Self { links, options_hash: options_hash(config, seeds), repeats: Repeats::default() }
+        // A 304 cannot confirm a visit that had no inventory.
+        let options_hash = options_hash(config, seeds) ^ u64::from(links.is_reconciled) << 62;
+        Self { links, options_hash, repeats: Repeats::default() }
     }
 
     pub(crate) fn plan<'a>(
@@ -126,7 +152,7 @@ impl Planner {
         let seed = self.options_hash ^ u64::from(self.links.rank(work.task.depth));
         let options = xxh3_64_with_seed(work.task.scope_root().unwrap_or_default().as_bytes(), seed);
         let mut plan = Plan { work, revisit, identity, memory, conditional: None, failed_spelling, options };
-        if !plan.request().depends_on_page() {
+        if !plan.request().depends_on_page() && !plan.is_repeat() {
             plan.conditional = plan.processed(rules).and_then(Body::conditional);
         }
         plan

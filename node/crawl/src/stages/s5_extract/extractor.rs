@@ -131,7 +131,9 @@ impl Extractor {
         if !output.rest.notes.is_empty() {
             self.watch.stats.error("extraction");
         }
-        if let Some((_, note)) = output.problems.iter().find(|(problem, _)| *problem == Problem::Rule) {
+        if let Some((_, note)) =
+            output.problems.iter().find(|(problem, _)| matches!(problem, Problem::Rule | Problem::Unexpected))
+        {
             self.watch.warn("rules", &self.job, self.clock.now_ms(), note.clone());
         }
         if !output.duplicates.is_empty() {

@@ -70,10 +70,14 @@ pub(crate) fn read_links(
 /// Moves the items, the content and the problems of an extraction into the draft.
 pub(crate) fn keep(output: Output, plan: &Plan<'_>, draft: &mut Draft, reporter: &Reporter) {
     listings::warn_of_redirect(&output, plan, reporter);
+    for warning in output.warnings {
+        reporter.warn("rules", warning);
+    }
     for (problem, cause) in output.problems {
         match problem {
             Problem::Rule => draft.shortfalls.add(Kind::Rule, cause),
             Problem::Document => draft.shortfalls.add(Kind::Extraction, cause),
+            Problem::Unexpected => draft.shortfalls.add(Kind::Listing, cause),
             Problem::Markup => {}
         }
     }

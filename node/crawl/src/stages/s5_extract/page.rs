@@ -1,6 +1,7 @@
 //! Parses a fetched page or sitemap into a record and outlinks: decodes the charset, extracts the title,
 //! links and directives in one pass, and classifies each link. A pure core, and the hot path of a crawl.
 
+mod refresh;
 mod sitemap;
 
 use std::collections::{HashMap, HashSet};
@@ -24,19 +25,14 @@ use url::Url;
 use crate::{
     links::{
         actions,
-        redirect::{self, Hop},
         rules::{LinkRules, LinkVerdict, Source},
         skips::Skips,
     },
     model::{
-        error_code::ErrorCode,
         shortfall::{Kind, Shortfalls},
         task::{Task, TaskKind},
     },
-    stages::{
-        Draft, Links,
-        s3_judge::document::{MAX_REDIRECT_DELAY, refresh_header},
-    },
+    stages::{Draft, Links},
 };
 
 /// Different session ids on one page that suggest that they are something else.
@@ -80,6 +76,8 @@ pub(crate) struct RuleResults<'a> {
     pub navigation: Option<&'a Url>,
     /// The page has nothing but its refresh.
     pub is_stub: bool,
+    /// Whether [`Links::known`] is wanted.
+    pub lists_known: bool,
 }
 
 /// Parses the response to `source`: fills the record's content fields and returns the links to queue.
@@ -107,6 +105,7 @@ pub(crate) fn parse_response(
         record: &mut draft.page,
         shortfalls: &mut draft.shortfalls,
         outlinks: Vec::new(),
+        known: Vec::new(),
         traps: Vec::new(),
         skips: &mut draft.skips,
         has_links: false,
@@ -172,6 +171,7 @@ pub(crate) fn parse_response(
     basket.built_requests();
     let links = Links {
         messages: basket.outlinks,
+        known: basket.known,
         leads_to: basket.leads_to,
         depend_on_depth: basket.has_links,
         go_first: false,
@@ -194,6 +194,7 @@ struct LinkCollector<'a> {
     task: &'a Task,
     record: &'a mut PageRecord,
     outlinks: Vec<NewMessage>,
+    known: Vec<u128>,
     traps: Vec<SuspectedTrap>,
     skips: &'a mut Skips,
     shortfalls: &'a mut Shortfalls,
@@ -429,6 +430,9 @@ impl LinkCollector<'_> {
     fn skip_traps(&mut self, content: &str, is_html: bool) {
         if self.follow.unchanged {
             // The first visit has queued or skipped each of them.
+            if self.follow.lists_known {
+                self.known.extend(self.outlinks.iter().filter_map(|link| link.fingerprint));
+            }
             return self.outlinks.clear();
         }
         let traps = self.rules.traps.as_ref().filter(|_| !self.follow.links_only);
@@ -514,7 +518,12 @@ impl LinkCollector<'_> {
     fn take(&mut self, link: &str, verdict: LinkVerdict) {
         let reason = match verdict {
             LinkVerdict::Unusable => return,
-            LinkVerdict::Known => return self.record.links.followed += 1,
+            LinkVerdict::Known(fingerprint) => {
+                if self.follow.lists_known {
+                    self.known.push(fingerprint);
+                }
+                return self.record.links.followed += 1;
+            }
             // Short links resolved against a long base URL can be far larger than the page itself.
             LinkVerdict::New(message) if message_bytes(&message) > self.outlink_room => SkipReason::TooMany,
             LinkVerdict::New(message) => {
@@ -553,55 +562,6 @@ impl LinkCollector<'_> {
             _ => {}
         }
         self.record.links.out_of_scope += 1;
-    }
-
-    /// A `Refresh` header, or else a meta refresh, is a redirect: its target takes this page's depth and one hop more.
-    fn refresh(&mut self, meta: Option<(u32, Url)>, headers: &HeaderMap) {
-        let from_header = refresh_header(self.source.requested, headers);
-        let Some((delay, target)) = from_header.or(meta).filter(|_| !self.nofollow_page) else { return };
-        if delay > MAX_REDIRECT_DELAY {
-            return self.link(target.as_str(), false, self.withheld());
-        }
-        let canonical = |url: &Url| self.rules.page_url(url.clone()).ok();
-        // A page that reloads itself with a new session id each time is followed once.
-        if !self.task.via.is_empty() && canonical(&target) == canonical(self.source.url) {
-            return self.end_refresh(ErrorCode::RedirectLoop);
-        }
-        let (url, hop) =
-            match redirect::next_hop(self.source, target, 303, headers.contains_key(header::SET_COOKIE)) {
-                Ok(next) => next,
-                Err(error) => {
-                    self.end_refresh(ErrorCode::RedirectInvalid);
-                    return self.note(|| error.to_string());
-                }
-            };
-        let shown = hop.shown(&url);
-        match hop {
-            Hop::ToItself => return self.end_refresh(ErrorCode::RedirectLoop),
-            Hop::Follow(message) => {
-                self.record.links.followed += 1;
-                (self.leads_to, self.has_links) = (message.fingerprint, true);
-                // Ahead of a plain link to the same URL, which would add to its depth.
-                self.outlinks.insert(0, message);
-            }
-            Hop::Skipped(reason) => self.take(url.as_str(), LinkVerdict::Skipped(reason)),
-            Hop::Loop => {
-                self.note(|| "the refresh is not followed: redirect loop".into());
-                self.end_refresh(ErrorCode::RedirectLoop);
-            }
-            Hop::TooMany => {
-                self.note(|| "the refresh is not followed: too many redirects".into());
-                self.end_refresh(ErrorCode::TooManyRedirects);
-            }
-        }
-        self.record.redirect_to = Some(shown);
-    }
-
-    /// A refresh that cannot be followed loses a page only if it is all that this one has.
-    fn end_refresh(&mut self, code: ErrorCode) {
-        if self.follow.is_stub {
-            self.shortfalls.add_error(code);
-        }
     }
 
     /// `Link` headers (RFC 8288) of the relations that lead to pages.

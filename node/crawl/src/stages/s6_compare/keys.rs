@@ -1,40 +1,65 @@
 //! Claims the keys of a page's items in the frontier, so that the job has one item for each key in a round.
 
-use dolomedes_items::{Held, Output};
+use dolomedes_items::{Held, Missed, Output, RuleVersion};
 use dolomedes_options::clock::{Clock, rfc3339_ms};
 use dolomedes_raft::command::{
-    QueueId,
-    item_keys::{ClaimKeys, KeyClaim, KeyVerdict, KeyVerdicts, MAX_CLAIMS},
+    Command, Extension, QueueId,
+    inventory::Reach,
+    item_keys::{ClaimItems, ClaimKeys, ItemClaim, KeyClaim, KeyVerdict, KeyVerdicts, MAX_CLAIMS},
+    reconcile::Step,
+    rounds,
 };
+use prost::Message as _;
 
 use crate::{
     frontier::Frontier,
     stages::{Again, Draft, s1_plan::Plan},
 };
 
+/// The approximate size of one command.
+const COMMAND_BYTES: usize = 1 << 20;
+
 pub(crate) struct Keys {
-    pub frontier: Frontier,
-    pub queue: QueueId,
+    /// The job's own queue.
+    pub head: (Frontier, QueueId),
+    pub worker: u64,
     pub clock: Clock,
     pub only_changes: bool,
     /// Whether a round may begin before the last has ended.
     pub is_scheduled: bool,
+    /// False in a cluster of version 3, where each page decides what is gone.
+    pub is_reconciled: bool,
 }
 
 impl Keys {
-    /// One verdict for each item with a key. Fails if the frontier is closed or the job gone, which ends the run anyway.
-    async fn verdicts(&self, plan: &Plan<'_>, items: &[Held]) -> Result<Vec<KeyVerdict>, Again> {
-        let mut claims = Vec::new();
-        for item in items {
-            if let Some(key) = item.key {
-                claims.push(KeyClaim { key: key.into(), digest: (!item.is_gone()).then(|| item.digest()) });
-            }
+    fn command(&self, plan: &Plan<'_>, claims: &[ItemClaim]) -> Option<Command> {
+        let queue = self.head.1;
+        if !self.is_reconciled {
+            let claims =
+                claims.iter().map(|it| KeyClaim { key: it.key, digest: it.digest.clone() }).collect();
+            let claim = ClaimKeys { queue, owner: Some(plan.identity.into()), round: plan.round(), claims };
+            return Extension::ClaimKeys(claim).to_command(rounds::SINCE).ok();
         }
+        let claim = ClaimItems {
+            page: plan.page().into(),
+            round: plan.round(),
+            attempt: plan.attempt(),
+            is_weak: plan.reach() != Reach::Linked,
+            follows_loss: plan.revisit.granted.lost,
+            url: plan.work.task.url.clone(),
+            worker: self.worker,
+            claims: claims.to_vec(),
+        };
+        Some(Step::Claim(claim).to_command(queue))
+    }
+
+    /// One verdict for each claim. Fails if the frontier is closed or the job gone, which ends the run anyway.
+    async fn verdicts(&self, plan: &Plan<'_>, claims: &[ItemClaim]) -> Result<Vec<KeyVerdict>, Again> {
+        let largest = claims.iter().map(ItemClaim::encoded_len).max().unwrap_or(1);
         let mut verdicts = Vec::new();
-        for claims in claims.chunks(MAX_CLAIMS) {
-            let owner = Some(plan.identity.into());
-            let claim = ClaimKeys { queue: self.queue, owner, round: plan.round(), claims: claims.to_vec() };
-            match self.frontier.claim_keys(claim).await.as_ref().and_then(KeyVerdicts::of) {
+        for claims in claims.chunks((COMMAND_BYTES / largest).clamp(1, MAX_CLAIMS)) {
+            let command = self.command(plan, claims).ok_or_else(|| Again::now("given_back"))?;
+            match self.head.0.submit(command).await.ok().as_ref().and_then(KeyVerdicts::of) {
                 Some(reply) if reply.verdicts.len() == claims.len() => verdicts.extend(reply.verdicts),
                 _ => return Err(Again::now("given_back")),
             }
@@ -46,50 +71,78 @@ impl Keys {
     pub(crate) async fn claim(
         &self,
         plan: &Plan<'_>,
+        rules: &RuleVersion,
         marks: bool,
+        is_listing: bool,
         output: &mut Output,
     ) -> Result<Vec<Held>, Again> {
-        let items = std::mem::take(&mut output.held);
-        let mut verdicts = self.verdicts(plan, &items).await?.into_iter();
-        // An attempt of an earlier round may have claimed the key without leaving a record.
-        let is_unsure = self.is_scheduled && (plan.work.lost > 0 || plan.revisit.granted.lost);
-        let mut kept = Vec::with_capacity(items.len());
-        for mut item in items {
-            let is_wanted = match item.key.and_then(|_| verdicts.next()) {
-                None => true,
-                Some(verdict) if item.is_gone() => verdict.granted && self.only_changes,
-                Some(KeyVerdict { granted: false, .. }) => {
+        let mut items = Vec::new();
+        let mut claims = Vec::new();
+        for item in std::mem::take(&mut output.held) {
+            if let Some((key, rule)) = item.key.zip(rules.profile(&item.rule)) {
+                if rule.has_each && is_listing && plan.reach() == Reach::Unlinked {
+                    // The site has replaced this list.
                     output.duplicates.push(item.rule);
                     continue;
                 }
-                Some(_) if !marks => true,
-                Some(verdict) => {
-                    // A page whose request began later may just have released the key. `new` must sort after its `gone`.
+                claims.push(ItemClaim {
+                    key: key.into(),
+                    digest: Some(item.digest()),
+                    label: item.label(&rule.key),
+                });
+            }
+            items.push(item);
+        }
+        let mut verdicts = self.verdicts(plan, &claims).await?.into_iter();
+        // An attempt of an earlier round may have claimed the key without leaving a record.
+        let is_unsure =
+            !self.is_reconciled && self.is_scheduled && (plan.work.lost > 0 || plan.revisit.granted.lost);
+        let wants_unchanged = !self.only_changes && !plan.is_repeat() || is_unsure;
+        let mut kept = Vec::with_capacity(items.len());
+        for mut item in items {
+            if let Some(verdict) = item.key.and_then(|_| verdicts.next()) {
+                if !verdict.granted {
+                    output.duplicates.push(item.rule);
+                    continue;
+                }
+                item.turn = verdict.turn.try_into().ok();
+                if marks {
+                    item.version = self.is_reconciled.then_some(verdict.version);
+                    // The key may have been gone since the request began. `new` must sort after that, also by time.
                     if self.only_changes && verdict.previous.is_none() && plan.round() > 0 {
                         item.set_time(rfc3339_ms(self.clock.now_ms()));
                     }
-                    item.compare(verdict.previous.as_deref()) || !self.only_changes || is_unsure
+                    if !item.compare(verdict.previous.as_deref()) && !wants_unchanged {
+                        continue;
+                    }
                 }
-            };
-            if is_wanted {
-                kept.push(item);
             }
+            kept.push(item);
         }
         Ok(kept)
     }
 
-    /// Releases the keys of a page that is gone, and adds the lines that say so.
-    pub(crate) async fn release(
+    /// Hands the items that a page has lost to reconciliation. Without that, adds their `gone` lines.
+    pub(crate) async fn report_missed(
         &self,
         plan: &Plan<'_>,
-        gone: Vec<Held>,
+        rules: Option<&RuleVersion>,
+        missed: Vec<Missed>,
         draft: &mut Draft,
     ) -> Result<(), Again> {
-        let verdicts = self.verdicts(plan, &gone).await?;
+        let has_row = |item: &Missed| self.is_reconciled || item.label.missed_in.is_none();
+        let mut claims = Vec::new();
+        for item in missed.iter().filter(|item| has_row(item)) {
+            claims.push(ItemClaim { key: item.id.into(), digest: None, label: item.label.clone() });
+        }
+        let mut verdicts = self.verdicts(plan, &claims).await?.into_iter();
+        if self.is_reconciled || !self.only_changes {
+            return Ok(());
+        }
         let mut lines = draft.items.to_vec();
-        for (item, verdict) in gone.into_iter().zip(verdicts) {
-            if verdict.granted && self.only_changes {
-                item.append_to(&mut lines);
+        for item in &missed {
+            if !has_row(item) || verdicts.next().is_some_and(|verdict| verdict.granted) {
+                item.append_to(&mut lines, &draft.page.url, &draft.page.fetched_at, None, rules);
             }
         }
         draft.items = lines.into();

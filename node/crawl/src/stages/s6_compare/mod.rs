@@ -1,17 +1,20 @@
 //! Stage 6: compares a result with the URL's last visit, marks its `change`, and makes the memory for the next.
 
+pub(crate) mod ends;
+pub(crate) mod inventory;
 pub(crate) mod keys;
 pub(crate) mod reading;
 
 use std::sync::Arc;
 
 use dolomedes_items as items;
-use dolomedes_items::{Comparison, Digests, Held, RuleVersion};
+use dolomedes_items::{Comparison, Digests, Missed, RuleVersion};
 use dolomedes_netproto::fetch::Cut;
 use dolomedes_options::ChangeBy;
 use dolomedes_raft::{
     command::{
         NewMessage,
+        inventory::{Coverage, Inventory, Reach},
         rounds::{Schedule, Visit},
         shortfalls::Shortfall,
     },
@@ -20,7 +23,7 @@ use dolomedes_raft::{
 use dolomedes_sink::record::{Capture, Exchange, PageRecord, UrlOutcome};
 use prost::Message as _;
 
-use self::reading::Reading;
+use self::{ends::Ends, reading::Reading};
 use crate::{
     config::CrawlConfig,
     links::rules::{LinkRules, message},
@@ -29,7 +32,7 @@ use crate::{
         memory::{Body, Change, Found, redirect_key},
         shortfall::Kind,
     },
-    stages::{Draft, Links, s1_plan::Plan},
+    stages::{Draft, End, Links, s1_plan::Plan},
     status::reporter::Reporter,
 };
 
@@ -41,11 +44,14 @@ pub(crate) struct Compared {
     pub capture: Option<Capture>,
     /// The shortfalls of the body that a 304 has confirmed.
     pub confirmed: Vec<Shortfall>,
-    /// The items with a key that the URL had before it lost its page.
-    pub gone: Vec<Held>,
+    /// The items that the URL no longer has.
+    pub missed: Vec<Missed>,
+    /// Whether it is a listing that nothing leads to any more, so that its failure costs nothing.
+    pub is_dispensable: bool,
 }
 
 pub(crate) struct Comparer {
+    pub ends: Ends,
     links: Arc<LinkRules>,
     reporter: Reporter,
     schedule: Option<Schedule>,
@@ -59,6 +65,7 @@ impl Comparer {
     pub(crate) fn new(config: &CrawlConfig, links: Arc<LinkRules>, reporter: Reporter) -> Self {
         let run = &config.run;
         Self {
+            ends: Ends::new(links.clone(), run.accept_gone),
             links,
             reporter,
             schedule: run.schedule(),
@@ -69,7 +76,7 @@ impl Comparer {
     }
 
     pub(crate) fn marks_changes(&self, plan: &Plan<'_>) -> bool {
-        self.recrawls || plan.round() > 0 || plan.revisit.legacy.is_some()
+        self.recrawls || plan.round() > 0 || plan.is_repeat() || plan.revisit.legacy.is_some()
     }
 
     /// What the extraction compares the page's items with.
@@ -85,18 +92,50 @@ impl Comparer {
         Comparison {
             last: plan.memory.body.as_ref().and_then(|body| body.items.clone()).unwrap_or_default(),
             marks: self.marks_changes(plan),
-            only_changes: self.only_changes,
+            only_changes: self.only_changes || plan.is_repeat(),
+            version: (self.links.is_reconciled && self.marks_changes(plan))
+                .then_some(plan.revisit.granted.now),
             id_url,
             is_partial: false,
         }
+    }
+
+    /// The visit's inventory, if it has one. Updates the memory in the plan, and may add a request.
+    pub(crate) fn take_inventory(
+        &self,
+        plan: &mut Plan<'_>,
+        rules: Option<&RuleVersion>,
+        end: End,
+        reading: &mut Reading,
+        links: &mut Links,
+        draft: &mut Draft,
+    ) -> Option<Inventory> {
+        let is_page = !plan.is_last() && plan.request().download.is_none();
+        let rules = rules.filter(|_| self.links.is_reconciled && is_page)?;
+        let found = reading.found.take().unwrap_or_default();
+        let expected = (self.ends.expected(plan, rules), self.ends.awaited(plan).is_some());
+        let source = plan.source(&self.links, self.reporter.now_ms());
+        plan.memory.listed =
+            found.listed.clone().or_else(|| self.ends.conclude(&source, plan, rules, links, draft));
+        plan.memory.was_start |= self.links.starts.contains(&plan.page());
+        let inventory = found.into_inventory(plan, rules, expected, end, links, draft);
+        if let Some(body) = &mut reading.body {
+            body.items.iter_mut().for_each(Digests::forget_keys);
+            // A 304 stands for the last inventory that was whole, and makes no requests.
+            if inventory.coverage() != Coverage::Whole || links.leads_to.is_some() {
+                body.etag = None;
+                body.last_modified = None;
+            }
+        }
+        Some(inventory)
     }
 
     /// Takes the memory out of the plan.
     pub(crate) fn compare(
         &self,
         plan: &mut Plan<'_>,
-        rules: Option<&RuleVersion>,
-        Reading { mut body, listing }: Reading,
+        inventory: Option<Inventory>,
+        Reading { mut body, listing, mut missed, .. }: Reading,
         links: &Links,
         exchange: Option<&Exchange>,
         draft: &mut Draft,
@@ -112,16 +151,19 @@ impl Comparer {
             (Some(Found::NotModified), Some(last)) => {
                 last.confirm(&mut draft.page);
                 confirmed.clone_from(&last.shortfalls);
-                if let Some(items) = &last.items {
-                    self.reporter.stats().rule_health().confirm(items);
+                if last.items.is_some() {
+                    self.reporter.stats().rule_health().confirm();
                 }
             }
             _ => {}
         }
         let has_content = matches!(found, Some(Found::Body(_) | Found::NotModified));
-        let mut has_new_memory = found.is_some();
+        let mut has_new_memory = found.is_some() || memory.was_start;
         let mut change = None;
-        let mut gone = Vec::new();
+        // The first temporary redirect in place of a page or a permanent one may be an outage, so its old target is kept.
+        let was_stable = if memory.redirect.is_some() { memory.has_moved } else { memory.body.is_some() };
+        let is_detour =
+            was_stable && !plan.returns() && matches!(found, Some(Found::Redirect { for_good: false, .. }));
         if let Some(found) = found {
             // A seed that is missing from the start is more likely mistyped than removed.
             let is_missing_seed = draft.page.status == Some(404) && plan.work.task.is_seed();
@@ -137,9 +179,7 @@ impl Comparer {
             }
             if let Some(last) = lost.and_then(|body| body.items) {
                 let with = Comparison { last, ..self.comparison(plan) };
-                let PageRecord { url, fetched_at, .. } = &draft.page;
-                draft.items = with.gone_lines(&Digests::default(), url, fetched_at, rules).into();
-                gone = with.gone_keys(&Digests::default(), url, fetched_at, rules);
+                missed = with.missed(&Digests::default(), &draft.page.url);
             }
         } else if let Some(items) = body.and_then(|body| body.items)
             && let Some(last) = &mut memory.body
@@ -160,7 +200,7 @@ impl Comparer {
             }
         }
         self.mark(plan, change, draft);
-        if listing.has_dependents && self.only_changes && plan.round() > 0 {
+        if listing.has_dependents && !self.links.is_reconciled && self.only_changes && plan.round() > 0 {
             let text = "items of requests with carried values or a body are not marked `gone` when no page makes the request any more";
             self.reporter.warn("recrawls", text.to_owned());
         }
@@ -171,7 +211,9 @@ impl Comparer {
         let visit = Visit {
             fingerprint: plan.identity.into(),
             memory: has_new_memory.then(|| memory.encode_to_vec().into()),
-            answered: change.is_some() && !(listing.may_lack_next_page && links.leads_to.is_none()),
+            answered: change.is_some()
+                && !is_detour
+                && !(listing.may_lack_next_page && links.leads_to.is_none()),
             leads_to: links.leads_to.map(Into::into),
             has_content,
             interval_ms: if leads_on { 0 } else { memory.interval_ms },
@@ -179,10 +221,12 @@ impl Comparer {
             last: plan.is_last(),
             has_links: self.links.max_depth.is_some()
                 && (links.depend_on_depth || draft.page.status == Some(304)),
+            inventory,
             ..Visit::default()
         };
         let capture = memory.body.filter(|_| has_content).and_then(|body| body.capture);
-        Compared { visit, capture, confirmed, gone }
+        let is_dispensable = plan.reach() == Reach::Unlinked && (memory.listed.is_some() || memory.was_start);
+        Compared { visit, capture, confirmed, missed, is_dispensable }
     }
 
     /// `None` if the record does not show what the URL holds, as after a timeout or a 403.

@@ -1,6 +1,6 @@
 //! What is remembered of a body, and when that spares the next visit its work. A core.
 
-use dolomedes_items::{Output, RuleVersion};
+use dolomedes_items::{Missed, Output, RuleVersion};
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_sink::record::{PageRecord, blake3_digest};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -18,6 +18,10 @@ pub(crate) struct Reading {
     /// `None` if no body was read.
     pub body: Option<Box<Body>>,
     pub listing: Listing,
+    /// For its inventory.
+    pub found: Option<Box<super::inventory::Found>>,
+    /// The items of the last visit that it lacks.
+    pub missed: Vec<Missed>,
 }
 
 /// Whether the last visit has done all that there is to do with this body.

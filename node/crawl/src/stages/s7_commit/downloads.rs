@@ -115,7 +115,7 @@ impl Downloads {
                         _ => reason.cause().to_owned(),
                     }
                 }
-                LinkVerdict::Known | LinkVerdict::Unusable => "it is not an http or https URL".to_owned(),
+                LinkVerdict::Known(_) | LinkVerdict::Unusable => "it is not an http or https URL".to_owned(),
             };
             if is_wanted {
                 draft

@@ -84,6 +84,30 @@ impl Finished {
         Self::new(lease, id, ANY_ATTEMPT, outcome, LeaseUpdate { pace: None, release: false })
     }
 
+    /// A record that has no page, only the `gone` lines of a reconciliation. `as_items`: they go to items.jsonl.
+    pub(crate) fn gone(batch: u64, lines: Bytes, as_items: bool) -> Self {
+        let (items, gone) = if as_items { (lines, Bytes::new()) } else { (Bytes::new(), lines) };
+        let record = Recorded {
+            trace_id: 0,
+            class: Class::Ok,
+            line: Bytes::new(),
+            items,
+            exchange: None,
+            _room: None,
+        };
+        let lease = LeaseRef { key: Bytes::new(), fence: batch };
+        let outcome = Outcome::Done { units: 0, bytes: 0 };
+        Self::new(
+            lease,
+            MessageId { index: 0, ordinal: 0 },
+            0,
+            outcome,
+            LeaseUpdate { pace: None, release: false },
+        )
+        .with_record(Some(record))
+        .with_extras(Some(Box::new(Extras { gone, ..Extras::default() })))
+    }
+
     fn of(completion: Completion) -> Self {
         Self { completion, outlinks: Vec::new(), record: None, extras: None }
     }
@@ -120,7 +144,7 @@ impl Finished {
             let body = record.exchange.as_ref().map_or(0, |exchange| exchange.body.len());
             record.line.len() + record.items.len() + body
         });
-        let memory = self.extras.as_ref().and_then(|extras| extras.visit.as_ref()?.memory.as_ref());
+        let visit = self.extras.as_ref().and_then(|extras| extras.visit.as_ref());
         let skipped = self.extras.as_ref().map_or(0, |extras| {
             extras.skipped.len()
                 + extras.rendering.bytes()
@@ -128,7 +152,7 @@ impl Finished {
         });
         record
             + skipped
-            + memory.map_or(0, Bytes::len)
+            + visit.map_or(0, prost::Message::encoded_len)
             + self.outlinks.iter().map(message_bytes).sum::<usize>()
     }
 

@@ -73,10 +73,16 @@ pub(crate) struct Recorder {
 impl Recorder {
     pub(crate) fn record(&self, plan: &Plan<'_>, parts: Parts, mut draft: Draft) -> Visited {
         let Parts { end, links, compared, exchange, mut extras } = parts;
-        let Compared { mut visit, capture, confirmed, .. } = compared;
-        let outcome = outcome(plan, end, &draft);
+        let Compared { mut visit, capture, confirmed, is_dispensable, .. } = compared;
+        let mut outcome = outcome(plan, end, &draft);
         if let Some(code) = end.error().filter(|code| !shortfall::is_intended(*code)) {
             draft.shortfalls.add_error(code);
+        }
+        if is_dispensable {
+            draft.shortfalls = Default::default();
+            if let Outcome::Dead { units, bytes, .. } = outcome {
+                outcome = Outcome::Done { units, bytes };
+            }
         }
         draft.optional.shortfalls =
             draft.shortfalls.at(&draft.page.url, matches!(outcome, Outcome::Dead { .. }));
@@ -174,6 +180,14 @@ impl Recorder {
 /// A URL becomes a dead letter, which `--retry-failed` reaches, if another attempt could give more.
 fn outcome(plan: &Plan<'_>, end: End, draft: &Draft) -> Outcome {
     const ENDED_EARLY: ErrorCode = ErrorCode::Body(Cut::Incomplete);
+    // A redrive would write the page's items a second time.
+    if draft.shortfalls.has(Kind::Listing)
+        && draft.items.is_empty()
+        && end.error().is_none_or(shortfall::is_intended)
+    {
+        let units = u32::from(end.outcome() == UrlOutcome::Fetched);
+        return Outcome::Dead { reason: Kind::Listing.name().into(), units, bytes: draft.page.bytes_decoded };
+    }
     let mut units = 0;
     let mut bytes = 0;
     let reason = match end {

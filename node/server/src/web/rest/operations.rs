@@ -55,7 +55,8 @@ pub(super) fn all() -> Vec<Operation> {
         operation!(get "/v1/jobs/{name}/why" => jobs::why, "Explain why a URL was fetched or not", Some(request(json!({"url": text()}), &["url"])), with(json!({}))),
         operation!(get "/v1/jobs/{name}/pages" => results::pages, "Stream the records", Some(stream_query()), lines()),
         operation!(get "/v1/jobs/{name}/items" => results::items, "Stream the items", Some(stream_query()), lines()),
-        operation!(get "/v1/jobs/{name}/download" => results::download, "Download records or items", Some(download_query()), files),
+        operation!(get "/v1/jobs/{name}/download" => results::download, "Download records or items", Some(download_query()), files.clone()),
+        operation!(get "/v1/jobs/{name}/current" => results::current::download, "Download the current items", Some(current_query()), files),
     ];
     for path in ["/v2/crawl/{id}", "/v2/batch/scrape/{id}"] {
         all.extend([

@@ -1,5 +1,7 @@
 //! A job's records and items under `/v1`: as a stream that can be searched and resumed, and as one file.
 
+pub(super) mod current;
+
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use axum::{
@@ -40,6 +42,17 @@ enum Format {
     Jsonl,
     Csv,
     Parquet,
+}
+
+impl Format {
+    /// The table format, if any, the media type and the extension.
+    fn describe(self) -> (Option<TableFormat>, &'static str, &'static str) {
+        match self {
+            Format::Jsonl => (None, "application/x-ndjson", "jsonl"),
+            Format::Csv => (Some(TableFormat::Csv), "text/csv; charset=utf-8", "csv"),
+            Format::Parquet => (Some(TableFormat::Parquet), "application/vnd.apache.parquet", "parquet"),
+        }
+    }
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -255,11 +268,7 @@ pub(super) async fn download(
             break;
         }
     }
-    let (table, media_type, extension) = match format {
-        Format::Jsonl => (None, "application/x-ndjson", "jsonl"),
-        Format::Csv => (Some(TableFormat::Csv), "text/csv; charset=utf-8", "csv"),
-        Format::Parquet => (Some(TableFormat::Parquet), "application/vnd.apache.parquet", "parquet"),
-    };
+    let (table, media_type, extension) = format.describe();
     let file = format!(
         "attachment; filename=\"{name}-{}.{extension}\"",
         if kind == Kind::Items { "items" } else { "pages" }

@@ -141,6 +141,10 @@ pub(super) fn stream_query() -> Value {
     request(and(filter(), json!({"cursor": text(), "follow": flag(), "limit": count(1)})), &[])
 }
 
+pub(super) fn current_query() -> Value {
+    request(and(filter(), json!({"format": one_of(&["jsonl", "csv", "parquet"])})), &[])
+}
+
 pub(super) fn download_query() -> Value {
     request(
         and(

@@ -1,6 +1,6 @@
 //! `--sink parquet`: one file per batch and table.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{io::Write, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use async_trait::async_trait;
@@ -16,12 +16,12 @@ use parquet::{
 };
 
 use crate::sink::{
-    Catalog,
+    Catalog, ColumnTypes,
     batch::{Batch, Rejection, Stream},
     destination::{Columns, Destination, Input, Location, Target},
     offset::Offset,
     output::publish,
-    table::{Cell, Column, Kind, Shape, Table},
+    table::{Cell, Column, Kind, Schema, Shape, Table},
 };
 
 pub(super) const KIND: super::Kind = super::Kind {
@@ -82,17 +82,31 @@ pub(super) fn encode(table: &Table, catalog: &Catalog) -> anyhow::Result<Vec<u8>
 }
 
 /// The same, with the column names that `types` leaves free.
-pub(in crate::sink) fn encode_as(
-    table: &Table,
-    mut types: crate::sink::ColumnTypes,
-) -> anyhow::Result<Vec<u8>> {
-    let names = types.assign(&table.schema);
-    let fields = names.iter().zip(&table.schema.columns).map(|(name, column)| field(name, column));
+pub(in crate::sink) fn encode_as(table: &Table, types: ColumnTypes) -> anyhow::Result<Vec<u8>> {
+    let mut file = begin(Vec::new(), &table.schema, types)?;
+    append(&mut file, table)?;
+    Ok(file.into_inner()?)
+}
+
+pub(in crate::sink) fn begin<W: Write + Send>(
+    out: W,
+    schema: &Schema,
+    mut types: ColumnTypes,
+) -> Result<SerializedFileWriter<W>> {
+    let names = types.assign(schema);
+    let fields = names.iter().zip(&schema.columns).map(|(name, column)| field(name, column));
     let fields = fields.collect::<Result<_>>()?;
     let schema = Type::group_type_builder("schema").with_fields(fields).build()?;
     let properties =
         WriterProperties::builder().set_compression(Compression::ZSTD(ZstdLevel::default())).build();
-    let mut file = SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::new(properties))?;
+    SerializedFileWriter::new(out, Arc::new(schema), Arc::new(properties))
+}
+
+/// Adds a row group.
+pub(in crate::sink) fn append<W: Write + Send>(
+    file: &mut SerializedFileWriter<W>,
+    table: &Table,
+) -> anyhow::Result<()> {
     let mut group = file.next_row_group()?;
     for (index, column) in table.schema.columns.iter().enumerate() {
         let writer = group.next_column()?.context("the Parquet schema lacks a column")?;
@@ -116,7 +130,7 @@ pub(in crate::sink) fn encode_as(
         }?;
     }
     group.close()?;
-    Ok(file.into_inner()?)
+    Ok(())
 }
 
 /// An optional scalar, or a required list of required elements. Either has definition levels 0 and 1.

@@ -85,6 +85,7 @@ impl Target for Bucket {
 
     fn address(&self) -> Option<Address> {
         Some(Address {
+            query: "",
             server: format!("s3://{}", self.name),
             user: None,
             path: self.prefix.parts().map(|part| part.as_ref().to_owned()).collect(),

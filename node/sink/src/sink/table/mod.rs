@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 
-pub(super) use self::schema::{Column, KEY, Kind, Schema, Shape};
+pub(super) use self::schema::{Column, KEY, Kind, Schema, Shape, slug};
 
 /// One value. A value that does not fit its column's type is null.
 #[derive(Clone, Debug, PartialEq)]
@@ -108,7 +108,7 @@ fn scalar(value: &str, kind: Kind, text: &mut String) -> Option<Cell> {
 }
 
 /// Reads ISO 8601. A time without an offset counts as UTC.
-fn time(text: &str) -> Option<NaiveDateTime> {
+pub(super) fn time(text: &str) -> Option<NaiveDateTime> {
     DateTime::parse_from_rfc3339(text)
         .map(|time| time.naive_utc())
         .or_else(|_| text.parse())

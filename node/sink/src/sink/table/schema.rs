@@ -164,6 +164,17 @@ impl Schema {
         Self { key: &[], ..self }
     }
 
+    /// The same for a table with one row for each item, which has a version in place of its changes.
+    pub(in crate::sink) fn current(mut self) -> Self {
+        if self.rule.is_some() {
+            self.columns
+                .retain(|column| !column.name.starts_with("_change") && !KEY.contains(&column.name.as_str()));
+            self.columns.extend(fixed(&[(&["version"], Integer, Optional)], "_"));
+            self.key = &[];
+        }
+        self
+    }
+
     /// `pages` or `items/RULE`.
     pub(in crate::sink) fn path(&self) -> String {
         self.rule.as_ref().map_or_else(|| "pages".to_owned(), |rule| format!("items/{rule}"))
@@ -197,7 +208,7 @@ fn column_name(field: &str, taken: &mut HashSet<String>) -> String {
     name
 }
 
-fn slug(rule: &str) -> String {
+pub(in crate::sink) fn slug(rule: &str) -> String {
     let safe =
         rule[..rule.floor_char_boundary(MAX_SLUG)].replace(|c: char| !c.is_alphanumeric() && c != '-', "_");
     if safe == rule && !safe.is_empty() {

@@ -4,7 +4,6 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail};
-use dolomedes_options::document::read_text;
 use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, ReadHalf, WriteHalf},
@@ -16,7 +15,10 @@ use super::{
     request,
     server::Server,
 };
-use crate::sink::destination::{Unreachable, WAKE_TIMEOUT, Waking};
+use crate::sink::{
+    destination::{Unreachable, WAKE_TIMEOUT, Waking},
+    kinds::password::Password,
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the server may take to accept a chunk or to send a block.
@@ -24,9 +26,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 const CHUNK_BYTES: usize = 64 << 10;
 const PORTS: &str = "use the native port: usually 9000, or 9440 with clickhouses://";
 const CLOUD_DOMAIN: &str = ".clickhouse.cloud";
-const PASSWORD: &str = "CLICKHOUSE_PASSWORD";
-const PASSWORD_FILE: &str = "CLICKHOUSE_PASSWORD_FILE";
-const MAX_PASSWORD_FILE: u64 = 4 << 10;
+pub(super) const PASSWORD: Password =
+    Password { plain: "CLICKHOUSE_PASSWORD", file: "CLICKHOUSE_PASSWORD_FILE" };
 
 trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for T {}
@@ -41,7 +42,7 @@ impl Connection {
     /// ClickHouse Cloud holds a connection to an idle service until it is awake. So a server that has proved its name, or
     /// accepts connections under a name of the Cloud, gets [`WAKE_TIMEOUT`]. Any other silence means a wrong address.
     pub(super) async fn open(server: &Server, ca: &[u8], waking: &Waking) -> anyhow::Result<Self> {
-        let hello = request::hello(&server.user, &password(server)?);
+        let hello = request::hello(&server.user, &PASSWORD.read(server.password.as_deref())?);
         let host = server.host.trim_matches(['[', ']']);
         let connect = async {
             let socket = TcpStream::connect((host, server.port)).await.context(Unreachable)?;
@@ -79,7 +80,7 @@ impl Connection {
             Ok(true) => Ok(connection),
             Ok(false) => bail!("the server speaks another protocol; {PORTS}"),
             Err(error) if error.is::<Exception>() => {
-                bail!("login failed: {error}; check the user, and {PASSWORD} or {PASSWORD_FILE}")
+                bail!("login failed: {error}; check the user, and {} or {}", PASSWORD.plain, PASSWORD.file)
             }
             Err(error) if error.is::<Lost>() => Err(anyhow!("{error:#}; {PORTS}").context(Unreachable)),
             Err(error) => Err(error),
@@ -139,28 +140,6 @@ impl Connection {
             }
         }
         Ok(())
-    }
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-/// The environment variable that supplies the password for `server`, if any.
-pub(super) fn password_variable(server: &Server) -> Option<&'static str> {
-    [PASSWORD, PASSWORD_FILE].into_iter().find(|name| server.password.is_none() && variable(name).is_some())
-}
-
-/// Read for each connection, so that a password file can be rotated.
-fn password(server: &Server) -> anyhow::Result<String> {
-    match password_variable(server).and_then(|name| Some((name, variable(name)?))) {
-        None => Ok(server.password.clone().unwrap_or_default()),
-        Some((PASSWORD_FILE, path)) => {
-            let text = read_text(path.as_ref(), MAX_PASSWORD_FILE)
-                .with_context(|| format!("{PASSWORD_FILE}: cannot read `{path}`"))?;
-            Ok(text.trim().to_owned())
-        }
-        Some((_, password)) => Ok(password),
     }
 }
 

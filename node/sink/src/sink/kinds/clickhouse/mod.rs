@@ -69,10 +69,11 @@ impl Target for Server {
     fn address(&self) -> Option<Address> {
         let scheme = if self.tls { "clickhouses" } else { "clickhouse" };
         Some(Address {
+            query: "",
             server: format!("{scheme}://{}:{}", self.host.to_ascii_lowercase(), self.port),
             user: Some(self.user.clone()),
             path: vec![self.database.clone()],
-            credentials: connection::password_variable(self),
+            credentials: connection::PASSWORD.variable(self.password.as_deref()),
         })
     }
 

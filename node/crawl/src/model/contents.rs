@@ -1,0 +1,91 @@
+//! The contents of a page's [inventory](dolomedes_raft::command::inventory): what reconciliation needs to know of it.
+
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Half of a page's fingerprint or of an item's id. It keeps their order.
+pub(crate) fn short(id: impl Into<u128>) -> u64 {
+    (id.into() >> 64) as u64
+}
+
+/// Stands for an item's digest.
+pub(crate) fn checksum(digest: &[u8]) -> u32 {
+    xxh3_64(digest) as u32
+}
+
+/// How a page came to be requested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub(crate) enum Origin {
+    /// Through a link, a rule's request or the rules' `start`.
+    Link = 0,
+    /// As a seed of this or an earlier run.
+    Seed = 1,
+    /// As a sitemap in robots.txt.
+    Robots = 2,
+    Redirect = 3,
+    /// Through a listing's next link or cursor.
+    NextPage = 4,
+    /// Through `paginate`, which does not know whether the page exists.
+    Numbered = 5,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Contents {
+    #[prost(string, tag = "1")]
+    pub rules_version: String,
+    #[prost(enumeration = "Origin", tag = "2")]
+    pub origin: i32,
+    /// The pages that it leads to. Unless a rule has a key, those that were known already may be missing.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub links: Vec<u64>,
+    /// The one of them that it redirects to.
+    #[prost(fixed64, optional, tag = "4")]
+    pub target: Option<u64>,
+    /// One for each rule that has run.
+    #[prost(message, repeated, tag = "5")]
+    pub rules: Vec<RuleContents>,
+    /// The ids of its items without a key, in a recrawl.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub unkeyed: Vec<u64>,
+    /// The rule whose listing it is or should be a page of. Empty for a sitemap.
+    #[prost(string, optional, tag = "7")]
+    pub listing: Option<String>,
+    /// For a page that has failed, whether its request suggests a listing.
+    #[prost(bool, tag = "8")]
+    pub may_list: bool,
+    /// A limit that the user has set keeps its listing from going on.
+    #[prost(bool, tag = "9")]
+    pub is_open: bool,
+    /// It has too many items for their ids to be stored.
+    #[prost(bool, tag = "10")]
+    pub lacks_ids: bool,
+    /// Empty if no message can be about this page.
+    #[prost(string, tag = "11")]
+    pub url: String,
+    /// Whether rules have made requests from it.
+    #[prost(bool, tag = "12")]
+    pub leads_on: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct RuleContents {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Its items, including duplicates.
+    #[prost(uint64, tag = "2")]
+    pub items: u64,
+    /// Those that `when` has left out.
+    #[prost(uint32, tag = "3")]
+    pub left_out: u32,
+    /// For each field, the items that have a value.
+    #[prost(uint32, repeated, tag = "4")]
+    pub filled: Vec<u32>,
+    #[prost(fixed64, repeated, tag = "5")]
+    pub keys: Vec<u64>,
+    /// The [`checksum`] of each of those items.
+    #[prost(fixed32, repeated, tag = "6")]
+    pub checksums: Vec<u32>,
+    /// For a numbered page: whether it differs from the first, which shows that the site heeds the number.
+    #[prost(bool, optional, tag = "7")]
+    pub differs: Option<bool>,
+}

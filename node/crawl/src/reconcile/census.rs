@@ -1,0 +1,353 @@
+//! What the inventories of all pages say together: where each key is, how many items there are, and what may be unseen. A core.
+
+use std::collections::{BTreeMap, HashMap};
+
+use dolomedes_items::RuleVersion;
+use dolomedes_raft::command::{
+    inventory::{Attempt, Coverage, History, Losses, Reach},
+    reconcile::{PageEntry, Status},
+    rounds::Fingerprint,
+    shortfalls::Account,
+};
+use prost::Message as _;
+
+use super::{drift::Counts, reach::Root};
+use crate::model::{
+    contents::{Contents, Origin, short},
+    shortfall::Kind,
+    task::MAX_HOPS,
+};
+
+/// For so many visits, a new page that fails may be the new address of a missing item.
+pub(super) const NEW_PAGE_VISITS: u32 = 3;
+
+/// A page's inventories, decoded.
+pub(super) struct Stock {
+    pub history: History,
+    pub latest: Contents,
+    earlier: Option<Contents>,
+}
+
+impl Stock {
+    pub(super) fn take(entry: &mut PageEntry) -> Option<Self> {
+        let history = entry.history.take()?;
+        let latest = Contents::decode(history.latest.contents.clone()).ok()?;
+        let earlier = history.earlier.clone().and_then(|earlier| Contents::decode(earlier).ok());
+        Some(Self { history, latest, earlier })
+    }
+
+    /// Whether the page probably still has what it had.
+    fn is_hidden(&self) -> bool {
+        match self.history.latest.coverage() {
+            Coverage::Partial => true,
+            Coverage::Diverted => {
+                self.history.streak == 1
+                    && self.latest.listing.is_none()
+                    && self.latest.origin() != Origin::Numbered
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn into_links(mut self) -> Vec<u64> {
+        if self.is_hidden()
+            && let Some(earlier) = self.earlier
+        {
+            self.latest.links.extend(earlier.links);
+        }
+        self.latest.links
+    }
+}
+
+/// What a page says about the items that it lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    /// It was read.
+    Read,
+    NotFound,
+    Redirects,
+    /// It has failed, or has no inventory.
+    Unknown,
+}
+
+pub(super) struct Page {
+    pub id: Fingerprint,
+    /// The position of its queue.
+    pub shard: u8,
+    /// `None` if it is not visited any more.
+    root: Option<Root>,
+    pub stored_reach: Reach,
+    pub state: State,
+    pub attempt: Attempt,
+    pub ended_at: u64,
+    pub losses: Option<Box<Losses>>,
+    pub repeats: u32,
+    pub lacks_ids: bool,
+    pub is_listing: bool,
+    /// Whether it is only requested with data from another page.
+    is_built: bool,
+}
+
+/// A key on a page.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Sighting {
+    pub key: u64,
+    pub page: u64,
+    pub checksum: u32,
+    /// Whether it is one of many on its page.
+    pub is_entry: bool,
+    /// Whether the key has an item in the output.
+    pub is_matched: bool,
+}
+
+/// Why the site may have items that no inventory has.
+#[derive(Default)]
+pub(super) struct Doubts {
+    /// The URL of a listing's page that has failed.
+    pub listing: Option<String>,
+    /// That of a new page that has failed.
+    pub new_page: Option<String>,
+    /// A budget or another limit has ended a listing.
+    pub is_open: bool,
+    /// A page has not been visited under the current rules.
+    pub is_outdated: bool,
+}
+
+impl Doubts {
+    pub(super) fn hide_pages(&self) -> bool {
+        self.listing.is_some() || self.is_open || self.is_outdated
+    }
+}
+
+/// A page of a listing that redirects.
+struct Diversion {
+    page: u64,
+    url: String,
+    rule: String,
+    is_numbered: bool,
+    /// Whether it had entries and further pages until now.
+    is_sudden: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Census {
+    /// By id, once finished. Empty if no item has a row.
+    pub pages: Vec<Page>,
+    pub sightings: Vec<Sighting>,
+    pub unkeyed: Vec<u64>,
+    pub counts: BTreeMap<String, Counts>,
+    pub doubts: Doubts,
+    pub shortfalls: Account,
+    /// The time since the least recent visit of a listing's page, if that was before this pass.
+    pub listing_age_ms: Option<u64>,
+    /// The items without a key of requests that no page makes any more.
+    pub stranded: u64,
+    /// Those whose records are all lost.
+    pub lost_workers: Vec<u64>,
+    pub keeps_pages: bool,
+    pub has_ended: bool,
+    follows_only: bool,
+    diversions: Vec<Diversion>,
+    targets: HashMap<u64, u64>,
+    /// The rule of each listing's page, and whether it stands in for a page that redirects there.
+    listings: HashMap<u64, (String, bool)>,
+    /// By rule, a second page that repeats the first, or `None` once any differs.
+    repeated: BTreeMap<String, Option<String>>,
+}
+
+impl Census {
+    pub(super) fn new(rules: &RuleVersion, keeps_pages: bool, has_ended: bool) -> Self {
+        Self { keeps_pages, has_ended, follows_only: rules.rules.follow_only(), ..Self::default() }
+    }
+
+    /// The number of entries in memory.
+    pub(super) fn size(&self) -> usize {
+        self.pages.len()
+            + self.sightings.len()
+            + self.unkeyed.len()
+            + self.targets.len()
+            + self.listings.len()
+    }
+
+    pub(super) fn add(
+        &mut self,
+        mut entry: PageEntry,
+        root: Option<Root>,
+        (shard, status): (u8, &Status),
+        rules: &RuleVersion,
+    ) {
+        let id = short(entry.page);
+        let is_reached = root.is_some_and(|root| root != Root::Known);
+        let mut page = Page {
+            id: entry.page,
+            shard,
+            root,
+            stored_reach: entry.reach(),
+            state: State::Unknown,
+            attempt: Attempt::default(),
+            ended_at: 0,
+            losses: None,
+            repeats: 0,
+            lacks_ids: false,
+            is_listing: false,
+            is_built: false,
+        };
+        let Some(stock) = Stock::take(&mut entry) else {
+            // While the crawl goes on, some request is always waiting for its first visit.
+            self.doubts.is_outdated |= is_reached && (self.has_ended || !entry.is_dependent);
+            return self.pages.extend((self.keeps_pages && root.is_some()).then_some(page));
+        };
+        let Stock { history, latest, .. } = &stock;
+        page.state = match history.latest.coverage() {
+            _ if stock.is_hidden() => State::Unknown,
+            Coverage::Missing => State::NotFound,
+            Coverage::Whole if latest.target.is_none() => State::Read,
+            _ => State::Redirects,
+        };
+        page.attempt = history.latest.attempt;
+        page.ended_at = history.at;
+        page.losses = (history.losses != Losses::default()).then(|| Box::new(history.losses));
+        page.repeats = history.repeats;
+        page.lacks_ids = latest.lacks_ids;
+        page.is_listing = latest.listing.is_some();
+        page.is_built = entry.is_dependent && latest.origin() != Origin::Redirect;
+        if root.is_some() {
+            self.add_items(id, &stock, is_reached, rules);
+        } else if page.is_built && !page.is_listing {
+            self.stranded +=
+                latest.rules.iter().filter(|rule| rule.keys.is_empty()).map(|rule| rule.items).sum::<u64>();
+        }
+        if is_reached {
+            self.doubts.is_outdated |= latest.rules_version != rules.id;
+            self.doubts.is_open |= latest.is_open;
+            if page.is_listing
+                && status.backlog.since.is_none_or(|since| history.at < since || !self.has_ended)
+            {
+                self.listing_age_ms = self.listing_age_ms.max(Some(status.now.saturating_sub(history.at)));
+            }
+            self.add_failures(id, stock);
+        }
+        self.pages.extend(self.keeps_pages.then_some(page));
+    }
+
+    fn add_items(&mut self, page: u64, stock: &Stock, is_reached: bool, rules: &RuleVersion) {
+        if self.keeps_pages {
+            self.unkeyed.extend(&stock.latest.unkeyed);
+        }
+        for rule in &stock.latest.rules {
+            let is_entry = stock.latest.listing.is_some()
+                && rules.profile(&rule.name).is_some_and(|profile| profile.has_each);
+            for (&key, &checksum) in rule.keys.iter().zip(&rule.checksums) {
+                self.sightings.push(Sighting { key, page, checksum, is_entry, is_matched: false });
+            }
+            if let Some(differs) = rule.differs.filter(|_| is_reached) {
+                let url =
+                    self.repeated.entry(rule.name.clone()).or_insert_with(|| Some(stock.latest.url.clone()));
+                url.take_if(|_| differs);
+            }
+        }
+        let counted = stock.earlier.as_ref().filter(|_| stock.is_hidden()).unwrap_or(&stock.latest);
+        if counted.rules_version == rules.id && (is_reached || !self.follows_only) {
+            for rule in &counted.rules {
+                self.counts.entry(rule.name.clone()).or_default().add(rule);
+            }
+        }
+    }
+
+    fn add_failures(&mut self, id: u64, Stock { history, latest, earlier }: Stock) {
+        let origin = latest.origin();
+        let is_sudden =
+            history.streak == 1 && earlier.as_ref().is_some_and(|it| it.listing.is_some() && it.leads_on);
+        if let Some(target) = latest.target {
+            self.targets.insert(id, target);
+        }
+        match (history.latest.coverage(), latest.listing) {
+            (Coverage::Partial, listing) => {
+                if listing.is_some() || earlier.as_ref().map_or(latest.may_list, |it| it.listing.is_some()) {
+                    self.listings.insert(id, (listing.unwrap_or_default(), true));
+                    self.doubts.listing = Some(latest.url);
+                } else if earlier.is_none() && history.streak <= NEW_PAGE_VISITS {
+                    self.doubts.new_page = Some(latest.url);
+                }
+            }
+            // The site still leads to it, and its 404 says nothing about the pages behind it.
+            (Coverage::Missing, _)
+                if origin != Origin::Numbered
+                    && (is_sudden || origin == Origin::NextPage && history.streak == 1) =>
+            {
+                self.doubts.listing = Some(latest.url);
+            }
+            (Coverage::Diverted, Some(rule)) if origin != Origin::Redirect => {
+                self.diversions.push(Diversion {
+                    page: id,
+                    url: latest.url,
+                    rule,
+                    is_numbered: origin == Origin::Numbered,
+                    is_sudden,
+                });
+            }
+            (Coverage::Whole, Some(rule)) if latest.target.is_none() => {
+                let has_entries = latest.leads_on || latest.rules.iter().any(|it| it.items > 0);
+                self.listings.insert(id, (rule, origin == Origin::Redirect && has_entries));
+            }
+            _ => {}
+        }
+    }
+
+    /// Call it after the last page.
+    pub(super) fn finish(&mut self) {
+        self.pages.sort_unstable_by_key(|page| short(page.id));
+        self.sightings.sort_unstable();
+        self.unkeyed.sort_unstable();
+        for Diversion { mut page, url, rule, is_numbered, is_sudden } in std::mem::take(&mut self.diversions)
+        {
+            for _ in 0..=MAX_HOPS {
+                page = self.targets.get(&page).copied().unwrap_or(page);
+            }
+            match self.listings.get(&page).filter(|(own, _)| *own == rule) {
+                Some((_, true)) => continue,
+                // Past its end, a listing may redirect to its first or last page. That has to last.
+                Some(_) if !is_sudden => continue,
+                None if is_numbered && self.has_ended && !self.doubts.is_open => {
+                    let cause = format!("a page of the listing of rule `{rule}` redirects elsewhere");
+                    self.shortfalls.add(1, Kind::Listing.at(&url, &cause));
+                }
+                _ => {}
+            }
+            self.doubts.listing = Some(url);
+        }
+        for (rule, url) in std::mem::take(&mut self.repeated) {
+            let Some(url) = url else { continue };
+            let cause = format!(
+                "the second page of rule `{rule}` repeats the first, so the site may ignore the page number"
+            );
+            self.shortfalls.add(1, Kind::Pagination.at(&url, &cause));
+            self.doubts.listing = Some(url);
+        }
+    }
+
+    pub(super) fn page(&self, id: u64) -> Option<&Page> {
+        self.pages.get(self.pages.binary_search_by_key(&id, |page| short(page.id)).ok()?)
+    }
+
+    /// `None` if the page is not visited any more.
+    pub(super) fn reach(&self, page: &Page) -> Option<Reach> {
+        let is_sure = self.has_ended && !self.doubts.hide_pages() || page.stored_reach == Reach::Unlinked;
+        match page.root? {
+            Root::Seed => Some(Reach::Linked),
+            Root::Known if self.follows_only && is_sure => (!page.is_built).then_some(Reach::Unlinked),
+            Root::Known | Root::FormerSeed => Some(Reach::Uncertain),
+        }
+    }
+
+    /// The same, but also `None` if the page is a list that the site has replaced.
+    pub(super) fn rank(&self, page: &Page, is_entry: bool) -> Option<Reach> {
+        self.reach(page).filter(|reach| !is_entry || *reach != Reach::Unlinked)
+    }
+
+    /// The positions in `sightings` of a key.
+    pub(super) fn find(&self, key: u64) -> std::ops::Range<usize> {
+        let first = self.sightings.partition_point(|it| it.key < key);
+        first..first + self.sightings[first..].iter().take_while(|it| it.key == key).count()
+    }
+}

@@ -1,0 +1,156 @@
+//! [Reconciliation](dolomedes_raft::command::reconcile): at the end of a pass, decides which items are gone, repairs keys that the
+//! wrong page has won, and looks for drift. This file decides when, `pass` does the I/O, and the other files are cores.
+
+mod census;
+mod drift;
+mod fate;
+mod pass;
+mod reach;
+
+use std::{collections::HashSet, sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+use dolomedes_raft::command::{
+    QueueId, Reply,
+    reconcile::{LEASE_MS, Status, Step, Survey},
+};
+use tokio::{
+    sync::{Notify, mpsc, oneshot},
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    config::{CrawlConfig, RunConfig},
+    frontier::Frontier,
+    links::rules::LinkRules,
+    model::contents::short,
+    stages::{s5_extract::extractor::Extractor, s7_commit::Finished},
+    status::reporter::Reporter,
+};
+
+/// How often the queue is read without a hint from the crawl loop, and while it only waits for other shards or workers.
+const POLL: Duration = Duration::from_secs(2);
+const WAITING_POLL: Duration = Duration::from_millis(200);
+/// Under a schedule, a pass has ended if nothing is due for this fraction of the interval.
+const QUIET_DIVISOR: u64 = 8;
+/// A job that is never that quiet is reconciled after so many intervals.
+const MAX_INTERVALS: u64 = 2;
+
+/// What the crawl loop does for the reconciler.
+pub(crate) enum Order {
+    /// Commit this record, and then say so.
+    Commit(Box<Finished>, oneshot::Sender<()>),
+    /// The queue has new work, or has ended.
+    Claim,
+}
+
+type Orders = mpsc::Sender<anyhow::Result<Order>>;
+
+/// The seeds of this run, as far as it knows them.
+pub(crate) fn seeds(config: &CrawlConfig, links: &LinkRules) -> HashSet<u64> {
+    let given = config.job.seeds.iter().filter_map(|seed| links.seed(seed).ok()?.fingerprint);
+    given.chain(links.starts.iter().copied()).map(short).collect()
+}
+
+pub(crate) struct Reconciler {
+    pub frontier: Frontier,
+    pub queue: QueueId,
+    pub worker: u64,
+    pub run: RunConfig,
+    /// See [`seeds`].
+    pub seeds: HashSet<u64>,
+    pub extractor: Arc<Extractor>,
+    pub reporter: Reporter,
+}
+
+impl Reconciler {
+    /// Runs until it is dropped or fails. It may stop anywhere, because the next run starts over.
+    pub(crate) async fn run(self, idle: Arc<Notify>, orders: Orders) {
+        loop {
+            match self.poll(&orders).await.context("cannot reconcile the items") {
+                Ok(wait) => _ = timeout(wait, idle.notified()).await,
+                Err(error) => return drop(orders.send(Err(error)).await),
+            }
+        }
+    }
+
+    /// Reconciles if it is time, and returns how long to wait.
+    async fn poll(&self, orders: &Orders) -> anyhow::Result<Duration> {
+        let Some(own) = self.frontier.survey(Survey::default()).await?.map(|it| it.status) else {
+            return Ok(POLL);
+        };
+        let Some(since) = own.backlog.since else { return Ok(POLL) };
+        let is_overdue =
+            self.run.every_ms.is_some_and(|every| own.now.saturating_sub(since) / MAX_INTERVALS >= every);
+        if !is_overdue && !self.is_quiet(&own) {
+            return Ok(POLL);
+        }
+        let Some(first) = self.statuses().await? else { return Ok(POLL) };
+        if !is_overdue && !self.has_ended(&first) || !self.lease(Step::Lease).await? {
+            // Other shards may go on for days.
+            return Ok(WAITING_POLL * first.len().div_ceil(4) as u32);
+        }
+        // Shards are not read at one moment, so all were idle at once only if none has had a visit since.
+        let Some(second) = self.statuses().await? else { return Ok(POLL) };
+        let is_same = first.iter().zip(&second).all(|(a, b)| a.backlog.visits == b.backlog.visits);
+        let has_ended = is_same && self.has_ended(&first) && self.has_ended(&second);
+        let started = Instant::now();
+        if (is_overdue || has_ended) && second.iter().any(|status| status.backlog.since.is_some()) {
+            tokio::select! {
+                done = pass::run(self, orders, second, has_ended) => done?,
+                lost = self.renew_lease() => lost?,
+            }
+        }
+        self.lease(Step::Release).await?;
+        let _ = orders.send(Ok(Order::Claim)).await;
+        if !has_ended {
+            // Leaves most of the time to the crawl.
+            sleep(started.elapsed() * 4).await;
+        }
+        Ok(POLL)
+    }
+
+    fn is_quiet(&self, status: &Status) -> bool {
+        let next = status.next_due.zip(self.run.every_ms);
+        !status.is_busy
+            && next.is_none_or(|(due, every)| due.saturating_sub(status.now) > every / QUIET_DIVISOR)
+    }
+
+    fn has_ended(&self, statuses: &[Status]) -> bool {
+        let spent = |of: fn(&Status) -> u64| statuses.iter().map(of).fold(0, u64::saturating_add);
+        // A shard without a grant may get one from the others.
+        let is_spent = statuses.len() == 1
+            || self.run.max_pages.is_some_and(|budget| spent(|it| it.spent.units) >= budget)
+            || self.run.max_bytes.is_some_and(|budget| spent(|it| it.spent.bytes) >= budget);
+        statuses.iter().all(|it| self.is_quiet(it) && (is_spent || !it.is_starved))
+            && statuses.windows(2).all(|pair| pair[0].round == pair[1].round)
+    }
+
+    /// `None` while a shard does not exist.
+    async fn statuses(&self) -> anyhow::Result<Option<Vec<Status>>> {
+        let mut statuses = Vec::new();
+        for frontier in self.frontier.with_siblings() {
+            let Some(surveyed) = frontier.survey(Survey::default()).await? else { return Ok(None) };
+            statuses.push(surveyed.status);
+        }
+        Ok(Some(statuses))
+    }
+
+    async fn lease(&self, step: fn(u64) -> Step) -> anyhow::Result<bool> {
+        if matches!(self.frontier, Frontier::Embedded(_)) {
+            return Ok(true);
+        }
+        let (head, queue) = self.frontier.head(self.queue);
+        Ok(head.submit(step(self.worker).to_command(queue)).await? == Reply::Done)
+    }
+
+    /// Returns when the lease is lost.
+    async fn renew_lease(&self) -> anyhow::Result<()> {
+        loop {
+            sleep(Duration::from_millis(LEASE_MS / 3)).await;
+            if !self.lease(Step::Lease).await? {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,395 @@
+//! One reconciliation: scans the pages and the keys, and carries out what the cores decide.
+
+use std::collections::{BTreeSet, HashSet};
+
+use anyhow::{Context as _, bail};
+use dolomedes_items::{Missed, RuleVersion};
+use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_raft::command::{
+    Reply,
+    inventory::Reach,
+    item_keys::{Edit, KeyEdit, KeyEdits, KeyRow, KeyVerdict, KeyVerdicts, MAX_CLAIMS},
+    reconcile::{Conclusion, KeyEntry, PageEdit, PageEdits, PageEntry, Rows, Status, Step, Survey, Surveyed},
+    rounds::Fingerprint,
+    shortfalls::Account,
+};
+use prost::Message as _;
+
+use super::{
+    Order, Orders, Reconciler,
+    census::{Census, Stock},
+    drift::Baseline,
+    fate::{self, Fate, Judge},
+    reach::{Reached, Root},
+};
+use crate::{
+    frontier::Frontier,
+    model::{
+        contents::{Origin, short},
+        shortfall::Kind,
+    },
+    stages::s7_commit::Finished,
+};
+
+/// The links that wait in memory. More take further scans.
+const MAX_LINKS: usize = 8 << 20;
+/// The pages and items in memory, at up to 100 bytes each.
+const MAX_ENTRIES: usize = 40_000_000;
+/// How often in a row a page is visited again for its items.
+const MAX_REPEATS: u32 = 3;
+
+struct Pass<'a> {
+    own: &'a Reconciler,
+    orders: &'a Orders,
+    rules: &'a RuleVersion,
+    head: Frontier,
+    /// In the order of `judge.shards`.
+    shards: Vec<Frontier>,
+    judge: Judge<'a>,
+}
+
+async fn read(frontier: &Frontier, rows: Rows, after: Option<Fingerprint>) -> anyhow::Result<Surveyed> {
+    frontier.survey(Survey { rows: rows.into(), after }).await?.context("the job no longer exists")
+}
+
+/// `statuses` are those of the queues with pages. `has_ended`: none of them has work.
+pub(super) async fn run(
+    own: &Reconciler,
+    orders: &Orders,
+    statuses: Vec<Status>,
+    has_ended: bool,
+) -> anyhow::Result<()> {
+    let rules = &*own.extractor.current().context("the job has no rules")?;
+    let (head, _) = own.frontier.head(own.queue);
+    let last = read(&head, Rows::Baseline, None).await?;
+    // Without a baseline, only one round goes uncompared.
+    let mut baseline = Baseline::decode(last.baseline).unwrap_or_default();
+    let judge =
+        Judge { rules, head: last.status, shards: &statuses, is_scheduled: own.run.every_ms.is_some() };
+    let pass = Pass { own, orders, rules, head, shards: own.frontier.with_siblings(), judge };
+    let Some(mut census) = pass.census(has_ended).await? else {
+        let mut account = Account::default();
+        account.add(
+            1,
+            Kind::Unreconciled.at(
+                "",
+                &format!("the job has over {MAX_ENTRIES} pages and items, so none is marked as gone"),
+            ),
+        );
+        return pass.conclude(account, &baseline).await;
+    };
+    let (repeats, has_gone) = pass.repair_keys(&mut census).await?;
+    if pass.edit_pages(&mut census, &repeats).await? > 0 && has_ended {
+        // Their visits may change any verdict, and lead to another reconciliation.
+        return Ok(());
+    }
+    let held = pass.check_rules(&mut census, &mut baseline);
+    if has_gone {
+        pass.remove_gone(&census, &held).await?;
+    }
+    pass.conclude(census.shortfalls, &baseline).await
+}
+
+impl Pass<'_> {
+    /// Visits each page with the position of its queue, until `visit` returns false. Returns whether it came to the end.
+    async fn scan_pages(&self, mut visit: impl FnMut(usize, PageEntry) -> bool) -> anyhow::Result<bool> {
+        for (shard, frontier) in self.shards.iter().enumerate() {
+            let mut pages = read(frontier, Rows::Pages, None).await?.pages;
+            while let Some(last) = pages.last().map(|entry| entry.page) {
+                if !pages.into_iter().all(|entry| visit(shard, entry)) {
+                    return Ok(false);
+                }
+                pages = read(frontier, Rows::Pages, Some(last)).await?.pages;
+            }
+        }
+        Ok(true)
+    }
+
+    /// The keys behind `after`, which moves on. `None` at the end.
+    async fn next_keys(&self, after: &mut Option<Fingerprint>) -> anyhow::Result<Option<Vec<KeyEntry>>> {
+        let keys = read(&self.head, Rows::Keys, *after).await?.keys;
+        *after = keys.last().map(|entry| entry.key);
+        Ok(after.map(|_| keys))
+    }
+
+    /// `None` if there are too many pages.
+    async fn reach(&self) -> anyhow::Result<Option<Reached>> {
+        let has_keys = self.rules.has_keys();
+        let mut reached = Reached::new(MAX_LINKS);
+        reached.add(self.own.seeds.iter().copied().collect(), Root::Seed);
+        let mut former_seeds = Vec::new();
+        let mut known = Vec::new();
+        let first = |_, mut entry: PageEntry| {
+            let id = short(entry.page);
+            let stock = Stock::take(&mut entry);
+            let origin = stock.as_ref().map(|stock| stock.latest.origin());
+            let links = stock.map(Stock::into_links).unwrap_or_default();
+            match origin {
+                _ if entry.is_dependent => {}
+                _ if !has_keys && links.is_empty() => {}
+                _ if !has_keys => reached.add(vec![id], Root::Seed),
+                Some(Origin::Robots) => reached.add(vec![id], Root::Seed),
+                Some(Origin::Seed) | None => former_seeds.push(id),
+                Some(_) => known.push(id),
+            }
+            reached.link(id, links);
+            reached.pages.len().max(known.len() + former_seeds.len()) <= MAX_ENTRIES
+        };
+        if !self.scan_pages(first).await? {
+            return Ok(None);
+        }
+        for (pages, root) in
+            [(Vec::new(), Root::Seed), (former_seeds, Root::FormerSeed), (known, Root::Known)]
+        {
+            reached.add(pages, root);
+            while reached.needs_scan() {
+                let again = |_, mut entry: PageEntry| {
+                    reached.link(
+                        short(entry.page),
+                        Stock::take(&mut entry).map(Stock::into_links).unwrap_or_default(),
+                    );
+                    true
+                };
+                self.scan_pages(again).await?;
+            }
+        }
+        Ok(Some(reached))
+    }
+
+    /// `None` if there are too many pages and items.
+    async fn census(&self, has_ended: bool) -> anyhow::Result<Option<Census>> {
+        let Some(Reached { pages: roots, .. }) = self.reach().await? else { return Ok(None) };
+        let has_keys = self.rules.has_keys();
+        let mut census =
+            Census::new(self.rules, has_keys || self.next_keys(&mut None).await?.is_some(), has_ended);
+        let add = |shard: usize, entry: PageEntry| {
+            // Without keys, links are not recorded. With them, a page may be newer than the first scan.
+            let assumed = (!entry.is_dependent).then_some(Root::Seed);
+            let root = roots.get(&short(entry.page)).copied().or(assumed);
+            census.add(entry, root, (shard as u8, &self.judge.shards[shard]), self.rules);
+            census.size() <= MAX_ENTRIES
+        };
+        if !self.scan_pages(add).await? {
+            return Ok(None);
+        }
+        for (frontier, before) in self.shards.iter().zip(self.judge.shards) {
+            let Surveyed { status: now, lost_workers, .. } = read(frontier, Rows::Baseline, None).await?;
+            census.lost_workers.extend(lost_workers);
+            census.doubts.is_open |= before.is_starved || now.is_over_key_budget;
+            if has_ended && now.backlog.visits != before.backlog.visits {
+                // The next pass has begun during the scans, so they show a mix of both.
+                census.has_ended = false;
+                census.doubts.is_outdated |= !self.judge.is_scheduled;
+                census.listing_age_ms = census.listing_age_ms.max(self.own.run.every_ms);
+            }
+        }
+        census.finish();
+        Ok(Some(census))
+    }
+
+    async fn edit_keys(&self, edits: Vec<KeyEdit>) -> anyhow::Result<Vec<KeyVerdict>> {
+        if edits.is_empty() {
+            return Ok(Vec::new());
+        }
+        let reply =
+            self.head.submit(Step::EditKeys(KeyEdits { edits }).to_command(self.judge.head.queue)).await?;
+        Ok(KeyVerdicts::of(&reply).with_context(|| format!("unexpected reply {reply:?}"))?.verdicts)
+    }
+
+    /// Gives each key to the right page, and counts the missing ones. Returns the pages to visit again, and whether any may be gone.
+    async fn repair_keys(&self, census: &mut Census) -> anyhow::Result<(HashSet<u64>, bool)> {
+        let mut repeats = HashSet::new();
+        let mut has_gone = false;
+        let mut unconfirmed = (0, String::new());
+        let mut out_of_sight = 0;
+        let mut after = None;
+        while census.keeps_pages
+            && let Some(keys) = self.next_keys(&mut after).await?
+        {
+            let mut edits = Vec::new();
+            for entry in keys {
+                let label = self.judge.label(&entry.row);
+                let fate = self.judge.fate(census, &entry, label.as_ref());
+                let is_present = matches!(fate, Fate::Present { .. });
+                let has_vanished = matches!(fate, Fate::Vanished);
+                let is_unkeyed = label.as_ref().is_some_and(|label| label.missed_in.is_some());
+                // The page that has lost a change may be forgotten before the item is seen again.
+                let mut wanted = (!is_unkeyed && fate::is_unwritten(census, &entry.row))
+                    .then_some(Edit::Rewrite(entry.row.owner));
+                match fate {
+                    Fate::Present { edit, repeat } => {
+                        repeats.extend(repeat.map(|page| short(page.id)));
+                        wanted = edit.or(wanted);
+                    }
+                    Fate::Settled(edit) => wanted = edit,
+                    Fate::Awaited => wanted = wanted.or(Some(Edit::Missing(()))),
+                    Fate::Unconfirmed(url) => unconfirmed = (unconfirmed.0 + 1, url.to_owned()),
+                    Fate::OutOfSight => out_of_sight += 1,
+                    Fate::Vanished | Fate::Gone => has_gone = true,
+                }
+                edits.extend(wanted.map(|wanted| edit_of(&entry, wanted)));
+                let found = census.find(short(entry.key));
+                census.sightings[found].iter_mut().for_each(|sighting| sighting.is_matched |= is_present);
+                if let Some(label) = label {
+                    let counts = census.counts.entry(label.rule).or_default();
+                    counts.keys += u64::from(is_present);
+                    counts.vanished += u64::from(has_vanished);
+                }
+            }
+            self.edit_keys(edits).await?;
+        }
+        for same in census.sightings.chunk_by(|a, b| a.key == b.key).filter(|same| !same[0].is_matched) {
+            repeats.extend(
+                fate::best(census, same[0].key, &KeyRow::default()).map(|(sighting, _)| sighting.page),
+            );
+        }
+        if let (count @ 1.., url) = unconfirmed {
+            let cause = format!(
+                "{count} items were not found, but are not marked as gone, because they may be on a page that was not read"
+            );
+            census.shortfalls.add(1, Kind::GoneUnconfirmed.at(&url, &cause));
+        }
+        if out_of_sight > 0 && census.doubts.is_open {
+            let reporter = &self.own.reporter;
+            let text = format!(
+                "{out_of_sight} items were not found, but are not marked as gone, because a budget, `max`, the depth or the scope ends a listing early"
+            );
+            reporter.watch.announce(&reporter.job, reporter.now_ms(), text);
+        }
+        Ok((repeats, has_gone))
+    }
+
+    /// Tells the pages whether they are linked, and returns how many are visited again.
+    async fn edit_pages(&self, census: &mut Census, repeats: &HashSet<u64>) -> anyhow::Result<u64> {
+        let mut edits = vec![Vec::new(); self.shards.len()];
+        let mut unsettled = 0;
+        for page in &census.pages {
+            let Some(reach) = census.reach(page) else { continue };
+            // It has made no requests while it was unlinked.
+            let is_back = page.stored_reach == Reach::Unlinked && reach != Reach::Unlinked;
+            let is_wanted = is_back || repeats.contains(&short(page.id));
+            let repeat = is_wanted && page.repeats < MAX_REPEATS;
+            unsettled += u64::from(is_wanted && !repeat);
+            if repeat || reach != page.stored_reach {
+                edits[usize::from(page.shard)].push(PageEdit { page: page.id, reach: reach.into(), repeat });
+            }
+        }
+        if unsettled > 0 {
+            census.shortfalls.add(
+                unsettled,
+                Kind::Unreconciled.at("", "a page has other items at each request, so some may be outdated"),
+            );
+        }
+        let mut repeated = 0;
+        for ((frontier, status), edits) in self.shards.iter().zip(self.judge.shards).zip(edits) {
+            for edits in edits.chunks(MAX_CLAIMS) {
+                match frontier
+                    .submit(Step::EditPages(PageEdits { edits: edits.to_vec() }).to_command(status.queue))
+                    .await?
+                {
+                    Reply::Redriven(count) => repeated += count,
+                    other => bail!("unexpected reply {other:?}"),
+                }
+            }
+        }
+        Ok(repeated)
+    }
+
+    /// Looks for drift, and returns the rules whose `gone` lines are held back.
+    fn check_rules(&self, census: &mut Census, baseline: &mut Baseline) -> BTreeSet<String> {
+        let accepts = self.own.run.accept_gone;
+        let has_all_pages = !census.doubts.hide_pages() && (census.has_ended || self.judge.head.round > 2);
+        for rule in &self.rules.profiles {
+            census.counts.entry(rule.name.clone()).or_default();
+        }
+        baseline.rules.retain(|name, _| census.counts.contains_key(name));
+        let mut held = BTreeSet::new();
+        for (name, counts) in &census.counts {
+            let rule = self.rules.profile(name).cloned().unwrap_or_default();
+            let before = baseline.rules.entry(name.clone()).or_default();
+            if let Some(had) = counts.collapsed_from(&rule, before).filter(|_| !accepts) {
+                let cause = format!(
+                    "{} of the {had} items of rule `{name}` have vanished, so their `gone` lines are held back",
+                    counts.vanished
+                );
+                census.shortfalls.add(1, Kind::GoneHeld.at("", &cause));
+                held.insert(name.clone());
+            }
+            // A failure that has taken all items is a shortfall already.
+            let has_failed = census.doubts.new_page.is_some() && counts.is_empty();
+            if has_all_pages && !has_failed && !rule.fields.is_empty() {
+                counts.check_items(&rule, before, held.contains(name), accepts, &mut census.shortfalls);
+            }
+            counts.check_fields(&rule, before, accepts, &mut census.shortfalls);
+        }
+        if census.stranded > 0 && has_all_pages {
+            let text = format!(
+                "{} items of requests that no page makes any more are not marked `gone`; give their rule a `key`",
+                census.stranded
+            );
+            self.own.reporter.warn("recrawls", text);
+        }
+        held
+    }
+
+    async fn remove_gone(&self, census: &Census, held: &BTreeSet<String>) -> anyhow::Result<()> {
+        let mut gone = Vec::new();
+        let mut after = None;
+        while let Some(keys) = self.next_keys(&mut after).await? {
+            for entry in keys {
+                let Some(label) = self.judge.label(&entry.row) else { continue };
+                match self.judge.fate(census, &entry, Some(&label)) {
+                    Fate::Vanished if held.contains(&label.rule) => {}
+                    Fate::Vanished | Fate::Gone => gone.push((Missed { id: entry.key.into(), label }, entry)),
+                    _ => {}
+                }
+                if gone.len() == MAX_CLAIMS {
+                    self.write_batch(std::mem::take(&mut gone)).await?;
+                }
+            }
+        }
+        self.write_batch(gone).await
+    }
+
+    /// The keys and the record may be in different groups. After a crash, the batch's number shows whether its record was accepted.
+    async fn write_batch(&self, gone: Vec<(Missed, KeyEntry)>) -> anyhow::Result<()> {
+        let batch = fastrand::u64(1..);
+        let time = rfc3339_ms(self.own.reporter.now_ms());
+        let all = |edit| gone.iter().map(|(_, entry)| edit_of(entry, edit)).collect();
+        let mut lines = Vec::new();
+        for ((item, entry), verdict) in gone.iter().zip(self.edit_keys(all(Edit::Gone(batch))).await?) {
+            if verdict.granted {
+                item.append_to(&mut lines, &entry.row.url, &time, Some(verdict.version), Some(self.rules));
+            }
+        }
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let record = Finished::gone(batch, lines.into(), self.own.run.only_changes);
+        let (committed, done) = tokio::sync::oneshot::channel();
+        let _ = self.orders.send(Ok(Order::Commit(Box::new(record), committed))).await;
+        done.await.context("the crawl has ended")?;
+        self.edit_keys(all(Edit::Written(()))).await.map(drop)
+    }
+
+    async fn conclude(&self, shortfalls: Account, baseline: &Baseline) -> anyhow::Result<()> {
+        if self.judge.is_scheduled {
+            // Such a run has no summary.
+            for total in &shortfalls.totals {
+                self.own.reporter.warn("items", format!("{}; {}", total.example.cause, total.example.remedy));
+            }
+        }
+        let conclusion = Conclusion { shortfalls, baseline: baseline.encode_to_vec().into() };
+        self.head.submit(Step::Conclude(conclusion).to_command(self.judge.head.queue)).await?;
+        for (frontier, status) in self.shards.iter().zip(self.judge.shards) {
+            if status.backlog.since.is_some() {
+                frontier.submit(Step::Finish(status.backlog.visits).to_command(status.queue)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn edit_of(entry: &KeyEntry, edit: Edit) -> KeyEdit {
+    KeyEdit { key: entry.key, version: entry.row.version, edit: Some(edit) }
+}

@@ -1,0 +1,109 @@
+//! Finds the pages that the seeds lead to, from scans in any order and with a bounded number of links in memory. A core.
+
+use std::collections::{HashMap, hash_map::Entry};
+
+/// What leads to a page. The lowest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Root {
+    /// A seed of this run.
+    Seed,
+    /// Another seed.
+    FormerSeed,
+    /// A page that is only revisited because it is known.
+    Known,
+}
+
+pub(super) struct Reached {
+    pub pages: HashMap<u64, Root>,
+    /// The links of pages that are not reached yet.
+    waiting: HashMap<u64, Vec<u64>>,
+    room: usize,
+    has_dropped: bool,
+    has_grown: bool,
+}
+
+impl Reached {
+    pub(super) fn new(max_links: usize) -> Self {
+        Self {
+            pages: HashMap::new(),
+            waiting: HashMap::new(),
+            room: max_links,
+            has_dropped: false,
+            has_grown: false,
+        }
+    }
+
+    /// Adds pages and all that they are known to lead to. Finish one kind of root before the next.
+    pub(super) fn add(&mut self, mut pages: Vec<u64>, root: Root) {
+        while let Some(page) = pages.pop() {
+            if let Entry::Vacant(entry) = self.pages.entry(page) {
+                entry.insert(root);
+                self.has_grown = true;
+                let links = self.waiting.remove(&page).unwrap_or_default();
+                self.room += links.len();
+                pages.extend(links);
+            }
+        }
+    }
+
+    /// Takes the links of a page in a scan.
+    pub(super) fn link(&mut self, page: u64, mut links: Vec<u64>) {
+        links.retain(|link| !self.pages.contains_key(link));
+        if let Some(root) = self.pages.get(&page) {
+            return self.add(links, *root);
+        }
+        if links.is_empty() || self.waiting.contains_key(&page) {
+            return;
+        }
+        match self.room.checked_sub(links.len()) {
+            Some(room) => {
+                self.room = room;
+                links.shrink_to_fit();
+                self.waiting.insert(page, links);
+            }
+            None => self.has_dropped = true,
+        }
+    }
+
+    /// Whether another scan may reach more. If so, it is taken to begin now.
+    pub(super) fn needs_scan(&mut self) -> bool {
+        std::mem::take(&mut self.has_grown) && std::mem::take(&mut self.has_dropped)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bound_changes_only_the_number_of_scans() {
+        let links = [
+            (4, vec![5, 3]),
+            (3, vec![4]),
+            (7, vec![8]),
+            (6, vec![7, 3]),
+            (2, vec![3]),
+            (1, vec![2]),
+            (9, vec![9, 1]),
+        ];
+        for max_links in 0..12 {
+            let mut reached = Reached::new(max_links);
+            let scan = |reached: &mut Reached| {
+                links.iter().for_each(|(page, links)| reached.link(*page, links.clone()))
+            };
+            scan(&mut reached);
+            for (page, root) in [(1, Root::Seed), (6, Root::Known)] {
+                reached.add(vec![page], root);
+                while reached.needs_scan() {
+                    scan(&mut reached);
+                }
+            }
+            let roots: Vec<_> = (1..=9).map(|page| reached.pages.get(&page).copied()).collect();
+            assert_eq!(
+                roots,
+                [vec![Some(Root::Seed); 5], vec![Some(Root::Known); 3], vec![None]].concat(),
+                "{max_links}"
+            );
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Judges a page that should belong to a listing but has no entries: is it the end, or is the listing broken?
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use dolomedes_items::{Output, RuleVersion};
+use dolomedes_raft::command::inventory::Reach;
+use dolomedes_rules::{Ending, Problem};
+use lru::LruCache;
+use url::Url;
+
+use crate::{
+    links::rules::{LinkRules, LinkVerdict, Source},
+    model::{memory::Listed, shortfall::Kind},
+    stages::{Draft, Links, s1_plan::Plan},
+};
+
+/// Beyond it, and after a restart, a new page is judged without the layout of the page before it.
+const MAX_AWAITED: usize = 16_384;
+
+/// What the page before it says about a page.
+#[derive(Clone)]
+pub(crate) struct Awaited {
+    pub listed: Listed,
+    /// Whether the site has given a cursor for it, so that it must exist.
+    is_promised: bool,
+}
+
+pub(crate) struct Ends {
+    links: Arc<LinkRules>,
+    accepts_gone: bool,
+    /// By fingerprint, and by whether a redirect leads there.
+    awaited: Mutex<LruCache<(u128, bool), Awaited>>,
+}
+
+/// The path of a URL without a page number.
+fn stem(url: &Url) -> &str {
+    let path = url.path().trim_end_matches(".html").trim_end_matches(|c: char| !c.is_alphabetic());
+    path.trim_end_matches("page").trim_end_matches(|c: char| !c.is_alphabetic())
+}
+
+fn is_meant(rule: &str, plan: &Plan<'_>, rules: &RuleVersion) -> bool {
+    rules.rules.meant_for(&plan.work.url, plan.request()).iter().any(|(name, _)| *name == rule)
+}
+
+impl Ends {
+    pub(crate) fn new(links: Arc<LinkRules>, accepts_gone: bool) -> Self {
+        Self { links, accepts_gone, awaited: Mutex::new(LruCache::unbounded()) }
+    }
+
+    pub(crate) fn awaited(&self, plan: &Plan<'_>) -> Option<Awaited> {
+        // A listing may redirect to any page, which is then not visited for it.
+        self.awaited
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&(plan.page(), !plan.work.task.via.is_empty()))
+            .cloned()
+    }
+
+    fn await_page(&self, page: (u128, bool), awaited: Awaited) {
+        let mut all = self.awaited.lock().unwrap_or_else(PoisonError::into_inner);
+        all.put(page, awaited);
+        if all.len() > MAX_AWAITED {
+            all.pop_lru();
+        }
+    }
+
+    /// What the page had at an earlier visit, unless the user has since changed the rules or accepted its new look.
+    fn remembered<'p>(&self, plan: &'p Plan<'_>, rules: &RuleVersion) -> Option<&'p Listed> {
+        let is_settled = |it: &Listed| it.was_broken && (self.accepts_gone || it.rules_version != rules.id);
+        let applies = |it: &Listed| it.rules_version == rules.id || is_meant(&it.rule, plan, rules);
+        plan.memory.listed.as_ref().filter(|it| applies(it) && !is_settled(it))
+    }
+
+    /// What the page should look like.
+    pub(crate) fn expected(&self, plan: &Plan<'_>, rules: &RuleVersion) -> Option<Listed> {
+        let awaited = self.awaited(plan).map(|it| it.listed).filter(|it| it.rules_version == rules.id);
+        let numbered =
+            || Some(Listed { rule: plan.request().paging.as_ref()?.rule().to_owned(), ..Listed::default() });
+        awaited.or_else(|| self.remembered(plan, rules).cloned()).or_else(numbered)
+    }
+
+    /// Adds a problem to `output` if the page breaks its listing. Returns its look if it has entries.
+    pub(crate) fn judge(&self, plan: &Plan<'_>, rules: &RuleVersion, output: &mut Output) -> Option<Listed> {
+        if plan.reach() == Reach::Unlinked {
+            // Nothing that depends on a replaced page is wanted.
+            output.requests.retain(|planned| !planned.request.depends_on_page());
+            output.next_page = None;
+        } else if let Some(cause) = self.fault(plan, rules, output) {
+            output.missed.clear();
+            if let Some(last) = plan.memory.body.as_ref().and_then(|body| body.items.as_ref()) {
+                output.digests.keep_missing(last);
+            }
+            output.rest.notes.push(cause.clone());
+            output.problems.push((Problem::Unexpected, cause));
+        }
+        // A menu may be on every page, so a rule with items or further pages says more.
+        let lists = output.listings.iter().rev().filter(|page| page.is_list && page.layout.is_some());
+        let page = lists.max_by_key(|page| rules.profile(&page.rule).is_some_and(|rule| rule.has_each))?;
+        let listed = Listed {
+            rule: page.rule.clone(),
+            rules_version: rules.id.clone(),
+            layout: page.layout.clone()?,
+            was_broken: false,
+        };
+        self.await_next_pages(plan, &listed, output);
+        Some(listed)
+    }
+
+    fn fault(&self, plan: &Plan<'_>, rules: &RuleVersion, output: &Output) -> Option<String> {
+        let expected = self.expected(plan, rules)?;
+        let paging = plan.request().paging.as_ref();
+        let is_at_end = paging.is_some_and(|it| it.follows_short_page || it.is_whole());
+        let page = output.listings.iter().find(|page| page.rule == expected.rule);
+        let cause = match page {
+            _ if output.problems.iter().any(|(problem, _)| *problem == Problem::Unexpected) => return None,
+            Some(page) if page.layout.is_some() => {
+                paging.filter(|it| it.is_probe)?;
+                "the page before it has lost its entries, although the listing goes on"
+            }
+            Some(page) if matches!(page.ending, Some(Ending::Repeats | Ending::RepeatsFirst)) => return None,
+            _ if output.problems.iter().any(|(problem, _)| *problem == Problem::Document) => {
+                "it cannot be read"
+            }
+            _ if is_at_end => return None,
+            Some(page) => page.difference(&expected.layout)?,
+            // An empty reply ends a numbered listing.
+            None if paging.is_some() => return None,
+            None if plan.memory.listed.is_none() && !is_meant(&expected.rule, plan, rules) => {
+                return None;
+            }
+            None => "the rule cannot read it",
+        };
+        Some(format!("rule `{}` expects a page of a listing, but {cause}", expected.rule))
+    }
+
+    fn await_next_pages(&self, plan: &Plan<'_>, listed: &Listed, output: &Output) {
+        let plain = dolomedes_rules::Request::default();
+        let add = |url: &Url, request, is_promised| {
+            if let Ok(url) = self.links.page_url(url.clone()) {
+                self.await_page(
+                    (self.links.identity(url.as_str(), request), false),
+                    Awaited { listed: listed.clone(), is_promised },
+                );
+            }
+        };
+        if let Some(next) = &output.next_page {
+            return add(&next.url, &next.request, next.request.paging.is_none());
+        }
+        let links = output.rest.follow.iter().map(|link| (&link.url, &plain));
+        for (url, request) in links.chain(output.requests.iter().map(|it| (&it.url, &it.request))) {
+            let is_for_rule = request.rules.is_empty() || request.rules.contains(&listed.rule);
+            if is_for_rule
+                && url[url::Position::BeforePath..].contains("page")
+                && stem(url) == stem(&plan.work.url)
+            {
+                add(url, request, false);
+            }
+        }
+    }
+
+    /// Ends a visit that found no entries. Requests the page behind one that has lost them, and returns the page's next memory.
+    pub(crate) fn conclude(
+        &self,
+        source: &Source<'_>,
+        plan: &Plan<'_>,
+        rules: &RuleVersion,
+        links: &mut Links,
+        draft: &mut Draft,
+    ) -> Option<Listed> {
+        let is_missing = matches!(draft.page.status, Some(404 | 410));
+        let is_redirect = draft.page.redirect_to.is_some();
+        if let Some(target) =
+            links.leads_to.filter(|_| is_redirect && !matches!(draft.page.status, Some(301 | 308)))
+            && let Some(listed) = self.expected(plan, rules)
+            && plan.reach() != Reach::Unlinked
+        {
+            self.await_page((target, true), Awaited { listed, is_promised: false });
+        }
+        if is_missing {
+            let promised = self
+                .awaited(plan)
+                .filter(|it| it.is_promised)
+                .map(|_| "the page that the listing's cursor names does not exist".to_owned());
+            if let Some(cause) = promised.or_else(|| plan.request().paging.as_ref()?.deficit()) {
+                draft.shortfalls.add(Kind::Listing, cause);
+            }
+        }
+        let remembered = self.remembered(plan, rules)?;
+        let seems_to_end = (is_missing || draft.page.error.is_none()) && !draft.shortfalls.hide_content();
+        if seems_to_end
+            && !is_redirect
+            && let Some(probe) = rules.rules.probe_after(&plan.work.url, plan.request())
+            && let LinkVerdict::New(message) = source.built(&probe, true)
+        {
+            if let Some(page) = message.fingerprint {
+                self.await_page(
+                    (page, false),
+                    Awaited { listed: self.expected(plan, rules)?, is_promised: false },
+                );
+            }
+            links.leads_to = message.fingerprint;
+            links.messages.push(message);
+        }
+        Some(Listed { was_broken: is_redirect || draft.shortfalls.has(Kind::Listing), ..remembered.clone() })
+    }
+}

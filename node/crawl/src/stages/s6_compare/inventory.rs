@@ -1,0 +1,150 @@
+//! Makes the [inventory](dolomedes_raft::command::inventory) of a visit. A core.
+
+use dolomedes_items::{Output, RuleVersion};
+use dolomedes_raft::command::inventory::{Coverage, Inventory, MAX_BYTES};
+use dolomedes_rules::Ending;
+use dolomedes_sink::record::{SkipReason, UrlOutcome};
+use prost::Message as _;
+
+use crate::{
+    model::{
+        contents::{Contents, Origin, RuleContents, checksum, short},
+        memory::Listed,
+        task::TaskKind,
+    },
+    stages::{Draft, End, Links, s1_plan::Plan},
+};
+
+/// What the rules have found on a page.
+#[derive(Default)]
+pub(crate) struct Found {
+    contents: Contents,
+    lacks_key: bool,
+    /// Present if the page has entries.
+    pub listed: Option<Listed>,
+}
+
+impl Found {
+    /// Call it before the keys are claimed and the downloads are added to `links`.
+    pub(crate) fn new(
+        plan: &Plan<'_>,
+        rules: &RuleVersion,
+        output: &Output,
+        listed: Option<Listed>,
+        links: &Links,
+        draft: &Draft,
+    ) -> Self {
+        let mut contents = Contents { rules_version: rules.id.clone(), ..Contents::default() };
+        for (((name, counts), filled), &left_out) in
+            output.rest.counts.iter().zip(&output.filled).zip(&output.left_out)
+        {
+            let mut rule = RuleContents {
+                name: name.clone(),
+                items: counts.items,
+                left_out,
+                filled: filled.clone(),
+                ..RuleContents::default()
+            };
+            for item in output.held.iter().filter(|item| item.rule == *name) {
+                if let Some(key) = item.key {
+                    rule.keys.push(short(key));
+                    rule.checksums.push(checksum(&item.digest()));
+                }
+            }
+            if let Some(page) = output.listings.iter().find(|page| page.rule == *name) {
+                let is_numbered = plan.request().paging.as_ref().is_some_and(|paging| paging.rule() == name);
+                rule.differs = is_numbered.then_some(page.ending != Some(Ending::RepeatsFirst));
+                contents.is_open |= page.ending == Some(Ending::Max);
+                if page.is_list && (plan.work.task.is_seed() || rules.rules.is_named(name)) {
+                    contents.listing.get_or_insert_with(|| name.clone());
+                }
+            }
+            contents.rules.push(rule);
+        }
+        contents.unkeyed = output.unkeyed.iter().copied().map(short).collect();
+        contents.leads_on = !output.requests.is_empty() || !output.rest.follow.is_empty();
+        let has_further_pages = listed.is_some() && (contents.leads_on || !rules.rules.follow_only());
+        contents.is_open |= has_further_pages && draft.skips.counts.contains_key(&SkipReason::Depth);
+        contents.is_open |= output.next_page.is_some() && links.leads_to.is_none();
+        let new = links.messages.iter().filter_map(|link| link.fingerprint);
+        contents.links = new.chain(links.known.iter().copied()).map(short).collect();
+        Self { contents, lacks_key: output.lacks_key, listed }
+    }
+
+    fn coverage(&self, plan: &Plan<'_>, end: End, draft: &Draft) -> Coverage {
+        let is_redirect = draft.page.redirect_to.is_some() && self.contents.rules.is_empty();
+        match (end, draft.page.status) {
+            (End::Refused(_), _) if plan.memory.body.is_none() => Coverage::Whole,
+            _ if self.lacks_key || draft.shortfalls.hide_content() => Coverage::Partial,
+            (_, Some(404 | 410)) => Coverage::Missing,
+            _ if end.error().is_some() => Coverage::Partial,
+            (_, Some(304)) => Coverage::Unchanged,
+            (_, Some(301 | 308)) if plan.request().paging.is_none() => Coverage::Whole,
+            _ if is_redirect => Coverage::Diverted,
+            _ => Coverage::Whole,
+        }
+    }
+
+    /// `expected` is what the page should have looked like, and `is_awaited` whether the page before it has said so.
+    pub(crate) fn into_inventory(
+        self,
+        plan: &Plan<'_>,
+        rules: &RuleVersion,
+        (expected, is_awaited): (Option<Listed>, bool),
+        end: End,
+        links: &Links,
+        draft: &Draft,
+    ) -> Inventory {
+        let mut coverage = self.coverage(plan, end, draft);
+        let mut contents = self.contents;
+        let task = &plan.work.task;
+        if contents.rules_version.is_empty() {
+            contents.rules_version.clone_from(&rules.id);
+        }
+        let paging = plan.request().paging.as_ref();
+        contents.set_origin(match task.kind {
+            _ if !task.via.is_empty() => Origin::Redirect,
+            TaskKind::Sitemap { nesting: 0 } => Origin::Robots,
+            _ if task.is_seed() && plan.request().is_plain() && !plan.memory.was_start => Origin::Seed,
+            _ if paging.is_some() => Origin::Numbered,
+            _ if is_awaited => Origin::NextPage,
+            _ => Origin::Link,
+        });
+        let is_sitemap = end.outcome() == UrlOutcome::Sitemap && coverage == Coverage::Whole;
+        contents.leads_on |= is_sitemap;
+        contents.listing =
+            self.listed.or(expected).map(|it| it.rule).or(contents.listing).or(is_sitemap.then(String::new));
+        if coverage == Coverage::Diverted && paging.is_some_and(|it| it.follows_short_page || it.is_whole()) {
+            contents.listing = None;
+        }
+        contents.is_open |= matches!(end, End::Refused(_)) && contents.listing.is_some();
+        contents.may_list = coverage == Coverage::Partial
+            && rules.rules.follow_only()
+            && rules.rules.meant_for(&plan.work.url, plan.request()).iter().any(|(_, leads_on)| *leads_on);
+        contents.links.extend(links.leads_to.map(short));
+        contents.links.sort_unstable();
+        contents.links.dedup();
+        contents.target = links.leads_to.filter(|_| draft.page.redirect_to.is_some()).map(short);
+        if coverage != Coverage::Whole || contents.listing.is_some() {
+            contents.url.clone_from(&task.url);
+        }
+        if contents.encoded_len() > MAX_BYTES {
+            contents.lacks_ids = true;
+            contents.unkeyed.clear();
+            for rule in &mut contents.rules {
+                rule.keys.clear();
+                rule.checksums.clear();
+            }
+        }
+        if contents.encoded_len() > MAX_BYTES {
+            contents =
+                Contents { links: Vec::new(), rules: Vec::new(), listing: Some(String::new()), ..contents };
+            coverage = Coverage::Partial;
+        }
+        Inventory {
+            coverage: coverage.into(),
+            attempt: plan.attempt(),
+            contents: contents.encode_to_vec().into(),
+        }
+    }
+}

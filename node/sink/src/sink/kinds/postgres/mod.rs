@@ -1,0 +1,126 @@
+//! `--sink postgres://…`: one table of current items for each rule, and one of page records. A batch is committed together with
+//! its offset, so a repeated one is recognized.
+
+mod copy;
+mod server;
+mod session;
+mod sql;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+use async_trait::async_trait;
+
+use self::{
+    server::{PASSWORD, Server},
+    session::Session,
+};
+use super::Kind;
+use crate::sink::{
+    batch::{Batch, Rejection, Stream},
+    destination::{Columns, Destination, Input, Location, Target, Waking},
+    offset::Offset,
+    remote::Address,
+    table::Schema,
+};
+
+const BATCH_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) const KIND: Kind = Kind {
+    names: &["postgres://", "postgresql://"],
+    form: "postgres://HOST/DATABASE",
+    directory: None,
+    batch_bytes: 8 << 20,
+    interval: Duration::from_secs(1),
+    parse: |text, parameters, _| Ok(Arc::new(Server::parse(text, parameters)?)),
+};
+
+#[async_trait]
+impl Target for Server {
+    fn name(&self) -> String {
+        format!("postgres://{}:{}/{}", self.host, self.port, self.tables())
+    }
+
+    fn identity(&self) -> String {
+        format!("postgres/{}", self.tables())
+    }
+
+    fn location(&self) -> Location {
+        Location::Remote
+    }
+
+    fn address(&self) -> Option<Address> {
+        Some(Address {
+            server: format!("postgres://{}:{}", self.host, self.port),
+            query: if self.tls || self.is_local { "" } else { "?sslmode=disable" },
+            user: Some(self.user.clone()),
+            path: vec![self.database.clone()],
+            credentials: PASSWORD.variable(self.password.as_deref()),
+        })
+    }
+
+    fn input(&self) -> Input {
+        Input { records: false, columns: Some(Columns::Current), warc: false }
+    }
+
+    fn open(&self, stream: &Stream, _: &Offset, ca: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
+        Ok(Box::new(Postgres {
+            server: self.clone(),
+            ca: ca.to_vec(),
+            stream: stream.clone(),
+            session: None,
+        }))
+    }
+
+    async fn check(&self, schemas: &[Schema], ca: &[u8], _: &Waking) -> anyhow::Result<()> {
+        let session = Session::open(self, ca).await?;
+        for schema in schemas {
+            session.check(schema.clone().current()).await?;
+        }
+        Ok(())
+    }
+
+    async fn leftover(&self, schemas: &[Schema], ca: &[u8], job: &str) -> anyhow::Result<Option<String>> {
+        let session = Session::open(self, ca).await?;
+        for rule in schemas.iter().filter_map(|schema| schema.rule.as_deref()) {
+            let table = session.names.table(Some(rule));
+            if session.has_rows(&table, job).await? {
+                return Ok(Some(table));
+            }
+        }
+        Ok(None)
+    }
+
+    fn with_table_prefix(&self, prefix: &str) -> Option<Arc<dyn Target>> {
+        Some(Arc::new(Self { prefix: self.prefix.clone() + prefix, ..self.clone() }))
+    }
+}
+
+struct Postgres {
+    server: Server,
+    ca: Vec<u8>,
+    stream: Stream,
+    /// Present only if the last batch succeeded.
+    session: Option<Session>,
+}
+
+#[async_trait]
+impl Destination for Postgres {
+    async fn write(&mut self, batch: &Batch, _: &mut Offset) -> anyhow::Result<Vec<Rejection>> {
+        let write = async {
+            // The server may have closed it between two rounds.
+            let open = self.session.take().filter(|session| !session.is_closed());
+            let is_first = open.is_none();
+            let session = match open {
+                Some(session) => session,
+                None => Session::open(&self.server, &self.ca).await?,
+            };
+            let rejected = session.write(batch, &self.stream, is_first).await?;
+            self.session = Some(session);
+            Ok(rejected.into_iter().map(|(line, reason)| Rejection { line: line.into(), reason }).collect())
+        };
+        tokio::time::timeout(BATCH_TIMEOUT, write)
+            .await
+            .with_context(|| format!("a batch took over {BATCH_TIMEOUT:?}"))?
+    }
+}

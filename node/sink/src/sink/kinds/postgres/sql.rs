@@ -1,0 +1,218 @@
+//! The statements of the PostgreSQL sink, and how a schema maps onto an existing table. A core.
+
+use std::collections::BTreeMap;
+
+use anyhow::ensure;
+
+use crate::sink::table::{Column, Kind, Schema, Shape};
+
+const MAX_NAME_BYTES: usize = 63;
+const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"];
+/// The comment that tells our columns from those that a user has added.
+const FIELD_COMMENT: &str = "A field of a Dolomedes rule";
+const REMEDY: &str = "change the table, or choose another database or `?prefix=`";
+
+/// The name, type and comment of each column of the table `$1`.
+pub(super) const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), col_description(attrelid, attnum) \
+    FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
+
+/// The type and comment of each column, by name.
+pub(super) type Existing = BTreeMap<String, (String, Option<String>)>;
+
+/// Starts a transaction that excludes all others with this `lock`, and is durable when it commits. The timeout frees the lock of a
+/// node that has vanished.
+pub(super) fn begin(lock: &str) -> String {
+    format!(
+        "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '1min'; SET CONSTRAINTS ALL IMMEDIATE; \
+         SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'; \
+         SELECT pg_advisory_xact_lock({})",
+        xxhash_rust::xxh3::xxh3_64(lock.as_bytes()) >> 1
+    )
+}
+
+/// The server would cut a long name in silence, and so could make two alike.
+fn fitted(name: &str) -> String {
+    if name.len() <= MAX_NAME_BYTES {
+        return name.to_owned();
+    }
+    format!(
+        "{}_{}",
+        &name[..name.floor_char_boundary(MAX_NAME_BYTES - 9)],
+        &blake3::hash(name.as_bytes()).to_hex()[..8]
+    )
+}
+
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", fitted(name).replace('"', "\"\""))
+}
+
+fn type_of(column: &Column) -> String {
+    let scalar = match column.kind {
+        // Not `jsonb`, which refuses an escaped NUL.
+        Kind::Text if matches!(column.name.as_str(), "_data" | "_errors") => "json",
+        Kind::Text => "text",
+        Kind::Integer => "bigint",
+        Kind::Number => "double precision",
+        Kind::Bool => "boolean",
+        Kind::Time => "timestamp with time zone",
+    };
+    format!("{scalar}{}", if column.shape == Shape::List { "[]" } else { "" })
+}
+
+/// Whether the line `new` replaces `old`. Only a first crawl writes lines without a version.
+fn replaces(new: &str, old: &str) -> String {
+    format!("coalesce({new}._version >= coalesce({old}._version, 0), {new}._fetched_at >= {old}._fetched_at)")
+}
+
+/// The quoted names of a sink's tables.
+pub(super) struct Names {
+    prefix: String,
+    /// How far each spool has been delivered.
+    pub offsets: String,
+    /// The deleted items, so that a slower node does not bring them back.
+    pub gone: String,
+}
+
+/// How the rows of one schema get into their table.
+pub(super) struct Load {
+    pub table: String,
+    /// Creates or alters the table; empty if it fits.
+    pub changes: String,
+    /// Statements that precede `copy`, and that follow it.
+    pub before: String,
+    pub copy: String,
+    pub after: String,
+}
+
+impl Names {
+    pub(super) fn new(prefix: &str) -> Self {
+        let own = |name: &str| quoted(&format!("{prefix}dolomedes_{name}"));
+        Self { prefix: prefix.to_owned(), offsets: own("offsets"), gone: own("gone") }
+    }
+
+    /// That of the pages, or of the items of a rule by its slug.
+    pub(super) fn table(&self, rule: Option<&str>) -> String {
+        quoted(&format!(
+            "{}{}{}",
+            self.prefix,
+            if rule.is_some() { "items_" } else { "pages" },
+            rule.unwrap_or_default()
+        ))
+    }
+
+    /// The sink's own tables, each with its columns.
+    pub(super) fn own_tables(&self) -> [(&str, &str); 2] {
+        [
+            (
+                &self.offsets,
+                "stream bigint PRIMARY KEY, sequence bigint NOT NULL, rejected text NOT NULL, filled text[] NOT NULL",
+            ),
+            (
+                &self.gone,
+                "_job text, _id text, _version bigint, _fetched_at timestamptz, PRIMARY KEY (_id, _job)",
+            ),
+        ]
+    }
+
+    pub(super) fn load(&self, schema: &Schema, existing: &Existing) -> anyhow::Result<Load> {
+        let table = self.table(schema.rule.as_deref());
+        let key = if schema.rule.is_some() { ["_id", "_job"] } else { ["_stream", "_sequence"] };
+        for name in key {
+            ensure!(
+                existing.is_empty() || existing.contains_key(name),
+                "the table {table} has no column `{name}`; {REMEDY}"
+            );
+        }
+        let mut names = Vec::new();
+        let mut definitions = Vec::new();
+        let mut changes = String::new();
+        for column in &schema.columns {
+            let name = column_name(column, schema, existing, &table)?;
+            let is_new = !existing.contains_key(&name);
+            let name = quoted(&name);
+            let definition = format!("{name} {}", type_of(column));
+            if is_new && !existing.is_empty() {
+                changes += &format!("ALTER TABLE {table} ADD COLUMN {definition};");
+            }
+            if is_new && column.is_field() {
+                changes += &format!("COMMENT ON COLUMN {table}.{name} IS '{FIELD_COMMENT}';");
+            }
+            names.push(name);
+            definitions.push(definition);
+        }
+        let definitions = definitions.join(", ");
+        let columns = names.join(", ");
+        if existing.is_empty() {
+            changes =
+                format!("CREATE TABLE {table} ({definitions}, PRIMARY KEY ({})); {changes}", key.join(", "));
+        }
+        if schema.rule.is_none() {
+            let copy = format!("COPY {table} ({columns}) FROM STDIN");
+            return Ok(Load { table, changes, before: String::new(), copy, after: String::new() });
+        }
+        let mut updates: Vec<String> = names.iter().map(|name| format!("{name} = excluded.{name}")).collect();
+        for (name, (_, comment)) in existing {
+            // The column of a removed or retyped field must not keep an old value.
+            if comment.as_deref() == Some(FIELD_COMMENT) && !names.contains(&quoted(name)) {
+                updates.push(format!("{} = NULL", quoted(name)));
+            }
+        }
+        let stage = format!("pg_temp.dolomedes_{:016x}", xxhash_rust::xxh3::xxh3_64(definitions.as_bytes()));
+        Ok(Load {
+            before: format!(
+                "CREATE TEMPORARY TABLE IF NOT EXISTS {stage} ({definitions}) ON COMMIT DELETE ROWS; DELETE FROM {stage};"
+            ),
+            copy: format!("COPY {stage} FROM STDIN"),
+            after: format!(
+                "INSERT INTO {table} AS t ({columns}) SELECT * FROM {stage} s \
+                 WHERE NOT EXISTS (SELECT FROM {} g WHERE (g._id, g._job) = (s._id, s._job) AND NOT {}) \
+                 ON CONFLICT (_id, _job) DO UPDATE SET {} WHERE {};",
+                self.gone,
+                replaces("s", "g"),
+                updates.join(", "),
+                replaces("excluded", "t")
+            ),
+            table,
+            changes,
+        })
+    }
+
+    /// Records the `gone` lines in the JSON array `$2` of the job `$1`, and deletes their rows from `table` if that exists.
+    pub(super) fn delete(&self, table: Option<&str>) -> String {
+        let delete = table.map(|table| {
+            format!(
+                ", deleted AS (DELETE FROM {table} t USING s WHERE (t._id, t._job) = (s._id, s._job) AND {})",
+                replaces("s", "t")
+            )
+        });
+        format!(
+            "WITH s AS (SELECT $1::text AS _job, id AS _id, max(version) AS _version, max(fetched_at) AS _fetched_at \
+             FROM json_to_recordset($2::text::json) AS line (id text, version bigint, fetched_at timestamptz) GROUP BY id){} \
+             INSERT INTO {} AS g SELECT * FROM s ON CONFLICT (_id, _job) \
+             DO UPDATE SET _version = excluded._version, _fetched_at = excluded._fetched_at WHERE {}",
+            delete.unwrap_or_default(),
+            self.gone,
+            replaces("excluded", "g")
+        )
+    }
+}
+
+/// A field whose plain name has another type gets the type as a suffix.
+fn column_name(column: &Column, schema: &Schema, existing: &Existing, table: &str) -> anyhow::Result<String> {
+    let wanted = type_of(column);
+    let mut name = column.name.clone();
+    loop {
+        while SYSTEM_COLUMNS.contains(&name.as_str())
+            || name != column.name && schema.columns.iter().any(|other| other.name == name)
+        {
+            name.push('_');
+        }
+        let Some((found, comment)) = existing.get(&fitted(&name)).filter(|(found, _)| *found != wanted)
+        else {
+            return Ok(fitted(&name));
+        };
+        let is_ours = column.is_field() && comment.as_deref() == Some(FIELD_COMMENT);
+        ensure!(is_ours, "the column `{name}` of {table} has type {found}, not {wanted}; {REMEDY}");
+        name.push_str(&column.type_suffix());
+    }
+}

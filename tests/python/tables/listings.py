@@ -1,0 +1,141 @@
+"""A listing ends only on a page that looks like its end, and drift is a shortfall."""
+
+from dataclasses import replace
+
+import pytest
+
+from render.harness import NOT_FOUND, Crawl, Response, Server, html, json_response, redirect
+from tables.harness import FIELDS, HITS, PAGED, Spider, hits, listing, page_number
+
+CARDS = {**PAGED, "each": {"css": "li.card"}, "fields": {"id": {"css": "i", "type": "number"}, "price": {"css": "b"}}}
+FRAME = "<div class=top><p class=logo>Shop</p><p id=menu>Menu</p></div>"
+
+
+def cards(ids, name="card"):
+    entries = "".join(f"<li class='{name} {'sold' * (it in (2, 3))}'><i>{it}</i><b>5</b>" for it in ids)
+    return html(FRAME + (f"<ul class=grid>{entries}</ul>" if ids else "<p>No products</p>"))
+
+
+OUTAGES = {
+    "error": (PAGED, Response(status=500)),
+    "not found": (PAGED, NOT_FOUND),
+    "maintenance": (PAGED, html("Back soon")),
+    "error object": (PAGED, json_response({"error": "busy"})),
+    "cut": (PAGED, replace(hits([]), body='{"hits": [{"id"')),
+    "hole": (PAGED, hits([])),
+    "first page again": (PAGED, hits([0, 1])),
+    "redirect": (PAGED, redirect("/sorry")),
+    "redirect to the start": (PAGED, redirect("/")),
+    "redirect out of scope": (PAGED, redirect("http://far.test/")),
+    "html maintenance": (CARDS, html("<h1>Back soon</h1>")),
+    "renamed entries": (CARDS, cards([6, 7], "tile")),
+}
+
+
+@pytest.mark.parametrize("outage", OUTAGES)
+def test_a_broken_page_deletes_nothing(outage):
+    rule, response = OUTAGES[outage]
+    site = listing(render=cards if rule is CARDS else hits)
+    site.routes["/sorry"] = html("Sorry")
+    spider = Spider(site.url(), rule)
+    assert not spider.round() and len(spider.lines) == 10
+    site.broken[4] = response
+    assert spider.round() and not spider.lines
+    site.broken.clear()
+    assert not spider.round() and not spider.lines
+
+
+@pytest.mark.parametrize("end", [hits([]), NOT_FOUND, Response(status=204), hits([0, 1])])
+def test_a_listing_may_shrink_however_it_ends(end):
+    site = listing(render=lambda ids: hits(ids) if ids else end)
+    spider = Spider(site.url(), PAGED)
+    assert not spider.round()
+    del site.ids[6:]
+    assert not spider.round() and spider.changes() == [("gone", it) for it in range(6, 10)]
+    assert not spider.round() and not spider.lines and "warning" not in spider.stderr
+
+
+@pytest.mark.parametrize(
+    ("expect", "response"),
+    [({}, html("Back soon")), ({"total": {"json": "$.total"}}, hits([], total=0)), ({"page": {"json": "$.ok"}}, hits([], ok=False))],
+)
+def test_a_listing_that_stops_early_can_be_continued(expect, response):
+    site = listing(render=lambda ids: hits(ids, total=10, ok=True))
+    site.broken[3] = response
+    spider = Spider(site.url(), {**PAGED, "expect": expect})
+    assert spider.round() == {"listing_broken"}
+    site.broken.clear()
+    assert not spider.round(how="--retry-failed") and len(spider.items()) == 10
+
+
+def test_an_ignored_page_number_is_reported():
+    assert Spider(listing().url(), {**PAGED, "paginate": {"param": "p"}}).round() == {"pagination_ignored"}
+
+
+@pytest.mark.parametrize(
+    "rule", [{**PAGED, "each": {"json": "$.hits[?@.id < 2 || @.id > 3]"}}, {**CARDS, "each": {"css": "li.card:not(.sold)"}}]
+)
+def test_filtered_entries_do_not_end_a_listing(rule):
+    spider = Spider(listing(render=cards if "css" in rule["each"] else hits).url(), rule)
+    assert not spider.round() and len(spider.lines) == 8
+
+
+def test_a_next_link_passes_on_a_value_that_is_also_a_field():
+    site = Server(default=lambda it: html(f"<p>{page_number(it)}</p><a href='?page={min(page_number(it) + 1, 4)}'>next</a>"))
+    fields = {"id": {"css": ":scope"}, "part": {"template": "{{ carried.part }}"}}
+    rule = {"name": "list", "each": {"css": "p"}, "fields": fields, "follow": {"css": "a", "rule": "list", "carry": ["part"]}}
+    spider = Spider({"url": site.url("/{{ part }}"), "for": {"part": ["desks"]}, "rule": "list"}, rule)
+    assert not spider.round() and [line["data"]["part"] for line in spider.lines] == ["desks"] * 4
+
+
+def test_entries_that_share_a_page_get_a_warning():
+    site = Server(default=hits([1, 2]))
+    entries = {**HITS, "follow": {"url": "/one", "rule": "detail", "carry": ["id"]}}
+    spider = Spider(site.url(), entries, {"name": "detail", "fields": {"id": {"template": "{{ carried.id }}"}}})
+    assert not spider.round() and "different carried values" in spider.stderr
+
+
+@pytest.mark.parametrize(
+    ("change", "kinds"),
+    [
+        ({"each": {"json": "$.results[*]"}}, {"item_count"}),
+        ({"when": "price > 9"}, set()),
+        ({"fields": {**FIELDS, "cost": {"json": "$.cost"}}}, {"field_empty"}),
+        ({"fields": {**FIELDS, "cost": {"json": "$.cost"}}, "expect": {"filled": {"cost": 0}}}, set()),
+        ({"expect": {"items": {"min": 21}}}, {"item_count"}),
+        ({"expect": {"items": {"max": 19}}}, {"item_count"}),
+        ({"expect": {"items": {"min": 20, "max": 20}, "filled": {"price": "100%"}}}, set()),
+    ],
+)
+def test_a_first_round_is_checked(change, kinds):
+    assert Spider(Server({"/": hits(range(20))}).url(), {**HITS, **change}).round() == kinds
+
+
+def test_a_field_that_halves_is_reported_until_it_is_accepted():
+    site = listing(20)
+    spider = Spider(site.url(), PAGED)
+    assert not spider.round()
+    site.broken = {number: hits([2 * number - 2, 2 * number - 1], None) for number in range(1, 8)}
+    assert spider.round() == spider.round() == {"field_empty"}
+    assert "6 of 20" in spider.shortfalls[0]["cause"]
+    assert not spider.round("--accept-gone") and not spider.round()
+
+
+def test_a_304_is_no_alarm():
+    def tagged(page):
+        return lambda it: Response(status=304) if it.headers["If-None-Match"] else replace(page, headers={"ETag": '"1"'})
+
+    site = Server({"/": tagged(html("<a href=/a>a</a><a href=/b>b</a>")), "/a": tagged(hits([1])), "/b": hits([2])})
+    spider = Spider(site.url(), {"name": "front", "follow": {"css": "a", "rule": "product"}}, HITS)
+    assert not spider.round() and not spider.round() and "warning" not in spider.stderr
+    assert [it["status"] for it in spider.records()].count(304) == 2 and spider.table() == {1: 5, 2: 5}
+
+
+def test_maintenance_does_not_retire_the_target_of_a_permanent_redirect():
+    routes = {"/": html("<a href=/a>a</a>"), "/a": replace(redirect("/a/"), status=301), "/a/": html("A")}
+    site = Server(routes)
+    job = Crawl(site.url(), "--refresh").run()
+    site.routes = {"/": redirect("/sorry"), "/a": redirect("/sorry"), "/sorry": html("Sorry")}
+    job.run()
+    site.routes = routes
+    assert [it["change"] for it in job.run().records() if it["url"] == site.url("/a/")] == ["new", "unchanged"]

@@ -1,0 +1,80 @@
+"""`--sink postgres://`, against a real server."""
+
+import shutil
+
+from api.harness import contains
+from render.harness import Server, json_lines, json_response
+from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, hits, listing
+
+
+def test_values_and_names_stay_data():
+    database, text = Postgres(), "a'\"\\N\t\n{,} é\\."
+    names = ['x"; DROP TABLE pages; --', "xmin", "é" * 40 + "1", "é" * 40 + "2"]
+    fields = {name: {"json": "$.text", "trim": False} for name in names} | FIELDS
+    fields |= {"tags": {"json": "$.tags[*]", "all": True, "trim": False}, "day": {"json": "$.day", "type": "date"}}
+    site = Server({"/": json_response({"hits": [{"id": 1, "text": text, "tags": [text, "NULL", "a\0"], "day": "2020-01-02"}]})})
+    assert not Spider(site.url(), {**HITS, "fields": fields}).round("--sink", database.url)
+    (row,) = database.rows("SELECT *, day = '2020-01-02T00:00Z' AS is_day FROM items_product")
+    assert list(row.values())[:7] == [text] * 4 + [1, None, [text, "NULL", "a\ufffd"]]
+    assert row["is_day"] and row["_data"]["tags"][2] == "a\0"
+
+
+def test_a_table_follows_the_site_and_the_rules():
+    database, site = Postgres(), listing()
+    spider = Spider(site.url(), PAGED, options=["--sink", database.url])
+    spider.round()
+    database.sql("ALTER TABLE items_product ADD note text; UPDATE items_product SET note = 'mine'")
+    site.ids.pop()
+    spider.set_rules(site.url(), {**PAGED, "fields": {**FIELDS, "price": {"json": "$.price"}, "cost": FIELDS["price"]}})
+    assert not spider.round()
+    expected = [{"id": it, "price": None, "price__string": "5", "cost": 5, "note": "mine"} for it in site.ids]
+    assert database.rows(f"SELECT {', '.join(expected[0])} FROM items_product ORDER BY id") == expected
+    assert int(database.sql("SELECT count(*) FROM pages")) == len(spider.records())
+    database.sql("TRUNCATE items_product")
+    assert spider.round() == {"sink_rejected"}
+    spider.round("--fresh")
+    contains(spider.stderr, "has rows of another crawl")
+
+
+def test_a_bad_row_is_set_aside():
+    database, site = Postgres(), listing()
+    spider = Spider(site.url(), PAGED, options=["--only-changes", "--sink", database.url])
+    spider.round()
+    database.sql("ALTER TABLE items_product ADD CHECK (id < 100), ADD UNIQUE (id)")
+    database.sql("CREATE TABLE orders (id float REFERENCES items_product (id)); INSERT INTO orders VALUES (0)")
+    site.ids[:2] = [50, 100, 51]
+    assert spider.round() == {"sink_rejected"} and sorted(database.table()) == [0, *range(2, 10), 50, 51]
+    rejected = [line["record"]["change"] for file in spider.out.glob("rejected/*") for line in json_lines(file.read_text())]
+    assert sorted(rejected) == ["gone", "new"]
+
+
+def test_an_outage_is_bridged_and_a_repeated_batch_is_recognised():
+    database, site = Postgres(), Server({"/": hits([1, 2])})
+    spider = Spider(site.url(), HITS, options=["--only-changes", "--sink", database.url])
+    spider.round()
+    database.stop()
+    site.routes["/"] = hits([2, 3], 6)
+    child = spider.start("--refresh")
+    child.wait_for("the warning", lambda: "retrying" in child.stderr and len(spider.items()) == 5)
+    child.close()
+    database.start()
+    data = spider.out.with_name("data")
+    shutil.copytree(data, data.with_name("copy"))
+    spider.run()
+    shutil.rmtree(data)
+    data.with_name("copy").rename(data)
+    spider.run()
+    assert database.table() == {2: 6, 3: 6} and int(database.sql("SELECT count(*) FROM pages")) == 2
+    assert not list(spider.out.glob("rejected/*"))
+
+
+def test_mistakes_are_reported_before_any_request(monkeypatch):
+    database, site = Postgres(), listing()
+    database.sql("CREATE TABLE my_pages (title text)")
+    secure = database.url.replace(f":{database.PASSWORD}", "") + "?sslmode=verify-full"
+    monkeypatch.setenv("PGPASSWORD", database.PASSWORD)
+    spider = Spider(site.url(), PAGED)
+    for url, words in [(database.url.replace("@", "x@"), "login failed"), (secure, "--ca-file"), (database.url + "?prefix=my_", "no column")]:
+        contains(spider.start("--sink", url).finish(1).stderr, words, but_not=[database.PASSWORD])
+    assert not site.log
+    assert not spider.round("--sink", secure, "--ca-file", database.certificate) and len(database.table()) == 10
