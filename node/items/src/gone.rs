@@ -28,7 +28,12 @@ impl Comparison {
         let mut missed = Vec::new();
         for (rule, version, position) in self.last.gone(now) {
             let id = item_id(self.id_url.as_deref().unwrap_or(url), position, rule);
-            missed.push(Missed { id, label: label(rule, version, Some(self.version.unwrap_or(0))) });
+            // In place of a key, the position orders the lines.
+            let label = Label {
+                key: format!("{position:010}"),
+                ..label(rule, version, Some(self.version.unwrap_or(0)))
+            };
+            missed.push(Missed { id, label });
         }
         for (rule, version, id) in self.last.gone_keys(now) {
             missed.push(Missed { id, label: label(rule, version, None) });
@@ -61,7 +66,7 @@ impl Missed {
             change: Some("gone"),
             changed_fields: None,
             version,
-            key: serde_json::from_str(key).ok(),
+            key: serde_json::from_str(key).ok().filter(|_| self.label.missed_in.is_none()),
         };
         line.append_to(lines);
     }

@@ -14,7 +14,7 @@ use super::{
 };
 
 /// The elements in [`Layout::frame`].
-const FRAME: std::ops::RangeInclusive<usize> = 3..=16;
+const FRAME: std::ops::RangeInclusive<usize> = 1..=16;
 /// The elements of a page without entries that are compared with a layout.
 const MAX_ELEMENTS: usize = 20_000;
 
@@ -29,7 +29,7 @@ pub struct Layout {
     /// The most other children of one kind that it has.
     #[prost(uint32, tag = "2")]
     others: u32,
-    /// The first elements with an id or class, up to the entries.
+    /// The first landmarks and elements with an id or class, up to the entries.
     #[prost(fixed32, repeated, tag = "3")]
     frame: Vec<u32>,
 }
@@ -93,7 +93,7 @@ impl ListingPage {
     }
 }
 
-/// The hash of an element, and whether it has an id or class.
+/// The hash of an element, and whether it is a landmark or has an id or class.
 fn signature(node: Element<'_>) -> Option<(u32, bool)> {
     let element = node.value().as_element()?;
     let id = element.attr("id").unwrap_or_default();
@@ -105,7 +105,10 @@ fn signature(node: Element<'_>) -> Option<(u32, bool)> {
         .flat_map(str::bytes)
         .filter(|byte| !byte.is_ascii_digit())
         .collect();
-    Some((xxh3_64(&text) as u32, !id.is_empty() || !class.is_empty()))
+    Some((
+        xxh3_64(&text) as u32,
+        !id.is_empty() || !class.is_empty() || matches!(element.name(), "header" | "nav" | "main"),
+    ))
 }
 
 /// The most children of one kind, apart from `except`.
@@ -142,7 +145,7 @@ fn layout(first: Element<'_>, second: Option<Element<'_>>) -> Layout {
             // A plain `ul` may also be the menu, so its children prove nothing.
             layout.others = u32::MAX;
         }
-        if is_named && !layout.frame.contains(&hash) {
+        if is_named && Some(hash) != layout.container && !layout.frame.contains(&hash) {
             layout.frame.push(hash);
         }
     }
@@ -232,6 +235,7 @@ impl<'a> Evaluator<'a> {
         let mut page = ListingPage {
             rule: rule.name.clone(),
             is_list: rule.fields.is_empty()
+                || !rule.emits
                 || rule.paginate.is_some()
                 || !rule.each.is_empty() && (entries > 1 || !rule.follow.is_empty()),
             is_expected: !rule.expect.page.is_empty(),

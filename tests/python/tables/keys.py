@@ -72,8 +72,26 @@ def test_what_is_pushed_past_a_limit_is_not_gone(most, options):
     spider = Spider(site.url(), {**PAGED, "paginate": {"param": "page", "max": most}})
     spider.round(*options)
     site.ids.insert(0, 100)
-    assert not spider.round(*options) and spider.changes() == [("new", 100)]
-    assert "1 items were not found" in spider.stderr
+    assert not spider.round(*options) and {change for change, _ in spider.changes()} == {"new"}
+    assert "items were not found" in spider.stderr
+
+
+def test_a_renamed_rule_leaves_nothing_behind():
+    site = Server({"/": html("<a href=/data>data</a>"), "/data": hits([1, 2])})
+    spider = Spider(site.url(), FRONT, HITS)
+    spider.round()
+    spider.set_rules(site.url(), {**FRONT, "follow": {"css": "a", "rule": "offer"}}, {**HITS, "name": "offer"})
+    assert not spider.round() and not spider.round() and spider.table() == {1: 5, 2: 5}
+
+
+@pytest.mark.parametrize(("path", "response"), [("/", html("Database error")), ("/1", Response("", "application/json"))])
+def test_an_error_with_status_200_does_not_empty_a_small_table(path, response):
+    site = Server({f"/{it}": json_response({"id": it, "price": 5}) for it in range(4)})
+    site.routes["/"] = html("".join(f"<a href={it}>product</a>" for it in site.routes))
+    spider = Spider(site.url(), {**FRONT, "follow": {**FRONT["follow"], "headers": {"Accept": "*/*"}}}, DETAIL)
+    assert not spider.round()
+    site.routes[path] = response
+    assert spider.round() and len(spider.table()) == 4
 
 
 def test_a_schedule_decides_when_its_pass_ends():

@@ -8,7 +8,7 @@ from render.harness import NOT_FOUND, Crawl, Response, Server, html, json_respon
 from tables.harness import FIELDS, HITS, PAGED, Spider, hits, listing, page_number
 
 CARDS = {**PAGED, "each": {"css": "li.card"}, "fields": {"id": {"css": "i", "type": "number"}, "price": {"css": "b"}}}
-FRAME = "<div class=top><p class=logo>Shop</p><p id=menu>Menu</p></div>"
+FRAME = "<header>Shop</header>"
 
 
 def cards(ids, name="card"):
@@ -66,6 +66,25 @@ def test_a_listing_that_stops_early_can_be_continued(expect, response):
     assert spider.round() == {"listing_broken"}
     site.broken.clear()
     assert not spider.round(how="--retry-failed") and len(spider.items()) == 10
+
+
+def test_a_renamed_next_link_deletes_nothing():
+    site = listing(4, cards)
+    rule = {name: it for name, it in CARDS.items() if name != "paginate"}
+    spider = Spider(site.url(), {**rule, "follow": {"css": "a.next"}})
+    for name in ("next", "more", "more", "next"):
+        site.broken[1] = html(cards([0, 1]).body + f"<a class={name} href='?page=2'>Next</a>")
+        assert bool(spider.round()) == (name != "next") and len(spider.table()) == 4
+
+
+@pytest.mark.parametrize("response", [NOT_FOUND, redirect("/sorry")])
+def test_a_listing_behind_an_ordinary_link_may_fail_once(response):
+    site = Server({"/": html("<a href=/a>a</a><a href=/b>b</a>"), "/a": hits([1, 2]), "/b": hits([3, 4]), "/sorry": html("Sorry")})
+    spider = Spider(site.url(), HITS)
+    spider.file.write_text(spider.file.read_text().replace("true", "false"))
+    assert not spider.round()
+    site.routes["/b"] = response
+    assert spider.round() == {"gone_unconfirmed"} and not spider.lines
 
 
 def test_an_ignored_page_number_is_reported():

@@ -32,7 +32,7 @@ def test_a_table_follows_the_site_and_the_rules():
     assert int(database.sql("SELECT count(*) FROM pages")) == len(spider.records())
     database.sql("TRUNCATE items_product")
     assert spider.round() == {"sink_rejected"}
-    spider.round("--fresh")
+    spider.round(how="--fresh")
     contains(spider.stderr, "has rows of another crawl")
 
 

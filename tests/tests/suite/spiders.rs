@@ -78,7 +78,7 @@ fn a_recrawl_compares_items_by_key_across_pages() {
 }
 
 #[test]
-fn a_key_that_moves_to_a_slow_page_is_new_after_it_is_gone() {
+fn a_key_that_moves_to_a_slow_page_is_no_change() {
     let (site, has_moved) = (Site::start(), Arc::new(Mutex::new(false)));
     let shown = has_moved.clone();
     site.hosts_under(".test", move |request: &Request| {
@@ -98,7 +98,7 @@ fn a_key_that_moves_to_a_slow_page_is_new_after_it_is_gone() {
     let mut lines = items(&job);
     lines.sort_by_key(|line| line["fetched_at"].to_string());
     let changes: Vec<_> = lines.iter().map(|line| &line["change"]).collect();
-    assert_eq!(changes, ["new", "gone", "new"], "{lines:?}");
+    assert_eq!(changes, ["new"], "{lines:?}");
 }
 
 #[test]

@@ -375,7 +375,8 @@ impl Stages {
         }
         let tracked = rules.filter(|_| self.links.is_reconciled);
         let judged = tracked.filter(|_| page.has_content && !is_stub);
-        let listed = judged.and_then(|rules| self.comparer.ends.judge(plan, rules, &mut output));
+        let listed =
+            judged.and_then(|rules| self.comparer.ends.judge(plan, rules, &response.body, &mut output));
         let mut listing = listings::review(&mut output, self.links.has_rounds);
         // The response may stay the same while its DOM changes.
         listing.reads_again |= rendered.is_some_and(|it| it.fetched.is_some());
@@ -394,7 +395,9 @@ impl Stages {
         let (outcome, mut links) = s5_extract::read_links(source, response, results, draft, &self.reporter);
         let is_listing = listed.is_some()
             || tracked.is_some_and(|rules| self.comparer.ends.expected(plan, rules).is_some());
-        let found = tracked.map(|rules| Box::new(Found::new(plan, rules, &output, listed, &links, draft)));
+        let mut found =
+            tracked.map(|rules| Box::new(Found::new(plan, rules, &output, listed, &links, draft)));
+        found.iter_mut().for_each(|found| found.is_partial |= rendered.is_some_and(|it| it.is_partial));
         let missed = std::mem::take(&mut output.missed);
         let mut held = Vec::new();
         if !plan.is_links_only() {

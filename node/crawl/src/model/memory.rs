@@ -84,6 +84,9 @@ pub(crate) struct Listed {
     /// The last visit did not find it so.
     #[prost(bool, tag = "4")]
     pub was_broken: bool,
+    /// How its link to another page of the listing ends, or empty.
+    #[prost(string, tag = "5")]
+    pub next_link: String,
 }
 
 /// What a visit found at a URL.

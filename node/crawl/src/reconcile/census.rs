@@ -256,8 +256,10 @@ impl Census {
 
     fn add_failures(&mut self, id: u64, Stock { history, latest, earlier }: Stock) {
         let origin = latest.origin();
-        let is_sudden =
-            history.streak == 1 && earlier.as_ref().is_some_and(|it| it.listing.is_some() && it.leads_on);
+        let is_sudden = history.streak == 1
+            && earlier.as_ref().is_some_and(|it| {
+                it.listing.is_some() && (it.leads_on || !self.follows_only && origin == Origin::Link)
+            });
         if let Some(target) = latest.target {
             self.targets.insert(id, target);
         }
@@ -286,7 +288,9 @@ impl Census {
                     is_sudden,
                 });
             }
-            (Coverage::Whole, Some(rule)) if latest.target.is_none() => {
+            (Coverage::Whole, Some(rule))
+                if latest.target.is_none() && latest.rules.iter().any(|it| it.name == rule) =>
+            {
                 let has_entries = latest.leads_on || latest.rules.iter().any(|it| it.items > 0);
                 self.listings.insert(id, (rule, origin == Origin::Redirect && has_entries));
             }

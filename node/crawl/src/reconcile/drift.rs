@@ -17,6 +17,7 @@ const MIN_EMPTIED: u64 = 3;
 pub(super) struct Counts {
     /// Including duplicates.
     items: u64,
+    pages: u64,
     left_out: u64,
     filled: Vec<u64>,
     /// The keys that the site has, and the items that have vanished from it.
@@ -58,6 +59,7 @@ impl Share {
 
 impl Counts {
     pub(super) fn add(&mut self, page: &RuleContents) {
+        self.pages += 1;
         self.items += page.items;
         self.left_out += u64::from(page.left_out);
         self.filled.resize(self.filled.len().max(page.filled.len()), 0);
@@ -79,7 +81,8 @@ impl Counts {
         let known = self.vanished + self.keys.max(self.distinct(rule));
         let had = if before.items > 0 { before.items.max(self.vanished) } else { known };
         // No page of a listing has vouched for these.
-        let has_emptied_pages = !rule.key.is_empty() && !rule.has_each && self.items + self.left_out == 0;
+        let has_emptied_pages =
+            !rule.key.is_empty() && (!rule.has_each || self.pages == 0) && self.items + self.left_out == 0;
         (self.vanished > had / 2 && had >= if has_emptied_pages { MIN_EMPTIED } else { MIN_ITEMS })
             .then_some(had)
     }

@@ -352,7 +352,10 @@ impl Pass<'_> {
     }
 
     /// The keys and the record may be in different groups. After a crash, the batch's number shows whether its record was accepted.
-    async fn write_batch(&self, gone: Vec<(Missed, KeyEntry)>) -> anyhow::Result<()> {
+    async fn write_batch(&self, mut gone: Vec<(Missed, KeyEntry)>) -> anyhow::Result<()> {
+        gone.sort_by_cached_key(|(item, entry)| {
+            (entry.row.url.clone(), item.label.rule.clone(), item.label.key.clone())
+        });
         let batch = fastrand::u64(1..);
         let time = rfc3339_ms(self.own.reporter.now_ms());
         let all = |edit| gone.iter().map(|(_, entry)| edit_of(entry, edit)).collect();
@@ -373,9 +376,9 @@ impl Pass<'_> {
     }
 
     async fn conclude(&self, shortfalls: Account, baseline: &Baseline) -> anyhow::Result<()> {
-        if self.judge.is_scheduled {
-            // Such a run has no summary.
-            for total in &shortfalls.totals {
+        for total in &shortfalls.totals {
+            // A scheduled run has no summary, and ignored pagination is a mistake in the rules.
+            if self.judge.is_scheduled || total.example.kind == Kind::Pagination.name() {
                 self.own.reporter.warn("items", format!("{}; {}", total.example.cause, total.example.remedy));
             }
         }

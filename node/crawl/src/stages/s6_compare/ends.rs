@@ -38,6 +38,12 @@ fn stem(url: &Url) -> &str {
     path.trim_end_matches("page").trim_end_matches(|c: char| !c.is_alphabetic())
 }
 
+/// Whether a quoted attribute ends with this text.
+fn has_link(body: &[u8], end: &str) -> bool {
+    !end.is_empty()
+        && body.split(|byte| matches!(byte, b'"' | b'\'')).any(|value| value.ends_with(end.as_bytes()))
+}
+
 fn is_meant(rule: &str, plan: &Plan<'_>, rules: &RuleVersion) -> bool {
     rules.rules.meant_for(&plan.work.url, plan.request()).iter().any(|(name, _)| *name == rule)
 }
@@ -80,12 +86,25 @@ impl Ends {
     }
 
     /// Adds a problem to `output` if the page breaks its listing. Returns its look if it has entries.
-    pub(crate) fn judge(&self, plan: &Plan<'_>, rules: &RuleVersion, output: &mut Output) -> Option<Listed> {
-        if plan.reach() == Reach::Unlinked {
+    pub(crate) fn judge(
+        &self,
+        plan: &Plan<'_>,
+        rules: &RuleVersion,
+        body: &[u8],
+        output: &mut Output,
+    ) -> Option<Listed> {
+        let named = &plan.request().rules;
+        if plan.revisit.granted.scheduled
+            && !named.is_empty()
+            && named.iter().all(|name| rules.profile(name).is_none())
+        {
+            // The user has renamed or removed its rules, and the request is only repeated because it is known.
+            output.problems.retain(|(problem, _)| *problem != Problem::Rule);
+        } else if plan.reach() == Reach::Unlinked {
             // Nothing that depends on a replaced page is wanted.
             output.requests.retain(|planned| !planned.request.depends_on_page());
             output.next_page = None;
-        } else if let Some(cause) = self.fault(plan, rules, output) {
+        } else if let Some(cause) = self.fault(plan, rules, body, output) {
             output.missed.clear();
             if let Some(last) = plan.memory.body.as_ref().and_then(|body| body.items.as_ref()) {
                 output.digests.keep_missing(last);
@@ -96,17 +115,44 @@ impl Ends {
         // A menu may be on every page, so a rule with items or further pages says more.
         let lists = output.listings.iter().rev().filter(|page| page.is_list && page.layout.is_some());
         let page = lists.max_by_key(|page| rules.profile(&page.rule).is_some_and(|rule| rule.has_each))?;
-        let listed = Listed {
+        let mut listed = Listed {
+            next_link: String::new(),
             rule: page.rule.clone(),
             rules_version: rules.id.clone(),
             layout: page.layout.clone()?,
             was_broken: false,
         };
-        self.await_next_pages(plan, &listed, output);
+        if let Some(link) = self.await_next_pages(plan, &listed, output) {
+            listed.next_link = link;
+        } else if let Some(last) = self
+            .remembered(plan, rules)
+            .filter(|last| last.rules_version == rules.id && has_link(body, &last.next_link))
+        {
+            let cause = format!(
+                "rule `{}` no longer selects the link to the next page, which the page still has",
+                listed.rule
+            );
+            output.problems.push((Problem::Unexpected, cause));
+            listed.next_link.clone_from(&last.next_link);
+            listed.was_broken = true;
+        }
         Some(listed)
     }
 
-    fn fault(&self, plan: &Plan<'_>, rules: &RuleVersion, output: &Output) -> Option<String> {
+    fn fault(&self, plan: &Plan<'_>, rules: &RuleVersion, body: &[u8], output: &Output) -> Option<String> {
+        if body.trim_ascii().is_empty() {
+            // An empty reply ends a numbered listing, but is no evidence elsewhere.
+            let had_items = plan
+                .memory
+                .body
+                .as_ref()
+                .and_then(|body| body.items.as_ref())
+                .is_some_and(|items| !items.is_empty());
+            let is_suspect = plan.request().paging.is_none()
+                && !self.accepts_gone
+                && (had_items || plan.memory.listed.is_some());
+            return is_suspect.then(|| "the page had items or entries, but is now empty".to_owned());
+        }
         let expected = self.expected(plan, rules)?;
         let paging = plan.request().paging.as_ref();
         let is_at_end = paging.is_some_and(|it| it.follows_short_page || it.is_whole());
@@ -123,8 +169,6 @@ impl Ends {
             }
             _ if is_at_end => return None,
             Some(page) => page.difference(&expected.layout)?,
-            // An empty reply ends a numbered listing.
-            None if paging.is_some() => return None,
             None if plan.memory.listed.is_none() && !is_meant(&expected.rule, plan, rules) => {
                 return None;
             }
@@ -133,7 +177,8 @@ impl Ends {
         Some(format!("rule `{}` expects a page of a listing, but {cause}", expected.rule))
     }
 
-    fn await_next_pages(&self, plan: &Plan<'_>, listed: &Listed, output: &Output) {
+    /// Returns the value for [`Listed::next_link`], if there is a next page.
+    fn await_next_pages(&self, plan: &Plan<'_>, listed: &Listed, output: &Output) -> Option<String> {
         let plain = dolomedes_rules::Request::default();
         let add = |url: &Url, request, is_promised| {
             if let Ok(url) = self.links.page_url(url.clone()) {
@@ -144,8 +189,10 @@ impl Ends {
             }
         };
         if let Some(next) = &output.next_page {
-            return add(&next.url, &next.request, next.request.paging.is_none());
+            add(&next.url, &next.request, next.request.paging.is_none());
+            return Some(String::new());
         }
+        let mut found = None;
         let links = output.rest.follow.iter().map(|link| (&link.url, &plain));
         for (url, request) in links.chain(output.requests.iter().map(|it| (&it.url, &it.request))) {
             let is_for_rule = request.rules.is_empty() || request.rules.contains(&listed.rule);
@@ -154,8 +201,10 @@ impl Ends {
                 && stem(url) == stem(&plan.work.url)
             {
                 add(url, request, false);
+                found = url.as_str().rfind("page").map(|at| url.as_str()[at..].to_owned());
             }
         }
+        found
     }
 
     /// Ends a visit that found no entries. Requests the page behind one that has lost them, and returns the page's next memory.

@@ -19,7 +19,8 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Found {
     contents: Contents,
-    lacks_key: bool,
+    /// Whether items may be missing although the visit has no such shortfall.
+    pub is_partial: bool,
     /// Present if the page has entries.
     pub listed: Option<Listed>,
 }
@@ -68,14 +69,14 @@ impl Found {
         contents.is_open |= output.next_page.is_some() && links.leads_to.is_none();
         let new = links.messages.iter().filter_map(|link| link.fingerprint);
         contents.links = new.chain(links.known.iter().copied()).map(short).collect();
-        Self { contents, lacks_key: output.lacks_key, listed }
+        Self { contents, is_partial: output.lacks_key, listed }
     }
 
     fn coverage(&self, plan: &Plan<'_>, end: End, draft: &Draft) -> Coverage {
         let is_redirect = draft.page.redirect_to.is_some() && self.contents.rules.is_empty();
         match (end, draft.page.status) {
             (End::Refused(_), _) if plan.memory.body.is_none() => Coverage::Whole,
-            _ if self.lacks_key || draft.shortfalls.hide_content() => Coverage::Partial,
+            _ if self.is_partial || draft.shortfalls.hide_content() => Coverage::Partial,
             (_, Some(404 | 410)) => Coverage::Missing,
             _ if end.error().is_some() => Coverage::Partial,
             (_, Some(304)) => Coverage::Unchanged,
