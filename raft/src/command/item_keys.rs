@@ -127,7 +127,7 @@ pub struct Label {
     /// The version of the rules.
     #[prost(string, tag = "2")]
     pub rules_version: String,
-    /// Its key fields as a JSON object, or empty.
+    /// Its key fields as a JSON object, or empty. For an item without a key, its position.
     #[prost(string, tag = "3")]
     pub key: String,
     /// For an item without a key, the `version` of the visit that missed it. Only such a visit gives it a row.

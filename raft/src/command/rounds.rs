@@ -235,6 +235,9 @@ pub struct Visit {
     /// Only from cluster version [`super::reconcile::SINCE`].
     #[prost(message, optional, tag = "13")]
     pub inventory: Option<Inventory>,
+    /// From the same version: `leads_to` may be an outage, so the former target keeps its reference until the next answer.
+    #[prost(bool, tag = "14")]
+    pub is_detour: bool,
 }
 
 /// A [`Command::Complete`] whose accepted results also store their visits. → [`Reply::Completed`](super::Reply::Completed)

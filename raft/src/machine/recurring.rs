@@ -212,10 +212,14 @@ impl ApplyContext<'_, '_> {
             self.store_inventory(id, fingerprint, inventory, recurring.lost, is_repeat)?;
         }
         let led_to = row.target();
+        let mut kept = None;
+        let mut former = None;
         if let Some(visit) = visit.filter(|visit| visit.answered) {
             (row.leads_to, row.has_content) =
                 (visit.leads_to, visit.has_content && recurring.subject.is_none());
             row.leads_to_shard = self.other_shard(id, visit.leads_to_slot)?;
+            kept = led_to.filter(|_| visit.is_detour && row.target() != led_to);
+            former = row.replace_former(kept);
         }
         row.ended_at = self.now;
         row.has_links = visit.is_some_and(|visit| visit.has_links);
@@ -247,8 +251,9 @@ impl ApplyContext<'_, '_> {
         self.track(id, fingerprint, &row);
         if row.target() != led_to {
             self.retain_target(id, row.target())?;
-            self.release_target(id, led_to)?;
+            self.release_target(id, led_to.filter(|_| kept.is_none()))?;
         }
+        self.release_target(id, former)?;
         // The steps above may have changed this row, if its chain is a cycle.
         if let Some(row) = self.tracked(id, fingerprint)?.filter(|it| row.retiring && it.retiring)
             && self.forget(id, fingerprint, &row)?

@@ -12,8 +12,9 @@ use dolomedes_raft::command::{
     LeaseRefill, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId,
     QueueState, Reply, RequeueFrom, SetAuthority,
     filtered_put::FilteredPut,
-    item_keys::{ClaimKeys, KeyClaim},
+    item_keys::{ClaimItems, ClaimKeys, ItemClaim, KeyClaim},
     placement::{RestorePart, SetPlacement},
+    reconcile::Step,
     rounds::{Adopt, Adopted, CompleteVisits, Recurring, Schedule, SetRounds, Visit},
 };
 
@@ -130,6 +131,7 @@ fn visit(sequence: u64, hints: &str) -> Visit {
         rank: hint(hints, "rank").map_or(0, number),
         last: hint(hints, "last").is_some(),
         has_links: hint(hints, "links").is_some(),
+        is_detour: false,
         inventory: None,
         shortfalls: Vec::new(),
     }
@@ -376,6 +378,24 @@ impl Scenario {
                 Extension::ClaimKeys(ClaimKeys { queue, owner: Some(owner.into()), round, claims })
                     .to_command(3)
                     .unwrap()
+            }
+            "reconcile" => {
+                let queue = self.queue(words.next());
+                let step = match words.next() {
+                    "claim" => {
+                        let page = u128::from(words.number::<u64>()).into();
+                        let claim = ItemClaim { digest: Some(owned(words.next())), ..ItemClaim::default() };
+                        Step::Claim(ClaimItems {
+                            page,
+                            round: words.number(),
+                            claims: vec![claim],
+                            ..ClaimItems::default()
+                        })
+                    }
+                    "finish" => Step::Finish(words.number()),
+                    _ => Step::Enable(()),
+                };
+                step.to_command(queue)
             }
             "shards" => {
                 let config = self.config(config(), words);

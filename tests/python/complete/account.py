@@ -78,7 +78,7 @@ def test_a_request_that_no_page_makes_any_more_is_no_shortfall():
         site.routes["/"] = html(f"<img src=/file{number}>")
         assert strictly(job) == {"status_403": 1}
     site.routes["/"] = html("No file")
-    assert strictly(job) == {}
+    assert strictly(job) == {"item_count": 1}, "the rule has no items now, but the failed request does not count"
 
 
 def test_a_seed_is_a_shortfall_until_it_has_existed():

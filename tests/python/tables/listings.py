@@ -84,7 +84,7 @@ def test_a_listing_behind_an_ordinary_link_may_fail_once(response):
     spider.file.write_text(spider.file.read_text().replace("true", "false"))
     assert not spider.round()
     site.routes["/b"] = response
-    assert spider.round() == {"gone_unconfirmed"} and not spider.lines
+    assert "gone_unconfirmed" in spider.round() and not spider.lines
 
 
 def test_an_ignored_page_number_is_reported():

@@ -144,6 +144,8 @@ pub(super) struct Census {
     pub stranded: u64,
     /// Those whose records are all lost.
     pub lost_workers: Vec<u64>,
+    /// Whether rules have made any request, so that a page may be forgotten because the one before it has failed.
+    pub has_chains: bool,
     pub keeps_pages: bool,
     pub has_ended: bool,
     follows_only: bool,
@@ -204,6 +206,7 @@ impl Census {
             Coverage::Whole if latest.target.is_none() => State::Read,
             _ => State::Redirects,
         };
+        self.has_chains |= stock.earlier.iter().chain([latest]).any(|it| it.leads_on && !it.rules.is_empty());
         page.attempt = history.latest.attempt;
         page.ended_at = history.at;
         page.losses = (history.losses != Losses::default()).then(|| Box::new(history.losses));

@@ -80,6 +80,10 @@ impl Counts {
     pub(super) fn collapsed_from(&self, rule: &Profile, before: &RuleBaseline) -> Option<u64> {
         let known = self.vanished + self.keys.max(self.distinct(rule));
         let had = if before.items > 0 { before.items.max(self.vanished) } else { known };
+        if rule.key.is_empty() && self.items > 0 && self.items >= had.div_ceil(2) {
+            // Without a key, an item gets another id when its URL changes.
+            return None;
+        }
         // No page of a listing has vouched for these.
         let has_emptied_pages =
             !rule.key.is_empty() && (!rule.has_each || self.pages == 0) && self.items + self.left_out == 0;

@@ -88,9 +88,13 @@ impl Judge<'_> {
                 }
                 // It only lacked its key, or the user has removed its rule.
                 _ if rule.is_none_or(|rule| !rule.key.is_empty()) => Fate::Gone,
-                Some(State::Unknown) => Fate::Settled(None),
+                // The item may have come back before that failure.
+                Some(State::Unknown) if claim.is_none_or(|(it, page)| it != page.attempt) => {
+                    Fate::Settled(None)
+                }
                 Some(State::NotFound) => Fate::Gone,
                 Some(State::Read) => Fate::Vanished,
+                _ if !census.has_chains => Fate::Vanished,
                 _ => census.doubts.listing.as_deref().map_or(Fate::Vanished, Fate::Unconfirmed),
             };
         }

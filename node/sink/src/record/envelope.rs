@@ -491,6 +491,6 @@ mod tests {
     #[test]
     fn a_newer_format_is_named() {
         let error = Envelope::decode(&Bytes::from_static(&[9, 1])).unwrap_err();
-        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 3, .. }));
+        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 4, .. }));
     }
 }

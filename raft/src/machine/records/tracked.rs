@@ -65,6 +65,11 @@ pub(in crate::machine) struct Tracked {
     /// Reconciliation has made it ready.
     #[prost(bool, tag = "21")]
     pub is_repeat: bool,
+    /// The values of `leads_to` and its shard before a detour. That target still has its reference.
+    #[prost(message, optional, tag = "22")]
+    pub former: Option<Fingerprint>,
+    #[prost(uint32, optional, tag = "23")]
+    pub former_shard: Option<u32>,
 }
 
 impl Tracked {
@@ -79,6 +84,17 @@ impl Tracked {
     /// The message that this one leads to, and its shard if that is another.
     pub(in crate::machine) fn target(&self) -> Option<(Fingerprint, Option<u32>)> {
         Some((self.leads_to?, self.leads_to_shard))
+    }
+
+    /// Stores the target from before a detour, and returns the last such.
+    pub(in crate::machine) fn replace_former(
+        &mut self,
+        target: Option<(Fingerprint, Option<u32>)>,
+    ) -> Option<(Fingerprint, Option<u32>)> {
+        let last = self.former.map(|former| (former, self.former_shard));
+        self.former = target.map(|(fingerprint, _)| fingerprint);
+        self.former_shard = target.and_then(|(_, shard)| shard);
+        last
     }
 
     pub(in crate::machine) fn to_row(&self) -> Vec<u8> {

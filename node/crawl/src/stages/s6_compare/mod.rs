@@ -211,9 +211,8 @@ impl Comparer {
         let visit = Visit {
             fingerprint: plan.identity.into(),
             memory: has_new_memory.then(|| memory.encode_to_vec().into()),
-            answered: change.is_some()
-                && !is_detour
-                && !(listing.may_lack_next_page && links.leads_to.is_none()),
+            is_detour,
+            answered: change.is_some() && !(listing.may_lack_next_page && links.leads_to.is_none()),
             leads_to: links.leads_to.map(Into::into),
             has_content,
             interval_ms: if leads_on { 0 } else { memory.interval_ms },

@@ -90,6 +90,8 @@ impl Recorder {
         if !draft.optional.shortfalls.is_empty() && self.frontier.has_account() {
             visit.shortfalls.clone_from(&draft.optional.shortfalls);
         }
+        // Like the account, it needs cluster version 4.
+        visit.is_detour = visit.is_detour && self.frontier.has_account();
         if links.leads_to.is_some() {
             // The target may be in another shard.
             let target = links.messages.iter().find(|link| link.fingerprint == links.leads_to);
