@@ -1,0 +1,50 @@
+"""Measures item tables. It is not part of the suite: `tests/run --python table_bench.py -n 0 -s`."""
+
+import json
+import os
+import subprocess
+import time
+
+import pytest
+
+from render.harness import Server, dolomedes, write_file
+from tables.harness import PAGED, Postgres, Spider, hits, page_number
+
+pytestmark = pytest.mark.timeout(0)
+ITEMS, ROWS = 1_000_000, 200_000
+
+
+def measure(what, child):
+    start = time.monotonic()
+    _, status, usage = os.wait4(child.process.pid, 0)
+    assert status == 0, child.stderr
+    print(f"{what}: {usage.ru_maxrss >> 10} MiB, {usage.ru_utime + usage.ru_stime:.0f} s of CPU, {time.monotonic() - start:.0f} s")
+
+
+def test_memory_of_a_round():
+    site = Server()
+    spider = Spider(site.url(), PAGED)
+    for first in (0, 10_000):
+        ids = range(first, first + ITEMS)
+        site.routes["/"] = lambda request: hits(ids[500 * (page_number(request) - 1) :][:500])
+        measure("round", spider.start("--refresh", "--strict"))
+    child = dolomedes("items", spider.out, "--file", spider.out / "table.parquet", "--json")
+    measure("items", child)
+    assert json.loads(child.stdout)["items"] == ITEMS
+
+
+def test_rate_of_the_sink_beside_psql():
+    database, table = Postgres("--fsync=on"), "bench_items_product"
+    print(dolomedes("bench", "sink", database.url, "--rows", ROWS).finish().stdout)
+    rows = database.sql(f"COPY {table} TO STDOUT")
+    updates = ", ".join(f"{name} = excluded.{name}" for name in database.rows(f"SELECT * FROM {table} LIMIT 1")[0])
+    script = write_file(
+        "load.sql",
+        f"CREATE TEMPORARY TABLE stage (LIKE {table});\nCOPY stage FROM STDIN;\n{rows}\\.\n"
+        f"INSERT INTO {table} SELECT * FROM stage ON CONFLICT (_id, _job) DO UPDATE SET {updates};",
+    )
+    database.sql(f"TRUNCATE {table}")
+    start = time.monotonic()
+    subprocess.run(["psql", "-Xq1f", script, database.url], check=True)
+    print(f"psql: {ROWS / (time.monotonic() - start):.0f} rows/s")
+    assert int(database.sql(f"SELECT count(*) FROM {table}")) == ROWS
