@@ -143,6 +143,10 @@ def test_a_job_keeps_its_table_through_the_loss_of_a_node(options):
     run("job", "refresh", "a", "--wait", "--strict")
     run("job", "export", "a", "--out", spider.out)
     assert spider.table() == prices(json_lines(nodes[1].call("GET", "/v1/jobs/a/current").text)) == expected
+    run("job", "export", "a", "--out", spider.out, "--replace")
+    (spider.out / "gone.jsonl").write_text("mine")
+    dolomedes("job", "export", "a", "--out", spider.out, "--replace", "--data-dir", nodes[0].data).finish(1)
+    assert (spider.out / "gone.jsonl").read_text() == "mine"
     nodes[2].kill()
     run("cluster", "remove", max(it["id"] for it in json.loads(run("cluster", "status", "--json"))["nodes"]), "--refetch")
     run("job", "wait", "a", "--strict")

@@ -148,9 +148,11 @@ impl Files {
         let mut entries = Vec::new();
         for name in self.lengths.keys() {
             let stamp = Stamp::read(&self.staged(name))?;
-            // The combined files exist only if the user has passed --replace for them.
+            // The combined files exist only if the user has passed --replace for them. No release without a ledger has
+            // written gone.jsonl, so one that the ledger lacks is the user's.
+            let is_replaced = COMBINED.contains(&name.as_str()) && name != dolomedes_items::GONE_FILE;
             ensure!(
-                COMBINED.contains(&name.as_str()) || ledger.may_write(name, stamp),
+                is_replaced || ledger.may_write(name, stamp),
                 "`{}` exists, and is modified or not from an export; move it or choose another --out",
                 self.out.join(name).display()
             );
