@@ -17,6 +17,7 @@ use std::{collections::HashSet, path::Path, sync::Arc};
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use dolomedes_document::scan::ContentType;
+use dolomedes_netproto::fetch::link_header;
 use dolomedes_options::document::read_text;
 use dolomedes_rules as rules;
 use dolomedes_rules::{
@@ -39,6 +40,9 @@ pub const FILE: &str = "items.jsonl";
 const TRUNCATED: &str = "the page is incomplete, so values may be cut off or missing; `cap` in its record says why, and --max-body raises the size limit";
 /// Bytes of item lines per page. Each line repeats the URL, so the engine's limit on field data does not bound them.
 const MAX_ITEM_BYTES: usize = 32 << 20;
+
+/// Relations of one link in a header.
+const MAX_RELATIONS: usize = 16;
 
 /// One version of a rule file.
 #[derive(Debug)]
@@ -105,6 +109,8 @@ pub struct Input {
     pub request: Arc<Request>,
     /// Its declared media type.
     pub content_type: Option<ContentType>,
+    /// The headers of its response.
+    pub headers: http::HeaderMap,
     /// Its body, decompressed.
     pub body: Bytes,
     /// Whether the body is incomplete.
@@ -117,6 +123,17 @@ impl Input {
     /// The document as the engine takes it.
     pub fn page(&self) -> Page<'_> {
         Page { url: &self.url, content_type: self.content_type.as_ref(), body: &self.body }
+    }
+
+    fn parsed_headers(&self) -> rules::Headers {
+        let mut links = Vec::new();
+        // With an anchor, a link is about another resource.
+        for link in link_header::links(&self.headers).into_iter().filter(|link| link.anchor.is_none()) {
+            links.extend(
+                link.rels.into_iter().take(MAX_RELATIONS).map(|relation| (relation, link.target.clone())),
+            );
+        }
+        rules::Headers { fields: self.headers.clone(), links }
     }
 }
 
@@ -168,7 +185,7 @@ pub struct Output {
     pub missed: Vec<Missed>,
     /// The ids of the items without a key, if they have a `version`.
     pub unkeyed: Vec<u128>,
-    /// Whether one of those should have had a key.
+    /// Whether one of those should have had a key, or a key is undecodable.
     pub lacks_key: bool,
     /// See [`rules::Results::listings`].
     pub listings: Vec<ListingPage>,
@@ -178,6 +195,8 @@ pub struct Output {
     pub left_out: Vec<u32>,
     /// See [`rules::Results::warnings`].
     pub warnings: Vec<String>,
+    /// See [`rules::Results::depends_on_headers`].
+    pub depends_on_headers: bool,
     /// Everything but the items.
     pub rest: Extraction,
 }
@@ -310,8 +329,10 @@ pub fn extract(
         filled,
         left_out,
         warnings,
+        depends_on_headers,
     } = rules::extract_response(
         &input.page(),
+        version.map(|_| input.parsed_headers()).as_ref(),
         &input.request,
         version.map(|version| &version.rules),
         content,
@@ -326,7 +347,8 @@ pub fn extract(
         rest.notes.extend(reply.notes);
     }
     let field_error = rest.items.iter().find_map(|item| {
-        let FieldError { field, message } = item.errors.first()?;
+        let FieldError { field, message } =
+            item.errors.iter().find(|error| error.message != rules::UNDECODABLE)?;
         Some(format!("rule `{}`, field `{field}`: {message}", item.rule))
     });
     let (mut lines, mut dropped) = (Vec::new(), 0);
@@ -365,7 +387,12 @@ pub fn extract(
         held
     };
     let mut held = Vec::new();
+    let mut lacks_key = false;
     for (key, item) in keyed {
+        for error in item.errors.iter().filter(|error| error.message == rules::UNDECODABLE) {
+            lacks_key |=
+                version.and_then(|it| it.profile(&item.rule)).is_some_and(|it| it.key.contains(&error.field));
+        }
         digests.add_keyed(&item, rules_version, key);
         let mut item = hold(item, format!("{key:032x}"));
         item.key = Some(key);
@@ -373,7 +400,6 @@ pub fn extract(
     }
     let mut changes = marked.into_iter().flatten();
     let mut unkeyed = Vec::new();
-    let mut lacks_key = false;
     for item in items {
         let id = item_id(id_url, item.index, &item.rule);
         unkeyed.extend(with.version.map(|_| id));
@@ -445,6 +471,7 @@ pub fn extract(
         filled,
         left_out,
         warnings,
+        depends_on_headers,
         rest,
     }
 }

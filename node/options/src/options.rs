@@ -423,10 +423,18 @@ options! {
     #[arg(long, help_heading = "Recrawl")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     only_changes: bool [since 3],
-    /// Accept the site as it is now: write the `gone` lines that are held back because most items have vanished
+    /// Accept the site as it is now: write the `gone` lines that are held back, and accept the empty pages and fields that the last round has reported
     #[arg(long, help_heading = "Recrawl")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     accept_gone: bool [since 4],
+    /// Download every page of a recrawl, without conditional requests
+    #[arg(long, help_heading = "Recrawl")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    full: bool [since 4],
+    /// Trust a page's ETag and Last-Modified only this long after its last download, such as 7d [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = units::duration, help_heading = "Recrawl")]
+    #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
+    max_validator_age: Option<u64> [since 4],
 
     /// Divide the job's hosts among this many Raft groups, so that more nodes add capacity; a job of one host gains nothing [default: 1]
     #[arg(long, value_name = "N", help_heading = "Cluster")]

@@ -29,9 +29,11 @@ pub fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, Strin
             }
             _ => Some((of(&option)?, option)),
         },
-        ("middleware", _) if value.as_array().is_some_and(|steps| steps.iter().any(has_login)) => {
-            Some((3, "middleware with a login".to_owned()))
+        ("middleware", _) if has_step_with("encoding", value) => {
+            Some((4, "middleware with an encoding".to_owned()))
         }
+        ("sink", _) if value.to_string().contains("exact=") => Some((4, "sink csv?exact".to_owned())),
+        ("middleware", _) if has_step_with("login", value) => Some((3, "middleware with a login".to_owned())),
         ("sink", _) if value.as_array().is_some_and(|sinks| sinks.iter().any(is_postgres)) => {
             Some((4, "sink postgres://".to_owned()))
         }
@@ -45,9 +47,11 @@ fn is_postgres(sink: &serde_json::Value) -> bool {
 }
 
 /// A step is a map, or the YAML text of one.
-fn has_login(step: &serde_json::Value) -> bool {
-    let parsed = step.as_str().and_then(|text| serde_saphyr::from_str::<serde_json::Value>(text).ok());
-    parsed.as_ref().unwrap_or(step).get("login").is_some()
+fn has_step_with(key: &str, steps: &serde_json::Value) -> bool {
+    steps.as_array().into_iter().flatten().any(|step| {
+        let parsed = step.as_str().and_then(|text| serde_saphyr::from_str::<serde_json::Value>(text).ok());
+        parsed.as_ref().unwrap_or(step).get(key).is_some()
+    })
 }
 
 #[cfg(test)]

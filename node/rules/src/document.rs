@@ -2,7 +2,7 @@
 
 use std::{
     borrow::Cow,
-    cell::{OnceCell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::{BTreeMap, HashMap},
     sync::LazyLock,
 };
@@ -18,7 +18,7 @@ use typed_arena::Arena;
 use url::Url;
 
 use super::{
-    Problem,
+    Headers, Problem,
     budget::{Budget, MAX_OUTPUT, MAX_WORK},
     html,
     json::{self, Embedded, Projection},
@@ -142,6 +142,10 @@ pub(super) struct Storage {
 
 pub(super) struct Document<'a> {
     pub page: Page<'a>,
+    /// `None` for a saved page.
+    pub headers: Option<&'a Headers>,
+    /// Whether the same body could give other results with other headers.
+    pub depends_on_headers: Cell<bool>,
     pub format: Format,
     pub work: Budget,
     pub output: Budget,
@@ -157,6 +161,8 @@ impl<'a> Document<'a> {
     pub(super) fn new(page: Page<'a>, storage: &'a Storage) -> Self {
         Self {
             page,
+            headers: None,
+            depends_on_headers: Cell::new(false),
             format: page.format(),
             work: Budget::new(
                 MAX_WORK,
@@ -197,6 +203,11 @@ impl<'a> Document<'a> {
             };
             decode(self.page.body, hints)
         })
+    }
+
+    /// Whether bytes were replaced in what has been read of the page.
+    pub(super) fn is_garbled(&self) -> bool {
+        self.decoded.get().is_some_and(|decoded| decoded.replaced)
     }
 
     fn syntax(&self) -> Syntax {

@@ -1,21 +1,18 @@
 //! Applies rules to a page.
 
 use dolomedes_document::url::action;
-use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Content, Data, Ending, Extraction, Follow, Item, ListingPage, Metadata, Problem, RuleCounts, RuleSet,
+    Content, Data, Ending, Extraction, Follow, Headers, Item, Metadata, Problem, RuleCounts, RuleSet,
     content,
     document::{Document, Format, Node, Page, Storage},
     fields::{Members, Outcome},
     follow::Requests,
-    output::{Results, string_size},
-    request::{
-        Planned, Request,
-        paginate::{Next, Paging},
-    },
-    rule::{Link, Rule, Source},
+    output::{Results, UNDECODABLE, string_size},
+    paging::{link_hashes, selected_hash},
+    request::{Planned, Request},
+    rule::{Rule, Source},
     select::Flow,
     template::Variables,
 };
@@ -26,7 +23,7 @@ const ITEM_OVERHEAD: usize = 128;
 /// Extracts items, links and content from a page. Problems are reported in the result, on an item or as a note.
 pub fn extract(page: &Page<'_>, rules: Option<&RuleSet>, content: Option<Content>) -> Extraction {
     let Results { mut extraction, requests, .. } =
-        extract_response(page, &Request::default(), rules, content, false);
+        extract_response(page, None, &Request::default(), rules, content, false);
     let plain = requests.into_iter().filter(|it| it.request.is_plain());
     extraction.follow.extend(plain.map(|it| Follow { url: it.url, priority: it.priority }));
     extraction.drop_routes();
@@ -36,20 +33,49 @@ pub fn extract(page: &Page<'_>, rules: Option<&RuleSet>, content: Option<Content
 /// As [`extract`], for the response to `request`. Its links keep their routes. Reads the page's metadata if `wants_metadata`.
 pub fn extract_response(
     page: &Page<'_>,
+    headers: Option<&Headers>,
     request: &Request,
     rules: Option<&RuleSet>,
     content: Option<Content>,
     wants_metadata: bool,
 ) -> Results {
     let storage = Storage::default();
-    let document = Document::new(*page, &storage);
+    let mut document = Document::new(*page, &storage);
+    document.headers = headers;
     let mut results =
         rules.map(|rules| Evaluator { document: &document, request }.run(rules)).unwrap_or_default();
     results.extraction.content = content.and_then(|content| content::render(&document, content));
     results.metadata = wants_metadata.then(|| Metadata::of(&document));
     results.problems = document.take_notes();
     results.extraction.notes = results.problems.iter().map(|(_, note)| note.clone()).collect();
+    results.depends_on_headers = document.depends_on_headers.get();
+    if document.is_garbled()
+        && let Some(part) = garbled_part(&results)
+    {
+        results.problems.push((Problem::Encoding, format!("{part}: {UNDECODABLE}")));
+    }
     results
+}
+
+/// Names the first result that has undecodable text.
+fn garbled_part(results: &Results) -> Option<String> {
+    for item in &results.extraction.items {
+        if let Some(error) = item.errors.iter().find(|error| error.message == UNDECODABLE) {
+            return Some(format!("rule `{}`, field `{}`", item.rule, error.field));
+        }
+    }
+    if results
+        .extraction
+        .content
+        .as_ref()
+        .is_some_and(|content| content.contains(char::REPLACEMENT_CHARACTER))
+    {
+        return Some("the content".into());
+    }
+    serde_json::to_string(&results.metadata)
+        .ok()?
+        .contains(char::REPLACEMENT_CHARACTER)
+        .then(|| "the metadata".into())
 }
 
 pub(super) struct Evaluator<'a> {
@@ -59,14 +85,14 @@ pub(super) struct Evaluator<'a> {
 
 /// What one rule has found on the page.
 #[derive(Default)]
-struct Found {
+pub(super) struct Found {
     items: Vec<Item>,
-    requests: Requests,
+    pub requests: Requests,
     counts: RuleCounts,
     /// With `paginate`, one for each item and link.
-    hashes: Vec<u64>,
+    pub hashes: Vec<u64>,
     /// Its items, including those that are left out.
-    entries: u32,
+    pub entries: u32,
     filled: Vec<u32>,
 }
 
@@ -121,11 +147,17 @@ impl<'a> Evaluator<'a> {
                 found.hashes = links.map(|link| xxh3_64(link.url.as_str().as_bytes())).collect();
             }
             for (rule, found) in rules.iter().zip(&mut found).filter(|(rule, _)| !rule.fields.is_empty()) {
+                let of_page = found.requests.list.len();
                 self.items(rule, root, &variables, found);
+                // Without a key, entries may differ only in where they lead.
+                if rule.paginate.is_some() && rule.key.is_empty() {
+                    found.hashes.extend(link_hashes(&found.requests.list[of_page..]));
+                }
                 self.report(rule, self.follow_outside_items(rule, root, variables, &mut found.requests));
             }
         }
         let (mut results, mut requests) = (Results::default(), Requests::default());
+        let has_pages = rules.iter().any(|rule| rule.has_pages());
         for (rule, mut found) in rules.into_iter().zip(found) {
             if rule.is_listing() {
                 let page = self.continue_listing(rule, root.as_ref(), variables, &mut found);
@@ -150,6 +182,12 @@ impl<'a> Evaluator<'a> {
             results.next_page = results.next_page.or(found.requests.next_page);
             found.requests.list.into_iter().for_each(|planned| _ = requests.add(planned));
         }
+        if set.follow_only
+            && !has_pages
+            && let Some(page) = results.listings.iter().find(|page| page.layout.is_some())
+        {
+            results.warnings.extend(self.unread_next_page(&page.rule, &requests.list));
+        }
         // A crawl with credentials requests an action only if it knows that a rule has built it.
         let is_link = |it: &Planned| it.request.is_plain() && (it.is_link || action::sign(&it.url).is_none());
         let (plain, built): (Vec<_>, _) = requests.list.into_iter().partition(is_link);
@@ -159,65 +197,7 @@ impl<'a> Evaluator<'a> {
         results
     }
 
-    /// Adds the request for the listing's next page to `found`, or drops what a page only repeats.
-    fn continue_listing(
-        &self,
-        rule: &Rule,
-        root: Option<&Node<'a>>,
-        variables: Variables<'_>,
-        found: &mut Found,
-    ) -> ListingPage {
-        let has_pages = rule.paginate.is_some() || rule.follow.iter().any(Link::is_cursor);
-        let unfiltered =
-            root.filter(|_| has_pages).map(|root| self.unfiltered(rule, root)).unwrap_or_default();
-        let links = found.requests.list.len().saturating_sub(found.requests.next_page.is_some().into());
-        let selected = if rule.each.is_empty() { links } else { found.entries as usize };
-        let entries = selected.max(unfiltered.len()) as u64;
-        let mut page = self.listing_page(rule, root, entries);
-        if !has_pages {
-            return page;
-        }
-        let before = Paging::of(self.request, &rule.name);
-        let total = root.and_then(|root| self.total(rule, root));
-        if total.is_none() && entries > 0 && !rule.expect.total.is_empty() && self.request.paging.is_none() {
-            self.report::<()>(rule, Err("`expect.total` finds no number on the first page".into()));
-        }
-        let mut state = before.clone();
-        // An error page may well say "0 results".
-        state.add(entries, total.filter(|total| entries > 0 || *total > 0));
-        let mut deficit = state.deficit();
-        if let Some(paginate) = &rule.paginate {
-            let hashes = if found.hashes.is_empty() { unfiltered } else { std::mem::take(&mut found.hashes) };
-            match paginate.next(state, hashes, &self.context(variables)) {
-                Ok(Next::Page(next)) => {
-                    found.requests.next_page = Some((*next).clone());
-                    found.requests.add(*next);
-                }
-                Ok(Next::End(ending)) => page.ending = Some(ending),
-                Err(error) => self.report::<()>(rule, Err(error)),
-            }
-        } else if !rule.expect.total.is_empty()
-            && let Some(next) = &mut found.requests.next_page
-        {
-            next.request.paging = Some(state);
-            let next = next.clone();
-            found.requests.list.iter_mut().filter(|it| it.is_same(&next)).for_each(|it| it.clone_from(&next));
-        }
-        if matches!(page.ending, Some(Ending::Repeats | Ending::RepeatsFirst)) {
-            *found = Found::default();
-            page.layout = None;
-            deficit = before.deficit();
-        }
-        if found.requests.next_page.is_none()
-            && page.ending != Some(Ending::Max)
-            && let Some(deficit) = deficit
-        {
-            self.document.note_as(Problem::Unexpected, &format!("rule `{}`: {deficit}", rule.name));
-        }
-        page
-    }
-
-    fn report<T>(&self, rule: &Rule, result: Result<T, String>) {
+    pub(super) fn report<T>(&self, rule: &Rule, result: Result<T, String>) {
         if let Err(error) = result {
             self.document.note_as(Problem::Rule, &format!("rule `{}`: {error}", rule.name));
         }
@@ -304,7 +284,10 @@ impl<'a> Evaluator<'a> {
     ) -> Result<(), String> {
         if is_wanted {
             found.filled.resize(members.len(), 0);
-            for (count, (_, value)) in found.filled.iter_mut().zip(&members) {
+            for (count, (name, value)) in found.filled.iter_mut().zip(&members) {
+                if self.document.is_garbled() && value.has_replacement() {
+                    outcome.fail(name, UNDECODABLE.into());
+                }
                 *count += u32::from(value.is_filled());
             }
         }
@@ -331,11 +314,4 @@ impl<'a> Evaluator<'a> {
         }
         Ok(())
     }
-}
-
-/// The hash of the fields that come from the page. A template may hold the page's own number.
-fn selected_hash(rule: &Rule, members: &Members) -> u64 {
-    let selected = rule.fields.iter().zip(members).filter(|(field, _)| !field.reads_page_url);
-    let values: Value = selected.map(|(_, (_, value))| serde_json::json!(value)).collect();
-    xxh3_64(values.to_string().as_bytes())
 }

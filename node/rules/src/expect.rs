@@ -33,6 +33,8 @@ pub struct Profile {
     pub key: Vec<String>,
     /// Whether a page has many of its items.
     pub has_each: bool,
+    /// Whether it has `expect.page`.
+    pub checks_pages: bool,
     /// Those of its `expect`.
     pub bounds: Bounds,
 }
@@ -49,6 +51,7 @@ impl RuleSet {
                 fields: written.iter().map(|field| field.name.to_string()).collect(),
                 key: rule.key.clone(),
                 has_each: !rule.each.is_empty(),
+                checks_pages: !rule.expect.page.is_empty(),
                 bounds: rule.expect.bounds.clone(),
             });
         }

@@ -132,7 +132,7 @@ impl<'a> Evaluator<'a> {
                 let reader =
                     Reader { regex: source.regex.as_ref(), kind: field.conversion.kind, trim: field.trim };
                 reader.read(self.document, &node, |value| {
-                    outcome.found |= !node.is_empty();
+                    outcome.found |= !node.is_empty() && !source.selector.reads_headers();
                     match field.conversion.apply(value, self.document) {
                         Ok(value) => Ok(accept(Ok(self.charge(value)?))),
                         Err(error) => Ok(accept(Err(error))),

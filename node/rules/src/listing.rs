@@ -43,8 +43,8 @@ pub enum Ending {
     Repeats,
     /// It is the second and repeats the first, as if the site ignored the page number.
     RepeatsFirst,
-    /// The listing has as many entries as it states.
-    Total,
+    /// The site says so, by its number of entries or pages, or by naming no next page.
+    Stated,
     /// The rule's `max` is reached, so the site may have more.
     Max,
 }
@@ -210,11 +210,11 @@ impl<'a> Evaluator<'a> {
         found
     }
 
-    /// The number that `expect.total` selects: the largest in a text such as "1–20 of 1,204".
-    pub(super) fn total(&self, rule: &Rule, root: &Node<'a>) -> Option<u64> {
+    /// The number that `sources` select: the largest in a text such as "1–20 of 1,204".
+    pub(super) fn stated_number(&self, sources: &[Source], root: &Node<'a>) -> Option<u64> {
         static NUMBER: std::sync::LazyLock<Option<regex::Regex>> =
             std::sync::LazyLock::new(|| regex::Regex::new(r"[0-9]+(?:[,.'\s][0-9]{3}\b)*").ok());
-        let text = self.first_text(&rule.expect.total, root)?;
+        let text = self.first_text(sources, root)?;
         let numbers = NUMBER.as_ref()?.find_iter(&text);
         numbers
             .filter_map(|number| number.as_str().replace(|c: char| !c.is_ascii_digit(), "").parse().ok())

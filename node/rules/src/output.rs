@@ -8,6 +8,9 @@ use url::Url;
 
 use super::{ListingPage, Metadata, Planned};
 
+/// The error of a field with bytes that are invalid in the page's encoding.
+pub const UNDECODABLE: &str = "it has bytes that are invalid in the page's charset";
+
 /// An [`Extraction`] with what that released type cannot hold.
 #[derive(Debug, Default)]
 pub struct Results {
@@ -31,6 +34,8 @@ pub struct Results {
     pub left_out: Vec<u32>,
     /// For the user. They do not make the results incomplete.
     pub warnings: Vec<String>,
+    /// Whether a rule has used the response's headers.
+    pub depends_on_headers: bool,
 }
 
 /// What a note is about.
@@ -42,6 +47,8 @@ pub enum Problem {
     Document,
     /// The page is not what its rule or listing expects. Another attempt may get the right one.
     Unexpected,
+    /// The results have text that could not be decoded. Nothing is missing, so this has no note.
+    Encoding,
     /// Optional markup is invalid, as it is for every reader.
     Markup,
 }
@@ -93,6 +100,11 @@ impl Data {
             Self::List(values) => !values.is_empty(),
             Self::Object(fields) => fields.iter().any(|(_, value)| value.is_filled()),
         }
+    }
+
+    /// Whether any text in it has U+FFFD.
+    pub(super) fn has_replacement(&self) -> bool {
+        serde_json::to_string(self).is_ok_and(|text| text.contains(char::REPLACEMENT_CHARACTER))
     }
 
     /// The text of a field in an item's key, unless it is missing. `7` and `"7"` are the same.

@@ -115,10 +115,13 @@ impl Extraction {
 
 /// The CSS selector of the replies whose URL contains `text`.
 pub(super) fn reply_selector(text: &str) -> String {
+    let escaped = percent_encoding::utf8_percent_encode(text, percent_encoding::CONTROLS).to_string();
+    // Sites write their hex digits in either case.
+    let flag = if escaped.contains('%') { " i" } else { "" };
     let mut quoted = String::new();
     // Writing to a string cannot fail.
-    let _ = cssparser::serialize_string(text, &mut quoted);
-    format!("script[{REPLY_ATTRIBUTE}*={quoted}]")
+    let _ = cssparser::serialize_string(&escaped, &mut quoted);
+    format!("script[{REPLY_ATTRIBUTE}*={quoted}{flag}]")
 }
 
 /// Appends a JSON reply to a rendered page, so that it is archived, saved and read with the page.

@@ -1,7 +1,8 @@
 //! Compiled rules, and which pages they apply to.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
+use dolomedes_document::url::pattern::any_spelling;
 use serde_json::Value;
 use url::Url;
 
@@ -29,6 +30,8 @@ pub struct RuleSet {
     pub(super) warnings: Vec<String>,
     /// The first that knows all of its syntax.
     pub(super) cluster_version: u32,
+    /// The response headers that any rule reads, in lower case.
+    pub(super) headers: BTreeSet<String>,
     /// The parts of a JSON page that any rule can read.
     pub(super) projection: Projection,
 }
@@ -64,6 +67,12 @@ impl RuleSet {
     #[doc(hidden)]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// The names of the response headers that its rules read.
+    #[doc(hidden)]
+    pub fn headers(&self) -> &BTreeSet<String> {
+        &self.headers
     }
 
     /// The cluster version that it needs.
@@ -242,6 +251,11 @@ impl Rule {
         if request.rules.is_empty() { !self.is_named } else { request.rules.contains(&self.name) }
     }
 
+    /// Whether it requests the further pages of its listing in a chain.
+    pub(super) fn has_pages(&self) -> bool {
+        self.paginate.is_some() || self.follow.iter().any(Link::is_cursor)
+    }
+
     pub(super) fn is_listing(&self) -> bool {
         !self.each.is_empty() || !self.follow.is_empty() || self.paginate.is_some()
     }
@@ -259,7 +273,7 @@ impl Rule {
         has_items || self.follow.iter().filter(runs_alone).any(|link| reads(link.sources(), format))
     }
 
-    /// Whether it has only templates, which work on any page.
+    /// Whether it has only templates and headers, which work on any page.
     pub(super) fn reads_nothing(&self) -> bool {
         !self.reads(Format::Html) && !self.reads(Format::Json)
     }
@@ -281,6 +295,9 @@ impl Rule {
         }
         project(&self.expect.page, &[], root);
         project(&self.expect.total, &[], root);
+        if let Some(paginate) = &self.paginate {
+            project(&paginate.pages, &[], root);
+        }
     }
 }
 
@@ -288,6 +305,11 @@ impl Field {
     pub(super) fn reads(&self, format: Format) -> bool {
         reads(&self.sources, format)
             || (self.sources.is_empty() && self.fields.iter().any(|field| field.reads(format)))
+    }
+
+    pub(super) fn reads_headers(&self) -> bool {
+        self.sources.iter().any(|source| source.selector.reads_headers())
+            || self.fields.iter().any(Self::reads_headers)
     }
 
     /// `then` may turn a list into anything.
@@ -328,6 +350,6 @@ impl Filter {
         let host = url.host_str().unwrap_or_default();
         allows(&self.hosts, |wanted| {
             host.strip_suffix(wanted.as_str()).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-        }) && allows(&self.urls, |pattern| pattern.is_match(url.as_str()))
+        }) && allows(&self.urls, |pattern| any_spelling(url, |text| pattern.is_match(text)))
     }
 }

@@ -12,6 +12,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
 use dolomedes_crawl::crawl::{Document, Verdict, challenge_vendor, judge_document};
+use dolomedes_crawl::middleware::encoding::SetEncoding;
 use dolomedes_document::scan::ContentType;
 use dolomedes_items as items;
 use dolomedes_items::{Comparison, Health, Input, Pending, RuleVersion};
@@ -38,6 +39,9 @@ pub(super) struct ExtractArgs {
     /// WARC files, gzipped or not
     #[arg(value_name = "WARC", required = true)]
     files: Vec<PathBuf>,
+    /// Read the pages in this encoding, whatever they declare, as the middleware's `encoding` does
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<SetEncoding>,
     /// Print the summary on standard error as JSON
     #[arg(long)]
     json: bool,
@@ -55,6 +59,7 @@ pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Exit> {
     let out = BufWriter::new(io::stdout().lock());
     let mut run = Run {
         version,
+        encoding: args.encoding,
         health,
         out,
         pending: VecDeque::new(),
@@ -81,6 +86,7 @@ pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Exit> {
 
 struct Run {
     version: Arc<RuleVersion>,
+    encoding: Option<SetEncoding>,
     health: Health,
     out: BufWriter<StdoutLock<'static>>,
     /// With the URL and size of each page.
@@ -146,7 +152,7 @@ impl Run {
     }
 
     fn extract(&mut self, capture: Capture, body: Bytes) -> io::Result<()> {
-        let Capture { url, request, headers, date, truncated, .. } = capture;
+        let Capture { url, request, mut headers, date, truncated, .. } = capture;
         let (body, cut) = decode_body(
             &headers,
             body,
@@ -172,10 +178,19 @@ impl Run {
         }
         let id_url = request.as_ref().and_then(|request| items::id_url(url.as_str(), request));
         let with = Comparison { id_url, ..Comparison::default() };
+        if headers.len() < 2 && !self.version.rules.headers().is_empty() {
+            eprintln!(
+                "warning: {url}: the archive lacks its headers, as for any rendered page, so `header` selects nothing"
+            );
+        }
+        if let Some(encoding) = self.encoding {
+            encoding.apply(&mut headers, &body);
+        }
         let input = Input {
             url: url.clone(),
             request: request.map(|request| request.to_request()).unwrap_or_default().into(),
             content_type: ContentType::of(&headers),
+            headers,
             body,
             truncated: truncated || cut.is_some(),
             fetched_at: date,

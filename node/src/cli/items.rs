@@ -17,7 +17,7 @@ use dolomedes_netproto::wire::{
     v1::{self, gone_items_client::GoneItemsClient, results_client::ResultsClient},
 };
 use dolomedes_server::api::MAX_RESULT_BYTES;
-use dolomedes_sink::sink::{CurrentItems, TableFormat};
+use dolomedes_sink::sink::{CsvEncoder, CurrentItems, TableFormat};
 
 use super::{Exit, Usage};
 
@@ -46,6 +46,9 @@ pub(super) struct TableArgs {
     /// The rule file, so that Parquet has its dates as timestamps
     #[arg(long, value_name = "FILE")]
     rules: Option<PathBuf>,
+    /// In CSV, keep every value as it is, although a spreadsheet may take some for formulas
+    #[arg(long)]
+    exact: bool,
     /// With --file, print one JSON object at the end
     #[arg(long, requires = "file")]
     json: bool,
@@ -163,8 +166,17 @@ impl TableArgs {
         if let Some(rule) = &self.rule {
             keep_rule(&mut items, rule)?;
         }
-        let write =
-            |out: &mut (dyn std::io::Write + Send)| items.write(out, self.format(), job, rules.as_ref());
+        let write = |out: &mut (dyn std::io::Write + Send)| {
+            let mut csv = CsvEncoder { is_exact: self.exact, altered: 0 };
+            items.write(out, self.format(), &mut csv, job, rules.as_ref())?;
+            if csv.altered > 0 {
+                eprintln!(
+                    "warning: {} cells got an apostrophe or were cut, so that a spreadsheet runs no formula; --exact keeps them",
+                    csv.altered
+                );
+            }
+            anyhow::Ok(())
+        };
         let Some(path) = &self.file else {
             return match write(&mut std::io::stdout()) {
                 Err(error)

@@ -62,7 +62,8 @@ pub struct Recurring {
     /// In a put: the payload replaces one of a higher rank. 0 for none. A plain payload counts as rank 1.
     #[prost(uint32, tag = "6")]
     pub rank: u32,
-    /// In a put: when the message's subject last changed, in milliseconds since 1970. A newer time makes it due.
+    /// In a put: when the message's subject last changed, in milliseconds since 1970. A newer time makes it due. A grant
+    /// has the newest such time if a put had `reports_modified`.
     #[prost(uint64, tag = "7")]
     pub modified_ms: u64,
     /// In a grant: [`Visit::memory`] of the last visit.
@@ -99,6 +100,9 @@ pub struct Recurring {
     /// In a grant: reconciliation has asked for this visit, because the page has items that the output lacks.
     #[prost(bool, tag = "18")]
     pub is_repeat: bool,
+    /// See `modified_ms`. Only from cluster version [`super::reconcile::SINCE`].
+    #[prost(bool, tag = "19")]
+    pub reports_modified: bool,
 }
 
 impl Recurring {
@@ -238,6 +242,10 @@ pub struct Visit {
     /// From the same version: `leads_to` may be an outage, so the former target keeps its reference until the next answer.
     #[prost(bool, tag = "14")]
     pub is_detour: bool,
+    /// From the same version: the visit has assumed that nothing changed after this time. A later [`Recurring::modified_ms`]
+    /// in its round repeats it.
+    #[prost(uint64, optional, tag = "15")]
+    pub unchanged_since: Option<u64>,
 }
 
 /// A [`Command::Complete`] whose accepted results also store their visits. → [`Reply::Completed`](super::Reply::Completed)

@@ -67,6 +67,9 @@ impl KeyContext<'_, '_> {
             granted.ended_at = rounds.backlog.map_or(0, |_| own.ended_at);
             granted.reach = own.reach;
             granted.is_repeat = own.is_repeat;
+            if own.reports_modified {
+                granted.modified_ms = own.modified_ms;
+            }
             granted.round = if own.dependent { own.round } else { rounds.round };
             granted.scheduled &= own.better.is_none();
             granted.payload = own.better.unwrap_or(granted.payload);
@@ -125,6 +128,7 @@ impl ApplyContext<'_, '_> {
         if let (PutStatus::Accepted, Some(hints)) = (status, &hints) {
             let mut row = Tracked::new(message_id, if hints.dependent { hints.round } else { round });
             (row.dependent, row.rank, row.modified_ms) = (hints.dependent, hints.rank, hints.modified_ms);
+            row.reports_modified = hints.reports_modified;
             self.track(id, fingerprint, &row);
         }
         if status != PutStatus::Duplicate {
@@ -165,6 +169,10 @@ impl ApplyContext<'_, '_> {
                 self.set_due(id, fingerprint, &mut row, 0)?;
             }
             row.modified_ms = hints.modified_ms;
+            row.reports_modified |= hints.reports_modified;
+            if row.round == round && self.repeat_if_outdated(id, &mut row)? {
+                status = PutStatus::Accepted;
+            }
         }
         if before.dependent && !row.dependent && row.due.is_none() {
             let interval_ms = row.interval_ms;
@@ -248,6 +256,8 @@ impl ApplyContext<'_, '_> {
                 row.rank = rank;
             }
         }
+        row.unchanged_since = visit.and_then(|visit| visit.unchanged_since);
+        self.repeat_if_outdated(id, &mut row)?;
         self.track(id, fingerprint, &row);
         if row.target() != led_to {
             self.retain_target(id, row.target())?;
@@ -261,6 +271,17 @@ impl ApplyContext<'_, '_> {
             self.release_target(id, row.target())?;
         }
         Ok(())
+    }
+
+    /// Makes an ended message ready if it has changed after [`Visit::unchanged_since`]. The caller stores the row.
+    fn repeat_if_outdated(&mut self, id: QueueId, row: &mut Tracked) -> Result<bool> {
+        if !row.reports_modified || row.unchanged_since.is_none_or(|since| row.modified_ms <= since) {
+            return Ok(false);
+        }
+        row.unchanged_since = None;
+        let Some(ended) = self.take_ended(id, row.id(), row.ended_at)? else { return Ok(false) };
+        self.requeue_due(id, ended)?;
+        Ok(true)
     }
 
     fn clear_final(&mut self, id: QueueId, fingerprint: u128) -> Result<()> {

@@ -131,6 +131,7 @@ fn visit(sequence: u64, hints: &str) -> Visit {
         rank: hint(hints, "rank").map_or(0, number),
         last: hint(hints, "last").is_some(),
         has_links: hint(hints, "links").is_some(),
+        unchanged_since: None,
         is_detour: false,
         inventory: None,
         shortfalls: Vec::new(),

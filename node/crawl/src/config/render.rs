@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use dolomedes_browser::Pool;
+use dolomedes_document::url::pattern::UrlPatterns;
 use dolomedes_options::{BrowserOptions, RenderOptions};
 use dolomedes_rules::{RenderMode, RuleSet};
-use regex::RegexSet;
 use url::Url;
 
 use super::bounds::{bounded, deadline};
@@ -17,8 +17,8 @@ const MAX_BROWSERS: u32 = 256;
 #[derive(Clone, Debug)]
 pub struct RenderConfig {
     mode: RenderMode,
-    always: RegexSet,
-    never: RegexSet,
+    always: UrlPatterns,
+    never: UrlPatterns,
     /// The deadline of a page.
     pub timeout: Duration,
     /// Whether images and fonts are fetched.
@@ -39,7 +39,7 @@ impl RenderConfig {
         rules: Option<&RuleSet>,
     ) -> anyhow::Result<Self> {
         let patterns = |flag: &str, patterns: &[String]| {
-            RegexSet::new(patterns).with_context(|| format!("{flag} is not a valid regular expression"))
+            UrlPatterns::new(patterns).with_context(|| format!("{flag} is not a valid regular expression"))
         };
         let is_selective = !options.render_url.is_empty() || rules.is_some_and(RuleSet::renders);
         let mode = options
@@ -76,9 +76,9 @@ impl RenderConfig {
 
     /// The mode for a page whose rules have none. A route shows its own content only in a browser.
     pub(crate) fn mode(&self, url: &Url) -> RenderMode {
-        if self.never.is_match(url.as_str()) {
+        if self.never.is_match(url) {
             RenderMode::Never
-        } else if self.always.is_match(url.as_str()) || dolomedes_document::url::route::of(url).is_some() {
+        } else if self.always.is_match(url) || dolomedes_document::url::route::of(url).is_some() {
             RenderMode::Always
         } else {
             self.mode
@@ -89,7 +89,7 @@ impl RenderConfig {
     pub(crate) fn selection(&self) -> String {
         let mut text = format!("{:?}", self.mode).to_lowercase();
         for (word, patterns) in [("always", &self.always), ("never", &self.never)] {
-            if !patterns.is_empty() {
+            if !patterns.patterns().is_empty() {
                 text += &format!(" ({word} for {})", patterns.patterns().join(", "));
             }
         }

@@ -50,6 +50,14 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
         options.job.shards.is_none_or(|shards| shards == 1),
         "--shards needs a cluster; leave it out, or use `dolomedes job submit`"
     );
+    ensure!(
+        !options.job.full
+            || options.refresh
+            || options.fresh
+            || options.retry_failed
+            || options.job.every.is_some(),
+        "--full applies to a recrawl; add --refresh"
+    );
     let mut config = job(seeds, &options.job, data_dir, out)?;
     config.render.pool = super::browsers(&options.browser)?;
     if options.seeds.is_none() {

@@ -1,5 +1,6 @@
 //! The validated limits and politeness settings.
 
+use dolomedes_document::url::pattern::UrlPatterns;
 use dolomedes_options::{ChangeBy, JobOptions, PolitenessBy, Switch};
 use dolomedes_raft::command::rounds::Schedule;
 
@@ -38,7 +39,7 @@ pub struct RunConfig {
     /// Whether a crawl with credentials follows logout links.
     pub follow_logout: bool,
     /// The URLs that it requests although they look like actions.
-    pub follow_actions: regex::RegexSet,
+    pub follow_actions: UrlPatterns,
     /// Whether skipped.jsonl is written.
     pub skipped: bool,
     /// The size in bytes at which WARC files rotate.
@@ -55,6 +56,8 @@ pub struct RunConfig {
     pub only_changes: bool,
     /// Whether items may vanish in bulk.
     pub accept_gone: bool,
+    /// How long after its download a page is requested conditionally.
+    pub max_validator_age_ms: Option<u64>,
     /// What shares the delay and the per-host limit.
     pub politeness_by: PolitenessBy,
     /// The circuit breaker for 403 and 429.
@@ -88,7 +91,7 @@ impl RunConfig {
             retry_statuses: options.retry_status.clone(),
             skipped: options.skipped,
             follow_logout: options.follow_logout,
-            follow_actions: regex::RegexSet::new(&options.follow_action)
+            follow_actions: UrlPatterns::new(&options.follow_action)
                 .map_err(|error| anyhow::anyhow!("--follow-action needs a regular expression: {error}"))?,
             delay_ms: options.delay.unwrap_or(1_000),
             per_host: bounded("--per-host", options.per_host, 1, MAX_CONCURRENCY)?,
@@ -106,6 +109,7 @@ impl RunConfig {
             change_by: options.change_by,
             only_changes: options.only_changes,
             accept_gone: options.accept_gone,
+            max_validator_age_ms: if options.full { Some(0) } else { options.max_validator_age },
             traps: options.traps != Some(Switch::Off),
             politeness_by: options.politeness_by.unwrap_or_default(),
             breaker: RejectionRules {

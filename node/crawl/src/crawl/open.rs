@@ -193,6 +193,7 @@ pub(crate) async fn open(
     }
     resubmit_undecided(frontier, dirs, spool.reader(), spool.last_seq()).await?;
     rules.has_rounds = recrawl::ensure_enabled(frontier, queue, config.run.schedule()).await?;
+    rules.reports_lastmod = rules.has_rounds && frontier.has_account();
     if let Some(version) = version {
         rules.is_reconciled = recrawl::enable_reconciliation(frontier, queue).await?;
         rules.starts =

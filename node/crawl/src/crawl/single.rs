@@ -169,6 +169,7 @@ impl SinglePage {
             url,
             request,
             content_type: ContentType::of(&response.headers),
+            headers: response.headers.clone(),
             truncated: response.truncated.is_some(),
             body: response.body.clone(),
             fetched_at: rfc3339_ms(now_ms),

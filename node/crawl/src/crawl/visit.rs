@@ -42,7 +42,7 @@ use crate::{
         },
         s5_extract::{self, extractor::Extractor, listings, page::RuleResults},
         s6_compare::{
-            Comparer,
+            Comparer, ends,
             inventory::Found,
             keys::Keys,
             reading::{self, Reading},
@@ -117,7 +117,8 @@ impl Stages {
         revisit: Revisit,
         sent: &(dyn Fn() + Send + Sync),
     ) -> Visited {
-        let mut plan = self.planner.plan(work, revisit, self.extractor.current().as_deref());
+        let mut plan =
+            self.planner.plan(work, revisit, self.extractor.current().as_deref(), self.reporter.now_ms());
         let mut draft = self.draft(&plan);
         if let Some(finding) = self.without_request(&plan, &mut draft) {
             sent();
@@ -130,7 +131,7 @@ impl Stages {
         let visit = pin!(async {
             let reply = self.requester.send(s2_send::call(&self.requester, &plan, max_body), sent).await;
             s2_send::note_reply(&reply, &plan, &mut draft, &self.reporter);
-            let feedback = Some(self.requester.feedback(&work.url, &reply));
+            let mut feedback = self.requester.feedback(&work.url, &reply);
             let host = match reply.login_failure {
                 Some(_) => FetchResult::Abandoned,
                 None => s2_send::host_result(&reply.result, SystemTime::now()),
@@ -139,7 +140,8 @@ impl Stages {
                 Ok(finding) => self.commit(&mut plan, finding, draft).await,
                 Err(again) => again.into(),
             };
-            Visited { host: visited.host.or(Some(host)), feedback, ..visited }
+            feedback.trust = plan.revisit.trust;
+            Visited { host: visited.host.or(Some(host)), feedback: Some(feedback), ..visited }
         });
         attempt.scope(visit).await
     }
@@ -152,7 +154,7 @@ impl Stages {
         reason: NotRequested,
         cause: Option<Cause>,
     ) -> Visited {
-        let mut plan = self.planner.plan(work, revisit, None);
+        let mut plan = self.planner.plan(work, revisit, None, self.reporter.now_ms());
         let mut draft = self.draft(&plan);
         let code = ErrorCode::NotRequested(reason);
         let end = match reason {
@@ -245,7 +247,11 @@ impl Stages {
         if !is_large && self.large_sitemaps.needs_allowance(plan.identity, &response) {
             return Err(Again::now("large_sitemap"));
         }
-        if verdict == Verdict::Page && self.planner.repeats_canonical(plan, status) {
+        if self.planner.repeats_in_full(plan, &response) {
+            return Err(Again::now("contradicted"));
+        }
+        draft.is_past_end = verdict == Verdict::Page && ends::is_past_end(plan, status);
+        if verdict == Verdict::Page && !draft.is_past_end && self.planner.repeats_canonical(plan, status) {
             return Err(Again::now("spelling"));
         }
         self.report_refusal(plan, &response, &verdict, draft);
@@ -384,9 +390,12 @@ impl Stages {
             links: &output.rest.follow,
             requests: &output.requests,
             next_page: output.next_page.as_ref(),
+            paginates: output.next_page.is_some()
+                || output.listings.iter().any(|page| page.ending.is_some() && page.layout.is_some())
+                || plan.request().paging.is_some(),
             only: rules.map(|version| &version.rules).filter(|rules| rules.follow_only()),
             data_hash: output.data_hash,
-            unchanged: reading::is_processed(plan, rules, response),
+            unchanged: !output.depends_on_headers && reading::is_processed(plan, rules, response),
             links_only: plan.is_links_only(),
             navigation: rendered.and_then(|it| it.navigation.as_ref()),
             is_stub,
@@ -442,6 +451,10 @@ impl Stages {
 
     /// The `error` of a page's record. A body that only lacks its end has none, but has a shortfall.
     fn error_of(&self, plan: &Plan<'_>, response: &Fetched, draft: &mut Draft) -> Option<ErrorCode> {
+        if draft.is_past_end {
+            draft.page.notes.push("the listing has ended on the page before".into());
+            return None;
+        }
         let is_confirmed = response.status == StatusCode::NOT_MODIFIED && plan.conditional.is_some();
         if !is_confirmed && !self.requester.is_success(response.status) {
             return Some(ErrorCode::Status(response.status.as_u16()));

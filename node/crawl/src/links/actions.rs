@@ -1,9 +1,9 @@
 //! Decides which URLs a crawl with credentials leaves alone, because they may change the site. A core.
 
 use dolomedes_document::url::action::{self, Sign};
+use dolomedes_document::url::pattern::UrlPatterns;
 use dolomedes_sink::record::SkipReason;
 use http::Method;
-use regex::RegexSet;
 use url::{Position, Url};
 
 use crate::config::CrawlConfig;
@@ -16,7 +16,7 @@ pub(crate) const ADVICE: &str = "note: this crawl has credentials. It skips link
 pub(crate) struct ActionGuard {
     follows_logout: bool,
     /// The patterns of `--follow-action`.
-    allowed: RegexSet,
+    allowed: UrlPatterns,
 }
 
 impl ActionGuard {
@@ -46,7 +46,7 @@ impl ActionGuard {
     fn judge(&self, url: &Url, sign: Sign) -> Option<SkipReason> {
         match sign {
             Sign::Logout => (!self.follows_logout).then_some(SkipReason::Logout),
-            Sign::Verb | Sign::Token => (!self.allowed.is_match(url.as_str())).then_some(SkipReason::Action),
+            Sign::Verb | Sign::Token => (!self.allowed.is_match(url)).then_some(SkipReason::Action),
         }
     }
 }

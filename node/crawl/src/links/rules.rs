@@ -85,6 +85,8 @@ pub(crate) struct LinkRules {
     pub starts: std::collections::HashSet<u128>,
     /// Whether a sitemap's `lastmod` makes a URL due.
     uses_lastmod: bool,
+    /// Whether the frontier passes it on to the URL's visits, which needs cluster version 4.
+    pub reports_lastmod: bool,
     /// Fingerprints of canonical URLs that the frontier knows.
     pub known: KnownCache,
     /// Fingerprints of out-of-scope absolute URLs, before canonicalization, each with its reason. With `FollowOnly`:
@@ -164,6 +166,7 @@ impl LinkRules {
             is_reconciled: false,
             starts: Default::default(),
             uses_lastmod: config.run.every_max_ms.is_some(),
+            reports_lastmod: false,
             known: KnownCache::with_bytes(KNOWN_BYTES),
             foreign: KnownCache::with_bytes(FOREIGN_BYTES),
             foreign_reasons: foreign_reasons
@@ -428,7 +431,7 @@ impl<'a> Source<'a> {
         let rules = self.rules;
         // The frontier must hear of a link once for each rank, and of every time of change.
         let rank = if rules.has_rounds { rules.rank(depth) } else { 0 };
-        let lastmod = lastmod.filter(|_| rules.uses_lastmod && rules.has_rounds);
+        let lastmod = lastmod.filter(|_| (rules.uses_lastmod || rules.reports_lastmod) && rules.has_rounds);
         let modified_ms = lastmod.and_then(|text| modified_ms(text, self.now_ms)).unwrap_or(0);
         let is_known =
             |fingerprint| modified_ms == 0 && rules.known.contains(known::entry(fingerprint, rank));
@@ -457,8 +460,13 @@ impl<'a> Source<'a> {
             message.priority = 0;
         }
         if rank > 0 || modified_ms > 0 {
-            message.payload =
-                Recurring { rank, modified_ms, ..Recurring::wrap(&message.payload) }.to_payload();
+            message.payload = Recurring {
+                rank,
+                modified_ms,
+                reports_modified: rules.reports_lastmod && modified_ms > 0,
+                ..Recurring::wrap(&message.payload)
+            }
+            .to_payload();
         }
         LinkVerdict::New(message)
     }

@@ -6,6 +6,7 @@
 pub(crate) mod attempts;
 mod cookie_file;
 mod delay;
+pub mod encoding;
 mod headers;
 mod login;
 mod mirrors;
@@ -242,6 +243,8 @@ pub struct Chain {
     pub(crate) has_credentials: bool,
     /// The host patterns of those steps, and the origins of their login pages.
     pub(crate) named_hosts: Vec<String>,
+    /// Each `encoding` with its hosts, because what a body yields depends on them.
+    pub(crate) encodings: Vec<String>,
 }
 
 impl Chain {

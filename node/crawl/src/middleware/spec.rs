@@ -16,6 +16,7 @@ use super::{
     Chain,
     cookie_file::CookieFile,
     delay::ExtraDelay,
+    encoding::SetEncoding,
     headers::{RefererPolicy, SetHeaders, UserAgents},
     login::{self, Login},
     mirrors::Mirrors,
@@ -30,13 +31,14 @@ const MAX_COOKIE_FILE: u64 = 512 << 10;
 const MAX_DURATION_MS: u64 = 86_400_000;
 
 /// The keys of a step, each with the keys that tune it.
-const KEYS: [(&str, &[&str]); 13] = [
+const KEYS: [(&str, &[&str]); 14] = [
     ("hosts", &[]),
     ("headers", &[]),
     ("basic-auth", &[]),
     ("bearer-token", &[]),
     ("user-agents", &[]),
     ("referer", &[]),
+    ("encoding", &[]),
     ("cookies-file", &[]),
     ("cookies-text", &[]),
     ("login", &[]),
@@ -247,6 +249,10 @@ impl Step {
             let settings = login::Settings::parse(settings).context("in `login`")?;
             chain.named_hosts.extend(Url::parse(&settings.url).map(|url| url.origin().ascii_serialization()));
             chain.push_for(&hosts, Login::new(settings, hosts.clone()));
+        }
+        if let Some(name) = self.text("encoding")? {
+            chain.push_for(&hosts, name.parse::<SetEncoding>()?);
+            chain.encodings.push(format!("{name} {}", hosts.join(" ")));
         }
         if self.0.contains_key("random-delay") {
             chain.push_for(&hosts, ExtraDelay::Random { max: self.duration("random-delay", 0)? });

@@ -39,6 +39,15 @@ pub(crate) struct Body {
     /// What its result lacked, which a 304 confirms too.
     #[prost(message, repeated, tag = "9")]
     pub shortfalls: Vec<Shortfall>,
+    /// When it was last downloaded. This and the next two fields are set only if it has [validators](super::validators).
+    #[prost(uint64, optional, tag = "10")]
+    pub downloaded_ms: Option<u64>,
+    /// The latest date in a sitemap that it accounts for.
+    #[prost(uint64, optional, tag = "11")]
+    pub lastmod_ms: Option<u64>,
+    /// How many downloads in a row a new date has prompted in vain.
+    #[prost(uint32, tag = "12")]
+    pub false_alarms: u32,
 }
 
 /// What is stored with a URL in the frontier.
@@ -160,7 +169,7 @@ impl Body {
     }
 
     /// Compares the bodies if either visit lacks what `by` names.
-    fn differs(&self, last: &Self, by: ChangeBy) -> bool {
+    pub(crate) fn differs(&self, last: &Self, by: ChangeBy) -> bool {
         let same_body = self.digest == last.digest;
         match (by, self.content.zip(last.content), self.items.as_ref().zip(last.items.as_ref())) {
             (ChangeBy::Content, Some((new, old)), _) => !same_body && new != old,

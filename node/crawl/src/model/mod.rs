@@ -12,3 +12,4 @@ pub(crate) mod revisit;
 pub(crate) mod shortfall;
 pub(crate) mod sign_in;
 pub(crate) mod task;
+pub(crate) mod validators;

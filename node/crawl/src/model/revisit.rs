@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dolomedes_raft::command::rounds::Recurring;
 
-use super::legacy::LegacyRevisit;
+use super::{legacy::LegacyRevisit, validators::HostTrust};
 
 /// What the frontier says about a URL beside its task.
 #[derive(Clone, Debug, Default)]
@@ -16,6 +16,7 @@ pub(crate) struct Revisit {
     pub request: Option<std::sync::Arc<dolomedes_rules::Request>>,
     /// The host's politeness delay, for a visit that takes several requests.
     pub pause_ms: u64,
+    pub trust: HostTrust,
 }
 
 impl Revisit {

@@ -27,6 +27,10 @@ pub(crate) enum Kind {
     Rendering,
     /// The extraction could not read all of a document.
     Extraction,
+    /// Text in the output could not be decoded.
+    Encoding,
+    /// A host's 304s were believed before its validators proved wrong.
+    Stale,
     /// A rule has failed on a page.
     Rule,
     /// A field of an item has an error.
@@ -63,6 +67,8 @@ impl Kind {
             Self::Sitemap => "sitemap_unreadable",
             Self::Rendering => "render_incomplete",
             Self::Extraction => "extraction",
+            Self::Encoding => "text_undecodable",
+            Self::Stale => "stale_answers",
             Self::Rule => "rule_failed",
             Self::Field => "field_failed",
             Self::Download => "download_failed",
@@ -85,6 +91,10 @@ impl Kind {
             Self::Sitemap => "have the site repair it (a new crawl can use seeds and --no-sitemaps)",
             Self::Rendering => "inspect it with `dolomedes fetch --render always`",
             Self::Extraction => "inspect it with `dolomedes fetch --body` (a new crawl can --exclude it)",
+            Self::Encoding => {
+                "set the site's encoding, as in --middleware '{hosts: HOST, encoding: windows-1252}'"
+            }
+            Self::Stale => "no option is needed, because this host's pages are now downloaded in full",
             Self::Rule | Self::Field => "check the rule on this page with `dolomedes rules try`",
             Self::Download => "see the items' `errors`",
             Self::Seeds => "correct or remove those lines, and run the same command again",
@@ -100,7 +110,7 @@ impl Kind {
                 "check the field with `dolomedes rules try`, or set the rule's `expect.filled` (0 for an optional field)"
             }
             Self::GoneUnconfirmed => {
-                "wait until that page works again, or pass --accept-gone if it is no listing any more"
+                "wait until that page works again, or pass --accept-gone if it is meant to stay so"
             }
             Self::GoneHeld => {
                 "check the rule; if the items are really gone, run a round with --accept-gone (for a job, `job update`)"
@@ -138,7 +148,7 @@ impl Shortfalls {
 
     /// Whether the page may have items or links that the visit has not seen.
     pub(crate) fn hide_content(&self) -> bool {
-        self.0.iter().any(|(kind, _)| !matches!(kind, Kind::Field | Kind::Download))
+        self.0.iter().any(|(kind, _)| !matches!(kind, Kind::Field | Kind::Download | Kind::Encoding))
     }
 
     /// Adds an error with its general description, unless a stage has named a more exact cause.

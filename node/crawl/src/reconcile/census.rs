@@ -84,6 +84,8 @@ pub(super) struct Page {
     pub repeats: u32,
     pub lacks_ids: bool,
     pub is_listing: bool,
+    /// The site still leads to it, but the rules have found no key on it.
+    pub is_blank: bool,
     /// Whether it is only requested with data from another page.
     is_built: bool,
 }
@@ -136,6 +138,8 @@ pub(super) struct Census {
     pub sightings: Vec<Sighting>,
     pub unkeyed: Vec<u64>,
     pub counts: BTreeMap<String, Counts>,
+    /// By rule, the number of items whose page is blank, and the URL of one.
+    pub blank_pages: BTreeMap<String, (u64, String)>,
     pub doubts: Doubts,
     pub shortfalls: Account,
     /// The time since the least recent visit of a listing's page, if that was before this pass.
@@ -192,6 +196,7 @@ impl Census {
             repeats: 0,
             lacks_ids: false,
             is_listing: false,
+            is_blank: false,
             is_built: false,
         };
         let Some(stock) = Stock::take(&mut entry) else {
@@ -213,6 +218,8 @@ impl Census {
         page.repeats = history.repeats;
         page.lacks_ids = latest.lacks_ids;
         page.is_listing = latest.listing.is_some();
+        page.is_blank =
+            is_reached && latest.rules.iter().all(|rule| rule.keys.is_empty() && rule.left_out == 0);
         page.is_built = entry.is_dependent && latest.origin() != Origin::Redirect;
         if root.is_some() {
             self.add_items(id, &stock, is_reached, rules);

@@ -21,6 +21,8 @@ pub(super) enum Fate<'a> {
     OutOfSight,
     /// Under a schedule, it may be on a page that is not due yet.
     Awaited,
+    /// Its own page has lost it, but is still linked. That may be an error page with status 200.
+    Blank,
     /// It is gone, unless too many others are.
     Vanished,
     /// It is gone, and needs its line.
@@ -35,6 +37,7 @@ pub(super) struct Judge<'a> {
     pub head: Status,
     pub shards: &'a [Status],
     pub is_scheduled: bool,
+    pub accepts_gone: bool,
 }
 
 /// The page that should have a key: the best linked, then its owner, then one with the same item.
@@ -112,9 +115,13 @@ impl Judge<'_> {
             let edit = (page.id != row.owner || row.missing_since.is_some()).then_some(Edit::Assign(page.id));
             return Fate::Present { edit, repeat: (sighting.checksum != checksum(digest)).then_some(page) };
         }
+        let may_be_error = state == Some(State::Read)
+            && owner.is_some_and(|page| page.is_blank)
+            && rule.is_some_and(|rule| !rule.has_each && !rule.checks_pages && !rule.key.is_empty());
         match label {
             _ if may_have_it => UNTOUCHED,
             None => Fate::Settled(None),
+            Some(_) if may_be_error && !self.accepts_gone => Fate::Blank,
             Some(_) => self.of_missing(census, row, state, is_entry),
         }
     }

@@ -64,8 +64,13 @@ pub(super) async fn run(
     let last = read(&head, Rows::Baseline, None).await?;
     // Without a baseline, only one round goes uncompared.
     let mut baseline = Baseline::decode(last.baseline).unwrap_or_default();
-    let judge =
-        Judge { rules, head: last.status, shards: &statuses, is_scheduled: own.run.every_ms.is_some() };
+    let judge = Judge {
+        rules,
+        head: last.status,
+        shards: &statuses,
+        is_scheduled: own.run.every_ms.is_some(),
+        accepts_gone: own.run.accept_gone,
+    };
     let pass = Pass { own, orders, rules, head, shards: own.frontier.with_siblings(), judge };
     let Some(mut census) = pass.census(has_ended).await? else {
         let mut account = Account::default();
@@ -211,7 +216,8 @@ impl Pass<'_> {
                 let label = self.judge.label(&entry.row);
                 let fate = self.judge.fate(census, &entry, label.as_ref());
                 let is_present = matches!(fate, Fate::Present { .. });
-                let has_vanished = matches!(fate, Fate::Vanished);
+                let has_vanished = matches!(fate, Fate::Vanished | Fate::Blank);
+                let is_blank = matches!(fate, Fate::Blank);
                 let is_unkeyed = label.as_ref().is_some_and(|label| label.missed_in.is_some());
                 // The page that has lost a change may be forgotten before the item is seen again.
                 let mut wanted = (!is_unkeyed && fate::is_unwritten(census, &entry.row))
@@ -224,6 +230,7 @@ impl Pass<'_> {
                     Fate::Settled(edit) => wanted = edit,
                     Fate::Awaited => wanted = wanted.or(Some(Edit::Missing(()))),
                     Fate::Unconfirmed(url) => unconfirmed = (unconfirmed.0 + 1, url.to_owned()),
+                    Fate::Blank => {}
                     Fate::OutOfSight => out_of_sight += 1,
                     Fate::Vanished | Fate::Gone => has_gone = true,
                 }
@@ -231,6 +238,13 @@ impl Pass<'_> {
                 let found = census.find(short(entry.key));
                 census.sightings[found].iter_mut().for_each(|sighting| sighting.is_matched |= is_present);
                 if let Some(label) = label {
+                    if is_blank {
+                        census
+                            .blank_pages
+                            .entry(label.rule.clone())
+                            .or_insert_with(|| (0, entry.row.url.clone()))
+                            .0 += 1;
+                    }
                     let counts = census.counts.entry(label.rule).or_default();
                     counts.keys += u64::from(is_present);
                     counts.vanished += u64::from(has_vanished);
@@ -297,7 +311,7 @@ impl Pass<'_> {
 
     /// Looks for drift, and returns the rules whose `gone` lines are held back.
     fn check_rules(&self, census: &mut Census, baseline: &mut Baseline) -> BTreeSet<String> {
-        let accepts = self.own.run.accept_gone;
+        let accepts = self.judge.accepts_gone;
         let has_all_pages = !census.doubts.hide_pages() && (census.has_ended || self.judge.head.round > 2);
         for rule in &self.rules.profiles {
             census.counts.entry(rule.name.clone()).or_default();
@@ -314,6 +328,11 @@ impl Pass<'_> {
                 );
                 census.shortfalls.add(1, Kind::GoneHeld.at("", &cause));
                 held.insert(name.clone());
+            } else if let Some((count, url)) = census.blank_pages.get(name) {
+                let cause = format!(
+                    "a page that is still linked has lost its item of rule `{name}`, which is kept, because that may be an error page (`expect.page` tells them apart)"
+                );
+                census.shortfalls.add(*count, Kind::GoneUnconfirmed.at(url, &cause));
             }
             // A failure that has taken all items is a shortfall already.
             let has_failed = census.doubts.new_page.is_some() && counts.is_empty();

@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
     config::NetworkConfig,
+    model::validators::HostTrust,
     politeness::{HostThrottle, RejectionBreaker},
     robots::{RobotsVerdict, product_token},
 };
@@ -46,7 +47,7 @@ impl Identity {
     }
 }
 
-/// Cookies and the 403/429 circuit breaker of a host.
+/// The cookies of a host, its 403/429 circuit breaker, and the trust in its 304s.
 #[derive(Clone, PartialEq, prost::Message)]
 #[prost(skip_debug)]
 pub(crate) struct Session {
@@ -61,6 +62,8 @@ pub(crate) struct Session {
     /// The last refresh that has fetched robots.txt.
     #[prost(uint64, tag = "4")]
     pub refreshes: u64,
+    #[prost(message, optional, tag = "5")]
+    pub trust: Option<HostTrust>,
 }
 
 impl Session {

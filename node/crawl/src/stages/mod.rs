@@ -28,6 +28,15 @@ pub(crate) struct Draft {
     pub items: Bytes,
     pub skips: Skips,
     pub shortfalls: Shortfalls,
+    /// Its error status only says that a listing has no further page.
+    pub is_past_end: bool,
+}
+
+impl Draft {
+    /// Whether the server says that the page does not exist.
+    pub(crate) fn is_missing(&self) -> bool {
+        self.is_past_end || matches!(self.page.status, Some(404 | 410))
+    }
 }
 
 /// Where a URL leads.

@@ -3,7 +3,7 @@
 //!
 //! The order: byte order mark, `charset` of the HTTP header, declaration in the document's first 1,024 bytes,
 //! a later `meta` element, guess. A label that names no encoding counts as absent. Labels mean what the Encoding standard says:
-//! `gb2312` is GBK, `iso-8859-1` is windows-1252.
+//! `gb2312` is GBK, `iso-8859-1` is windows-1252. The header gives way to the document if the bytes prove it wrong.
 
 use std::borrow::Cow;
 
@@ -62,7 +62,52 @@ pub fn decode<'a>(body: &'a [u8], hints: CharsetHints<'_>) -> Decoded<'a> {
         }
     };
     let (text, replaced) = encoding.decode_without_bom_handling(body);
-    Decoded { text, encoding, source, replaced }
+    let decoded = Decoded { text, encoding, source, replaced };
+    if source == CharsetSource::Header
+        && let Some(own) = by_own_encoding(body, &decoded, hints.is_xml)
+    {
+        return own;
+    }
+    decoded
+}
+
+impl Decoded<'_> {
+    /// The note for a document that was not read in the encoding of its `header`.
+    #[doc(hidden)]
+    pub fn correction(&self, header: Option<&str>) -> Option<String> {
+        if matches!(self.source, CharsetSource::Header | CharsetSource::Bom) {
+            return None;
+        }
+        let named = Encoding::for_label(header?.as_bytes())?.name();
+        Some(format!(
+            "the header names the charset {named}, but the bytes are {}, which was used",
+            self.encoding.name()
+        ))
+    }
+}
+
+/// The text in the document's own encoding, if the bytes fit that and not the header's.
+fn by_own_encoding<'a>(body: &'a [u8], by_header: &Decoded<'_>, is_xml: bool) -> Option<Decoded<'a>> {
+    if !by_header.replaced && by_header.encoding == UTF_8 || body.is_ascii() {
+        return None;
+    }
+    let declared = prescan::declared(body, is_xml)
+        .or_else(|| if is_xml { Some(UTF_8) } else { prescan::declared_late(body) });
+    // Many encodings accept any bytes, but their text is almost never valid UTF-8.
+    if !by_header.replaced && declared != Some(UTF_8) {
+        return None;
+    }
+    let encoding = declared.unwrap_or(UTF_8);
+    if encoding.is_single_byte() && !by_header.encoding.is_single_byte() {
+        // One stray byte must not garble a page whose `meta` is merely outdated.
+        let invalid = by_header.text.matches(char::REPLACEMENT_CHARACTER).count();
+        if 2 * invalid <= by_header.text.chars().filter(|c| !c.is_ascii()).count() {
+            return None;
+        }
+    }
+    let text = encoding.decode_without_bom_handling_and_without_replacement(body)?;
+    let source = if declared.is_some() { CharsetSource::Document } else { CharsetSource::Guess };
+    Some(Decoded { text, encoding, source, replaced: false })
 }
 
 fn find(body: &[u8], hints: CharsetHints<'_>) -> (&'static Encoding, CharsetSource) {

@@ -11,7 +11,7 @@ pub mod content_type;
 pub mod css;
 pub mod element;
 pub mod links;
-mod prescan;
+pub(crate) mod prescan;
 pub mod refresh;
 pub mod resolve;
 pub mod robots_meta;

@@ -29,7 +29,7 @@ pub(super) fn starts_ignoring_case(bytes: &[u8], prefix: &[u8]) -> bool {
 
 /// The encoding that the document declares in its first [`PRESCAN_BYTES`]: by a `meta` element, else by an
 /// XML declaration; in XML only by the declaration.
-pub(super) fn declared(body: &[u8], is_xml: bool) -> Option<&'static Encoding> {
+pub(crate) fn declared(body: &[u8], is_xml: bool) -> Option<&'static Encoding> {
     let head = &body[..body.len().min(PRESCAN_BYTES)];
     match head {
         [b'<', 0, b'?', 0, b'x', 0, ..] => return Some(UTF_16LE),

@@ -1,9 +1,10 @@
-//! Decodes a sitemap to UTF-8 as a stream, by its byte order mark or else as UTF-8. Invalid bytes become
-//! U+FFFD, which invalidates only their entry. Declared encodings are ignored, since URLs are ASCII.
+//! Decodes a sitemap or feed to UTF-8 as a stream. Invalid bytes become U+FFFD, which invalidates only their entry.
 
 use std::io::{self, BufRead, Read};
 
-use encoding_rs::{CoderResult, Decoder, UTF_8};
+use encoding_rs::{CoderResult, Decoder, Encoding, UTF_8};
+
+use crate::scan::prescan;
 
 /// Bytes decoded at once.
 const BUFFER_BYTES: usize = 16 << 10;
@@ -18,9 +19,11 @@ pub(super) struct Decoded<R> {
 }
 
 impl<R: BufRead> Decoded<R> {
-    pub(super) fn new(inner: R) -> Self {
+    /// The encoding is that of the byte order mark, or else `known`, the declared one, or UTF-8.
+    pub(super) fn new(mut inner: R, known: Option<&'static Encoding>) -> Self {
+        let encoding = known.or_else(|| prescan::declared(inner.fill_buf().ok()?, true)).unwrap_or(UTF_8);
         let buffer = vec![0; BUFFER_BYTES];
-        Self { inner, decoder: UTF_8.new_decoder(), buffer, start: 0, end: 0, is_done: false }
+        Self { inner, decoder: encoding.new_decoder(), buffer, start: 0, end: 0, is_done: false }
     }
 }
 

@@ -1,15 +1,21 @@
 //! A streaming sitemap parser with bounded memory. It reads sitemaps.org `urlset` and `sitemapindex`, RSS,
-//! Atom and plain URL lists, optionally gzipped. The caller fetches, resolves and filters the URLs. Cycles
+//! Atom, JSON Feed and plain URL lists, optionally gzipped. The caller fetches, resolves and filters the URLs. Cycles
 //! need no handling, because sitemaps are deduplicated like any URL.
 
 mod decode;
+mod feed;
+mod json_feed;
 mod text;
 mod xml;
 
 use std::io::{self, BufRead, BufReader, Read};
 
 use decode::Decoded;
+use encoding_rs::{Encoding, UTF_8};
 use flate2::bufread::MultiGzDecoder;
+use url::Url;
+
+use crate::scan::{self, CharsetHints};
 
 /// Maximum nesting of sitemap indexes, counted from 0. The entries of an index at this depth are not
 /// followed.
@@ -17,6 +23,8 @@ pub const MAX_DEPTH: u8 = 3;
 
 /// Parsing stops after this many invalid entries, since the file is probably not a sitemap.
 const MAX_ERRORS: u32 = 10_000;
+
+const GZIP: &[u8] = &[0x1f, 0x8b];
 
 /// Caps on one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +64,7 @@ pub enum SitemapFormat {
     Index,
     /// An RSS 0.9 to 2.0 feed.
     Rss,
-    /// An Atom feed.
+    /// An Atom feed, or its counterpart JSON Feed.
     Atom,
     /// One URL per line.
     Text,
@@ -92,16 +100,56 @@ pub struct SitemapReport {
 
 /// Parses a file and calls `on_entry` for each entry, and for each translation that one names. Never fails: errors are counted in the report.
 pub fn read(file: &[u8], limits: &SitemapLimits, mut on_entry: impl FnMut(SitemapEntry)) -> SitemapReport {
-    if file.starts_with(&[0x1f, 0x8b]) {
-        read_decoded(BufReader::new(MultiGzDecoder::new(file)), limits, &mut on_entry)
-    } else {
-        read_decoded(file, limits, &mut on_entry)
+    read_fetched(file, None, None, limits, &mut |found| {
+        if let Found::Entry(entry) = found {
+            on_entry(entry);
+        }
+    })
+}
+
+/// Something that a file names.
+#[derive(Debug, PartialEq)]
+pub enum Found {
+    /// A page, or in an index a sitemap.
+    Entry(SitemapEntry),
+    /// A file that belongs to a feed's entry.
+    Enclosure(String),
+    /// A feed's entry that has its text in the feed, and no page.
+    Inline,
+}
+
+/// As [`read`], for a response from `url` whose `Content-Type` names `charset`.
+pub fn read_fetched(
+    file: &[u8],
+    url: Option<&Url>,
+    charset: Option<&str>,
+    limits: &SitemapLimits,
+    on_found: &mut dyn FnMut(Found),
+) -> SitemapReport {
+    let mut output = Output::new(limits, url, on_found);
+    let decode = || scan::decode(file, CharsetHints { header: charset, tld: None, is_xml: true });
+    if json_feed::is_one(file) {
+        json_feed::read(&decode().text, &mut output);
+        return output.report(SitemapFormat::Atom, false);
     }
+    let encoding = if file.starts_with(GZIP) {
+        None
+    } else if !file.is_ascii() && std::str::from_utf8(file).is_ok() {
+        // Templates often declare another encoding than their data has.
+        Some(UTF_8)
+    } else {
+        charset.map(|_| decode().encoding)
+    };
+    read_stream(file, encoding, output)
 }
 
 /// Whether a file begins like a sitemap or feed, whatever its name and content type.
 pub fn is_sitemap(file: &[u8]) -> bool {
-    let report = read(file, &SitemapLimits { max_bytes: 8 << 10, ..SitemapLimits::default() }, drop);
+    if json_feed::is_one(file) {
+        return true;
+    }
+    let limits = SitemapLimits { max_bytes: 8 << 10, ..SitemapLimits::default() };
+    let report = read_stream(file, None, Output::new(&limits, None, &mut drop));
     match report.format {
         SitemapFormat::Unknown => false,
         // Prose with an occasional URL is no list.
@@ -120,14 +168,21 @@ pub fn after_notices(file: &[u8]) -> &[u8] {
     root.filter(|_| !is_sitemap(file)).map_or(file, |at| &file[at..])
 }
 
-fn read_decoded<R: BufRead>(
-    input: R,
-    limits: &SitemapLimits,
-    on_entry: &mut dyn FnMut(SitemapEntry),
+fn read_stream(file: &[u8], encoding: Option<&'static Encoding>, output: Output<'_>) -> SitemapReport {
+    if file.starts_with(GZIP) {
+        read_decoded(BufReader::new(MultiGzDecoder::new(file)), encoding, output)
+    } else {
+        read_decoded(file, encoding, output)
+    }
+}
+
+fn read_decoded(
+    input: impl BufRead,
+    encoding: Option<&'static Encoding>,
+    output: Output<'_>,
 ) -> SitemapReport {
-    let capped = Capped { inner: input, left: limits.max_bytes, is_capped: false, is_broken: false };
-    let mut input = Decoded::new(capped);
-    let output = Output { limits, on_entry, entries: 0, alternates: 0, errors: 0, cap: None };
+    let capped = Capped { inner: input, left: output.limits.max_bytes, is_capped: false, is_broken: false };
+    let mut input = Decoded::new(capped, encoding);
     let (format, mut output) = if starts_with_markup(&mut input) {
         xml::read(&mut input, output)
     } else {
@@ -136,13 +191,7 @@ fn read_decoded<R: BufRead>(
     if input.inner.is_capped {
         output.cap = output.cap.or(Some(SitemapCap::Bytes));
     }
-    SitemapReport {
-        format,
-        entries: output.entries.saturating_add(output.alternates),
-        errors: output.errors,
-        cap: output.cap,
-        broken: input.inner.is_broken,
-    }
+    output.report(format, input.inner.is_broken)
 }
 
 /// Peeks at the first character after leading whitespace.
@@ -154,14 +203,25 @@ fn starts_with_markup(input: &mut impl BufRead) -> bool {
 /// Receives entries and errors, and enforces the limits.
 struct Output<'a> {
     limits: &'a SitemapLimits,
-    on_entry: &'a mut dyn FnMut(SitemapEntry),
+    /// That of the file.
+    url: Option<&'a Url>,
+    on_found: &'a mut dyn FnMut(Found),
     entries: u32,
     alternates: u32,
     errors: u32,
     cap: Option<SitemapCap>,
 }
 
-impl Output<'_> {
+impl<'a> Output<'a> {
+    fn new(limits: &'a SitemapLimits, url: Option<&'a Url>, on_found: &'a mut dyn FnMut(Found)) -> Self {
+        Self { limits, url, on_found, entries: 0, alternates: 0, errors: 0, cap: None }
+    }
+
+    fn report(&self, format: SitemapFormat, broken: bool) -> SitemapReport {
+        let entries = self.entries.saturating_add(self.alternates);
+        SitemapReport { format, entries, errors: self.errors, cap: self.cap, broken }
+    }
+
     fn entry(&mut self, mut entry: SitemapEntry) {
         entry.loc.truncate(entry.loc.trim_end().len());
         entry.loc.drain(..entry.loc.len() - entry.loc.trim_start().len());
@@ -174,15 +234,15 @@ impl Output<'_> {
             self.cap = Some(SitemapCap::Entries);
         } else {
             self.entries += 1;
-            (self.on_entry)(entry);
+            (self.on_found)(Found::Entry(entry));
         }
     }
 
-    /// A translation of an entry. Only the limit on bytes bounds their number.
+    /// A translation of an entry, or a feed's next page. Only the limit on bytes bounds their number.
     fn alternate(&mut self, loc: String) {
         if (1..=self.limits.max_loc_bytes).contains(&loc.len()) {
             self.alternates = self.alternates.saturating_add(1);
-            (self.on_entry)(SitemapEntry { loc, ..SitemapEntry::default() });
+            (self.on_found)(Found::Entry(SitemapEntry { loc, ..SitemapEntry::default() }));
         }
     }
 

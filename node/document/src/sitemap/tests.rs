@@ -65,6 +65,69 @@ fn forms() {
     }
 }
 
+/// The paths that a feed at `/blog/feed` names. `+` marks an enclosure, `-` an entry without a page, and `!` an error.
+fn feed(file: &[u8], charset: Option<&str>) -> String {
+    assert!(super::is_sitemap(file));
+    let url = url::Url::parse("http://a.test/blog/feed").unwrap();
+    let path = |address: &str| url.join(address).unwrap().path().to_owned();
+    let mut words = Vec::new();
+    let report = super::read_fetched(file, Some(&url), charset, &SitemapLimits::default(), &mut |found| {
+        words.push(match found {
+            super::Found::Entry(entry) => path(&entry.loc),
+            super::Found::Enclosure(address) => format!("+{}", path(&address)),
+            super::Found::Inline => "-".into(),
+        });
+    });
+    words.join(" ") + &"!".repeat(report.errors as usize)
+}
+
+#[test]
+fn feeds_are_read_by_their_specifications() {
+    let rss = |item: &str| format!("<rss><channel><item>{item}</item></channel></rss>");
+    let atom = |entry: &str| format!("<feed><entry>{entry}</entry></feed>");
+    let json = |rest: &str| format!(r#"{{{rest}, "version": "https:\/\/jsonfeed.org\/version\/1.1"}}"#);
+    for (file, expected) in [
+        (rss("<guid>http://a.test/1</guid>"), "/1"),
+        (rss("<guid>http://a.test/1</guid><link>/2</link>"), "/2"),
+        (rss("<link/><guid isPermaLink='true'>/1</guid>"), "/1"),
+        (rss("<guid isPermaLink='false'>http://a.test/1</guid>"), "!"),
+        (rss("<guid>17</guid><description>Closed</description>"), "-"),
+        (rss("<description>a<br>&#xFFFFFFFF;<link>/x</link></description><link>/1</link>"), "/1"),
+        (rss("<description>a</description><link>/&#xFFFFFFFF;</link>"), "!"),
+        (rss("<enclosure url='/1.mp3'/><media:group><media:content url='/1.ogg'/></media:group>"), "+/1.mp3 +/1.ogg"),
+        (rss("<link>/1</link><title><item><atom:link href='/2'/>"), "/1 /2"),
+        ("<rss><channel><item><link>/1</link></item>".into(), "/1!"),
+        ("<rss><channel/></rss>".into(), ""),
+        ("<rdf:RDF><item rdf:about='http://a.test/1'/></rdf:RDF>".into(), "/1"),
+        (atom("<source><link href='/x'/></source><link type='application/pdf' href='/y'/><link href='1'/>"), "/blog/1"),
+        (atom("<link rel='enclosure' href='/1.mp3'/><content src='/1'/>"), "+/1.mp3 /1"),
+        (atom("<link rel='http://www.iana.org/assignments/relation/alternate' href='/1'/>"), "/1"),
+        (atom("<id>http://a.test/1</id><content>Closed</content>"), "-"),
+        (atom("<id>http://a.test/1</id>"), "/1"),
+        ("<a:feed xml:base='x/'><a:entry xml:base='y/'><a:link xml:base='z/' href='1'/></a:entry><a:link rel='next' href='2'/></a:feed>".into(), "/blog/x/y/z/1 /blog/x/2"),
+        (json(r#""items": [{"id": 1, "url": "1"}, {"id": "http://a.test/2"}, {"content_text": "a"}], "next_url": "/3""#), "/blog/1 /2 - /3"),
+        (json(r#""items": [7, {"url": 7}, {"attachments": [{"url": "/1.mp3"}]}]"#), "+/1.mp3!!"),
+        (json(r#""items": ["#), "!"),
+    ] {
+        assert_eq!(feed(file.as_bytes(), None), expected, "{file}");
+    }
+}
+
+#[test]
+fn feeds_are_read_in_their_encoding() {
+    let plain = b"<rss><item><link>/\xe4</link></item></rss>";
+    let declared = [b"<?xml version='1.0' encoding='windows-1251'?>", &plain[..]].concat();
+    for (file, charset) in [
+        (&plain[..], Some("cp1251")),
+        (&declared, None),
+        (&declared, Some("utf-8")),
+        (&gzip(&declared), None),
+    ] {
+        assert_eq!(feed(file, charset), "/%D0%B4");
+    }
+    assert_eq!(feed(plain, None), "!");
+}
+
 #[test]
 fn fields() {
     let file = "<urlset><url><lastmod> 2024-01-02 </lastmod><loc>a</loc><priority>0.5</priority></url>\

@@ -1,4 +1,4 @@
-//! A lenient parser for XML sitemaps and feeds. End tag names are not checked, a lone `&` is text, and an
+//! A lenient parser for XML, and for the sitemaps in it. End tag names are not checked, a lone `&` is text, and an
 //! invalid entry does not affect the others. DTD entities are never expanded.
 
 use std::io::BufRead;
@@ -27,7 +27,7 @@ struct Draft {
 
 struct Scanner<'a> {
     output: Output<'a>,
-    format: Option<SitemapFormat>,
+    format: SitemapFormat,
     /// The namespace prefix of the format's own elements. Others (`image:loc`) belong to extensions.
     prefix: Option<String>,
     draft: Option<Draft>,
@@ -35,66 +35,94 @@ struct Scanner<'a> {
     text: String,
 }
 
-pub(super) fn read<'a, R: BufRead>(input: &mut R, output: Output<'a>) -> (SitemapFormat, Output<'a>) {
+/// A piece of a document. An empty element has a start and an end.
+pub(super) enum Token<'t> {
+    Start(&'t BytesStart<'t>),
+    End(QName<'t>),
+    Text(&'t str),
+    /// A character reference that names no character.
+    BadReference,
+    Error,
+}
+
+pub(super) fn read<'a, R: BufRead>(input: &mut R, mut output: Output<'a>) -> (SitemapFormat, Output<'a>) {
     let mut reader = Reader::from_reader(input);
     let config = reader.config_mut();
     config.check_end_names = false;
     config.allow_unmatched_ends = true;
     config.allow_dangling_amp = true;
-    let mut scanner =
-        Scanner { output, format: None, prefix: None, draft: None, field: None, text: String::new() };
-    let mut buffer = Vec::new();
-    while !scanner.output.is_full() && scanner.format != Some(SitemapFormat::Unknown) {
-        buffer.clear();
-        let before = reader.buffer_position();
-        match reader.read_event_into(&mut buffer) {
-            Ok(Event::Eof) => break,
-            Ok(event) => scanner.on_event(event),
-            Err(_) => {
-                scanner.on_error();
-                if reader.buffer_position() == before {
-                    break;
-                }
-            }
+    config.expand_empty_elements = true;
+    let mut root = None;
+    read_while(&mut reader, |token| {
+        match token {
+            Token::Start(tag) => root = Some(tag.to_owned()),
+            Token::Error => output.error(),
+            _ => {}
         }
+        root.is_none() && !output.is_full()
+    });
+    let Some(root) = root else { return (SitemapFormat::Unknown, output) };
+    let format = match local(root.name()) {
+        "urlset" => SitemapFormat::UrlSet,
+        "sitemapindex" => SitemapFormat::Index,
+        "rss" | "RDF" => SitemapFormat::Rss,
+        "feed" => SitemapFormat::Atom,
+        _ => return (SitemapFormat::Unknown, output),
+    };
+    if matches!(format, SitemapFormat::Rss | SitemapFormat::Atom) {
+        return (format, super::feed::read(&mut reader, &root, format, output));
     }
+    let prefix = prefix(root.name()).map(str::to_owned);
+    let mut scanner = Scanner { output, format, prefix, draft: None, field: None, text: String::new() };
+    read_while(&mut reader, |token| {
+        match token {
+            Token::Start(tag) => scanner.on_start(tag),
+            Token::End(name) => scanner.on_end(name),
+            Token::Text(text) => scanner.push(text),
+            Token::BadReference if scanner.field.is_none() => {}
+            Token::BadReference | Token::Error => scanner.on_error(),
+        }
+        !scanner.output.is_full()
+    });
     if !scanner.output.is_full() {
         scanner.finish_entry();
     }
-    (scanner.format.unwrap_or(SitemapFormat::Unknown), scanner.output)
+    (format, scanner.output)
+}
+
+/// Passes tokens to `take` until it returns false.
+pub(super) fn read_while(reader: &mut Reader<impl BufRead>, mut take: impl FnMut(Token<'_>) -> bool) {
+    let mut buffer = Vec::new();
+    let mut goes_on = true;
+    while goes_on {
+        buffer.clear();
+        let before = reader.buffer_position();
+        goes_on = match reader.read_event_into(&mut buffer) {
+            Ok(Event::Eof) => false,
+            Ok(Event::Start(tag)) => take(Token::Start(&tag)),
+            Ok(Event::End(tag)) => take(Token::End(tag.name())),
+            Ok(Event::Text(text)) => take(Token::Text(&text.xml10_content())),
+            Ok(Event::CData(text)) => take(Token::Text(&text.xml10_content())),
+            Ok(Event::GeneralRef(reference)) => match reference.resolve_char_ref() {
+                Ok(Some(character)) => take(Token::Text(character.encode_utf8(&mut [0; 4]))),
+                Ok(None) => match resolve_xml_entity(&reference) {
+                    Some(text) => take(Token::Text(text)),
+                    // Probably an unescaped ampersand.
+                    None => take(Token::Text(&format!("&{};", &*reference))),
+                },
+                Err(_) => take(Token::BadReference),
+            },
+            Ok(_) => true,
+            Err(_) => take(Token::Error) && reader.buffer_position() != before,
+        };
+    }
 }
 
 impl Scanner<'_> {
-    fn on_event(&mut self, event: Event<'_>) {
-        match event {
-            Event::Start(tag) => self.on_start(&tag),
-            Event::Empty(tag) => {
-                self.on_start(&tag);
-                self.on_end(tag.name());
-            }
-            Event::End(tag) => self.on_end(tag.name()),
-            Event::Text(text) => self.push(&text.xml10_content()),
-            Event::CData(text) => self.push(&text.xml10_content()),
-            Event::GeneralRef(reference) if self.field.is_some() => match reference.resolve_char_ref() {
-                Ok(Some(character)) => self.push(character.encode_utf8(&mut [0; 4])),
-                Ok(None) => match resolve_xml_entity(&reference) {
-                    Some(text) => self.push(text),
-                    // Probably an unescaped ampersand.
-                    None => self.push(&format!("&{};", &*reference)),
-                },
-                Err(_) => self.on_error(),
-            },
-            _ => {}
-        }
-    }
-
     fn on_start(&mut self, tag: &BytesStart<'_>) {
         let name = tag.name();
         let local = local(name);
-        let Some(format) = self.format else {
-            self.on_root(name);
-            return;
-        };
+        let format = self.format;
         if format == SitemapFormat::UrlSet && local == "link" && self.draft.is_some() {
             return alternate(tag).into_iter().for_each(|loc| self.output.alternate(loc));
         }
@@ -107,39 +135,15 @@ impl Scanner<'_> {
             self.draft = Some(Draft::default());
             return;
         }
-        let Some(draft) = &mut self.draft else { return };
-        let field = match (format, local) {
-            (SitemapFormat::UrlSet | SitemapFormat::Index, "loc") | (SitemapFormat::Rss, "link") => {
-                Field::Loc
-            }
-            (SitemapFormat::UrlSet | SitemapFormat::Index, "lastmod")
-            | (SitemapFormat::Rss, "pubDate")
-            | (SitemapFormat::Atom, "updated") => Field::LastMod,
-            (SitemapFormat::UrlSet, "priority") => Field::Priority,
-            (SitemapFormat::Atom, "link") => {
-                if draft.entry.loc.is_empty() {
-                    draft.entry.loc = alternate(tag).unwrap_or_default();
-                }
-                return;
-            }
+        let field = match local {
+            _ if self.draft.is_none() => return,
+            "loc" => Field::Loc,
+            "lastmod" => Field::LastMod,
+            "priority" if format == SitemapFormat::UrlSet => Field::Priority,
             _ => return,
         };
         self.field = Some(field);
         self.text.clear();
-    }
-
-    fn on_root(&mut self, name: QName<'_>) {
-        let format = match local(name) {
-            "urlset" => SitemapFormat::UrlSet,
-            "sitemapindex" => SitemapFormat::Index,
-            "rss" | "RDF" => SitemapFormat::Rss,
-            "feed" => SitemapFormat::Atom,
-            _ => SitemapFormat::Unknown,
-        };
-        self.format = Some(format);
-        if format != SitemapFormat::Rss {
-            self.prefix = prefix(name).map(str::to_owned);
-        }
     }
 
     fn on_end(&mut self, name: QName<'_>) {
@@ -160,7 +164,7 @@ impl Scanner<'_> {
                 _ => {}
             }
         }
-        if self.is_own(name) && self.format.is_some_and(|format| local(name) == entry_name(format)) {
+        if self.is_own(name) && local(name) == entry_name(self.format) {
             self.finish_entry();
         }
     }
@@ -205,32 +209,28 @@ impl Scanner<'_> {
     }
 }
 
-fn local(name: QName<'_>) -> &str {
+pub(super) fn local(name: QName<'_>) -> &str {
     name.0.rsplit_once(':').map_or(name.0, |(_, local)| local)
 }
 
-fn prefix(name: QName<'_>) -> Option<&str> {
+pub(super) fn prefix(name: QName<'_>) -> Option<&str> {
     name.0.rsplit_once(':').map(|(prefix, _)| prefix)
 }
 
 fn entry_name(format: SitemapFormat) -> &'static str {
-    match format {
-        SitemapFormat::Index => "sitemap",
-        SitemapFormat::Rss => "item",
-        SitemapFormat::Atom => "entry",
-        SitemapFormat::UrlSet | SitemapFormat::Text | SitemapFormat::Unknown => "url",
-    }
+    if format == SitemapFormat::Index { "sitemap" } else { "url" }
 }
 
-/// The target of an Atom link that leads to the entry itself (RFC 4287 section 4.2.7.2), or of a sitemap's `xhtml:link`.
+pub(super) fn attribute(tag: &BytesStart<'_>, name: &str) -> Option<String> {
+    let found =
+        tag.attributes().with_checks(false).flatten().find(|it| it.key.0.eq_ignore_ascii_case(name))?;
+    Some(unescape(&found.value).map_or_else(|_| found.value.to_string(), |value| value.into_owned()))
+}
+
+/// The translation that an `xhtml:link` names.
 fn alternate(tag: &BytesStart<'_>) -> Option<String> {
-    let attribute = |name: &str| {
-        let found =
-            tag.attributes().with_checks(false).flatten().find(|attribute| attribute.key.0 == name)?;
-        Some(unescape(&found.value).map_or_else(|_| found.value.to_string(), |value| value.into_owned()))
-    };
-    if attribute("rel").is_some_and(|rel| rel != "alternate") {
+    if attribute(tag, "rel").is_some_and(|rel| rel != "alternate") {
         return None;
     }
-    attribute("href")
+    attribute(tag, "href")
 }

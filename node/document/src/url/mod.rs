@@ -4,6 +4,7 @@ pub mod action;
 pub mod canonical;
 pub mod fingerprint;
 pub mod host_key;
+pub mod pattern;
 pub mod route;
 pub mod scope;
 

@@ -5,11 +5,11 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::str::FromStr;
 
-use regex::{Regex, RegexSet, RegexSetBuilder};
+use regex::Regex;
 use serde::{Deserialize, Serialize};
 use url::{Position, Url};
 
-use super::host_key::registrable_domain;
+use super::{host_key::registrable_domain, pattern::UrlPatterns};
 
 /// How far from the seeds a crawl may go.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, clap::ValueEnum)]
@@ -83,9 +83,6 @@ pub const MAX_PATTERNS: usize = 256;
 
 /// Maximum length of a pattern in bytes.
 const MAX_PATTERN_BYTES: usize = 4096;
-
-/// Memory that the compiled patterns of one list may take, in bytes.
-const MAX_COMPILED_BYTES: usize = 8 << 20;
 
 /// The result of a scope check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -176,8 +173,8 @@ impl SeedIndex {
 #[derive(Clone, Debug)]
 pub struct Scope {
     index: SeedIndex,
-    include: Option<RegexSet>,
-    exclude: Option<RegexSet>,
+    include: Option<UrlPatterns>,
+    exclude: Option<UrlPatterns>,
 }
 
 impl Scope {
@@ -209,7 +206,7 @@ impl Scope {
             (None, _) | (_, Some(None)) => {}
             (Some(OutReason::Host), Some(Some(reason))) | (Some(reason), _) => return Verdict::Out(reason),
         }
-        if self.include.as_ref().is_some_and(|patterns| !matches(patterns, url)) {
+        if self.include.as_ref().is_some_and(|patterns| !patterns.is_match_decoded(url)) {
             return Verdict::Out(OutReason::NotIncluded);
         }
         if self.is_excluded(url) {
@@ -221,16 +218,8 @@ impl Scope {
     /// Whether an exclude pattern matches, wherever the URL is.
     #[doc(hidden)]
     pub fn is_excluded(&self, url: &Url) -> bool {
-        self.exclude.as_ref().is_some_and(|patterns| matches(patterns, url))
+        self.exclude.as_ref().is_some_and(|patterns| patterns.is_match_decoded(url))
     }
-}
-
-/// Tries the URL as it is sent, and as an address bar shows it.
-fn matches(patterns: &RegexSet, url: &Url) -> bool {
-    let text = url.as_str();
-    patterns.is_match(text)
-        || text.contains('%')
-            && patterns.is_match(&percent_encoding::percent_decode_str(text).decode_utf8_lossy())
 }
 
 /// Host and explicit port. Default ports are omitted, so http and https count as one host.
@@ -262,7 +251,7 @@ fn begins_with_one(path: &str, prefixes: &[String]) -> bool {
     after > 0 && path.starts_with(&prefixes[after - 1])
 }
 
-fn compile(list: &'static str, patterns: &[String]) -> Result<Option<RegexSet>, ScopeError> {
+fn compile(list: &'static str, patterns: &[String]) -> Result<Option<UrlPatterns>, ScopeError> {
     if patterns.is_empty() {
         return Ok(None);
     }
@@ -281,12 +270,7 @@ fn compile(list: &'static str, patterns: &[String]) -> Result<Option<RegexSet>, 
         // The set's own error does not say which pattern is at fault.
         Regex::new(pattern).map_err(|why| error(pattern, why.to_string()))?;
     }
-    RegexSetBuilder::new(patterns)
-        .size_limit(MAX_COMPILED_BYTES)
-        .dfa_size_limit(MAX_COMPILED_BYTES)
-        .build()
-        .map(Some)
-        .map_err(|why| error(&patterns.join(" | "), why.to_string()))
+    UrlPatterns::new(patterns).map(Some).map_err(|why| error(&patterns.join(" | "), why.to_string()))
 }
 
 #[cfg(test)]

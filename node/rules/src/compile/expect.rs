@@ -10,13 +10,19 @@ impl Scope {
     /// `fields` are those of the items that the rule writes. `has_pages`: it has `paginate` or a cursor.
     pub(super) fn expect(&self, rule: &Yaml, fields: &[&str], has_pages: bool) -> Result<Expect> {
         let mut expect = Expect::default();
+        if let Some(total) = rule.get("paginate").and_then(|paginate| paginate.get("total")) {
+            expect.total = non_empty(self.sources(total, &[])?, total)?;
+        }
         let Some(yaml) = rule.get("expect") else { return Ok(expect) };
         yaml.check_keys(&["page", "total", "items", "filled"])?;
-        self.findings.borrow_mut().has_expect = true;
+        self.findings.borrow_mut().needs_version_4 = true;
         if let Some(page) = yaml.get("page") {
             expect.page = non_empty(self.sources(page, &[])?, page)?;
         }
         if let Some(total) = yaml.get("total") {
+            if !expect.total.is_empty() {
+                return Err(total.error("`paginate` has a `total` already, which is checked too; remove one"));
+            }
             if !has_pages {
                 return Err(
                     total.error("`total` counts the entries of a listing; add `paginate` or a cursor")

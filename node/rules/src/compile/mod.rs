@@ -6,8 +6,10 @@ mod rendering;
 mod requests;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+
+use dolomedes_document::url::pattern::generalize;
 
 use super::RuleError;
 use super::convert::{Conversion, Locale, Type, date_format};
@@ -16,12 +18,14 @@ use super::json::Projection;
 use super::pattern::Patterns;
 use super::render::reply_selector;
 use super::rule::{Field, Filter, Link, Rule, RuleSet, Source};
-use super::select::{Attribute, Css, EmbeddedJson, JsonLd, JsonPath, Selector, skips_tbody, unfiltered};
+use super::select::{
+    Attribute, Css, EmbeddedJson, Header, JsonLd, JsonPath, Selector, skips_tbody, unfiltered,
+};
 use super::template::Template;
 use super::xpath::XPath;
 use super::yaml::{Result, Yaml, unknown};
 
-const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "json-ld", "reply", "attr", "regex"];
+const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "json-ld", "reply", "header", "rel", "attr", "regex"];
 const FIELD_KEYS: &[&str] = &[
     "type", "all", "required", "default", "trim", "locale", "format", "fields", "template", "then",
     "download",
@@ -56,12 +60,12 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     }
     let (mut findings, follow_only) = (scope.findings.take(), file.flag_at("follow-only")?.unwrap_or(false));
     names::resolve(&mut findings, &mut rules, &mut start, follow_only)?;
-    let Findings { warnings, is_extended, has_expect, .. } = findings;
+    let Findings { warnings, is_extended, needs_version_4, headers, .. } = findings;
     Ok(RuleSet {
         rules,
         start,
         warnings,
-        cluster_version: if has_expect {
+        cluster_version: if needs_version_4 || !headers.is_empty() {
             4
         } else if is_extended {
             3
@@ -70,6 +74,7 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
         },
         follow_only,
         sitemaps: file.flag_at("sitemaps")?,
+        headers,
         projection,
     })
 }
@@ -93,7 +98,8 @@ struct Scope {
 struct Findings {
     warnings: Vec<String>,
     is_extended: bool,
-    has_expect: bool,
+    needs_version_4: bool,
+    headers: BTreeSet<String>,
     /// Names that are checked once the whole file is read, each with its position.
     rule_uses: Vec<(String, RuleError)>,
     carried_uses: Vec<(String, RuleError)>,
@@ -163,7 +169,10 @@ impl Scope {
         let follow: Vec<_> =
             yaml.list_at("follow")?.iter().map(|link| in_link.link(link, &of_item)).collect::<Result<_>>()?;
         let selects = |field: &Field| {
-            field.reads(Format::Html) || field.reads(Format::Json) || field.template.is_some()
+            field.reads(Format::Html)
+                || field.reads(Format::Json)
+                || field.reads_headers()
+                || field.template.is_some()
         };
         if !fields.iter().any(selects) && (follow.is_empty() || !each.is_empty()) {
             return Err(yaml.error(format!("rule `{name}` extracts nothing; add `fields:` with a selector")));
@@ -233,6 +242,9 @@ impl Scope {
         if context.iter().any(|source| source.regex.is_some()) {
             return Err(yaml.error("fields cannot select from the result of a `regex`; move it into a field"));
         }
+        if context.iter().any(|source| source.selector.reads_headers()) {
+            return Err(yaml.error("fields cannot select from a `header`; move it into a field"));
+        }
         if self.names.len() + yaml.entries().count() > MAX_FIELDS {
             return Err(yaml.error("the rule has over 2,000 fields; split it into several rules"));
         }
@@ -241,7 +253,7 @@ impl Scope {
             let field = scope.nested(yaml)?.field(name, yaml, prefix)?;
             scope.names.push(name.to_owned());
             if context.is_empty()
-                || field.sources.is_empty()
+                || field.sources.iter().all(|source| source.selector.reads_headers())
                 || context.iter().any(|source| field.reads(source.selector.yields()))
             {
                 Ok(field)
@@ -354,6 +366,17 @@ impl Scope {
             .collect::<Result<_>>()?;
         let regex = yaml.compile_at("regex", |text| self.patterns.compile(text))?;
         let source = |selector: Box<dyn Selector>| Source { selector, regex: regex.clone() };
+        let relation = yaml.string_at("rel")?;
+        if let Some(header) = yaml.compile_at("header", |name| Header::compile(name, relation.as_deref()))? {
+            forbid(
+                yaml,
+                &["css", "xpath", "json", "json-ld", "reply", "attr"],
+                "cannot be next to `header`; use `first-of` for a fallback",
+            )?;
+            self.findings.borrow_mut().headers.insert(header.name().to_owned());
+            return Ok(vec![source(Box::new(header))]);
+        }
+        forbid(yaml, &["rel"], "selects a link in a header; add `header: Link`")?;
         if let Some(text) = yaml.string_at("reply")? {
             forbid(
                 yaml,
@@ -426,7 +449,7 @@ fn filter(yaml: &Yaml, patterns: &Patterns) -> Result<Filter> {
     }
     yaml.check_keys(&["url", "host", "content-type"])?;
     Ok(Filter {
-        urls: list(yaml, "url", |text| patterns.compile(text))?,
+        urls: list(yaml, "url", |text| patterns.compile(&generalize(text)))?,
         hosts: list(yaml, "host", |text| match url::Host::parse(text) {
             Ok(host) if !text.contains('*') && !text.starts_with('.') => Ok(host.to_string()),
             _ => {

@@ -13,6 +13,7 @@ use crate::yaml::{Result, Yaml, unknown};
 
 const PLAN_KEYS: &[&str] = &["method", "headers", "form", "json", "rule", "priority"];
 const METHODS: &[&str] = &["GET", "POST", "PUT", "PATCH"];
+const RELATIONS: &[&str] = &["next", "prev", "previous"];
 const MAX_PRIORITY: i64 = 9;
 const MAX_START_BYTES: usize = 256 << 20;
 
@@ -150,11 +151,35 @@ impl Scope {
     }
 
     pub(super) fn paginate(&self, yaml: &Yaml) -> Result<Paginate> {
-        yaml.check_keys(&["param", "url", "in", "start", "step", "max"])?;
-        let counter = match (parameter(yaml)?, yaml.get("url")) {
-            (Some(parameter), None) => Counter::Parameter(parameter),
-            (None, Some(url)) => Counter::Url(self.with_names(&["page".to_owned()]).url(url)?),
-            _ => return Err(yaml.error("give either `param`, or `url` with `{{ page }}` in it")),
+        const NEWER_KEYS: &[&str] = &["link", "total", "pages"];
+        yaml.check_keys(&[&["param", "url", "in", "start", "step", "max"], NEWER_KEYS].concat())?;
+        self.findings.borrow_mut().needs_version_4 |=
+            yaml.entries().any(|(key, _)| NEWER_KEYS.contains(&key));
+        let relation = yaml.compile_at("link", |text| match text.trim().to_ascii_lowercase() {
+            known if RELATIONS.contains(&&*known) => Ok(known),
+            _ => Err(unknown("relation", text, RELATIONS)),
+        })?;
+        let counter = match (parameter(yaml)?, yaml.get("url"), relation) {
+            (Some(parameter), None, None) => Counter::Parameter(parameter),
+            (None, Some(url), None) => Counter::Url(self.with_names(&["page".to_owned()]).url(url)?),
+            (None, None, Some(relation)) => {
+                forbid(
+                    yaml,
+                    &["start", "step", "pages"],
+                    "applies to page numbers, and `link` has none; remove it",
+                )?;
+                self.findings.borrow_mut().headers.insert("link".into());
+                Counter::Link(relation)
+            }
+            _ => {
+                return Err(
+                    yaml.error("give either `param`, or `url` with `{{ page }}` in it, or `link: next`")
+                );
+            }
+        };
+        let pages = match yaml.get("pages") {
+            Some(pages) => non_empty(self.sources(pages, &[])?, pages)?,
+            None => Vec::new(),
         };
         const MAX: i64 = u32::MAX as i64;
         let (start, step) =
@@ -165,6 +190,8 @@ impl Scope {
         }
         Ok(Paginate {
             counter,
+            pages,
+            ends_at_total: yaml.get("total").is_some(),
             start: start.unwrap_or(1),
             step,
             max: yaml.integer_at("max", 1..=MAX)?.and_then(|max| max.try_into().ok()),

@@ -64,6 +64,15 @@ pub(super) fn hint(node: &Node) -> Hint {
     names.flat_map(words).map(of_word).fold(by_markup, Hint::max)
 }
 
+/// Whether the markup names it as a column or area beside the content.
+pub(super) fn is_sidebar(node: &Node) -> bool {
+    let value = |name| attribute(node, name).unwrap_or_default();
+    let mut names = value("class").split_ascii_whitespace().chain([value("id")]);
+    tag(node) == "aside"
+        || value("role") == "complementary"
+        || names.any(|name| matches!(name, "sidebar" | "widget" | "widgets") || name.ends_with("widget-area"))
+}
+
 /// Splits at punctuation and at the capitals of camel case.
 fn words(name: &str) -> impl Iterator<Item = &str> {
     name.split(|c: char| !c.is_ascii_alphabetic()).flat_map(|mut rest| {

@@ -83,7 +83,15 @@ impl Element<'_> {
 
 pub(super) fn find(html: &Html) -> View<'_> {
     let mut view = View::of(html.tree.root());
-    let page = measure(&view, view.root, false, false);
+    let mut page = measure(&view, view.root, false, false);
+    if let Some(post) = titled_article(&page).or_else(|| landmark(&page))
+        && post.text.prose < MIN_ARTICLE
+        && has_body(post)
+    {
+        // Beside a short post, a sidebar has the most text.
+        remove_sidebars(&page, post, &mut view.removed);
+        page = measure(&view, view.root, false, false);
+    }
     let primary = prose_outside_secondary(&page);
     remove_boilerplate(&page, (primary, page.text.prose), &mut view.removed);
     if has_titled_article(&page) {
@@ -223,6 +231,40 @@ fn remove_boilerplate(element: &Element<'_>, (primary, all): (usize, usize), rem
             remove_boilerplate(child, (primary, all), removed);
         } else {
             removed.insert(child.node.id());
+        }
+    }
+}
+
+fn titled_article<'e, 'a>(element: &'e Element<'a>) -> Option<&'e Element<'a>> {
+    if !element.has_title {
+        return None;
+    }
+    if tag(element.node.value()) == "article" {
+        Some(element)
+    } else {
+        element.children.iter().find_map(titled_article)
+    }
+}
+
+/// Whether it has text or an image apart from its title and boilerplate.
+fn has_body(element: &Element<'_>) -> bool {
+    let in_children: usize = element.children.iter().map(|child| child.text.all).sum();
+    match tag(element.node.value()) {
+        "h1" => false,
+        "img" => true,
+        _ => {
+            element.text.all > in_children
+                || element.children.iter().any(|child| child.hint <= Hint::Caption && has_body(child))
+        }
+    }
+}
+
+fn remove_sidebars(element: &Element<'_>, post: &Element<'_>, removed: &mut HashSet<NodeId>) {
+    for child in element.children.iter().filter(|child| child.node != post.node) {
+        if boilerplate::is_sidebar(child.node.value()) && !child.contains(post) {
+            removed.insert(child.node.id());
+        } else {
+            remove_sidebars(child, post, removed);
         }
     }
 }

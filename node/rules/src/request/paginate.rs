@@ -1,11 +1,11 @@
-//! `paginate`: requests numbered pages until one has nothing new.
+//! `paginate`: requests further pages until the site says that there are none, or one has nothing new.
 
 use serde_json::Value;
 
 use super::parameter::Parameter;
-use super::plan::{Context, UrlTemplate};
+use super::plan::{Context, UrlTemplate, crawlable};
 use super::{Planned, Request};
-use crate::{Data, Ending, RuleSet, template::Variables};
+use crate::{Data, Ending, Headers, RuleSet, rule::Source, template::Variables};
 
 /// Hashes that are kept of one page.
 const MAX_HASHES: usize = 250;
@@ -17,6 +17,10 @@ pub(crate) struct Paginate {
     pub step: i64,
     /// `None` for the default, whose end is reported.
     pub max: Option<u32>,
+    /// Where the listing states its number of pages.
+    pub pages: Vec<Source>,
+    /// Whether no page is requested once the stated number of entries is reached.
+    pub ends_at_total: bool,
 }
 
 #[derive(Debug)]
@@ -24,6 +28,8 @@ pub(crate) enum Counter {
     Parameter(Parameter),
     /// It sees the number as `page`.
     Url(UrlTemplate),
+    /// The `Link` header with this relation names the next page.
+    Link(String),
 }
 
 /// The state of one listing. Past their end, sites repeat their first or last page, or show only what every page has.
@@ -47,15 +53,28 @@ pub struct Paging {
     /// Those of the previous page.
     #[prost(uint64, tag = "7")]
     last_entries: u64,
-    /// Whether that had fewer than the page before it, as a last page does.
+    /// Whether that looked like the last: by its headers, or else because it had fewer than the page before it.
     #[prost(bool, tag = "8")]
-    pub follows_short_page: bool,
+    follows_last_page: bool,
     /// What the listing has stated.
     #[prost(uint64, optional, tag = "9")]
     total: Option<u64>,
     /// The previous page has lost its entries. This one shows whether the listing goes on behind it.
     #[prost(bool, tag = "10")]
     pub is_probe: bool,
+    /// The number of pages that the listing has stated.
+    #[prost(uint64, optional, tag = "11")]
+    pages: Option<u64>,
+    /// The site has named this page, or counted it among its `pages`.
+    #[prost(bool, tag = "12")]
+    is_promised: bool,
+}
+
+/// What a page says about its whole listing.
+pub(crate) struct Stated<'a> {
+    pub total: Option<u64>,
+    pub pages: Option<u64>,
+    pub headers: Option<&'a Headers>,
 }
 
 impl Paging {
@@ -66,13 +85,22 @@ impl Paging {
 
     /// What is missing if the listing ends before this page.
     pub fn deficit(&self) -> Option<String> {
-        let total = self.total.filter(|total| self.entries < *total)?;
+        let Some(total) = self.total.filter(|total| self.entries < *total) else {
+            return self
+                .is_promised
+                .then(|| "the listing ends early, although it has announced this page".to_owned());
+        };
         Some(format!("the listing ends after {} of the {total} entries that it states", self.entries))
     }
 
-    /// Whether the earlier pages have as many entries as the listing states. It is still read to its end, because sites round
-    /// their totals and repeat promoted entries.
-    pub fn is_whole(&self) -> bool {
+    /// Whether the earlier pages show that this one does not exist, so that it may look like anything.
+    pub fn is_past_end(&self) -> bool {
+        self.deficit().is_none() && (self.follows_last_page || self.is_whole())
+    }
+
+    /// Whether the earlier pages have as many entries as the listing states. Under `expect.total` it is still read to its end,
+    /// because sites round their totals and repeat promoted entries.
+    fn is_whole(&self) -> bool {
         self.total.is_some_and(|total| self.entries >= total)
     }
 
@@ -86,11 +114,18 @@ impl Paging {
     }
 
     /// Counts the entries of one more page.
-    pub(crate) fn add(&mut self, entries: u64, total: Option<u64>) {
-        self.follows_short_page = entries < self.last_entries;
+    pub(crate) fn add(&mut self, entries: u64, stated: &Stated<'_>) {
         self.entries = self.entries.saturating_add(entries);
+        let by_headers = stated.headers.and_then(|headers| headers.is_last_page(self.entries));
+        self.follows_last_page = by_headers.unwrap_or(entries < self.last_entries);
         self.last_entries = entries;
-        self.total = total.or(self.total);
+        // An error page may well say "0 results".
+        let is_credible = |count: &u64| entries > 0 || *count > 0;
+        self.total = stated.total.filter(is_credible).or(self.total);
+        self.pages = stated.pages.filter(is_credible).or(self.pages);
+        // A link may lead to an empty last page, but a counted page has entries.
+        self.is_promised =
+            entries == 0 && self.pages.is_some_and(|pages| pages > u64::from(self.count.max(1)));
         self.is_probe = false;
     }
 
@@ -118,16 +153,21 @@ pub(crate) enum Next {
 impl Paginate {
     const DEFAULT_MAX: u32 = 10_000;
 
-    /// `hashes` are those of what the rule found on the page, which `state` has counted.
+    /// `hashes` are those of what the rule found on the page, which `state` has counted. `link` is the target of [`Counter::Link`].
     pub(crate) fn next(
         &self,
         mut state: Paging,
         hashes: Vec<u64>,
+        link: Option<&str>,
         context: &Context<'_>,
     ) -> Result<Next, String> {
         let hashes = summary(hashes);
         if hashes.is_empty() {
-            return Ok(Next::End(Ending::Empty));
+            return if link.is_some() {
+                self.advance(state, link, context)
+            } else {
+                Ok(Next::End(Ending::Empty))
+            };
         }
         if state.has_ended || hashes.iter().all(|it| state.first.contains(it) || state.last.contains(it)) {
             let is_first = state.count == 1 && hashes == state.first && state.total.is_none();
@@ -137,15 +177,22 @@ impl Paginate {
             state.first.clone_from(&hashes);
         }
         state.last = hashes;
-        self.advance(state, context)
+        self.advance(state, link, context)
     }
 
-    fn advance(&self, state: Paging, context: &Context<'_>) -> Result<Next, String> {
+    fn advance(&self, state: Paging, link: Option<&str>, context: &Context<'_>) -> Result<Next, String> {
         let (url, request) = &context.request.original(context.url);
         let count = state.count.saturating_add(1);
+        let is_last = match self.counter {
+            Counter::Link(_) => link.is_none(),
+            _ => {
+                state.pages.map_or(self.ends_at_total && state.is_whole(), |pages| u64::from(count) >= pages)
+            }
+        };
         match self.max {
+            _ if is_last => return Ok(Next::End(Ending::Stated)),
             Some(max) if count >= max => {
-                return Ok(Next::End(if state.is_whole() { Ending::Total } else { Ending::Max }));
+                return Ok(Next::End(if state.is_whole() { Ending::Stated } else { Ending::Max }));
             }
             None if count >= Self::DEFAULT_MAX => {
                 return Err(format!("the listing has not ended after {count} pages; set `max` to go on"));
@@ -162,6 +209,11 @@ impl Paginate {
                 };
                 let number = number.ok_or_else(|| format!("`{}` is not a page number", parameter.name))?;
                 let number = number.saturating_add(self.step);
+                // The listing may have begun on a later page than its first.
+                let before = u64::try_from(number.saturating_sub(self.start) / self.step).unwrap_or(0);
+                if state.pages.is_some_and(|pages| before >= pages) {
+                    return Ok(Next::End(Ending::Stated));
+                }
                 let is_text = now.is_some_and(|now| now.is_string());
                 parameter.set(
                     url,
@@ -177,8 +229,17 @@ impl Paginate {
                 let url = url.ok_or("the URL of the next page is missing")?;
                 Planned { url, priority: None, request: Request::clone(request), is_link: false }
             }
+            Counter::Link(_) => {
+                let target = link.and_then(|link| crawlable(context.url.join(link).ok()?));
+                let target = target.ok_or("the `Link` header names no http or https URL as the next page")?;
+                let mut request = Request::clone(request);
+                // They may hold a token.
+                request.headers.retain(|name, _| target.origin() == url.origin() || name == "content-type");
+                Planned { url: target, priority: None, request, is_link: false }
+            }
         };
-        next.request.paging = Some(Paging { count, ..state });
+        let is_promised = link.is_some() || state.pages.is_some();
+        next.request.paging = Some(Paging { count, is_promised, ..state });
         Ok(Next::Page(Box::new(next)))
     }
 }
@@ -192,7 +253,7 @@ impl RuleSet {
         let own = request.page_variables(url);
         let variables = Variables { own: &own, outer: None };
         let context = Context { url, request, base: url, variables, work: &super::start::Start::budget() };
-        match paginate.advance(Paging { is_probe: true, ..state }, &context) {
+        match paginate.advance(Paging { is_probe: true, ..state }, None, &context) {
             Ok(Next::Page(next)) => Some(*next),
             _ => None,
         }

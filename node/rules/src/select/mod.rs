@@ -3,6 +3,7 @@
 
 mod css;
 mod element;
+mod header;
 mod json_ld;
 mod json_path;
 mod pseudo;
@@ -13,6 +14,8 @@ use std::fmt::Debug;
 use serde_json::Value;
 
 pub(super) use css::Css;
+pub(super) use header::Header;
+pub use header::Headers;
 pub(super) use json_ld::{JsonLd, blocks as json_ld_blocks, of_type as json_ld_of_type};
 pub(super) use json_path::JsonPath;
 
@@ -37,6 +40,11 @@ pub(super) type Visit<'v, 'a> = &'v mut dyn FnMut(Node<'a>) -> Result<Flow, Stri
 pub(super) trait Selector: Debug + Send + Sync {
     /// Whether the selector works on documents of this format.
     fn reads(&self, format: Format) -> bool;
+
+    /// Whether it selects from the response's headers, which every page has.
+    fn reads_headers(&self) -> bool {
+        false
+    }
 
     /// The format of the matches: HTML for any markup, or JSON.
     fn yields(&self) -> Format {

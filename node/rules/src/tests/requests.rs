@@ -6,7 +6,7 @@ use crate::{Planned, Request, Results, extract_response};
 fn respond(rules: &RuleSet, to: &Planned, body: &str) -> Results {
     let content_type = ContentType::parse("text/html");
     let page = Page { url: &to.url, content_type: content_type.as_ref(), body: body.as_bytes() };
-    extract_response(&page, &to.request, Some(rules), None, false)
+    extract_response(&page, None, &to.request, Some(rules), None, false)
 }
 
 fn shown(Planned { url, request, .. }: &Planned) -> String {

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::spec::{Spec, newest_option, set_options};
 
 /// The options that can change after a job is submitted, with the cluster version that allows it.
-pub const UPDATABLE: [(&str, u32); 17] = [
+pub const UPDATABLE: [(&str, u32); 19] = [
     ("delay", 2),
     ("per-host", 2),
     ("concurrency", 2),
@@ -27,6 +27,8 @@ pub const UPDATABLE: [(&str, u32); 17] = [
     ("change-by", 3),
     ("only-changes", 3),
     ("accept-gone", 4),
+    ("full", 4),
+    ("max-validator-age", 4),
 ];
 /// Those without a default to return to: sinks would lose records, and excluded links are forgotten.
 pub const NOT_UNSETTABLE: [&str; 2] = ["sink", "exclude"];

@@ -64,7 +64,14 @@ pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Re
     let stream = Stream { id, job: "bench".into(), node: None, out: dir.into(), catalog: Catalog::new(dir) };
     let offset = Offset { path: Offset::path(dir, &spec), state: State::default() };
     let destination = spec.target.open(&stream, &offset, &[])?;
-    let sink = SinkProgress { name: spec.name.clone(), remote: true, committed: 0, rejected: 0, error: None };
+    let sink = SinkProgress {
+        altered_cells: 0,
+        name: spec.name.clone(),
+        remote: true,
+        committed: 0,
+        rejected: 0,
+        error: None,
+    };
     let progress = Progress::new(spool.reader(), Arc::new(rows.into()), vec![sink]);
     progress.lock().decided = rows;
     progress.flush();

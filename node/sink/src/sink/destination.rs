@@ -100,6 +100,11 @@ pub(super) trait Destination: Send {
     /// Delivers a batch durably, apart from the lines that it returns. After an error or a crash, the next call has the
     /// same batch. Changes to `offset` are committed together with the batch.
     async fn write(&mut self, batch: &Batch, offset: &mut Offset) -> anyhow::Result<Vec<Rejection>>;
+
+    /// How many cells it has changed in this run to protect a spreadsheet.
+    fn altered_cells(&self) -> u64 {
+        0
+    }
 }
 
 /// Set during a check if the address is right, but the service is idle and may need [`WAKE_TIMEOUT`] to answer.

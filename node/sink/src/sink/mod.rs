@@ -54,6 +54,7 @@ pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
 pub use downloads::Downloads;
 pub use head::{request_head, response_head};
 pub use jsonl::JsonLines;
+pub use kinds::csv::CsvEncoder;
 pub use ledger::{Ledger, LedgerEntry, Stamp};
 pub use lines::{GoneLines, Lines, LinesFile};
 pub use offset::finished_files;

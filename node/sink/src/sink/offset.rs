@@ -60,6 +60,8 @@ pub(super) struct TableFile {
     pub table: String,
     #[prost(string, repeated, tag = "6")]
     pub header: Vec<String>,
+    #[prost(bool, tag = "7")]
+    pub is_exact: bool,
 }
 
 impl TableFile {

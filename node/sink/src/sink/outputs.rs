@@ -85,6 +85,7 @@ impl Outputs {
                 name,
                 remote: spec.is_remote(),
                 committed,
+                altered_cells: 0,
                 rejected: state.rejected,
                 error: None,
             });

@@ -108,6 +108,7 @@ impl Pipeline {
         self.hold.release(last)?;
         let mut shared = self.progress.lock();
         let sink = &mut shared.sinks[self.index];
+        sink.altered_cells = self.destination.altered_cells();
         (sink.committed, sink.rejected, sink.error) = (last, self.offset.state.rejected, None);
         Ok(())
     }

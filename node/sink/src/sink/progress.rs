@@ -28,6 +28,7 @@ pub(super) struct SinkProgress {
     pub name: String,
     pub remote: bool,
     pub committed: u64,
+    pub altered_cells: u64,
     pub rejected: u64,
     pub error: Option<String>,
 }
@@ -88,6 +89,12 @@ impl Progress {
             .into_iter()
             .chain(others)
             .collect()
+    }
+
+    /// How many CSV cells this run has changed to protect a spreadsheet.
+    #[doc(hidden)]
+    pub fn altered_cells(&self) -> u64 {
+        self.lock().sinks.iter().map(|sink| sink.altered_cells).sum()
     }
 
     /// The size of the spool.

@@ -43,7 +43,7 @@ pub fn table_file(
     let mut table = Table::new(if format == TableFormat::Csv { schema.untyped() } else { schema }, job);
     lines.into_iter().try_for_each(|line| table.push(Source { key: [0; 3], line }))?;
     match format {
-        TableFormat::Csv => csv::encode(&table, true),
+        TableFormat::Csv => csv::CsvEncoder::default().encode(&table, true),
         TableFormat::Parquet => parquet::encode_as(&table, ColumnTypes::default()),
     }
 }

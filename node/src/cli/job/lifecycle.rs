@@ -81,10 +81,17 @@ struct Changes {
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     only_changes: bool,
-    /// Accept the site as it is now: write the `gone` lines that are held back because most items have vanished
+    /// Accept the site as it is now: write the `gone` lines that are held back, and accept the empty pages and fields that the last round has reported
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     accept_gone: bool,
+    /// Download every page of a recrawl, without conditional requests
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    full: bool,
+    /// Trust a page's ETag and Last-Modified only this long after its last download, such as 7d
+    #[arg(long, value_name = "DURATION", value_parser = units::duration)]
+    max_validator_age: Option<u64>,
 }
 
 fn unsettable() -> Vec<&'static str> {

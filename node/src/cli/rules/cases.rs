@@ -1,7 +1,7 @@
 //! `dolomedes rules test`: saved pages, each with a case file that says where it came from and what the rules must give.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -41,6 +41,9 @@ struct Case {
     url: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// Only those that the rules read, since others may hold secrets.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    headers: BTreeMap<String, Vec<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     request: Option<RequestRecord>,
     /// The `rule`, `data` and any `errors` of each.
@@ -61,6 +64,14 @@ impl Case {
         input.url = Url::parse(&self.url).context("`url` is not a URL")?;
         input.content_type = self.content_type.as_deref().and_then(ContentType::parse).or(input.content_type);
         input.request = self.request.as_ref().map(RequestRecord::to_request).unwrap_or_default().into();
+        for (name, values) in &self.headers {
+            for value in values {
+                let mut add = || {
+                    anyhow::Ok(input.headers.try_append(name.parse::<http::HeaderName>()?, value.parse()?)?)
+                };
+                add().with_context(|| format!("the header `{name}` is invalid; correct or remove it"))?;
+            }
+        }
         let output = trial::apply(input, version, &mut HashSet::new()).await;
         let item = |line: serde_json::Result<serde_json::Map<String, Value>>| {
             let is_kept = |(key, value): &(String, Value)| {
@@ -72,6 +83,7 @@ impl Case {
         Ok(Self {
             url: self.url.clone(),
             content_type: self.content_type.clone(),
+            headers: self.headers.clone(),
             request: self.request.clone(),
             items: items.collect::<anyhow::Result<_>>()?,
             requests: self
@@ -105,7 +117,17 @@ pub(super) async fn save(dir: &Path, input: Input, version: &Arc<RuleVersion>) -
     let page = dir.join(format!("{name}{:08x}.{extension}", hash >> 32));
     write(&page, &input.body)?;
     let charset = input.content_type.as_ref().and_then(|it| it.charset.as_ref());
+    let mut headers: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (name, value) in &input.headers {
+        if version.rules.headers().contains(name.as_str()) {
+            headers
+                .entry(name.to_string())
+                .or_default()
+                .push(String::from_utf8_lossy(value.as_bytes()).into());
+        }
+    }
     let case = Case {
+        headers,
         url: input.url.to_string(),
         content_type: input
             .content_type

@@ -140,6 +140,7 @@ pub(super) fn read(path: &Path, max_body: u64) -> anyhow::Result<Input> {
         url,
         request: Default::default(),
         content_type,
+        headers: Default::default(),
         body: body.into(),
         truncated: false,
         fetched_at: String::new(),

@@ -126,7 +126,7 @@ impl Trial {
         self.health.count(&output.rest.counts);
         self.health.count_duplicates(&output.duplicates);
         self.text += std::str::from_utf8(&output.lines)?;
-        output.rest.notes.iter().for_each(|note| self.note(note.clone()));
+        output.rest.notes.iter().chain(&output.warnings).for_each(|note| self.note(note.clone()));
         output.rest.counts.iter().for_each(|(name, counts)| eprintln!("{}", items::describe(name, counts)));
         output
             .repeats

@@ -70,6 +70,12 @@ pub(in crate::machine) struct Tracked {
     pub former: Option<Fingerprint>,
     #[prost(uint32, optional, tag = "23")]
     pub former_shard: Option<u32>,
+    /// Whether its grants have `modified_ms`.
+    #[prost(bool, tag = "24")]
+    pub reports_modified: bool,
+    /// That of its last [`Visit`](crate::command::rounds::Visit).
+    #[prost(uint64, optional, tag = "25")]
+    pub unchanged_since: Option<u64>,
 }
 
 impl Tracked {

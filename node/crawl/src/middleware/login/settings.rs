@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use dolomedes_document::url::pattern;
 use dolomedes_options::{document::read_text, file::check_key};
 use dolomedes_rules::{CssSelector, Form, Page};
 use memchr::memmem;
@@ -107,7 +108,10 @@ impl Check {
 
     fn holds(&self, page: &Page<'_>, status: u16) -> bool {
         self.status.is_none_or(|wanted| wanted == u64::from(status))
-            && self.url.as_ref().is_none_or(|part| page.url[..url::Position::AfterPath].contains(part))
+            && self
+                .url
+                .as_ref()
+                .is_none_or(|part| pattern::contains(&page.url[..url::Position::AfterPath], part))
             && self.is_on(page)
     }
 
@@ -196,7 +200,7 @@ impl Settings {
     /// Whether a redirect to `target` shows that the session has ended.
     pub(super) fn is_expired_url(&self, target: &Url) -> bool {
         let part = self.expired.as_ref().and_then(|check| check.url.as_ref());
-        part.is_some_and(|part| target[..url::Position::AfterPath].contains(part))
+        part.is_some_and(|part| pattern::contains(&target[..url::Position::AfterPath], part))
     }
 
     /// A quick test before [`Self::is_expired`].

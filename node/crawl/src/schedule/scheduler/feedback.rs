@@ -5,6 +5,7 @@ use url::Url;
 
 use super::{HostId, HostScheduler};
 use crate::{
+    model::validators::HostTrust,
     politeness::{FetchResult, RejectionRules, Transition},
     schedule::{host::Robots, host_state::BlockedHost},
 };
@@ -15,6 +16,7 @@ pub(crate) struct Feedback {
     /// The host's cookies, exported.
     pub cookies: Bytes,
     pub extra_delay_ms: u64,
+    pub trust: HostTrust,
 }
 
 impl HostScheduler {
@@ -27,6 +29,11 @@ impl HostScheduler {
     pub(crate) fn handle_feedback(&mut self, id: HostId, feedback: Feedback) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         host.pace.set_extra_delay(feedback.extra_delay_ms);
+        let trust = host.session.trust.unwrap_or_default();
+        if trust.merge(feedback.trust) != trust {
+            host.session.trust = Some(trust.merge(feedback.trust));
+            host.state_changed = true;
+        }
         if !feedback.cookies.is_empty() && feedback.cookies != host.session.cookies {
             host.session.cookies = feedback.cookies;
             host.state_changed = true;

@@ -81,6 +81,7 @@ impl HostScheduler {
         let Some(host) = self.hosts.get_mut(&id) else { return Revisit::default() };
         let mut revisit = host.revisits.remove(&message).unwrap_or_default();
         revisit.pause_ms = host.pace.delay_ms();
+        revisit.trust = host.session.trust.unwrap_or_default();
         // Sites often disallow their own session and tracking parameters, but not the pages.
         revisit.written.take_if(|url| matches!(&host.robots, Robots::Known(verdict) if !verdict.allows(url)));
         revisit

@@ -7,11 +7,12 @@ use std::sync::{Arc, LazyLock};
 
 use dolomedes_document::url::{CanonicalRules, canonicalize};
 use dolomedes_items::RuleVersion;
-use dolomedes_netproto::fetch::Conditional;
+use dolomedes_netproto::fetch::{Conditional, Fetched};
 use dolomedes_options::redact::is_credential;
 use dolomedes_raft::command::inventory::{Attempt, Reach};
 use dolomedes_rules::Request;
 use dolomedes_sink::record::SkipReason;
+use http::{StatusCode, header};
 use prost::Message as _;
 use url::{Position, Url};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -24,6 +25,7 @@ use crate::{
         memory::{Body, Memory},
         revisit::Revisit,
         task::LeasedTask,
+        validators::Doubt,
     },
 };
 
@@ -37,6 +39,8 @@ pub(crate) struct Plan<'a> {
     pub memory: Memory,
     /// The validators to send.
     pub conditional: Option<Conditional>,
+    /// Why none are sent, although the page has some.
+    pub doubt: Option<Doubt>,
     /// A spelling of the URL that is not used, because it has failed.
     pub failed_spelling: Option<String>,
     /// The hash of all but the rules that decides what a body yields.
@@ -122,6 +126,7 @@ impl Plan<'_> {
 pub(crate) struct Planner {
     links: Arc<LinkRules>,
     options_hash: u64,
+    max_validator_age_ms: Option<u64>,
     repeats: Repeats,
 }
 
@@ -130,7 +135,12 @@ impl Planner {
     pub(crate) fn new(config: &CrawlConfig, seeds: &[String], links: Arc<LinkRules>) -> Self {
         // A 304 cannot confirm a visit that had no inventory.
         let options_hash = options_hash(config, seeds) ^ u64::from(links.is_reconciled) << 62;
-        Self { links, options_hash, repeats: Repeats::default() }
+        Self {
+            links,
+            options_hash,
+            max_validator_age_ms: config.run.max_validator_age_ms,
+            repeats: Repeats::default(),
+        }
     }
 
     pub(crate) fn plan<'a>(
@@ -138,6 +148,7 @@ impl Planner {
         work: &'a LeasedTask,
         mut revisit: Revisit,
         rules: Option<&RuleVersion>,
+        now_ms: u64,
     ) -> Plan<'a> {
         let failed_spelling = self.choose_spelling(work, &mut revisit);
         let memory = match &revisit.legacy {
@@ -151,11 +162,51 @@ impl Planner {
         };
         let seed = self.options_hash ^ u64::from(self.links.rank(work.task.depth));
         let options = xxh3_64_with_seed(work.task.scope_root().unwrap_or_default().as_bytes(), seed);
-        let mut plan = Plan { work, revisit, identity, memory, conditional: None, failed_spelling, options };
-        if !plan.request().depends_on_page() && !plan.is_repeat() {
-            plan.conditional = plan.processed(rules).and_then(Body::conditional);
+        let mut plan = Plan {
+            work,
+            revisit,
+            identity,
+            memory,
+            conditional: None,
+            doubt: None,
+            failed_spelling,
+            options,
+        };
+        if !plan.request().depends_on_page()
+            && !plan.is_repeat()
+            && let Some(body) = plan.processed(rules)
+            && let Some(conditional) = body.conditional()
+        {
+            plan.doubt = self.doubt(&plan, body, now_ms);
+            plan.conditional = plan.doubt.is_none().then_some(conditional);
         }
         plan
+    }
+
+    fn doubt(&self, plan: &Plan<'_>, body: &Body, now_ms: u64) -> Option<Doubt> {
+        let age_ms = now_ms.saturating_sub(body.downloaded_ms.unwrap_or(0));
+        if self.repeats.contains(Repeat::new(Reason::Contradicted, plan.identity, plan.round())) {
+            Some(Doubt::Contradicted)
+        } else if self.max_validator_age_ms.is_some_and(|max| age_ms >= max) {
+            Some(Doubt::Expired)
+        } else if plan.revisit.trust.is_lost {
+            Some(Doubt::Host)
+        } else {
+            body.doubt(plan.revisit.granted.modified_ms, now_ms)
+        }
+    }
+
+    /// Whether the response is a 304 for another version, so that the page is requested again without validators.
+    pub(crate) fn repeats_in_full(&self, plan: &Plan<'_>, response: &Fetched) -> bool {
+        let text = |name| response.headers.get(name)?.to_str().ok();
+        response.status == StatusCode::NOT_MODIFIED
+            && plan.conditional.is_some()
+            && plan
+                .memory
+                .body
+                .as_ref()
+                .is_some_and(|body| body.is_contradicted(text(header::ETAG), text(header::LAST_MODIFIED)))
+            && self.repeats.allow(plan.work, Repeat::new(Reason::Contradicted, plan.identity, plan.round()))
     }
 
     /// Why a URL is not requested under this crawl's login. An earlier release has queued it, or a run without credentials.
@@ -230,8 +281,8 @@ fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
     let mut hash = xxh3_64(options.to_string().as_bytes());
     // A page that was read without the guard is read again, for the markup of its links.
     hash ^= u64::from(crate::credentials::are_in_crawl(config)) << 63;
-    for pattern in run.follow_actions.patterns() {
-        hash = xxh3_64_with_seed(pattern.as_bytes(), hash);
+    for text in run.follow_actions.patterns().iter().chain(&network.middleware.encodings) {
+        hash = xxh3_64_with_seed(text.as_bytes(), hash);
     }
     match config.render.is_enabled {
         true => xxh3_64_with_seed(config.render.selection().as_bytes(), hash),

@@ -17,6 +17,8 @@ pub(crate) enum Reason {
     Spelling,
     /// The page set a cookie and led to itself.
     Cookie,
+    /// A 304 named another version than the request did.
+    Contradicted,
 }
 
 /// A URL in one round, with the reason.
@@ -25,7 +27,7 @@ pub(crate) struct Repeat(u128);
 
 impl Repeat {
     pub(crate) fn new(reason: Reason, fingerprint: u128, round: u64) -> Self {
-        Self(entry(fingerprint, (round as u32) << 1 | reason as u32))
+        Self(entry(fingerprint, (round as u32) << 2 | reason as u32))
     }
 }
 

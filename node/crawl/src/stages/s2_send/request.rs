@@ -250,6 +250,7 @@ impl Requester {
         Feedback {
             cookies: self.cookies.export(SITE_COOKIES, url).into(),
             extra_delay_ms: millis(reply.extra_delay),
+            ..Feedback::default()
         }
     }
 

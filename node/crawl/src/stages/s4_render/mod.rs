@@ -333,6 +333,7 @@ async fn count_missing(target: Target<'_>, response: &Fetched) -> u64 {
         url: target.url.clone(),
         request: target.request.clone(),
         content_type: ContentType::of(&response.headers),
+        headers: response.headers.clone(),
         body: response.body.clone(),
         truncated: false,
         fetched_at: String::new(),

@@ -190,7 +190,10 @@ impl<'a> Resources<'a> {
         let (Resource { url, response, .. }, mut log) = (&**resource, self.log());
         let start = response.body.trim_ascii_start().get(..5).unwrap_or_default();
         log.has_doubtful_data |= start.eq_ignore_ascii_case(b"<!doc") || start.eq_ignore_ascii_case(b"<html");
-        let is_wanted = self.wanted_replies.iter().any(|text| url.as_str().contains(text));
+        let is_wanted = self
+            .wanted_replies
+            .iter()
+            .any(|text| dolomedes_document::url::pattern::contains(url.as_str(), text));
         let Some(first) = log.moved.remove(url).or_else(|| is_wanted.then(|| url.clone())) else { return };
         if let Ok(Some(mut target)) = redirect::location(url, response.status, &response.headers) {
             target.set_fragment(None);

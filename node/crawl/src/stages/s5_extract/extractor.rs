@@ -112,6 +112,7 @@ impl Extractor {
             url: plan.work.url.clone(),
             request: plan.request().clone(),
             content_type: ContentType::of(&response.headers),
+            headers: response.headers.clone(),
             body: response.body.clone(),
             truncated: response.truncated.is_some(),
             fetched_at: fetched_at.to_owned(),

@@ -36,8 +36,8 @@ pub(crate) fn review(output: &mut Output, has_rounds: bool) -> Listing {
     Listing {
         has_dependents,
         makes_requests: has_dependents || next.is_some(),
-        // A key may move to another page, a file may change, and a listing's end depends on the pages before it.
-        reads_again: keyed > 1 || has_files || output.repeats.is_some(),
+        // A key may move to another page, a file or header may change, and a listing's end depends on the pages before it.
+        reads_again: keyed > 1 || has_files || output.repeats.is_some() || output.depends_on_headers,
         may_lack_next_page: next.is_none() && (output.failed || !output.rest.notes.is_empty()),
     }
 }

@@ -59,6 +59,17 @@ pub(crate) fn read_links(
     for (topic, text) in warnings {
         reporter.warn(topic, text);
     }
+    let counts = &draft.page.links;
+    let wants_links = source.rules.max_depth != Some(0)
+        && (results.only.is_none()
+            || draft.page.robots.nofollow && results.links.len() + results.requests.len() > 0);
+    if source.task.is_seed() && wants_links && counts.followed == 0 && counts.nofollow > 0 {
+        let text = format!(
+            "seed {} marks its links `nofollow`, so none is followed; pass --ignore-robots --fresh if the site is yours",
+            source.task.url
+        );
+        reporter.warn("seeds", text);
+    }
     if links.depend_on_depth && matches!(response.truncated, Some(Cut::WireSize | Cut::DecodedSize)) {
         let text =
             format!("{} is larger than --max-body, so its last links are not followed", source.task.url);
@@ -78,6 +89,7 @@ pub(crate) fn keep(output: Output, plan: &Plan<'_>, draft: &mut Draft, reporter:
             Problem::Rule => draft.shortfalls.add(Kind::Rule, cause),
             Problem::Document => draft.shortfalls.add(Kind::Extraction, cause),
             Problem::Unexpected => draft.shortfalls.add(Kind::Listing, cause),
+            Problem::Encoding => draft.shortfalls.add(Kind::Encoding, cause),
             Problem::Markup => {}
         }
     }

@@ -1,6 +1,7 @@
 //! Parses a fetched page or sitemap into a record and outlinks: decodes the charset, extracts the title,
 //! links and directives in one pass, and classifies each link. A pure core, and the hot path of a crawl.
 
+mod header_links;
 mod refresh;
 mod sitemap;
 
@@ -15,9 +16,9 @@ use dolomedes_document::{
     trap::{self, SuspectedTrap},
     url::{canonical::doubtful_session_id, host_key, route},
 };
-use dolomedes_netproto::fetch::{Fetched, link_header};
+use dolomedes_netproto::fetch::Fetched;
 use dolomedes_raft::command::NewMessage;
-use dolomedes_rules::{Follow, Planned, RuleSet};
+use dolomedes_rules::{Follow, Planned, RuleSet, UNDECODABLE};
 use dolomedes_sink::record::{PageRecord, RobotsFlags, SkipReason, blake3_digest};
 use http::{HeaderMap, header};
 use url::Url;
@@ -65,6 +66,8 @@ pub(crate) struct RuleResults<'a> {
     pub requests: &'a [Planned],
     /// The entry of `requests` that continues a listing.
     pub next_page: Option<&'a Planned>,
+    /// Whether a rule requests the pages of this listing, so that the header's links to them would only repeat those.
+    pub paginates: bool,
     /// The rules, if other links are not followed.
     pub only: Option<&'a RuleSet>,
     pub data_hash: Option<u64>,
@@ -113,9 +116,11 @@ pub(crate) fn parse_response(
         outlink_room: OUTLINK_BYTES,
         nofollow_page: false,
         leads_to: None,
+        go_first: false,
     };
     let content_type = ContentType::of(headers);
     basket.describe(response, content_type.as_ref());
+    let charset = content_type.as_ref().and_then(|parsed| parsed.charset.as_deref());
     let mut robots = MetaRobots::default();
     for value in headers.get_all("x-robots-tag") {
         robots.add_header(&String::from_utf8_lossy(value.as_bytes()), &rules.agent);
@@ -141,12 +146,17 @@ pub(crate) fn parse_response(
     match task.kind {
         _ if source.request.download.is_some() => {}
         TaskKind::Sitemap { .. } if !readable => {}
-        TaskKind::Sitemap { nesting } if !is_page => basket.sitemap(url, body, nesting),
+        TaskKind::Sitemap { nesting } if !is_page => basket.sitemap(url, body, charset, nesting),
         _ if is_html => basket.page(url, body, content_type.as_ref(), kind, headers, robots),
         _ => {
             basket.directives(robots);
             if readable {
                 let digest = basket.record.digest.clone().unwrap_or_default();
+                if follow.data_hash.is_some() && charset.is_some() {
+                    let hints =
+                        CharsetHints { header: charset, tld: None, is_xml: kind != DocumentKind::Text };
+                    basket.record.notes.extend(scan::decode(body, hints).correction(charset));
+                }
                 basket.rule_links();
                 basket.header_links(url, headers);
                 if rules.assets && content_type.as_ref().is_some_and(|it| it.essence == "text/css") {
@@ -158,7 +168,7 @@ pub(crate) fn parse_response(
                 basket.refresh(None, headers);
             }
             if is_sitemap && (task.is_seed() || rules.sitemaps) {
-                basket.sitemap(url, body, 0);
+                basket.sitemap(url, body, charset, 0);
             }
         }
     }
@@ -174,7 +184,7 @@ pub(crate) fn parse_response(
         known: basket.known,
         leads_to: basket.leads_to,
         depend_on_depth: basket.has_links,
-        go_first: false,
+        go_first: basket.go_first,
     };
     Parsed { links, traps: basket.traps, warnings: basket.warnings, is_page }
 }
@@ -204,6 +214,7 @@ struct LinkCollector<'a> {
     outlink_room: usize,
     nofollow_page: bool,
     leads_to: Option<u128>,
+    go_first: bool,
 }
 
 impl LinkCollector<'_> {
@@ -289,6 +300,7 @@ impl LinkCollector<'_> {
         };
         let text = scan::decode(body, hints);
         self.record.charset = Some(text.encoding.name().to_ascii_lowercase());
+        self.record.notes.extend(text.correction(hints.header));
         if text.replaced {
             self.note(|| "bytes that are invalid in the page's charset were replaced".into());
         }
@@ -305,6 +317,14 @@ impl LinkCollector<'_> {
         let absolute = |href: &str| scan::resolve_one(href, &base, text.encoding);
         self.record.canonical = page.canonical.as_deref().and_then(absolute).map(String::from);
         self.directives(robots.union(page.robots));
+        let is_garbled = |part: &str| part.contains(char::REPLACEMENT_CHARACTER);
+        if text.replaced && page.title.as_deref().is_some_and(is_garbled) {
+            self.shortfalls.add(Kind::Encoding, format!("the title: {UNDECODABLE}"));
+        }
+        if text.replaced && self.withheld().is_none() && page.links.iter().any(|link| is_garbled(&link.href))
+        {
+            self.shortfalls.add(Kind::Encoding, format!("a link: {UNDECODABLE}"));
+        }
         if page.capped.links {
             self.lose_links("the page has too many links; the rest were ignored");
         }
@@ -562,32 +582,5 @@ impl LinkCollector<'_> {
             _ => {}
         }
         self.record.links.out_of_scope += 1;
-    }
-
-    /// `Link` headers (RFC 8288) of the relations that lead to pages.
-    fn header_links(&mut self, url: &Url, headers: &HeaderMap) {
-        if !headers.contains_key(header::LINK) {
-            return;
-        }
-        for link in link_header::links(headers) {
-            // With an anchor it is about another resource.
-            if link.anchor.is_some() {
-                continue;
-            }
-            let Ok(mut target) = url.join(&link.target) else { continue };
-            target.set_fragment(None);
-            if link.has_rel("canonical") && self.record.canonical.is_none() {
-                self.record.canonical = Some(target.as_str().to_owned());
-            }
-            let leads = ["canonical", "alternate", "next", "prev", "first", "last"];
-            if leads.iter().any(|rel| link.has_rel(rel)) {
-                self.record.links.found += 1;
-                self.link(
-                    target.as_str(),
-                    link.has_rel("nofollow") && !self.rules.ignore_robots,
-                    self.withheld(),
-                );
-            }
-        }
     }
 }

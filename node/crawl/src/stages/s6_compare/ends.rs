@@ -48,6 +48,12 @@ fn is_meant(rule: &str, plan: &Plan<'_>, rules: &RuleVersion) -> bool {
     rules.rules.meant_for(&plan.work.url, plan.request()).iter().any(|(name, _)| *name == rule)
 }
 
+/// Whether `status` confirms that a listing has ended before this page. A refusal or an outage says nothing about that.
+pub(crate) fn is_past_end(plan: &Plan<'_>, status: u16) -> bool {
+    matches!(status, 400 | 404 | 406 | 410 | 412 | 416 | 422)
+        && plan.request().paging.as_ref().is_some_and(|paging| paging.is_past_end())
+}
+
 impl Ends {
     pub(crate) fn new(links: Arc<LinkRules>, accepts_gone: bool) -> Self {
         Self { links, accepts_gone, awaited: Mutex::new(LruCache::unbounded()) }
@@ -155,7 +161,7 @@ impl Ends {
         }
         let expected = self.expected(plan, rules)?;
         let paging = plan.request().paging.as_ref();
-        let is_at_end = paging.is_some_and(|it| it.follows_short_page || it.is_whole());
+        let is_at_end = paging.is_some_and(|it| it.is_past_end());
         let page = output.listings.iter().find(|page| page.rule == expected.rule);
         let cause = match page {
             _ if output.problems.iter().any(|(problem, _)| *problem == Problem::Unexpected) => return None,
@@ -216,7 +222,7 @@ impl Ends {
         links: &mut Links,
         draft: &mut Draft,
     ) -> Option<Listed> {
-        let is_missing = matches!(draft.page.status, Some(404 | 410));
+        let is_missing = draft.is_missing();
         let is_redirect = draft.page.redirect_to.is_some();
         if let Some(target) =
             links.leads_to.filter(|_| is_redirect && !matches!(draft.page.status, Some(301 | 308)))

@@ -77,7 +77,7 @@ impl Found {
         match (end, draft.page.status) {
             (End::Refused(_), _) if plan.memory.body.is_none() => Coverage::Whole,
             _ if self.is_partial || draft.shortfalls.hide_content() => Coverage::Partial,
-            (_, Some(404 | 410)) => Coverage::Missing,
+            _ if draft.is_missing() => Coverage::Missing,
             _ if end.error().is_some() => Coverage::Partial,
             (_, Some(304)) => Coverage::Unchanged,
             (_, Some(301 | 308)) if plan.request().paging.is_none() => Coverage::Whole,
@@ -115,7 +115,7 @@ impl Found {
         contents.leads_on |= is_sitemap;
         contents.listing =
             self.listed.or(expected).map(|it| it.rule).or(contents.listing).or(is_sitemap.then(String::new));
-        if coverage == Coverage::Diverted && paging.is_some_and(|it| it.follows_short_page || it.is_whole()) {
+        if coverage == Coverage::Diverted && paging.is_some_and(|it| it.is_past_end()) {
             contents.listing = None;
         }
         contents.is_open |= matches!(end, End::Refused(_)) && contents.listing.is_some();

@@ -4,6 +4,7 @@ pub(crate) mod ends;
 pub(crate) mod inventory;
 pub(crate) mod keys;
 pub(crate) mod reading;
+mod trust;
 
 use std::sync::Arc;
 
@@ -141,14 +142,19 @@ impl Comparer {
         draft: &mut Draft,
     ) -> Compared {
         let mut memory = std::mem::take(&mut plan.memory);
-        let mut found = self.found(plan, &draft.page, &mut body);
+        let mut found = self.found(plan, draft, &mut body);
         let mut confirmed = Vec::new();
+        let mut unchanged_since = None;
         match (&mut found, &mut memory.body) {
-            (Some(Found::Body(new)), _) if new.etag.is_some() || new.last_modified.is_some() => {
+            (Some(Found::Body(new)), last) if new.etag.is_some() || new.last_modified.is_some() => {
                 new.capture = exchange.map(Capture::of);
                 new.shortfalls = draft.shortfalls.at(&draft.page.url, false);
+                self.review_download(plan, new, last.as_ref(), draft);
             }
             (Some(Found::NotModified), Some(last)) => {
+                last.set_confirmed(draft.page.last_modified.as_deref(), plan.revisit.granted.modified_ms);
+                unchanged_since = last.unchanged_since().filter(|_| self.links.reports_lastmod);
+                plan.revisit.trust.used_in = Some(plan.round());
                 last.confirm(&mut draft.page);
                 confirmed.clone_from(&last.shortfalls);
                 if last.items.is_some() {
@@ -221,6 +227,7 @@ impl Comparer {
             has_links: self.links.max_depth.is_some()
                 && (links.depend_on_depth || draft.page.status == Some(304)),
             inventory,
+            unchanged_since,
             ..Visit::default()
         };
         let capture = memory.body.filter(|_| has_content).and_then(|body| body.capture);
@@ -229,13 +236,14 @@ impl Comparer {
     }
 
     /// `None` if the record does not show what the URL holds, as after a timeout or a 403.
-    fn found(&self, plan: &Plan<'_>, page: &PageRecord, body: &mut Option<Box<Body>>) -> Option<Found> {
+    fn found(&self, plan: &Plan<'_>, draft: &Draft, body: &mut Option<Box<Body>>) -> Option<Found> {
+        let page = &draft.page;
         // A chain's return has no content of its own.
         if plan.is_last() {
             return (!plan.returns()).then_some(Found::Gone);
         }
         match page.status? {
-            404 | 410 => Some(Found::Gone),
+            _ if draft.is_missing() => Some(Found::Gone),
             _ if page.error.is_some() || page.cap.as_deref() == Some(Cut::Incomplete.as_str()) => None,
             304 if plan.conditional.is_some() => Some(Found::NotModified),
             200..=299 => body.take().map(Found::Body),

@@ -78,11 +78,29 @@ impl Replica {
 impl Supervisor {
     /// Runs beside the crawl until dropped.
     pub(crate) async fn run(&mut self) -> Infallible {
+        // A scheduled crawl has no end to report at.
+        let mut next_report = Duration::from_secs(30);
+        let started = Instant::now();
         // A failure to replicate the offset also fails the crawl's own commands, which ends the run.
         while self.check().await.is_ok() {
+            if started.elapsed() >= next_report && self.report_altered_cells() {
+                next_report = started.elapsed() + Duration::from_hours(24);
+            }
             tokio::time::sleep(POLL).await;
         }
         std::future::pending().await
+    }
+
+    /// Returns whether there are any.
+    fn report_altered_cells(&self) -> bool {
+        let count = self.outputs.progress.altered_cells();
+        if count > 0 {
+            let text = format!(
+                "sink csv: {count} cells got an apostrophe or were cut in this run, so that a spreadsheet runs no formula; --sink 'csv?exact=true' keeps them"
+            );
+            self.watch.warn("CSV cells", &self.job, self.clock.now_ms(), text);
+        }
+        count > 0
     }
 
     /// Ends delivery. On success every sink has every committed record, and the state machine knows it. `end` is `None`
@@ -94,6 +112,7 @@ impl Supervisor {
         if result.is_ok() {
             result = self.drain(matches!(end, None | Some(End::Stopped)), stop).await;
         }
+        self.report_altered_cells();
         let close = move || {
             outputs.stop();
             result.context("the last records cannot be delivered")?;

@@ -49,6 +49,24 @@ fn precedence_is_bom_header_document_guess() {
 }
 
 #[test]
+fn a_header_gives_way_only_if_the_bytes_prove_it_wrong() {
+    for (header, body, end, is_corrected) in [
+        ("utf-8", &b"<meta charset=latin1>Gr\xf6\xdfe"[..], "Größe", true),
+        ("utf-8", b"<meta charset=gb2312>\xb9\xab\xb8\xe6", "公告", true),
+        ("utf-8", b"<?xml version='1.0' encoding='koi8-r'?>\xc4\xc1", "да", true),
+        ("latin1", "<meta charset=utf-8>Größe".as_bytes(), "Größe", true),
+        ("euc-jp", "日本語".as_bytes(), "日本語", true),
+        ("latin1", b"<meta charset=utf-8>Gr\xf6\xdfe", "Größe", false),
+        ("utf-8", b"<meta charset=latin1>gr\xc3\xbcn \xa9", "grün \u{fffd}", false),
+        ("utf-8", b"<meta charset=euc-jp>a\xff", "a\u{fffd}", false),
+    ] {
+        let decoded = decode(body, hints(Some(header)));
+        assert!(decoded.text.ends_with(end), "{}", decoded.text);
+        assert_eq!(decoded.correction(Some(header)).is_some(), is_corrected, "{end}");
+    }
+}
+
+#[test]
 fn xml_declares_only_in_its_declaration() {
     let body = b"<?xml version='1.0' encoding='koi8-r'?><meta charset=euc-kr>";
     let xml = CharsetHints { is_xml: true, ..CharsetHints::default() };

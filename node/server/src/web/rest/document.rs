@@ -176,6 +176,7 @@ impl Document {
                     url: record.url.clone(),
                     request: Arc::default(),
                     content_type: ContentType::parse(&format!("{media_type}; charset=utf-8")),
+                    headers: Default::default(),
                     body: text.into(),
                     truncated: record.truncated,
                     fetched_at: record.fetched_at,

@@ -139,9 +139,19 @@ pub(super) async fn map(Extension(call): Extension<Call>, Body(body): Body) -> R
                 let (url, nested, is_whole);
                 (links, url, nested, is_whole) = compute(move || {
                     let mut entries = Vec::new();
-                    let report = sitemap::read(&page.input.body, &SitemapLimits::default(), |entry| {
-                        entries.push(entry.loc)
-                    });
+                    let charset = page.input.content_type.as_ref().and_then(|it| it.charset.as_deref());
+                    let limits = SitemapLimits::default();
+                    let report = sitemap::read_fetched(
+                        &page.input.body,
+                        Some(&page.input.url),
+                        charset,
+                        &limits,
+                        &mut |found| {
+                            if let sitemap::Found::Entry(entry) = found {
+                                entries.push(entry.loc);
+                            }
+                        },
+                    );
                     let mut entries: Vec<Url> =
                         entries.iter().filter_map(|entry| page.input.url.join(entry).ok()).collect();
                     if report.format != SitemapFormat::Index {

@@ -152,12 +152,13 @@ impl CurrentItems {
         &self,
         out: &mut (dyn Write + Send),
         format: Option<TableFormat>,
+        csv: &mut super::CsvEncoder,
         job: &str,
         rules: Option<&RuleVersion>,
     ) -> anyhow::Result<()> {
         let mut out = BufWriter::new(out);
         match format {
-            Some(format) => table::write(self, &mut out, format, job, rules)?,
+            Some(format) => table::write(self, &mut out, format, csv, job, rules)?,
             None => self.for_each(|line| Ok(out.write_all(line).and_then(|()| out.write_all(b"\n"))?))?,
         }
         Ok(out.flush()?)
@@ -199,7 +200,7 @@ mod tests {
             file.write_all(b"{\"id\":").unwrap();
             let mut written = Vec::new();
             let items = CurrentItems::read_within(vec![(String::new(), file)], max_ids, &mut |_| {}).unwrap();
-            items.write(&mut written, None, "", None).unwrap();
+            items.write(&mut written, None, &mut Default::default(), "", None).unwrap();
             let expected: String = (0..200).filter(|id| id % 4 != 3).map(|id| line(id, 3)).collect();
             assert_eq!(String::from_utf8(written).unwrap(), expected);
         }

@@ -14,8 +14,8 @@ use serde_json::Value;
 
 use super::CurrentItems;
 use crate::sink::{
-    ColumnTypes, TableFormat,
-    kinds::{csv, parquet},
+    ColumnTypes, CsvEncoder, TableFormat,
+    kinds::parquet,
     table::{self, Schema, Source, Table},
 };
 
@@ -132,6 +132,7 @@ pub(super) fn write(
     items: &CurrentItems,
     out: &mut (impl Write + Send),
     format: TableFormat,
+    csv: &mut CsvEncoder,
     job: &str,
     rules: Option<&RuleVersion>,
 ) -> anyhow::Result<()> {
@@ -139,7 +140,7 @@ pub(super) fn write(
     if format == TableFormat::Csv {
         let mut needs_header = true;
         return in_groups(items, &schema.untyped(), job, |table| {
-            Ok(out.write_all(&csv::encode(table, std::mem::take(&mut needs_header))?)?)
+            Ok(out.write_all(&csv.encode(table, std::mem::take(&mut needs_header))?)?)
         });
     }
     let mut file = parquet::begin(out, &schema, ColumnTypes::default())?;

@@ -29,11 +29,26 @@ pub(super) const KIND: Kind = Kind {
     directory: None,
     batch_bytes: 4 << 20,
     interval: Duration::from_secs(1),
-    parse: |_, _, _| Ok(Arc::new(CsvFiles)),
+    parse: |_, parameters, _| match parameters.take("exact").as_deref() {
+        None | Some("false") => Ok(Arc::new(CsvFiles { is_exact: false })),
+        Some("true") => Ok(Arc::new(CsvFiles { is_exact: true })),
+        Some(_) => anyhow::bail!("write `exact=true` or `exact=false`"),
+    },
 };
 
 #[derive(Debug)]
-struct CsvFiles;
+struct CsvFiles {
+    is_exact: bool,
+}
+
+/// Writes tables as CSV.
+#[derive(Debug, Default)]
+pub struct CsvEncoder {
+    /// Whether cells stay as they are, although a spreadsheet may take them for formulas.
+    pub is_exact: bool,
+    /// How many cells have got an apostrophe, or were cut.
+    pub altered: u64,
+}
 
 impl Target for CsvFiles {
     fn name(&self) -> String {
@@ -49,7 +64,7 @@ impl Target for CsvFiles {
     }
 
     fn open(&self, stream: &Stream, offset: &Offset, _: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
-        Ok(Box::new(Csv::open(stream, offset)?))
+        Ok(Box::new(Csv::open(stream, offset, self.is_exact)?))
     }
 }
 
@@ -57,15 +72,16 @@ struct Csv {
     out: PathBuf,
     /// Keeps the files of different nodes apart in an export.
     suffix: String,
+    encoder: CsvEncoder,
 }
 
 impl Csv {
-    fn open(stream: &Stream, offset: &Offset) -> Result<Self> {
+    fn open(stream: &Stream, offset: &Offset, is_exact: bool) -> Result<Self> {
         for file in &offset.state.files {
             file.resume(&stream.out, offset.state.committed)?;
         }
         let suffix = stream.node.as_ref().map(|node| format!(".{node}")).unwrap_or_default();
-        Ok(Self { out: stream.out.clone(), suffix })
+        Ok(Self { out: stream.out.clone(), suffix, encoder: CsvEncoder { is_exact, altered: 0 } })
     }
 
     /// The index of the file that takes `table`. A new file is recorded before it is created.
@@ -74,7 +90,10 @@ impl Csv {
         let (path, files) = (table.schema.path(), &mut offset.state.files);
         let has_room =
             |file: &TableFile| file.rows == 0 || file.rows + table.sources.len() as u64 <= MAX_ROWS;
-        let newest = files.iter().rposition(|file| file.table == path && file.header == header);
+        let is_exact = self.encoder.is_exact;
+        let newest = files
+            .iter()
+            .rposition(|file| file.table == path && file.header == header && file.is_exact == is_exact);
         if let Some(index) = newest.filter(|&index| has_room(&files[index])) {
             return Ok(index);
         }
@@ -83,7 +102,7 @@ impl Csv {
             earlier => format!("csv/{path}{}.{}.csv", self.suffix, earlier + 1),
         };
         refuse_foreign(&self.out.join(&name), true)?;
-        files.push(TableFile { name, table: path, header, ..TableFile::default() });
+        files.push(TableFile { name, table: path, header, is_exact, ..TableFile::default() });
         offset.store()?;
         Ok(offset.state.files.len() - 1)
     }
@@ -98,7 +117,7 @@ impl Destination for Csv {
         for (table, index) in batch.tables.iter().zip(chosen) {
             let file = &mut offset.state.files[index];
             let mut output = file.resume(&self.out, offset.state.committed)?;
-            output.append(&encode(table, file.bytes == 0)?)?;
+            output.append(&self.encoder.encode(table, file.bytes == 0)?)?;
             output.sync()?;
             if file.bytes == 0 {
                 self.out.join(&file.name).parent().map_or(Ok(()), sync_dir)?;
@@ -109,25 +128,39 @@ impl Destination for Csv {
         }
         Ok(Vec::new())
     }
+
+    fn altered_cells(&self) -> u64 {
+        self.encoder.altered
+    }
 }
 
-pub(in crate::sink) fn encode(table: &Table, with_header: bool) -> anyhow::Result<Vec<u8>> {
-    let start = Vec::from(if with_header { BOM } else { "" });
-    let mut writer = csv::WriterBuilder::new()
-        .terminator(csv::Terminator::CRLF)
-        .quote_style(csv::QuoteStyle::NonNumeric)
-        .from_writer(start);
-    if with_header {
-        writer.write_record(table.schema.columns.iter().map(|column| escape(&column.name).into_owned()))?;
+impl CsvEncoder {
+    fn cell<'t>(&mut self, text: &'t str) -> Cow<'t, str> {
+        let cell = if self.is_exact { text.into() } else { escape(text) };
+        self.altered += u64::from(cell != text);
+        cell
     }
-    for row in table.rows() {
-        for cell in row {
-            let text = if let Cell::Text(range) = cell { table.text(range) } else { "" };
-            writer.write_field(escape(text).as_bytes())?;
+
+    pub(in crate::sink) fn encode(&mut self, table: &Table, with_header: bool) -> anyhow::Result<Vec<u8>> {
+        let start = Vec::from(if with_header { BOM } else { "" });
+        let mut writer = csv::WriterBuilder::new()
+            .terminator(csv::Terminator::CRLF)
+            .quote_style(csv::QuoteStyle::NonNumeric)
+            .from_writer(start);
+        if with_header {
+            writer.write_record(
+                table.schema.columns.iter().map(|column| self.cell(&column.name).into_owned()),
+            )?;
         }
-        writer.write_record(None::<&[u8]>)?;
+        for row in table.rows() {
+            for cell in row {
+                let text = if let Cell::Text(range) = cell { table.text(range) } else { "" };
+                writer.write_field(self.cell(text).as_bytes())?;
+            }
+            writer.write_record(None::<&[u8]>)?;
+        }
+        Ok(writer.into_inner().map_err(csv::IntoInnerError::into_error)?)
     }
-    Ok(writer.into_inner().map_err(csv::IntoInnerError::into_error)?)
 }
 
 /// Makes text safe for a spreadsheet cell.

@@ -1,8 +1,11 @@
 //! Takes the entries of a sitemap or feed as links.
 
-use std::{borrow::Cow, collections::HashSet};
+use std::collections::HashSet;
 
-use dolomedes_document::sitemap::{self, SitemapFormat, SitemapLimits};
+use dolomedes_document::{
+    scan::links::MAX_LINKS,
+    sitemap::{self, Found, SitemapFormat, SitemapLimits},
+};
 use dolomedes_rules::RuleSet;
 use dolomedes_sink::record::SkipReason;
 use url::Url;
@@ -14,29 +17,45 @@ use crate::model::{shortfall::Kind, task::TaskKind};
 const SITEMAP_OUTLINK_BYTES: usize = 96 << 20;
 
 impl LinkCollector<'_> {
-    pub(super) fn sitemap(&mut self, url: &Url, body: &[u8], nesting: u8) {
-        let (mut entries, mut listed) = (Vec::new(), HashSet::new());
-        let report = sitemap::read(body, &SitemapLimits::default(), |entry| {
-            // Each translation is listed once for every other.
-            if listed.insert(self.rules.fingerprint(&entry.loc)) || entry.lastmod.is_some() {
-                entries.push((entry.loc, entry.lastmod));
-            }
-        });
+    /// `charset` is that of the response's header.
+    pub(super) fn sitemap(&mut self, url: &Url, body: &[u8], charset: Option<&str>, nesting: u8) {
+        let mut entries = Vec::new();
+        let mut listed = HashSet::new();
+        let mut enclosures = Vec::new();
+        let mut inline = 0;
+        let mut invalid = 0;
+        let mut report =
+            sitemap::read_fetched(body, Some(url), charset, &SitemapLimits::default(), &mut |found| {
+                match found {
+                    // Each translation is listed once for every other.
+                    Found::Entry(entry)
+                        if !listed.insert(self.rules.fingerprint(&entry.loc)) && entry.lastmod.is_none() => {}
+                    Found::Entry(entry) if url.join(&entry.loc).is_err() => invalid += 1,
+                    Found::Entry(entry) => entries.push((entry.loc, entry.lastmod)),
+                    Found::Enclosure(address) if enclosures.len() < MAX_LINKS => enclosures.push(address),
+                    Found::Enclosure(_) => {}
+                    Found::Inline => inline += 1,
+                }
+            });
+        report.errors += invalid;
+        let is_feed = matches!(report.format, SitemapFormat::Rss | SitemapFormat::Atom);
+        let noun = if is_feed { "feed" } else { "sitemap" };
         if report.entries == 0 && (report.errors > 0 || report.format == SitemapFormat::Unknown) {
-            self.shortfalls.add(Kind::Sitemap, "it is no sitemap, or none of its entries can be read");
+            self.shortfalls
+                .add(Kind::Sitemap, format!("it is no {noun}, or none of its entries can be read"));
             self.warn(
                 "sitemaps",
-                format!("the sitemap {url} cannot be read, so the pages that only it lists are missing"),
+                format!("the {noun} {url} cannot be read, so the pages that only it lists are missing"),
             );
         }
         self.outlink_room = SITEMAP_OUTLINK_BYTES;
         let nested = report.format == SitemapFormat::Index;
         self.record.links.found = report.entries;
         if report.errors > 0 {
-            self.lose(Kind::Sitemap, &format!("{} entries of the sitemap cannot be read", report.errors));
+            self.lose(Kind::Sitemap, &format!("{} entries of the {noun} cannot be read", report.errors));
         }
         if report.cap.is_some() {
-            self.lose(Kind::Sitemap, "the sitemap exceeds a parsing limit; the rest was ignored");
+            self.lose(Kind::Sitemap, &format!("the {noun} exceeds a parsing limit; the rest was ignored"));
         }
         if report.broken {
             self.lose(
@@ -61,18 +80,41 @@ impl LinkCollector<'_> {
         let is_too_deep = !nested && self.rules.max_depth.is_some_and(|most| depth > most);
         let withheld = is_too_deep.then_some(SkipReason::Depth).or(self.withheld().filter(|_| is_linked));
         self.has_links = true;
+        // The pages that are leased already know nothing of these dates.
+        self.go_first = !is_feed
+            && self.source.round > 0
+            && self.rules.reports_lastmod
+            && entries.iter().any(|(_, date)| date.is_some());
+        if inline > 0 {
+            self.tell(
+                entries.is_empty(),
+                format!("{inline} entries of the feed {url} have no page; a rule can read their text"),
+            );
+        }
+        if self.rules.assets && !enclosures.is_empty() {
+            self.assets(enclosures.len(), enclosures.iter().filter_map(|address| url.join(address).ok()));
+        } else if !enclosures.is_empty() {
+            let text = format!("the feed {url} has {} enclosures; --assets fetches them", enclosures.len());
+            self.tell(listed.len() < enclosures.len().min(2), text);
+        }
         for (loc, lastmod) in entries {
-            let link: Cow<'_, str> = match url.join(&loc) {
-                Ok(absolute) => String::from(absolute).into(),
-                Err(_) => loc.into(),
-            };
-            let is_unwanted =
-                |rules: &RuleSet| !nested && Url::parse(&link).is_ok_and(|url| !rules.wants(&url));
+            let Ok(target) = url.join(&loc) else { continue };
+            let link = target.as_str();
+            let is_unwanted = |rules: &RuleSet| !nested && !rules.wants(&target);
             match withheld.or(self.follow.only.is_some_and(is_unwanted).then_some(SkipReason::FollowOnly)) {
-                _ if is_linked && self.nofollow_page => self.nofollow(&link),
-                Some(reason) => self.withhold(&link, reason),
-                None => self.take(&link, self.source.link(&link, depth, kind, lastmod.as_deref())),
+                _ if is_linked && self.nofollow_page => self.nofollow(link),
+                Some(reason) => self.withhold(link, reason),
+                None => self.take(link, self.source.link(link, depth, kind, lastmod.as_deref())),
             }
+        }
+    }
+
+    /// A note on a feed. It is also a warning if a seed has nothing else, and no rule reads it.
+    fn tell(&mut self, has_nothing_else: bool, text: String) {
+        if has_nothing_else && self.task.is_seed() && self.follow.data_hash.is_none() {
+            self.warn("feeds", text);
+        } else {
+            self.note(|| text);
         }
     }
 }

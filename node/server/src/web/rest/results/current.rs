@@ -95,7 +95,7 @@ pub(in crate::web::rest) async fn download(
             items.retain(|line| filter.accepts(line))?;
         }
         let mut file = tempfile::tempfile()?;
-        items.write(&mut file, table, &name, versions.first())?;
+        items.write(&mut file, table, &mut Default::default(), &name, versions.first())?;
         file.rewind()?;
         anyhow::Ok(file)
     };

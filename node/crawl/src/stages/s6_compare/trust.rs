@@ -1,0 +1,42 @@
+//! Learns from a visit what the [validators](crate::model::validators) of its page and host are worth.
+
+use dolomedes_document::url::host_key;
+
+use super::Comparer;
+use crate::{
+    model::{memory::Body, shortfall::Kind, validators::Doubt},
+    stages::{Draft, s1_plan::Plan},
+};
+
+impl Comparer {
+    /// Dates a downloaded body, and ends the trust in its host if a 304 has hidden it, or would have.
+    pub(super) fn review_download(
+        &self,
+        plan: &mut Plan<'_>,
+        new: &mut Body,
+        last: Option<&Body>,
+        draft: &mut Draft,
+    ) {
+        new.set_downloaded(last, plan.doubt, plan.revisit.granted.modified_ms, self.reporter.now_ms());
+        let (Some(doubt), Some(last)) = (plan.doubt, last) else { return };
+        if let Some(reason) = doubt.reason() {
+            draft.page.notes.push(format!("it was downloaded in full, because {reason}"));
+        }
+        let was_hidden = doubt == Doubt::Contradicted || new.passes_for(last);
+        if !was_hidden || !new.differs(last, self.change_by) {
+            return;
+        }
+        let host = host_key(&plan.work.url);
+        let text = format!(
+            "{host} has changed a page that its ETag or Last-Modified shows as unchanged, so its 304s are stale; its pages are downloaded in full from now on"
+        );
+        self.reporter.warn("stale answers", text);
+        let was_lost = std::mem::replace(&mut plan.revisit.trust.is_lost, true);
+        if !was_lost && plan.revisit.trust.used_in == Some(plan.round()) {
+            draft.shortfalls.add(
+                Kind::Stale,
+                format!("the pages of {host} that answered 304 earlier in this round may have changed too"),
+            );
+        }
+    }
+}
