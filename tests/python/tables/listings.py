@@ -158,3 +158,27 @@ def test_maintenance_does_not_retire_the_target_of_a_permanent_redirect():
     job.run()
     site.routes = routes
     assert [it["change"] for it in job.run().records() if it["url"] == site.url("/a/")] == ["new", "unchanged"]
+
+
+def test_an_error_page_with_status_200_deletes_nothing_while_it_is_listed():
+    site = listing(4)
+    site.default = lambda request: html(f"<i>{request.path[1:]}</i><b>5</b>")
+    entries = {"name": "list", "each": PAGED["each"], "fields": PAGED["fields"], "emit": False, "paginate": PAGED["paginate"]}
+    product = {"name": "product", "key": ["id"], "fields": {"id": {"css": "i", "type": "number"}, "price": {"css": "b"}}}
+    spider = Spider(site.url(), {**entries, "follow": {"url": "/{{ id }}", "rule": "product"}}, product)
+    assert not spider.round()
+    site.routes |= dict.fromkeys(["/2", "/3"], html("Something went wrong"))
+    assert spider.round() == spider.round() == {"gone_unconfirmed"} and len(spider.table()) == 4
+    site.ids.remove(3)
+    assert spider.round() and spider.changes() == [("gone", 3)]
+    assert not spider.round("--accept-gone") and spider.changes() == [("gone", 2)]
+    assert not spider.round()
+
+
+def test_pages_that_differ_only_in_their_links_are_no_end():
+    site = listing(6, lambda ids: html("<ul>" + "".join(f"<li><b>5</b><a href=/{it}>More</a>" for it in ids)))
+    site.default = lambda request: html(f"<i>{request.path[1:]}</i>")
+    entries = {"name": "list", "each": {"css": "li"}, "fields": {"price": {"css": "b"}}, "emit": False, "paginate": PAGED["paginate"]}
+    product = {"name": "product", "key": ["id"], "fields": {"id": {"css": "i"}, "price": {"template": "{{ carried.price }}"}}}
+    spider = Spider(site.url(), {**entries, "follow": {"css": "a", "rule": "product", "carry": ["price"]}}, product)
+    assert not spider.round() and len(spider.table()) == 6

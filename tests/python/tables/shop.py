@@ -1,4 +1,4 @@
-"""A generated shop changes and breaks for 30 rounds, while its crawler is killed now and then.
+"""A generated shop changes and breaks for 30 rounds, while its crawler is killed now and then. Every other shop has frozen dates.
 
 After a complete round the table equals the shop; after an incomplete one, no live item is deleted. A round without a fault is
 complete. DOLOMEDES_SEEDS and DOLOMEDES_CLUSTER_SEEDS set the number of shops.
@@ -18,7 +18,8 @@ from render.harness import LOCAL, NOT_FOUND, QUICK, Response, Server, dolomedes,
 from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, page_number, prices
 
 ROUNDS = 30
-STYLES = ["numbered", "carried", "next links", "details", "cursor", "files"]
+STYLES = ["numbered", "carried", "next links", "details", "cursor", "files", "headers"]
+FROZEN_DATES = ["Thu, 01 Jan 1970 00:00:01 GMT", "Fri, 01 Jan 2277 00:00:00 GMT"]
 OUTAGES = [Response(status=500), Response(status=403), html("<h1>Back soon</h1>"), json_response({"error": "busy"}), redirect("/sorry")]
 MARKUP = {"id": {"css": "i", "type": "number"}, "price": {"css": "b", "type": "number"}}
 
@@ -27,6 +28,7 @@ class Shop:
     def __init__(self, seed):
         self.chance = random.Random(seed)
         self.style = STYLES[seed % len(STYLES)]
+        self.frozen_date = FROZEN_DATES[seed // 2 % 2] if seed % 2 else None
         self.size = self.chance.randrange(3, 7)
         self.prices = dict.fromkeys(range(18), 5)
         self.sections = [list(range(first, 18, 3)) for first in range(3)]
@@ -39,10 +41,11 @@ class Shop:
         start = [self.site.url(f"/c{number}", f"h{number}.test") for number in range(3)]
         follow = {"url": "/p/{{ id }}", "rule": "product"}
         entries = {"name": "list", "each": HITS["each"], "fields": FIELDS, "emit": False, "paginate": {"param": "page"}}
-        detail = {"name": "product", "fields": MARKUP, "key": ["id"], "expect": {"page": {"css": "li"}}}
+        detail = {"name": "product", "fields": MARKUP, "key": ["id"]}
         carried = {**detail, "fields": {**MARKUP, "price": {"template": "{{ carried.price }}", "type": "number"}}}
         return start, *{
             "numbered": [PAGED],
+            "headers": [{**HITS, "paginate": {"link": "next"}}],
             "cursor": [{**HITS, "follow": {"json": "$.next", "param": "page"}}],
             "next links": [{**HITS, "each": {"css": "li.hits"}, "fields": MARKUP, "follow": {"css": "a"}}],
             "details": [{**entries, "follow": follow}, detail],
@@ -84,8 +87,13 @@ class Shop:
             return response
         for old in {"hits": ["hits"], "id": ['"id', "<i"], "price": ['"price', "<b>"]}.get(self.redesign, []):
             response = replace(response, body=response.body.replace(old, old[0] + "x" + old[1:]))
-        tag = f'"{zlib.crc32(response.body.encode())}"'
-        return Response(status=304) if request.headers["If-None-Match"] == tag else replace(response, headers={"ETag": tag})
+        headers = {"ETag": f'"{zlib.crc32(response.body.encode())}"'}
+        if self.frozen_date:
+            # As from nginx, so a new price of the same length has the old tag.
+            headers = {"ETag": f'"1-{len(response.body)}"', "Last-Modified": self.frozen_date}
+        if request.headers["If-None-Match"] == headers["ETag"]:
+            return Response(status=304)
+        return replace(response, headers=response.headers | headers)
 
     def page(self, path, number):
         if path.startswith("/p/"):
@@ -101,6 +109,8 @@ class Shop:
         following = number + 1 if number * self.size < len(section) else None
         if self.style == "next links":
             return html(f"<ul>{''.join(map(self.card, shown))}</ul>" + (f"<a href='?page={following}'>Next</a>" if following else ""))
+        if self.style == "headers":
+            return replace(self.hits(shown), headers={"Link": f"<?page={following}>; rel=next"} if following else {})
         return self.hits(shown, following)
 
     def card(self, product):

@@ -55,9 +55,9 @@ impl HostTrust {
 }
 
 fn parse_date(text: &str) -> Option<u64> {
-    let time = httpdate::parse_http_date(text)
-        .ok()
-        .or_else(|| Some(chrono::DateTime::parse_from_rfc2822(text).ok()?.into()))?;
+    // Dates that somebody has typed often have the wrong day of the week.
+    let lenient = || Some(chrono::DateTime::parse_from_rfc2822(text.rsplit(',').next()?.trim()).ok()?.into());
+    let time = httpdate::parse_http_date(text).ok().or_else(lenient)?;
     u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).ok()
 }
 

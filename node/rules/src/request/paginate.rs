@@ -68,6 +68,9 @@ pub struct Paging {
     /// The site has named this page, or counted it among its `pages`.
     #[prost(bool, tag = "12")]
     is_promised: bool,
+    /// Whether the headers of the previous page described the listing.
+    #[prost(bool, tag = "13")]
+    is_described: bool,
 }
 
 /// What a page says about its whole listing.
@@ -123,9 +126,12 @@ impl Paging {
         let is_credible = |count: &u64| entries > 0 || *count > 0;
         self.total = stated.total.filter(is_credible).or(self.total);
         self.pages = stated.pages.filter(is_credible).or(self.pages);
-        // A link may lead to an empty last page, but a counted page has entries.
+        // A link may lead to an empty last page, but that is not counted, and has the usual headers.
+        let is_counted = self.pages.is_some_and(|pages| pages > u64::from(self.count.max(1)));
+        let was_described =
+            std::mem::replace(&mut self.is_described, stated.headers.is_some_and(Headers::describe_listing));
         self.is_promised =
-            entries == 0 && self.pages.is_some_and(|pages| pages > u64::from(self.count.max(1)));
+            entries == 0 && (is_counted || self.is_promised && was_described && !self.is_described);
         self.is_probe = false;
     }
 

@@ -20,6 +20,12 @@ impl Headers {
         self.links.iter().find(|(own, _)| own == relation).map(|(_, target)| target.as_str())
     }
 
+    /// Whether they say more about a listing than where it goes on, as those of all its pages then do.
+    pub(crate) fn describe_listing(&self) -> bool {
+        ["prev", "first", "last"].iter().any(|relation| self.link(relation).is_some())
+            || TOTALS.iter().any(|name| self.fields.contains_key(*name))
+    }
+
     /// Whether they show the page to be the last of a listing, which has had `entries` so far.
     pub(crate) fn is_last_page(&self, entries: u64) -> Option<bool> {
         if self.link("next").is_some() {

@@ -147,6 +147,9 @@ impl Ends {
 
     fn fault(&self, plan: &Plan<'_>, rules: &RuleVersion, body: &[u8], output: &Output) -> Option<String> {
         if body.trim_ascii().is_empty() {
+            if let Some(paging) = &plan.request().paging {
+                return paging.deficit();
+            }
             // An empty reply ends a numbered listing, but is no evidence elsewhere.
             let had_items = plan
                 .memory
@@ -154,9 +157,7 @@ impl Ends {
                 .as_ref()
                 .and_then(|body| body.items.as_ref())
                 .is_some_and(|items| !items.is_empty());
-            let is_suspect = plan.request().paging.is_none()
-                && !self.accepts_gone
-                && (had_items || plan.memory.listed.is_some());
+            let is_suspect = !self.accepts_gone && (had_items || plan.memory.listed.is_some());
             return is_suspect.then(|| "the page had items or entries, but is now empty".to_owned());
         }
         let expected = self.expected(plan, rules)?;
