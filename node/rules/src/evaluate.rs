@@ -265,6 +265,15 @@ impl<'a> Evaluator<'a> {
                     outcome.fail("when", error);
                     true
                 });
+                // An error page may match a field or two, but has no key, and is not an item that was left out.
+                if is_page
+                    && !is_kept
+                    && members
+                        .iter()
+                        .any(|(name, value)| rule.key.iter().any(|key| **key == **name) && !value.is_filled())
+                {
+                    found.entries -= 1;
+                }
                 for link in rule.follow.iter().filter(|link| is_kept && link.per_item) {
                     self.report(rule, self.follow(link, [root, node], own, &mut found.requests));
                 }

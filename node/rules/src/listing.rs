@@ -32,6 +32,9 @@ pub struct Layout {
     /// The first landmarks and elements with an id or class, up to the entries.
     #[prost(fixed32, repeated, tag = "3")]
     frame: Vec<u32>,
+    /// The container is `body` or `main`, which an error page has too.
+    #[prost(bool, tag = "4")]
+    is_loose: bool,
 }
 
 /// Why a listing has no page after this one.
@@ -62,6 +65,8 @@ pub struct ListingPage {
     pub ending: Option<Ending>,
     /// Whether the rule's `expect` has accepted the page.
     is_expected: bool,
+    /// Whether the rule has a key and makes no requests, so that the entries may be the variants on a product's page.
+    is_leaf: bool,
     /// For JSON without entries, whether it has the list that would hold them.
     has_container: Option<bool>,
     /// For HTML without entries: by element, the most children of one kind.
@@ -69,6 +74,11 @@ pub struct ListingPage {
 }
 
 impl ListingPage {
+    /// Whether it is JSON with an empty list of entries.
+    pub fn is_empty_list(&self) -> bool {
+        self.has_container == Some(true)
+    }
+
     /// Why this page without entries is not just empty, if others of its listing look like `known`.
     pub fn difference(&self, known: &Layout) -> Option<&'static str> {
         const MISSING: &str = "it lacks the container of the listing's entries";
@@ -78,13 +88,16 @@ impl ListingPage {
         if let Some(has_container) = self.has_container {
             return (!has_container).then_some(MISSING);
         }
+        if self.is_leaf && known.is_loose {
+            return Some(MISSING);
+        }
         if let Some(alike) = known.container.and_then(|container| self.elements.get(&container)) {
             return (*alike >= known.others.saturating_add(2))
                 .then_some("its entries no longer match the rule's selector");
         }
         // Many sites leave the container out of an empty page, but keep their header and navigation.
         let shared = known.frame.iter().filter(|element| self.elements.contains_key(element)).count();
-        let is_alike = if FRAME.contains(&known.frame.len()) {
+        let is_alike = if FRAME.contains(&known.frame.len()) && !self.is_leaf {
             2 * shared > known.frame.len()
         } else {
             known.container.is_none()
@@ -134,6 +147,8 @@ fn layout(first: Element<'_>, second: Option<Element<'_>>) -> Layout {
     let mut layout = Layout::default();
     if let Some(container) = entry.parent() {
         layout.container = signature(container).map(|(hash, _)| hash);
+        layout.is_loose =
+            container.value().as_element().is_some_and(|it| matches!(it.name(), "body" | "main"));
         layout.others = most_alike(container, signature(entry).map(|(hash, _)| hash));
     }
     for node in first.tree().root().descendants().take(MAX_ELEMENTS) {
@@ -238,6 +253,7 @@ impl<'a> Evaluator<'a> {
                 || !rule.emits
                 || rule.paginate.is_some()
                 || !rule.each.is_empty() && (entries > 1 || !rule.follow.is_empty()),
+            is_leaf: rule.follow.is_empty() && rule.paginate.is_none() && !rule.key.is_empty(),
             is_expected: !rule.expect.page.is_empty(),
             ..ListingPage::default()
         };

@@ -46,6 +46,13 @@ impl<'a> Evaluator<'a> {
             pages: rule.paginate.as_ref().and_then(|paginate| number(&paginate.pages, "paginate.pages")),
             headers: self.document.headers,
         };
+        if ends_at_total && entries > 0 && before.has_shrunk_to(stated.total) {
+            let cause = format!(
+                "rule `{}`: the total has fallen while the listing was read, so entries may have moved to earlier pages",
+                rule.name
+            );
+            self.document.note_as(Problem::Unexpected, &cause);
+        }
         let mut state = before.clone();
         state.add(entries, &stated);
         let mut deficit = state.deficit();

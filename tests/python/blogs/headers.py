@@ -44,7 +44,8 @@ def test_an_announced_page_must_exist(paginate):
     site = api(6)
     spider = Spider(site.url(), {**HITS, "paginate": paginate})
     assert not spider.round()
-    for reply in (Response(status=404), Response(status=400), hits([0, 1]), hits([]), Response()):
+    counted = replace(hits([]), headers={"X-WP-Total": 6, "Link": "<?page=1>; rel=prev"})
+    for reply in (counted, Response(status=404), Response(status=400), hits([0, 1]), hits([]), Response()):
         site.broken[2] = reply
         assert spider.round(), reply
         assert len(spider.table()) == 6
@@ -57,6 +58,17 @@ def test_only_a_client_error_after_a_short_page_is_an_end(count, status, is_end)
     spider = Spider(site.url(), PAGED)
     assert spider.round() == (set() if is_end else {f"status_{status}"})
     assert (spider.records()[-1]["error"] is None) == is_end
+
+
+def test_a_deletion_during_the_round_deletes_no_other_entry():
+    site = api(6)
+    spider = Spider(site.url(), {**HITS, "paginate": TOTAL})
+    assert not spider.round()
+    site.broken[1] = site.routes["/"](site.requests("/")[0])
+    site.ids.remove(0)
+    assert "listing_broken" in spider.round() and len(spider.table()) == 6
+    site.broken.clear()
+    assert not spider.round() and spider.changes() == [("gone", 0)]
 
 
 def test_a_next_page_that_no_rule_requests_is_told():

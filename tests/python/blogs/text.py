@@ -43,7 +43,7 @@ def test_a_stray_byte_counts_only_in_the_output():
 def test_a_feed_leads_to_its_pages_and_files_and_tells_what_it_cannot():
     episodes = "".join(f"<item><link>/show</link><enclosure url='/{it}.mp3'/></item>" for it in (1, 2))
     feed = {"version": "https://jsonfeed.org/version/1.1", "items": [{"url": "/post"}, {"url": "http://["}]}
-    site = Server({"/rss": Response(f"<rss>{episodes}</rss>"), "/json": json_response(feed)}, default=html(""))
+    site = Server({"/rss": Response(f"<b>Warning</b><rss>{episodes}</rss>", "application/rss+xml"), "/json": json_response(feed)}, default=html(""))
     assert "--assets fetches them" in crawl(site.url("/rss"), "--strict").stderr and not site.requests("/1.mp3")
     assert crawl(site.url("/rss"), "--assets").urls() == [site.url(it) for it in ("/1.mp3", "/2.mp3", "/rss", "/show")]
     (shortfall,) = crawl(site.url("/json")).record(site.url("/json"))["shortfalls"]
@@ -63,6 +63,7 @@ def test_patterns_match_a_path_in_any_spelling(pattern):
     [
         "<main><article><header><h1>Closed</h1></header>{}</article></main><aside><div class=recent-comments>{}</div></aside>",
         "<main><article><h1>Closed</h1>{}</article><div id=sidebar>{}</div></main>",
+        "<div class=post><h1>Closed</h1><div class=entry-content>{}</div></div><div class=col-md-4>{}</div>",
         "<main>{}</main><div class=widget-area>{}</div>",
     ],
 )

@@ -1,6 +1,7 @@
 """A 304 is believed unless there is evidence against it."""
 
 import json
+from dataclasses import replace
 from email.utils import parsedate_to_datetime
 
 import pytest
@@ -20,6 +21,7 @@ class Files(Crawl):
         self.dates = dict.fromkeys(self.prices, date)
         self.lastmod = {}
         self.has_tags = has_tags
+        self.frozen_tag = None
         self.site = Server(dict.fromkeys(self.prices, self.answer))
         self.site.routes["/robots.txt"] = Response(f"Sitemap: {self.site.url('/map')}")
         self.site.routes["/map"] = self.sitemap
@@ -37,6 +39,9 @@ class Files(Crawl):
         if self.has_tags:
             headers["ETag"] = f'"{parsedate_to_datetime(date).timestamp()}-3"'
             is_same = request.headers["If-None-Match"] == headers["ETag"]
+        if self.frozen_tag:
+            headers = {"ETag": self.frozen_tag}
+            is_same = "If-None-Match" in request.headers
         if is_same:
             return Response(status=304, headers=headers)
         self.downloads.append(request.path)
@@ -91,11 +96,14 @@ def test_a_304_with_another_date_ends_the_trust_in_its_host():
 
 
 @pytest.mark.parametrize("path", ["/", "/b"])
-@pytest.mark.parametrize("per_host", [1, 4])
-def test_a_later_lastmod_counts_in_its_own_round(path, per_host):
+@pytest.mark.parametrize(("per_host", "tag"), [(1, None), (4, None), (1, '"1"')])
+def test_a_later_lastmod_counts_in_its_own_round(path, per_host, tag):
     files = Files()
+    files.frozen_tag = tag
     files.lastmod = dict.fromkeys(files.prices, "2024-05-06")
     files.round()
+    if tag:
+        assert files.round() == ""
     files.prices[path], files.lastmod[path] = 249, "2024-06-01"
     files.round("--per-host", per_host)
     assert files.is_current() and "304s are stale" in files.stderr
@@ -118,6 +126,35 @@ def test_the_options_find_a_change_without_evidence(options):
     assert files.is_current() and "304s are stale" in files.stderr
     assert files.round() == "/ /a /b"
     assert "add --refresh" in files.start("--full").finish(2).stderr
+
+
+def test_a_weak_etag_allows_other_bytes():
+    files = Files()
+    files.frozen_tag = 'W/"1"'
+    files.round()
+    files.prices["/a"] = 249
+    files.round("--full")
+    assert files.is_current() and "warning" not in files.stderr and files.round() == ""
+
+
+def test_a_session_that_ends_after_a_304_is_noticed():
+    def log_in(request):
+        site.requests_left = 3
+        return html("<i id=me></i>" if request.body else "<form method=post><input type=password name=p></form>")
+
+    def page(request):
+        site.requests_left -= "Cookie" in request.headers
+        if site.requests_left < 0 or "Cookie" not in request.headers:
+            return html("", "Visitor")
+        if "If-None-Match" in request.headers:
+            return Response(status=304)
+        return html("<i id=me></i>" + "".join(f"<a href={it}></a>" for it in range(6)), "Member", {"ETag": '"1"'})
+
+    site = Server({"/in": lambda it: replace(log_in(it), headers={"Set-Cookie": "s=1"}), "/robots.txt": Response()}, default=page)
+    login = {"url": "/in", "password": "p", "success": {"css": "#me"}}
+    job = Crawl(site.url(), "--refresh", "--middleware", json.dumps({"hosts": "127.0.0.1", "login": login})).run()
+    site.requests_left = 0
+    assert [record["title"] for record in job.run().records()] == ["Member"] * 7 + [None] * 7
 
 
 def test_a_job_with_shards():

@@ -182,3 +182,19 @@ def test_pages_that_differ_only_in_their_links_are_no_end():
     product = {"name": "product", "key": ["id"], "fields": {"id": {"css": "i"}, "price": {"template": "{{ carried.price }}"}}}
     spider = Spider(site.url(), {**entries, "follow": {"css": "a", "rule": "product", "carry": ["price"]}}, product)
     assert not spider.round() and len(spider.table()) == 6
+
+
+@pytest.mark.parametrize(("variants", "more"), [(1, {"each": {"css": "p"}}), (2, {"each": {"css": "p"}}), (1, {"when": "price"})])
+def test_an_error_in_the_layout_of_a_product_page_deletes_nothing(variants, more):
+    def page(text):
+        return html(f"<header><h1>Shop</h1></header><main>{text}</main>")
+
+    site = Server({"/": html("".join(f"<a href={it}></a>" for it in range(1, 5)))})
+    site.default = lambda request: page("".join(f"<p><i>{request.path}{it}</i><b>5</b></p>" for it in range(variants)))
+    fields = {"id": {"css": "i"}, "price": {"css": "b"}, "name": {"css": "h1"}}
+    front = {"name": "front", "follow": {"css": "a", "rule": "product"}}
+    spider = Spider(site.url(), front, {"name": "product", "key": ["id"], "fields": fields, **more})
+    assert not spider.round()
+    site.routes["/2"] = page("Database error")
+    assert spider.round() and spider.round() and len(spider.table()) == 4 * variants
+    assert not spider.round("--accept-gone") and len(spider.table()) == 3 * variants

@@ -459,7 +459,10 @@ impl<'a> Source<'a> {
         {
             message.priority = 0;
         }
-        if rank > 0 || modified_ms > 0 {
+        // A seed's links are queued before the sitemap is read, and only a wrapped message can take its date then.
+        let awaits_date =
+            rules.reports_lastmod && rules.sitemaps && self.task.is_seed() && self.root.is_none();
+        if rank > 0 || modified_ms > 0 || awaits_date {
             message.payload = Recurring {
                 rank,
                 modified_ms,

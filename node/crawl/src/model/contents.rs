@@ -88,4 +88,7 @@ pub(crate) struct RuleContents {
     /// For a numbered page: whether it differs from the first, which shows that the site heeds the number.
     #[prost(bool, optional, tag = "7")]
     pub differs: Option<bool>,
+    /// The page has the JSON list for its entries, but none in it.
+    #[prost(bool, tag = "8")]
+    pub is_empty_list: bool,
 }

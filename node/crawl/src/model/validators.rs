@@ -129,15 +129,14 @@ impl Body {
 
     /// Notes a 304 that is believed. Once its dates stand still again, the next one that moves is news.
     pub(crate) fn set_confirmed(&mut self, last_modified: Option<&str>, lastmod_ms: u64) {
-        if self.false_alarms == 0 {
-            return;
-        }
         if Some(lastmod_ms) <= self.lastmod_ms
             && last_modified.is_none_or(|date| parse_date(date) == self.date_ms())
         {
             self.false_alarms = 0;
         }
-        self.lastmod_ms = self.lastmod_ms.max(Some(lastmod_ms));
+        if lastmod_ms > 0 {
+            self.lastmod_ms = Some(lastmod_ms);
+        }
     }
 }
 

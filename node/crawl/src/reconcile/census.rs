@@ -218,8 +218,11 @@ impl Census {
         page.repeats = history.repeats;
         page.lacks_ids = latest.lacks_ids;
         page.is_listing = latest.listing.is_some();
-        page.is_blank =
-            is_reached && latest.rules.iter().all(|rule| rule.keys.is_empty() && rule.left_out == 0);
+        page.is_blank = is_reached
+            && latest
+                .rules
+                .iter()
+                .all(|rule| rule.keys.is_empty() && rule.left_out == 0 && !rule.is_empty_list);
         page.is_built = entry.is_dependent && latest.origin() != Origin::Redirect;
         if root.is_some() {
             self.add_items(id, &stock, is_reached, rules);

@@ -117,7 +117,7 @@ impl Judge<'_> {
         }
         let may_be_error = state == Some(State::Read)
             && owner.is_some_and(|page| page.is_blank)
-            && rule.is_some_and(|rule| !rule.has_each && !rule.checks_pages && !rule.key.is_empty());
+            && rule.is_some_and(|rule| !is_entry && !rule.checks_pages && !rule.key.is_empty());
         match label {
             _ if may_have_it => UNTOUCHED,
             None => Fate::Settled(None),

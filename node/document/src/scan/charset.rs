@@ -128,10 +128,24 @@ fn find(body: &[u8], hints: CharsetHints<'_>) -> (&'static Encoding, CharsetSour
     (guess(body, hints.tld), CharsetSource::Guess)
 }
 
+/// The detector rules out UTF-8 at the first stray byte. In a legacy encoding, most characters are invalid as UTF-8.
+fn is_mostly_utf8(body: &[u8]) -> bool {
+    let mut valid = 0;
+    let mut invalid = 0;
+    for chunk in body.utf8_chunks() {
+        valid += chunk.valid().chars().filter(|c| !c.is_ascii()).count();
+        invalid += usize::from(!chunk.invalid().is_empty());
+    }
+    valid > 4 * invalid
+}
+
 fn guess(body: &[u8], tld: Option<&str>) -> &'static Encoding {
     // ISO-2022-JP is valid ASCII, but has escape sequences.
     let valid = Encoding::utf8_valid_up_to(body);
     if valid == body.len() && memchr::memchr(0x1b, body).is_none() {
+        return UTF_8;
+    }
+    if valid < body.len() && is_mostly_utf8(body) {
         return UTF_8;
     }
     // Only non-ASCII bytes inform the guess, so the sample starts near the first one.

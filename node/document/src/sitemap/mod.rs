@@ -158,10 +158,10 @@ pub fn is_sitemap(file: &[u8]) -> bool {
     }
 }
 
-/// Skips the warnings that a server's script has printed before a sitemap's root element. Any other file is returned whole.
+/// Skips the warnings that a server's script has printed before the root of a sitemap or feed. Any other file is returned whole.
 pub fn after_notices(file: &[u8]) -> &[u8] {
     let head = &file[..file.len().min(8 << 10)];
-    let root = ["<urlset", "<sitemapindex"]
+    let root = ["<urlset", "<sitemapindex", "<rss", "<feed ", "<feed>"]
         .iter()
         .filter_map(|root| memchr::memmem::find(head, root.as_bytes()))
         .min();

@@ -90,6 +90,12 @@ pub(super) fn find(html: &Html) -> View<'_> {
     {
         // Beside a short post, a sidebar has the most text.
         remove_sidebars(&page, post, &mut view.removed);
+        if post.has_title
+            && post.node.descendants().any(|node| has_class(node, &["entry-content", "e-content"]))
+        {
+            // These microformats name the post's own text, so an unmarked column beside it is no content either.
+            view.root = post.node;
+        }
         page = measure(&view, view.root, false, false);
     }
     let primary = prose_outside_secondary(&page);
@@ -235,11 +241,19 @@ fn remove_boilerplate(element: &Element<'_>, (primary, all): (usize, usize), rem
     }
 }
 
+fn has_class(node: Ref<'_>, names: &[&str]) -> bool {
+    attribute(node.value(), "class")
+        .unwrap_or_default()
+        .split_ascii_whitespace()
+        .any(|name| names.contains(&name))
+}
+
 fn titled_article<'e, 'a>(element: &'e Element<'a>) -> Option<&'e Element<'a>> {
     if !element.has_title {
         return None;
     }
-    if tag(element.node.value()) == "article" {
+    let name = tag(element.node.value());
+    if name == "article" || name == "div" && has_class(element.node, &["post", "hentry", "h-entry"]) {
         Some(element)
     } else {
         element.children.iter().find_map(titled_article)

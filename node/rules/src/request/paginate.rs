@@ -107,6 +107,11 @@ impl Paging {
         self.total.is_some_and(|total| self.entries >= total)
     }
 
+    /// Whether entries were deleted since the previous page, so that others have moved to pages that are read already.
+    pub(crate) fn has_shrunk_to(&self, total: Option<u64>) -> bool {
+        total.is_some() && total < self.total
+    }
+
     /// The state that `request` has for `rule`.
     pub(crate) fn of(request: &Request, rule: &str) -> Self {
         request
@@ -127,7 +132,8 @@ impl Paging {
         self.total = stated.total.filter(is_credible).or(self.total);
         self.pages = stated.pages.filter(is_credible).or(self.pages);
         // A link may lead to an empty last page, but that is not counted, and has the usual headers.
-        let is_counted = self.pages.is_some_and(|pages| pages > u64::from(self.count.max(1)));
+        let is_counted = self.pages.is_some_and(|pages| pages > u64::from(self.count.max(1)))
+            || self.is_promised && stated.headers.and_then(Headers::total) > Some(self.entries);
         let was_described =
             std::mem::replace(&mut self.is_described, stated.headers.is_some_and(Headers::describe_listing));
         self.is_promised =

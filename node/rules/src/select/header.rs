@@ -23,7 +23,7 @@ impl Headers {
     /// Whether they say more about a listing than where it goes on, as those of all its pages then do.
     pub(crate) fn describe_listing(&self) -> bool {
         ["prev", "first", "last"].iter().any(|relation| self.link(relation).is_some())
-            || TOTALS.iter().any(|name| self.fields.contains_key(*name))
+            || self.total().is_some()
     }
 
     /// Whether they show the page to be the last of a listing, which has had `entries` so far.
@@ -34,9 +34,11 @@ impl Headers {
         if self.link("prev").or(self.link("first")).is_some() {
             return Some(true);
         }
-        let total: u64 =
-            TOTALS.iter().find_map(|name| self.fields.get(*name)?.to_str().ok()?.trim().parse().ok())?;
-        Some(entries >= total)
+        Some(entries >= self.total()?)
+    }
+
+    pub(crate) fn total(&self) -> Option<u64> {
+        TOTALS.iter().find_map(|name| self.fields.get(*name)?.to_str().ok()?.trim().parse().ok())
     }
 }
 

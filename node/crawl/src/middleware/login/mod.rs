@@ -38,7 +38,7 @@ const MEMORY: Duration = Duration::from_secs(15 * 60);
 const MAX_NEEDLESS_LOGINS: usize = 2;
 /// After this time without a request, a session may have ended unnoticed.
 const IDLE: Duration = Duration::from_secs(5 * 60);
-/// After this many pages in a row on which `success` holds, one without it raises a doubt.
+/// A page on which `success` does not hold raises a doubt. If that was needless, the next one does only after so many others.
 const MARKED_PAGES: u32 = 2;
 const MAX_ORIGINS: usize = 16_384;
 
@@ -58,8 +58,8 @@ struct Origin {
     needless_logins: Vec<Instant>,
     /// The round in which the session was last seen to work, and the time of the last request since.
     verified: Option<(Option<u64>, Instant)>,
-    /// The pages in a row on which `success` has held.
-    marked_pages: u32,
+    /// Counts down from [`MARKED_PAGES`].
+    marks_awaited: u32,
     has_warned: bool,
     has_reported_outage: bool,
 }
@@ -79,6 +79,16 @@ impl Origin {
         if reply.status() == Some(200) && call.round.is_some() && call.request.method == Method::GET {
             self.verify(call);
             self.served = Some(call.request.url.clone());
+        }
+    }
+
+    fn note_mark(&mut self, has_mark: Option<bool>, reply: &Reply) {
+        // A 304 may stand for a page with the mark, and a control page makes a doubt cheap.
+        let may_have_mark = reply.status() == Some(304) && self.control.is_some();
+        if has_mark == Some(false) {
+            self.marks_awaited = MARKED_PAGES;
+        } else if has_mark == Some(true) || may_have_mark {
+            self.marks_awaited = self.marks_awaited.saturating_sub(1);
         }
     }
 
@@ -253,7 +263,7 @@ impl Login {
                 return reply;
             }
             let is_verified = origin.is_verified(&call);
-            let expects_mark = origin.marked_pages >= MARKED_PAGES;
+            let expects_mark = origin.marks_awaited == 0;
             drop(origin);
             let mut reply = next.run(call.clone()).await;
             let was_bounced = doubted.is_some_and(|it| it.doubt.asks_for_login());
@@ -264,11 +274,7 @@ impl Login {
             let Some(doubt) = doubt.filter(|doubt| !was_bounced || *doubt != Doubt::SignInStep) else {
                 if let Ok(mut origin) = lock.try_lock() {
                     origin.note_served(&call, &reply);
-                    match has_mark {
-                        Some(true) => origin.marked_pages = origin.marked_pages.saturating_add(1),
-                        Some(false) => origin.marked_pages = 0,
-                        None => {}
-                    }
+                    origin.note_mark(has_mark, &reply);
                 }
                 return Reply { was_bounced, ..reply };
             };
@@ -296,7 +302,7 @@ impl Login {
         let doubted = match doubted.filter(|_| session.is_some()) {
             Some(it) if keeps_session(check, origin, it.doubt).await => {
                 if it.doubt == Doubt::Unmarked {
-                    origin.marked_pages = 0;
+                    origin.note_mark(self.has_mark(call, &it.reply).await, &it.reply);
                 }
                 origin.verify(call);
                 return it.doubt.settle(it.reply);
@@ -321,9 +327,10 @@ impl Login {
         let mut reply = next.run(call.clone()).await;
         reply.was_bounced = earlier.is_some_and(Doubt::asks_for_login);
         let Some(doubt) = self.doubt(call, login_url, &reply, false).await else {
-            if earlier == Some(Doubt::Unmarked) && self.has_mark(call, &reply).await != Some(true) {
+            let has_mark = self.has_mark(call, &reply).await;
+            origin.note_mark(has_mark, &reply);
+            if earlier == Some(Doubt::Unmarked) && has_mark != Some(true) {
                 origin.needless_logins.push(Instant::now());
-                origin.marked_pages = 0;
             }
             origin.note_served(call, &reply);
             return reply;

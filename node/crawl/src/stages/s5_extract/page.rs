@@ -131,6 +131,7 @@ pub(crate) fn parse_response(
     let labelled_html = matches!(kind, DocumentKind::Html | DocumentKind::Xhtml);
     let body = match task.kind {
         TaskKind::Sitemap { .. } => after_notices(body),
+        TaskKind::Page if kind == DocumentKind::Feed => after_notices(body),
         TaskKind::Page => &body[..],
     };
     // Scripts often serve sitemaps and feeds as text/html.
@@ -167,7 +168,11 @@ pub(crate) fn parse_response(
                 basket.skip_traps(&digest, false);
                 basket.refresh(None, headers);
             }
-            if is_sitemap && (task.is_seed() || rules.sitemaps) {
+            let is_labelled_feed = readable
+                && content_type.as_ref().is_some_and(|it| {
+                    matches!(&*it.essence, "application/rss+xml" | "application/feed+json")
+                });
+            if (is_sitemap || is_labelled_feed) && (task.is_seed() || rules.sitemaps) {
                 basket.sitemap(url, body, charset, 0);
             }
         }

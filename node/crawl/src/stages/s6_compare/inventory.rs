@@ -55,6 +55,7 @@ impl Found {
             if let Some(page) = output.listings.iter().find(|page| page.rule == *name) {
                 let is_numbered = plan.request().paging.as_ref().is_some_and(|paging| paging.rule() == name);
                 rule.differs = is_numbered.then_some(page.ending != Some(Ending::RepeatsFirst));
+                rule.is_empty_list = page.is_empty_list();
                 contents.is_open |= page.ending == Some(Ending::Max);
                 if page.is_list && (plan.work.task.is_seed() || rules.rules.is_named(name)) {
                     contents.listing.get_or_insert_with(|| name.clone());

@@ -47,9 +47,11 @@ pub(crate) fn body(
         return Some(body);
     }
     body.context = Some(plan.context(rules));
-    // A 304 would neither repeat a meta refresh nor show that a header's `nofollow` is gone.
-    let hides_links =
-        record.redirect_to.is_some() || record.robots.nofollow && response.headers.contains_key(ROBOTS_TAG);
+    // A 304 would neither repeat a meta refresh nor show that a header's `nofollow` is gone, nor warn of a seed's.
+    let hides_links = record.redirect_to.is_some()
+        || record.robots.nofollow
+            && (response.headers.contains_key(ROBOTS_TAG)
+                || plan.work.task.is_seed() && record.links.nofollow > 0);
     if !(hides_links || listing.makes_requests || listing.reads_again || plan.request().depends_on_page()) {
         body.etag = Body::validator(&record.etag);
         body.last_modified = Body::validator(&record.last_modified);

@@ -1,6 +1,7 @@
 //! Learns from a visit what the [validators](crate::model::validators) of its page and host are worth.
 
 use dolomedes_document::url::host_key;
+use dolomedes_options::ChangeBy;
 
 use super::Comparer;
 use crate::{
@@ -23,7 +24,14 @@ impl Comparer {
             draft.page.notes.push(format!("it was downloaded in full, because {reason}"));
         }
         let was_hidden = doubt == Doubt::Contradicted || new.passes_for(last);
-        if !was_hidden || !new.differs(last, self.change_by) {
+        // A weak ETag allows other bytes, such as a timestamp, so without other evidence only the results count.
+        let is_weak = doubt == Doubt::Expired && new.etag.as_ref().is_some_and(|tag| tag.starts_with("W/"));
+        let has_changed = match (is_weak, &new.items, new.content) {
+            (false, ..) => new.differs(last, self.change_by),
+            (true, Some(_), _) => new.differs(last, ChangeBy::Items),
+            (true, None, content) => content != last.content,
+        };
+        if !was_hidden || !has_changed {
             return;
         }
         let host = host_key(&plan.work.url);

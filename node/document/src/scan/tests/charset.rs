@@ -39,6 +39,7 @@ fn precedence_is_bom_header_document_guess() {
         (None, b"<\0?\0x\0m\0l\0", "UTF-16LE", Document),
         (Some("hz-gb-2312"), b"x", "replacement", Header),
         (None, b"", "UTF-8", Guess),
+        (None, &["Привет".as_bytes(), b"\xff"].concat(), "UTF-8", Guess),
         (None, b"plain", "UTF-8", Guess),
         (None, "grün".as_bytes(), "UTF-8", Guess),
     ] {

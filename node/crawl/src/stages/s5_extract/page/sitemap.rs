@@ -42,7 +42,7 @@ impl LinkCollector<'_> {
         let noun = if is_feed { "feed" } else { "sitemap" };
         if report.entries == 0 && (report.errors > 0 || report.format == SitemapFormat::Unknown) {
             self.shortfalls
-                .add(Kind::Sitemap, format!("it is no {noun}, or none of its entries can be read"));
+                .add(Kind::Sitemap, "it is no sitemap or feed, or none of its entries can be read");
             self.warn(
                 "sitemaps",
                 format!("the {noun} {url} cannot be read, so the pages that only it lists are missing"),
@@ -81,10 +81,8 @@ impl LinkCollector<'_> {
         let withheld = is_too_deep.then_some(SkipReason::Depth).or(self.withheld().filter(|_| is_linked));
         self.has_links = true;
         // The pages that are leased already know nothing of these dates.
-        self.go_first = !is_feed
-            && self.source.round > 0
-            && self.rules.reports_lastmod
-            && entries.iter().any(|(_, date)| date.is_some());
+        self.go_first =
+            !is_feed && self.rules.reports_lastmod && entries.iter().any(|(_, date)| date.is_some());
         if inline > 0 {
             self.tell(
                 entries.is_empty(),
