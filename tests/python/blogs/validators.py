@@ -139,7 +139,8 @@ def test_a_weak_etag_allows_other_bytes():
 
 def test_a_session_that_ends_after_a_304_is_noticed():
     def log_in(request):
-        site.requests_left = 3
+        if request.body:
+            site.requests_left = 3
         return html("<i id=me></i>" if request.body else "<form method=post><input type=password name=p></form>")
 
     def page(request):

@@ -90,9 +90,10 @@ pub(super) fn find(html: &Html) -> View<'_> {
     {
         // Beside a short post, a sidebar has the most text.
         remove_sidebars(&page, post, &mut view.removed);
-        if post.has_title
-            && post.node.descendants().any(|node| has_class(node, &["entry-content", "e-content"]))
-        {
+        let texts_in = |node: Ref<'_>| {
+            node.descendants().filter(|it| has_class(*it, &["entry-content", "e-content"])).count()
+        };
+        if post.has_title && texts_in(post.node) == 1 && texts_in(page.node) == 1 {
             // These microformats name the post's own text, so an unmarked column beside it is no content either.
             view.root = post.node;
         }
