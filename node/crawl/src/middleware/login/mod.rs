@@ -329,7 +329,8 @@ impl Login {
         let Some(doubt) = self.doubt(call, login_url, &reply, false).await else {
             let has_mark = self.has_mark(call, &reply).await;
             origin.note_mark(has_mark, &reply);
-            if earlier == Some(Doubt::Unmarked) && has_mark != Some(true) {
+            // A 304 in place of the doubted page shows that the login has helped.
+            if earlier == Some(Doubt::Unmarked) && has_mark != Some(true) && reply.status() != Some(304) {
                 origin.needless_logins.push(Instant::now());
             }
             origin.note_served(call, &reply);
