@@ -160,19 +160,32 @@ def test_maintenance_does_not_retire_the_target_of_a_permanent_redirect():
     assert [it["change"] for it in job.run().records() if it["url"] == site.url("/a/")] == ["new", "unchanged"]
 
 
-def test_an_error_page_with_status_200_deletes_nothing_while_it_is_listed():
+@pytest.mark.parametrize("error", [html("Something went wrong"), redirect("/sorry")])
+def test_an_error_page_with_status_200_deletes_nothing_while_it_is_listed(error):
     site = listing(4)
+    site.routes["/sorry"] = html("Sorry")
     site.default = lambda request: html(f"<i>{request.path[1:]}</i><b>5</b>")
     entries = {"name": "list", "each": PAGED["each"], "fields": PAGED["fields"], "emit": False, "paginate": PAGED["paginate"]}
     product = {"name": "product", "key": ["id"], "fields": {"id": {"css": "i", "type": "number"}, "price": {"css": "b"}}}
     spider = Spider(site.url(), {**entries, "follow": {"url": "/{{ id }}", "rule": "product"}}, product)
     assert not spider.round()
-    site.routes |= dict.fromkeys(["/2", "/3"], html("Something went wrong"))
+    site.routes |= dict.fromkeys(["/2", "/3"], error)
     assert spider.round() == spider.round() == {"gone_unconfirmed"} and len(spider.table()) == 4
     site.ids.remove(3)
     assert spider.round() and spider.changes() == [("gone", 3)]
     assert not spider.round("--accept-gone") and spider.changes() == [("gone", 2)]
+    assert not spider.round() and "have no item" in spider.stderr
+
+
+def test_a_listing_that_redirects_to_a_page_that_is_read_already_deletes_nothing():
+    site = Server({f"/{it}": html(f"<ul><li><i>{it}1</i><li><i>{it}2</i></ul>") for it in "ab"} | {"/home": html("Hello")})
+    rule = {"name": "product", "each": {"css": "li"}, "key": ["id"], "fields": {"id": {"css": "i"}, "price": {"css": "i"}}}
+    spider = Spider([site.url(it) for it in ("/home", "/a", "/b")], {**rule, "follow": {"css": "a"}})
     assert not spider.round()
+    site.routes["/b"] = redirect("/home")
+    for _ in range(3):
+        assert "listing_broken" in spider.round() and len(spider.table()) == 4
+    assert not spider.round("--accept-gone") and len(spider.table()) == 2
 
 
 def test_pages_that_differ_only_in_their_links_are_no_end():

@@ -41,7 +41,7 @@ class Shop:
         start = [self.site.url(f"/c{number}", f"h{number}.test") for number in range(3)]
         follow = {"url": "/p/{{ id }}", "rule": "product"}
         entries = {"name": "list", "each": HITS["each"], "fields": FIELDS, "emit": False, "paginate": {"param": "page"}}
-        detail = {"name": "product", "fields": MARKUP, "key": ["id"]}
+        detail = {"name": "product", "fields": MARKUP, "key": ["id"], "expect": {"page": {"css": "li"}}}
         carried = {**detail, "fields": {**MARKUP, "price": {"template": "{{ carried.price }}", "type": "number"}}}
         return start, *{
             "numbered": [PAGED],

@@ -84,7 +84,7 @@ pub(super) struct Page {
     pub repeats: u32,
     pub lacks_ids: bool,
     pub is_listing: bool,
-    /// The site still leads to it, but the rules have found no key on it.
+    /// The site still leads to it, but the rules have found no key on it, or it redirects for the time being.
     pub is_blank: bool,
     /// Whether it is only requested with data from another page.
     is_built: bool,
@@ -131,6 +131,15 @@ struct Diversion {
     is_sudden: bool,
 }
 
+/// A listing's page as the target of a [`Diversion`].
+enum Landing {
+    /// It stands in for the page that redirects, or has a shortfall of its own.
+    Substitute,
+    /// It has entries, and its own place in the listing.
+    Sibling,
+    Empty,
+}
+
 #[derive(Default)]
 pub(super) struct Census {
     /// By id, once finished. Empty if no item has a row.
@@ -140,6 +149,8 @@ pub(super) struct Census {
     pub counts: BTreeMap<String, Counts>,
     /// By rule, the number of items whose page is blank, and the URL of one.
     pub blank_pages: BTreeMap<String, (u64, String)>,
+    /// By rule, the pages that were requested for their item and have none, whether or not they ever had.
+    pub empty_pages: BTreeMap<String, u64>,
     pub doubts: Doubts,
     pub shortfalls: Account,
     /// The time since the least recent visit of a listing's page, if that was before this pass.
@@ -155,8 +166,8 @@ pub(super) struct Census {
     follows_only: bool,
     diversions: Vec<Diversion>,
     targets: HashMap<u64, u64>,
-    /// The rule of each listing's page, and whether it stands in for a page that redirects there.
-    listings: HashMap<u64, (String, bool)>,
+    /// The rule of each listing's page, and what a redirect to it means.
+    listings: HashMap<u64, (String, Landing)>,
     /// By rule, a second page that repeats the first, or `None` once any differs.
     repeated: BTreeMap<String, Option<String>>,
 }
@@ -219,6 +230,7 @@ impl Census {
         page.lacks_ids = latest.lacks_ids;
         page.is_listing = latest.listing.is_some();
         page.is_blank = is_reached
+            && (page.state == State::Read || history.latest.coverage() == Coverage::Diverted)
             && latest
                 .rules
                 .iter()
@@ -248,6 +260,17 @@ impl Census {
             self.unkeyed.extend(&stock.latest.unkeyed);
         }
         for rule in &stock.latest.rules {
+            let has_own_item = rules
+                .profile(&rule.name)
+                .is_some_and(|it| !it.has_each && !it.checks_pages && !it.key.is_empty());
+            if is_reached
+                && has_own_item
+                && rule.items == 0
+                && rule.left_out == 0
+                && rules.rules.is_named(&rule.name)
+            {
+                *self.empty_pages.entry(rule.name.clone()).or_default() += 1;
+            }
             let is_entry = stock.latest.listing.is_some()
                 && rules.profile(&rule.name).is_some_and(|profile| profile.has_each);
             for (&key, &checksum) in rule.keys.iter().zip(&rule.checksums) {
@@ -279,7 +302,7 @@ impl Census {
         match (history.latest.coverage(), latest.listing) {
             (Coverage::Partial, listing) => {
                 if listing.is_some() || earlier.as_ref().map_or(latest.may_list, |it| it.listing.is_some()) {
-                    self.listings.insert(id, (listing.unwrap_or_default(), true));
+                    self.listings.insert(id, (listing.unwrap_or_default(), Landing::Substitute));
                     self.doubts.listing = Some(latest.url);
                 } else if earlier.is_none() && history.streak <= NEW_PAGE_VISITS {
                     self.doubts.new_page = Some(latest.url);
@@ -304,8 +327,14 @@ impl Census {
             (Coverage::Whole, Some(rule))
                 if latest.target.is_none() && latest.rules.iter().any(|it| it.name == rule) =>
             {
-                let has_entries = latest.leads_on || latest.rules.iter().any(|it| it.items > 0);
-                self.listings.insert(id, (rule, origin == Origin::Redirect && has_entries));
+                let has_entries = latest.leads_on
+                    || latest.rules.iter().any(|it| it.items > 0 || it.left_out > 0 || it.is_empty_list);
+                let landing = match origin {
+                    _ if !has_entries => Landing::Empty,
+                    Origin::Redirect => Landing::Substitute,
+                    _ => Landing::Sibling,
+                };
+                self.listings.insert(id, (rule, landing));
             }
             _ => {}
         }
@@ -322,10 +351,11 @@ impl Census {
                 page = self.targets.get(&page).copied().unwrap_or(page);
             }
             match self.listings.get(&page).filter(|(own, _)| *own == rule) {
-                Some((_, true)) => continue,
+                Some((_, Landing::Substitute)) => continue,
                 // Past its end, a listing may redirect to its first or last page. That has to last.
-                Some(_) if !is_sudden => continue,
-                None if is_numbered && self.has_ended && !self.doubts.is_open => {
+                Some((_, Landing::Sibling)) if !is_sudden => continue,
+                Some((_, Landing::Empty)) if is_numbered && !is_sudden => continue,
+                None | Some((_, Landing::Empty)) if self.has_ended && !self.doubts.is_open => {
                     let cause = format!("a page of the listing of rule `{rule}` redirects elsewhere");
                     self.shortfalls.add(1, Kind::Listing.at(&url, &cause));
                 }

@@ -115,13 +115,14 @@ impl Judge<'_> {
             let edit = (page.id != row.owner || row.missing_since.is_some()).then_some(Edit::Assign(page.id));
             return Fate::Present { edit, repeat: (sighting.checksum != checksum(digest)).then_some(page) };
         }
-        let may_be_error = state == Some(State::Read)
+        let may_be_error = state.is_some()
+            && best(census, short(entry.key), row).is_none()
             && owner.is_some_and(|page| page.is_blank)
             && rule.is_some_and(|rule| !is_entry && !rule.checks_pages && !rule.key.is_empty());
         match label {
+            Some(_) if may_be_error && !is_unlisted && !self.accepts_gone => Fate::Blank,
             _ if may_have_it => UNTOUCHED,
             None => Fate::Settled(None),
-            Some(_) if may_be_error && !self.accepts_gone => Fate::Blank,
             Some(_) => self.of_missing(census, row, state, is_entry),
         }
     }

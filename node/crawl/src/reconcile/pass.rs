@@ -333,6 +333,11 @@ impl Pass<'_> {
                     "a page that is still linked has lost its item of rule `{name}`, which is kept, because that may be an error page (`expect.page` tells them apart)"
                 );
                 census.shortfalls.add(*count, Kind::GoneUnconfirmed.at(url, &cause));
+            } else if let Some(count) = census.empty_pages.get(name) {
+                let text = format!(
+                    "{count} pages that were requested for rule `{name}` have no item; they may be error pages, which `expect.page` tells apart"
+                );
+                self.own.reporter.warn("items", text);
             }
             // A failure that has taken all items is a shortfall already.
             let has_failed = census.doubts.new_page.is_some() && counts.is_empty();
