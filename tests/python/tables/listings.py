@@ -211,3 +211,17 @@ def test_an_error_in_the_layout_of_a_product_page_deletes_nothing(variants, more
     site.routes["/2"] = page("Database error")
     assert spider.round() and spider.round() and len(spider.table()) == 4 * variants
     assert not spider.round("--accept-gone") and len(spider.table()) == 3 * variants
+
+
+@pytest.mark.parametrize("error", [json_response({"error": "busy"}), redirect("/sorry")])
+def test_expect_page_confirms_a_loss_only_on_a_page_that_its_rule_has_read(error):
+    site = Server({"/": html("".join(f"<a href=p{it}></a>" for it in range(4))), "/sorry": html("Sorry")})
+    site.default = lambda request: html(f"<main><i>{request.path}</i><b>5</b></main>")
+    product = {"name": "product", "match": {"url": "/p"}, "key": ["id"], "fields": {"id": {"css": "i"}, "price": {"css": "b"}}}
+    front = {"name": "front", "match": {"url": "/$"}, "follow": {"css": "a"}}
+    spider = Spider(site.url(), front, {**product, "expect": {"page": {"css": "main"}}})
+    assert not spider.round()
+    site.routes["/p2"] = error
+    assert spider.round() and spider.round() and len(spider.table()) == 4
+    site.routes["/p2"] = html("<main>No longer sold</main>")
+    assert not spider.round() and spider.changes() == [("gone", "/p2")]

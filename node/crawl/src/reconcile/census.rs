@@ -229,7 +229,11 @@ impl Census {
         page.repeats = history.repeats;
         page.lacks_ids = latest.lacks_ids;
         page.is_listing = latest.listing.is_some();
+        // A rule runs only on a page that matches its `expect.page`.
+        let is_valid =
+            latest.rules.iter().any(|rule| rules.profile(&rule.name).is_some_and(|it| it.checks_pages));
         page.is_blank = is_reached
+            && !is_valid
             && (page.state == State::Read || history.latest.coverage() == Coverage::Diverted)
             && latest
                 .rules

@@ -118,7 +118,7 @@ impl Judge<'_> {
         let may_be_error = state.is_some()
             && best(census, short(entry.key), row).is_none()
             && owner.is_some_and(|page| page.is_blank)
-            && rule.is_some_and(|rule| !is_entry && !rule.checks_pages && !rule.key.is_empty());
+            && rule.is_some_and(|rule| !is_entry && !rule.key.is_empty());
         match label {
             Some(_) if may_be_error && !is_unlisted && !self.accepts_gone => Fate::Blank,
             _ if may_have_it => UNTOUCHED,
