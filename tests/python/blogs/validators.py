@@ -7,7 +7,7 @@ from email.utils import parsedate_to_datetime
 import pytest
 
 from api.harness import three_nodes
-from render.harness import LOCAL, QUICK, Crawl, Output, Response, Server, dolomedes, html
+from render.harness import LOCAL, QUICK, Crawl, Output, Response, Server, dolomedes, html, wait_for
 
 APRIL = "Mon, 01 Apr 2024 10:00:00 GMT"
 MAY = "Mon, 06 May 2024 10:00:00 GMT"
@@ -176,3 +176,16 @@ def test_a_job_with_shards():
     run("export", "a", "--out", export.out)
     assert files.is_current(export)
     assert run("refresh", "a", "--wait") == 3
+
+
+def test_an_update_applies_to_the_very_next_round():
+    files, nodes = Files(), three_nodes()
+
+    def job(*command):
+        return dolomedes("job", *command, "--data-dir", nodes[0].data).finish()
+
+    job("submit", "--name", "a", "--seed", files.site.url(), "--every", "1h", *LOCAL, *QUICK)
+    wait_for("the first round", lambda: json.loads(job("show", "a", "--json").stdout)["pages"] == 3)
+    job("update", "a", "--full")
+    job("refresh", "a")
+    wait_for("a full round", lambda: files.downloads.count("/") == 2)

@@ -42,6 +42,10 @@ const ADD_SEEDS_VERSION: u32 = 2;
 const RETAIN_FOREVER_MS: u64 = u64::MAX / 4;
 /// Timeout for another node's job status.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Asks a node to check the job's options before it reports its status. A node of an earlier release ignores it.
+const AFTER_UPDATE: &str = "dolomedes-after-update";
+/// How long an update waits for a node to apply it.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of log lines per response.
 const MAX_LINES: u32 = 500;
 
@@ -75,6 +79,16 @@ impl JobService {
             Some((version @ 2.., name)) => self.api.require(version, &format!("--{name}")).await,
             _ => Ok(()),
         }
+    }
+
+    /// Has every node that answers apply an update, so that the URLs of the caller's next command get the new options.
+    async fn announce_update(&self, job: &str) {
+        let calls = self.api.node.members().into_keys().map(|node| {
+            let mut request = Request::new(v1::JobOnNodeRequest { name: job.to_owned(), node, lines: 0 });
+            request.metadata_mut().insert(AFTER_UPDATE, 1.into());
+            tokio::time::timeout(UPDATE_TIMEOUT, self.job_on_node(request))
+        });
+        futures_util::future::join_all(calls).await;
     }
 
     /// Reports a running job as failed if no node can run it.
@@ -217,7 +231,11 @@ impl JobsApi for JobService {
         if let Some((version, name)) = Changes::parse(&request.get_ref().options).map_err(bad)?.since() {
             self.api.require(version, &format!("job update --{name}")).await?;
         }
-        let here = |group, request| lifecycle::update(&self.api.node, &self.jobs.policy, group, request);
+        let here = |group, request| async move {
+            let job = lifecycle::update(&self.api.node, &self.jobs.policy, group, request).await?;
+            self.announce_update(&job.name).await;
+            Ok(job)
+        };
         self.api.serve(group, request, here, there!(update_job)).await
     }
 
@@ -236,7 +254,11 @@ impl JobsApi for JobService {
         request: Request<v1::JobOnNodeRequest>,
     ) -> Result<Response<v1::JobOnNodeReply>, Status> {
         let jobs = self.jobs.clone();
+        let is_after_update = request.metadata().contains_key(AFTER_UPDATE);
         let here = |request: v1::JobOnNodeRequest| async move {
+            if is_after_update {
+                jobs.apply_update(&request.name).await;
+            }
             let found = jobs.on_node(&request.name, request.lines.min(MAX_LINES) as usize);
             Ok(v1::JobOnNodeReply {
                 working: found.working,

@@ -137,6 +137,7 @@ impl Entry {
 
 struct RunningJob {
     stop: CancellationToken,
+    options: updates::RunOptions,
     /// Returns whether this node holds the part.
     task: tokio::task::JoinHandle<anyhow::Result<bool>>,
 }
@@ -182,15 +183,15 @@ impl Jobs {
             let (mut polls, mut polled) = (FuturesUnordered::new(), BTreeSet::new());
             loop {
                 tokio::select! {
-                                   _ = every.tick() => {
-                                       let due = self.node.queue_groups().filter(|group| polled.insert(*group));
-                                       polls.extend(due.map(|group| self.poll(group)));
-                                   }
-                                   Some(group) = polls.next() => {
-                polled.remove(&group);
+                    _ = every.tick() => {
+                        let due = self.node.queue_groups().filter(|group| polled.insert(*group));
+                        polls.extend(due.map(|group| self.poll(group)));
+                    }
+                    Some(group) = polls.next() => {
+                        polled.remove(&group);
+                    }
+                    () = self.stopping.cancelled() => return self.forget_shards(),
                 }
-                                   () = self.stopping.cancelled() => return self.forget_shards(),
-                               }
             }
         })
     }
@@ -326,10 +327,12 @@ impl Jobs {
             stop: stop.clone(),
         };
         let (jobs, name) = (self.clone(), name.to_owned());
+        let options = updates::RunOptions::default();
+        let used = options.clone();
         let task = tokio::spawn(async move {
             match jobs.settle(&name, part).await? {
                 holder if holder == jobs.node.number() => {
-                    updates::work_until_updated(run, part.job.1).await.map(|()| true)
+                    updates::work_until_updated(run, part.job.1, used).await.map(|()| true)
                 }
                 holder => {
                     run.say(format!("node {holder} holds the records of node {}", part.origin));
@@ -337,7 +340,7 @@ impl Jobs {
                 }
             }
         });
-        entry.working = Some(RunningJob { stop, task });
+        entry.working = Some(RunningJob { stop, options, task });
         if table.values().filter(|entry| entry.last_sinks.is_some()).count() > MAX_REMEMBERED {
             table.values_mut().filter(|entry| entry.is_done()).for_each(Entry::forget_runs);
         }

@@ -1,24 +1,49 @@
 //! Applies `job update` on a node by stopping the job's crawl, which then starts again with the new options.
 
-use std::{convert::Infallible, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use dolomedes_crawl::crawl::Frontier;
 use dolomedes_options::JobOptions;
 use dolomedes_raft::command::QueueId;
 use tokio_util::sync::CancellationToken;
 
-use super::{Spec, runner::Run};
+use super::{Jobs, PREFIX, Spec, job_of, runner::Run};
 
+/// For a node that the update did not reach.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The options of a run, once it has read them.
+pub(super) type RunOptions = Arc<OnceLock<JobOptions>>;
+
+impl Jobs {
+    /// Stops the runs of a job that may have outdated options, so that they take no more URLs.
+    pub(crate) async fn apply_update(&self, job: &str) {
+        let queue = format!("{PREFIX}{job}");
+        let Ok(Some((_, spec))) = self.node.queue(self.node.group_of(&queue), &queue).await else { return };
+        let Ok(spec) = Spec::read(&spec) else { return };
+        for entry in self.table().values().filter(|entry| job_of(&entry.name) == job) {
+            if let Some(run) = &entry.working
+                && run.options.get() != Some(&spec.options)
+            {
+                run.stop.cancel();
+            }
+        }
+    }
+}
+
 /// Runs a job until it ends, is stopped or has its options changed.
-pub(super) async fn work_until_updated(run: Run, queue: QueueId) -> anyhow::Result<()> {
+pub(super) async fn work_until_updated(run: Run, queue: QueueId, used: RunOptions) -> anyhow::Result<()> {
     let (frontier, stop) = (run.frontier.clone(), run.stop.clone());
     // Read before the crawl does, so that no update falls in between.
     let initial = options(&frontier, queue).await?;
+    let initial = used.get_or_init(|| initial);
     tokio::select! {
         ended = Box::pin(run.work(queue)) => ended,
-        never = stop_on_change(&frontier, queue, &initial, &stop) => match never {},
+        never = stop_on_change(&frontier, queue, initial, &stop) => match never {},
     }
 }
 
