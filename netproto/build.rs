@@ -5,13 +5,14 @@ use std::{env, error::Error, fs, path::PathBuf};
 /// The node-to-node protocol, relative to `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The public API.
-const API: [&str; 17] = [
+const API: [&str; 18] = [
     "dolomedes/v1/queue.proto",
     "dolomedes/v1/cluster.proto",
     "dolomedes/v1/placement.proto",
     "dolomedes/v1/authority.proto",
     "dolomedes/v1/jobs.proto",
     "dolomedes/v1/records.proto",
+    "dolomedes/v1/copies.proto",
     "dolomedes/v1/results.proto",
     "dolomedes/v1/problems.proto",
     "dolomedes/v1/rounds.proto",

@@ -10,5 +10,6 @@ mod crawler;
 pub mod drill;
 pub mod history;
 pub mod invariant;
+pub mod results;
 pub mod shrink;
 pub mod sim;

@@ -10,6 +10,7 @@ use clap::{Args, ValueEnum};
 use dolomedes_chaos::{
     cluster::{self, Layout},
     invariant::{Violation, text_of_panic},
+    results,
     shrink::{Faults, shrink},
     sim,
 };
@@ -53,6 +54,8 @@ enum Kind {
     Placement,
     /// The same with jobs that have a shard in each queue group.
     Shards,
+    /// The copies of a job's results, while nodes freeze, fill up and lose their disks.
+    Results,
 }
 
 impl Kind {
@@ -62,6 +65,7 @@ impl Kind {
             Self::Cluster => "clusters",
             Self::Placement => "clusters with moving groups",
             Self::Shards => "clusters with shards",
+            Self::Results => "jobs with copies",
         }
     }
 }
@@ -70,13 +74,14 @@ impl Kind {
 pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io::Result<bool> {
     let kinds: &[Kind] = match &args.only {
         Some(kind) => std::slice::from_ref(kind),
-        None => &[Kind::Crawl, Kind::Cluster, Kind::Placement, Kind::Shards],
+        None => &[Kind::Crawl, Kind::Cluster, Kind::Placement, Kind::Shards, Kind::Results],
     };
     let faults = args.faults.as_ref().map_or_else(Faults::default, |some| Faults::only(some.iter().copied()));
     for &kind in kinds {
         let seeds = args.seed..args.seed.saturating_add(args.seeds);
         let mut crawls = sim::Coverage::default();
         let mut clusters = cluster::Coverage::default();
+        let mut survived = 0;
         // Seeds are independent, so they run in parallel.
         let chosen = faults.clone();
         let run = each(seeds, move |seed| Run::of(kind, seed, &chosen));
@@ -112,6 +117,7 @@ pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io
             match run.covered {
                 SimCoverage::Crawl(coverage) => crawls.add(&coverage),
                 SimCoverage::Cluster(coverage) => clusters.add(&coverage),
+                SimCoverage::Results(records) => survived += records,
             }
             passed += 1;
             progress.step();
@@ -119,6 +125,10 @@ pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io
         drop(progress);
         match kind {
             Kind::Crawl => writeln!(out, "{passed} crawls kept every promise:\n{crawls}")?,
+            Kind::Results => writeln!(
+                out,
+                "{passed} jobs with copies kept every promise: {survived} records outlived their node"
+            )?,
             _ => writeln!(out, "{passed} {} kept every promise:\n{clusters}", kind.plural())?,
         }
     }
@@ -166,6 +176,11 @@ impl Run {
                     sim::run_with(seed, sim::Sabotage::None, faults);
                 Self { trace, violation, faults, covered: SimCoverage::Crawl(coverage) }
             }
+            Kind::Results => {
+                let results::SimResult { trace, faults, survived, violation, .. } =
+                    results::run(seed, results::Sabotage::None, faults);
+                Self { trace, violation, faults, covered: SimCoverage::Results(survived) }
+            }
             Kind::Cluster | Kind::Placement | Kind::Shards => {
                 let layout = match kind {
                     Kind::Placement => Layout::Spread,
@@ -189,6 +204,7 @@ impl Run {
 enum SimCoverage {
     Crawl(sim::Coverage),
     Cluster(cluster::Coverage),
+    Results(u64),
 }
 
 /// Runs `work` for each seed on all cores and yields the results in seed order. Dropping the iterator stops the threads.

@@ -15,6 +15,7 @@ tests:
       - {series: 'crawler_task_queue_length', values: 79+0x20}
       - {series: 'crawler_task_queue_capacity', values: 100+0x20}
       - {series: 'crawler_sink_failing', values: 0+0x20}
+      - {series: 'crawler_parts_at_risk', values: 0+0x20}
       - {series: 'crawler_raft_leader{instance="a"}', values: 1+0x20}
       - {series: 'crawler_raft_leader{instance="b"}', values: 0+0x20}
       - {series: 'up{job="dolomedes"}', values: 1+0x20}
@@ -57,6 +58,7 @@ tests:
       - {series: 'crawler_ready{job="kubernetes-pods", instance="a"}', values: 1 1}
       - {series: 'crawler_sink_blocked_records{crawl_job="paused"}', values: 5+0x20}
       - {series: 'crawler_snapshot_failing', values: 1+0x20}
+      - {series: 'crawler_parts_at_risk', values: 1+0x20}
       - {series: 'crawler_snapshot_age_seconds', values: 201+0x20}
       - {series: 'crawler_snapshot_interval_seconds', values: 100+0x20}
     promql_expr_test:
@@ -75,3 +77,4 @@ tests:
           - {labels: '{alertname="DolomedesDiskStalled"}', value: 1}
           - {labels: '{alertname="DolomedesSnapshotFailing"}', value: 1}
           - {labels: '{alertname="DolomedesSnapshotOld"}', value: 1}
+          - {labels: '{alertname="DolomedesResultsAtRisk"}', value: 1}

@@ -116,3 +116,12 @@ groups:
         annotations:
           summary: The newest snapshot is older than two intervals
           description: See `dolomedes cluster health`, and check that every voter has --snapshots.
+
+      - alert: DolomedesResultsAtRisk
+        expr: max by (job) (crawler_parts_at_risk) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Results are damaged or have too few copies
+          description: '`dolomedes cluster health` names the jobs, and `dolomedes job copies NAME` the cause.'

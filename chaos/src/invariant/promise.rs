@@ -3,7 +3,7 @@
 //! A violation names its promise by an identifier such as `8: one holder`. Scripts compare these identifiers, so they never
 //! change; text and HTML reports show the title with the same number instead.
 
-const TITLES: [&str; 12] = [
+const TITLES: [&str; 13] = [
     "1: acknowledged writes are durable and linearizable",
     "2: accepted URLs and messages are never lost",
     "3: deduplication is exact",
@@ -16,6 +16,7 @@ const TITLES: [&str; 12] = [
     "10: replicas and replays reach the same state",
     "11: a node stops if and only if it is damaged",
     "14: budgets and termination are exact",
+    "18: results survive a lost disk",
 ];
 
 /// The title for an identifier or a bare number. An identifier without a known number is its own title.

@@ -13,11 +13,7 @@ pub struct Clock {
 impl Clock {
     /// Starts a clock at the system's time.
     pub fn start() -> Self {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self {
-            started: Instant::now(),
-            started_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX / 2),
-        }
+        Self { started: Instant::now(), started_ms: wall_ms() }
     }
 
     /// Milliseconds since 1970.
@@ -29,6 +25,12 @@ impl Clock {
     pub fn instant(&self, ms: u64) -> Instant {
         self.started + Duration::from_millis(ms.saturating_sub(self.started_ms))
     }
+}
+
+/// The system's time in milliseconds since 1970, for dates that people read. Unlike a [`Clock`], it follows a correction.
+pub fn wall_ms() -> u64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX / 2)
 }
 
 /// Milliseconds since the UNIX epoch as RFC 3339 (2006-01-02T15:04:05.678Z).

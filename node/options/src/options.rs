@@ -440,6 +440,10 @@ options! {
     #[arg(long, value_name = "N", help_heading = "Cluster")]
     #[serde(skip_serializing_if = "Option::is_none")]
     shards: Option<u32> [since 3],
+    /// Keep the job's results on this many nodes [default: 2; 1 with a single node, or if remote sinks get all the output]
+    #[arg(long, value_name = "N", help_heading = "Cluster")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    copies: Option<u32> [since 4],
 
     /// Stop after this many pages; redirects do not count
     #[arg(long, value_name = "N", help_heading = "Budgets")]

@@ -6,6 +6,7 @@
 
 pub mod archive;
 pub mod compat;
+pub mod part;
 pub mod record;
 pub mod s3;
 pub mod sink;

@@ -3,6 +3,7 @@
 pub(super) mod health;
 mod node_ref;
 mod placement;
+mod rebuild;
 mod remove;
 mod rotate_ca;
 mod status;
@@ -58,6 +59,8 @@ enum ClusterCommand {
     },
     /// Show which nodes hold which groups, choose how groups are placed, or add groups
     Placement(PlacementArgs),
+    /// Rebuild a queue group that has lost its quorum for good from one surviving replica
+    RebuildGroup(rebuild::RebuildArgs),
     /// Remove a node permanently; it stops, and its ID is never reused
     Remove(RemoveArgs),
     /// Move a node's leaderships and hosts to other nodes, and its votes if another node can take them
@@ -108,6 +111,7 @@ async fn execute(command: ClusterCommand) -> anyhow::Result<Exit> {
             status.nodes.iter().map(line).collect::<Vec<_>>().join("\n")
         }
         ClusterCommand::Placement(args) => placement::run(args).await?,
+        ClusterCommand::RebuildGroup(args) => rebuild::run(args).await?,
         ClusterCommand::Remove(args) => remove::run(args).await?,
         ClusterCommand::Drain { to, node, undo } => {
             let client = to.client()?;

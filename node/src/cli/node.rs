@@ -140,7 +140,7 @@ async fn register_zone(node: Arc<ClusterNode>, zone: String) {
     match node.set_zone(zone).await {
         Ok(false) if is_named => {
             dolomedes_telemetry::notice!(
-                "--zone has no effect until you run `dolomedes cluster placement spread`"
+                "--zone places the copies of results, but has no effect on groups until you run `dolomedes cluster placement spread`"
             );
         }
         Ok(_) => {}
@@ -211,7 +211,8 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let StartupConfig { config, listener, start, security, authority, first_access } =
         prepare(&startup, &dir).await?;
     let clock = Clock::start();
-    if config.starts == 0 {
+    // A restore has done so before it wrote its results.
+    if config.starts == 0 && !dolomedes_server::jobs::has_restored_results(&dir) {
         dolomedes_server::jobs::keep_leftovers(dir.path(), clock.now_ms())
             .with_context(|| format!("cannot move the old job files in `{}`", dir.path().display()))?;
     }

@@ -8,7 +8,7 @@ use std::{
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use dolomedes_options::clock::rfc3339_ms;
-use dolomedes_server::snapshot::{Manifest, RestoreOptions, Restored, SnapshotStore, restore, save};
+use dolomedes_server::snapshot::{Manifest, RestoreOptions, Restored, Results, SnapshotStore, restore, save};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
@@ -35,6 +35,9 @@ enum SnapshotCommand {
         /// Copy the replicas that the answering node has or can reach, which works without a quorum but may lack recent writes
         #[arg(long, conflicts_with = "keep")]
         local: bool,
+        /// Also save the results of all jobs, so that a restore need not fetch them again; uploads only what is new
+        #[arg(long, conflicts_with = "local")]
+        with_results: bool,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
@@ -88,12 +91,20 @@ pub(super) fn run(args: SnapshotArgs) -> anyhow::Result<Exit> {
 
 async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
     Ok(match command {
-        SnapshotCommand::Save { to, into, keep, local, json } => {
+        SnapshotCommand::Save { to, into, keep, local, with_results, json } => {
             let client = to.client()?;
             let store = SnapshotStore::open(&into, true)?;
+            let mut said = std::time::Instant::now();
+            let progress = move |bytes| {
+                if said.elapsed().as_secs() >= 5 {
+                    said = std::time::Instant::now();
+                    eprintln!("{} of results saved so far", HumanBytes(bytes));
+                }
+            };
+            let results = if with_results { Some(Results::list(&client, progress).await?) } else { None };
             let parts =
                 if local { client.take_local_snapshot().await? } else { client.take_snapshot().await? };
-            let saved = save(&store, parts, keep).await?;
+            let saved = save(&store, parts, keep, results).await?;
             if local {
                 eprintln!(
                     "warning: the groups were not copied at one moment; a restored job with shards can lack links, unless it fetches \
@@ -103,6 +114,7 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
             let output = if json {
                 let mut output = as_json(&saved.name, &saved.manifest);
                 output["removed"] = saved.removed.into();
+                output["new_result_bytes"] = saved.new_result_bytes.into();
                 output.to_string()
             } else {
                 eprintln!(
@@ -110,6 +122,9 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
                     HumanBytes(saved.manifest.bytes()),
                     saved.manifest.groups.len()
                 );
+                if with_results {
+                    eprintln!("saved {} of new results", HumanBytes(saved.new_result_bytes));
+                }
                 saved.name
             };
             (output, Exit::Done)
@@ -119,10 +134,10 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
             let (name, manifest) = store.choose(&name).await?;
             let restored = restore(&store, name.clone(), manifest, &data_dir, options).await?;
             let output = if json {
-                let Restored { founded, groups, recalled, paused, token } = restored;
+                let Restored { founded, groups, recalled, paused, token, records } = restored;
                 let (cluster, node) =
                     founded.map(|(cluster, node)| (format!("{cluster:032x}"), node)).unzip();
-                json!({"snapshot": name, "cluster": cluster, "node": node, "groups": groups, "recalled": recalled, "paused": paused, "token_file": token})
+                json!({"snapshot": name, "cluster": cluster, "node": node, "groups": groups, "recalled": recalled, "paused": paused, "records": records, "token_file": token})
                     .to_string()
             } else {
                 describe_restored(&restored, &name, &data_dir, options)
@@ -141,9 +156,14 @@ fn describe_restored(restored: &Restored, name: &str, dir: &Path, options: Resto
         }
         None => format!("`{dir}` is restored from {name}"),
     };
+    if restored.records > 0 {
+        output += &format!(", with {} records", restored.records);
+    }
     if restored.recalled > 0 {
-        output +=
-            &format!("; {} URLs are requeued, because snapshots do not contain records", restored.recalled);
+        output += &format!(
+            "; {} URLs are requeued, because the snapshot does not contain their records",
+            restored.recalled
+        );
     }
     if let Some(part) = options.part {
         let groups: Vec<String> = restored.groups.iter().map(u32::to_string).collect();
@@ -192,7 +212,8 @@ async fn list(store: &SnapshotStore, json: bool) -> anyhow::Result<(String, Exit
     let mut lines = vec![format!("{:<16}  {:>10}  {:<32}  release", "name", "size", "cluster")];
     for (name, manifest) in &whole {
         let size = HumanBytes(manifest.bytes()).to_string();
-        lines.push(format!("{name}  {size:>10}  {}  {}", manifest.cluster, manifest.version));
+        let results = if manifest.has_results() { "  with results" } else { "" };
+        lines.push(format!("{name}  {size:>10}  {}  {}{results}", manifest.cluster, manifest.version));
     }
     Ok((lines.join("\n"), ending))
 }
@@ -205,5 +226,6 @@ fn as_json(name: &str, manifest: &Manifest) -> Value {
         "release": manifest.version,
         "groups": manifest.groups.len(),
         "bytes": manifest.bytes(),
+        "results": manifest.has_results(),
     })
 }

@@ -34,6 +34,11 @@ pub(super) struct To {
 }
 
 impl To {
+    /// The node in this directory.
+    pub(super) fn local(data_dir: PathBuf) -> Self {
+        Self { to: Vec::new(), token: None, data_dir: Some(data_dir), insecure: false }
+    }
+
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         let local = self.data_dir.as_deref().map(local).transpose()?;
         let members = match &local {

@@ -2,6 +2,7 @@
 //! `node` crate.
 
 mod address_book;
+mod clones;
 mod controller;
 mod cut;
 mod directory;
@@ -16,6 +17,8 @@ mod node_config;
 mod part;
 mod placement;
 pub mod plan;
+#[doc(hidden)]
+pub mod rebuild;
 mod reclaim;
 mod rejection;
 mod restore;

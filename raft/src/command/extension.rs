@@ -8,7 +8,9 @@
 
 use bytes::Bytes;
 
-use super::{Command, Refusal, filtered_put, item_keys, placement, reconcile, rounds, shards, shortfalls};
+use super::{
+    Command, Refusal, filtered_put, item_keys, placement, reconcile, requeue, rounds, shards, shortfalls,
+};
 
 /// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
 /// [`Reply`](super::Reply).
@@ -35,6 +37,8 @@ pub enum Extension {
     SetShortfall(shortfalls::SetShortfall),
     #[doc(hidden)]
     Reconcile(reconcile::Reconcile),
+    #[doc(hidden)]
+    RequeueTail(requeue::RequeueTail),
     /// Writes the checkpoint with this name.
     #[cfg(test)]
     Example(String),
@@ -67,6 +71,7 @@ impl Extension {
             Self::Shards(_) => shards::SINCE,
             Self::SetShortfall(_) => shortfalls::SINCE,
             Self::Reconcile(_) => reconcile::SINCE,
+            Self::RequeueTail(_) => requeue::SINCE,
             Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) | Self::ClaimKeys(_) => {
                 rounds::SINCE
             }
@@ -112,6 +117,7 @@ impl Extension {
             Self::Shards(command) => (8, command.encode_to_vec()),
             Self::SetShortfall(set) => (9, set.encode_to_vec()),
             Self::Reconcile(command) => (10, command.encode_to_vec()),
+            Self::RequeueTail(command) => (11, command.encode_to_vec()),
         };
         EncodedExtension { number, body: body.into() }
     }
@@ -170,6 +176,7 @@ impl EncodedExtension {
             8 => prost::Message::decode(self.body.clone()).ok().map(Extension::Shards),
             9 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetShortfall),
             10 => prost::Message::decode(self.body.clone()).ok().map(Extension::Reconcile),
+            11 => prost::Message::decode(self.body.clone()).ok().map(Extension::RequeueTail),
             _ => None,
         };
         // prost skips unknown fields, which would let replicas of different releases apply different commands.

@@ -19,6 +19,7 @@ mod names;
 mod network;
 mod progress;
 mod queue;
+pub(crate) mod rebuild;
 pub(crate) mod restored;
 mod retention;
 pub mod rpc;

@@ -80,7 +80,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Command::Purge { queue, from, key, after, limit } => {
                 self.purge(*queue, *from, key.as_ref(), after.as_ref(), *limit)
             }
-            Command::Recall { queue, worker, from, limit } => self.recall(*queue, *worker, *from, *limit),
+            Command::Recall { queue, worker, from, limit } => self.recall(*queue, *worker, 0, *from, *limit),
             Command::Delivered { consumer, upto } => self.set_delivered(*consumer, *upto),
             Command::OpenSession { ttl_ms } => self.open_session(*ttl_ms),
             Command::KeepAlive { sessions } => self.keep_alive(sessions),
@@ -120,6 +120,9 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Extension::ClaimKeys(ref claim) => self.claim_keys(claim),
             Extension::SetShortfall(ref set) => self.set_shortfall(set),
             Extension::Reconcile(ref command) => self.reconcile(command),
+            Extension::RequeueTail(tail) => {
+                self.recall(tail.queue, tail.worker, tail.kept_upto, tail.cursor(), tail.limit)
+            }
             Extension::FilteredPut(ref put) => self.put_filtered(put),
             Extension::SetPlacement(ref set) => self.set_placement(set),
             Extension::Shards(ref command) => self.run_for_shards(command),

@@ -137,16 +137,17 @@ impl ApplyContext<'_, '_> {
     }
 
     /// Has the next reconciliation write again what a worker has lost of its lines.
-    pub(super) fn note_lost_worker(&mut self, id: QueueId, worker: u64) -> Result<()> {
+    pub(super) fn note_lost_worker(&mut self, id: QueueId, worker: u64, kept_upto: u64) -> Result<()> {
         if self.existing(id)?.backlog().is_none() {
             return Ok(());
         }
         let receipts = self.receipts(worker)?;
-        if receipts.delivered_upto.unwrap_or(0) >= receipts.judged_upto {
+        let kept_upto = kept_upto.max(receipts.delivered_upto.unwrap_or(0));
+        if kept_upto >= receipts.judged_upto {
             return Ok(());
         }
-        // With remote sinks, only its last visits are lost, and those are repeated.
-        if receipts.delivered_upto.is_none() {
+        // With copies or remote sinks, only its last visits are lost, and those are repeated.
+        if kept_upto == 0 {
             let key = self.tables.of_queue(Table::Reconciliation, id);
             let mut row: Reconciliation = self.message_at(&key)?.unwrap_or_default();
             if !row.lost_workers.contains(&worker) {

@@ -27,13 +27,14 @@ impl ApplyContext<'_, '_> {
         &mut self,
         id: QueueId,
         worker: u64,
+        kept_upto: u64,
         from: RequeueFrom,
         limit: u32,
     ) -> Result<Reply> {
         if self.queue(id)?.is_none() {
             return Ok(Reply::Refused(Refusal::NoQueue(id)));
         }
-        self.note_lost_worker(id, worker)?;
+        self.note_lost_worker(id, worker, kept_upto)?;
         let limit = u64::from(limit.min(limits::REQUEUE_MESSAGES));
         let (mut moved, mut visits, mut bytes) = (0, 0, 0);
         let mut cursor = Some(from);
@@ -59,7 +60,7 @@ impl ApplyContext<'_, '_> {
                 }
                 visits += 1;
                 let size = value.len();
-                let recalled = self.requeue_one(id, worker, at, row.clone(), value)?;
+                let recalled = self.requeue_one(id, worker, kept_upto, at, row.clone(), value)?;
                 moved += u64::from(recalled);
                 bytes += if recalled { size } else { 0 };
                 cursor = Some(after(cursor_of(at, &row)?));
@@ -81,6 +82,7 @@ impl ApplyContext<'_, '_> {
         &mut self,
         id: QueueId,
         worker: u64,
+        kept_upto: u64,
         table: RequeueFrom,
         row: Vec<u8>,
         value: Vec<u8>,
@@ -97,7 +99,12 @@ impl ApplyContext<'_, '_> {
             }
         };
         let CompletionInfo { worker: by, units, bytes, sequence } = settled;
-        if by != worker || (sequence.is_some() && sequence <= self.receipts(worker)?.delivered_upto) {
+        // A message without a sequence number is older than any copy.
+        let is_kept = kept_upto > 0 && sequence <= Some(kept_upto);
+        if by != worker
+            || is_kept
+            || (sequence.is_some() && sequence <= self.receipts(worker)?.delivered_upto)
+        {
             return Ok(false);
         }
         let mut context = self.existing_key(id, &key)?;

@@ -116,7 +116,7 @@ def test_records_of_a_removed_node_are_reported_missing():
     lost = nodes[2].announced(r"node (\d+) of cluster")
     for number in range(20):
         name, seeds = f"job{number}", [site.url("/", f"h{n}.test") for n in range(30)]
-        nodes[2].call("PUT", f"/v1/jobs/{name}", {"seeds": seeds}).ok()
+        nodes[2].call("PUT", f"/v1/jobs/{name}", {"seeds": seeds, "copies": 1}).ok()
         assert nodes[0].stream(f"/v1/jobs/{name}/pages?follow=true")[1]["end"]["complete"]
         if any(path.stat().st_size for path in nodes[2].data.glob(f"jobs/{name}.*/out/pages.jsonl")):
             break

@@ -138,7 +138,7 @@ def test_a_job_keeps_its_table_through_the_loss_of_a_node(options):
 
     spider = Spider([site.url("/", f"h{number}.test") for number, site in enumerate(sites)], PAGED)
     fill(0)
-    run("job", "submit", "--name", "a", "--rules", spider.file, *options, *LOCAL, *QUICK, "--shards", "3", "--wait", "--strict")
+    run("job", "submit", "--name", "a", "--rules", spider.file, *options, *LOCAL, *QUICK, "--shards", "3", "--copies", "1", "--wait", "--strict")
     expected = fill(4)
     run("job", "refresh", "a", "--wait", "--strict")
     run("job", "export", "a", "--out", spider.out)

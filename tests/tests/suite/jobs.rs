@@ -156,7 +156,7 @@ fn a_job_outlives_nodes_that_die_and_come_back() {
 fn pages_of_a_lost_node_are_refetched() {
     let mut lab = Lab::new(3);
     let web = lab.web(103, 9, 40, Duration::from_millis(5));
-    lab.submit("lost", &web, &["--concurrency", "8"]);
+    lab.submit("lost", &web, &["--concurrency", "8", "--copies", "1"]);
     lab.wait_for_state("lost", "finished");
     let lost = lab.cluster.nodes.iter().position(|node| has_records(node.dir())).unwrap();
     lab.cluster.kill(lost);
@@ -174,7 +174,7 @@ fn pages_of_a_lost_node_are_refetched() {
 fn exported_pages_are_not_refetched_when_their_node_is_removed() {
     let mut lab = Lab::new(2);
     let web = lab.web(106, 4, 10, Duration::from_millis(5));
-    lab.submit("kept", &web, &["--concurrency", "8"]);
+    lab.submit("kept", &web, &["--concurrency", "8", "--copies", "1"]);
     lab.assert_whole("kept", &web);
     let place = lab.cluster.nodes.iter().position(|node| has_records(node.dir())).unwrap();
     let id = lab.cluster.nodes[place].id.to_string();

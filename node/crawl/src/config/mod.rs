@@ -52,6 +52,15 @@ pub struct CrawlConfig {
 }
 
 impl CrawlConfig {
+    /// Whether remote sinks get all the output under these rules, so that a node's files are dispensable.
+    #[doc(hidden)]
+    pub fn is_all_remote(&self, version: Option<&dolomedes_items::RuleVersion>) -> bool {
+        let has_downloads = version.is_some_and(|version| version.rules.downloads().next().is_some());
+        self.sinks.covers(self.extract.rules.is_some(), self.job.warc)
+            && (!has_downloads || self.sinks.covers_files())
+            && (!self.render.screenshot || self.sinks.covers_screenshots())
+    }
+
     /// The part that the sinks need.
     pub fn sink_settings(&self) -> SinkSettings<'_> {
         SinkSettings {

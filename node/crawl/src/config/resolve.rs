@@ -47,6 +47,10 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
         out.display()
     );
     ensure!(
+        options.job.copies.is_none_or(|copies| copies == 1),
+        "--copies needs a cluster; leave it out, or use `dolomedes job submit`"
+    );
+    ensure!(
         options.job.shards.is_none_or(|shards| shards == 1),
         "--shards needs a cluster; leave it out, or use `dolomedes job submit`"
     );
@@ -86,6 +90,7 @@ pub fn job(
             "--every must be 1s to 366d, such as 24h or 1h..7d"
         );
     }
+    ensure!((1..=5).contains(&options.copies.unwrap_or(1)), "--copies must be 1 to 5");
     let shards = options.shards.unwrap_or(1);
     ensure!((1..=MAX_SHARDS).contains(&shards), "--shards must be 1 to {MAX_SHARDS}");
     ensure!(

@@ -318,7 +318,6 @@ async fn work_on(
                 head: frontier.head(queue),
                 worker: dirs.worker,
                 is_reconciled: rules.is_reconciled,
-                clock,
                 only_changes: run.only_changes,
                 is_scheduled: run.every_ms.is_some(),
             },

@@ -15,8 +15,8 @@ use dolomedes_raft::{
 };
 use dolomedes_sink::{
     sink::{
-        CommittedOffsets, Downloads, GoneLines, JsonLines, Lines, LinesFile, Origin, Outputs, Sink,
-        SinkError, SkipLog, Warc, WarcOptions,
+        Checksums, CommittedOffsets, Downloads, GoneLines, JsonLines, Lines, LinesFile, Origin, Outputs,
+        Sink, SinkError, SkipLog, Warc, WarcOptions,
     },
     totals::Class,
 };
@@ -150,6 +150,7 @@ pub(crate) async fn open(
         CrawlConfig { job: JobSpec { seeds: spec.seeds.clone(), ..config.job.clone() }, ..config.clone() };
     let mut rules = LinkRules::new(&whole, spec.hash_seed, year(clock))?;
 
+    let in_cluster = matches!(frontier, Frontier::Cluster(_));
     let offsets = CommittedOffsets::open(&dirs.sinks)?;
     let records = JsonLines::open(&config.job.out, &offsets)?;
     let skip_log = SkipLog::open(&offsets, records.delivered_upto())?;
@@ -180,9 +181,11 @@ pub(crate) async fn open(
         };
         sinks.push(Box::new(Warc::open(&config.job.out, &offsets, warc)?));
     }
-    let in_cluster = matches!(frontier, Frontier::Cluster(_));
     let node = in_cluster.then(|| dirs.warc_name.clone());
-    let origin = Origin { job: dirs.job.clone(), node, spool: dirs.spool.clone() };
+    let part = config.data_dir.clone();
+    let checksums =
+        tokio::task::spawn_blocking(move || in_cluster.then(|| Checksums::open(&part)).transpose()).await??;
+    let origin = Origin { job: dirs.job.clone(), node, spool: dirs.spool.clone(), checksums };
     let (outputs, spool) = Outputs::open(config.sink_settings(), origin, &offsets, sinks)?;
     let rejected = outputs.progress.sinks().iter().map(|sink| sink.rejected).sum();
     watch.set_delivery(outputs.progress.clone());
@@ -208,10 +211,11 @@ pub(crate) async fn open(
     }
     let consumer = attach(frontier, dirs, spool.last_seq(), &outputs).await?;
     let mut replica = None;
-    let keeps_files =
-        version.is_some_and(|it| it.rules.downloads().next().is_some()) && !config.sinks.covers_files();
-    if in_cluster && !keeps_files && config.sinks.covers(config.extract.rules.is_some(), config.job.warc) {
+    if in_cluster && config.is_all_remote(version) {
         replica = Some(Replica::start(frontier, consumer, outputs.progress.remote_offset()).await?);
+    } else if in_cluster && rules.has_rounds {
+        // From now on the frontier keeps sequence numbers, which tell the pages in a copy from those after it.
+        Replica::start(frontier, consumer, 0).await?;
     }
     let supervisor = Supervisor {
         outputs: Arc::new(outputs),

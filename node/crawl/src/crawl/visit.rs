@@ -5,7 +5,7 @@ use std::{pin::pin, sync::Arc, time::SystemTime};
 use dolomedes_document::url::action;
 use dolomedes_items::{Output, RuleVersion};
 use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
-use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_sink::record::{Exchange, Extras, PageRecord, SkipReason, StoredFile, UrlOutcome};
 use http::StatusCode;
 use url::Position;
@@ -186,12 +186,13 @@ impl Stages {
             depth: task.depth,
             hops: u32::try_from(task.via.len()).unwrap_or(u32::MAX),
             referrer: task.referrer_url().map(str::to_owned),
-            fetched_at: rfc3339_ms(self.reporter.now_ms()),
+            fetched_at: rfc3339_ms(wall_ms()),
             job: self.reporter.job.clone(),
             trace_id: format!("{:032x}", plan.identity),
             ..PageRecord::default()
         };
         let mut draft = Draft { page, ..Draft::default() };
+        draft.optional.refetched = plan.revisit.granted.lost;
         draft.optional.content = self.extractor.adds_content().then_some(None);
         draft.optional.metadata = self.extractor.metadata.then(Default::default);
         draft.optional.request = plan.revisit.request.as_ref().map(|request| Box::new(request.record()));
@@ -511,8 +512,7 @@ impl Stages {
         response.wire.as_ref()?;
         let url = &plan.requested()[..Position::AfterQuery];
         let body = plan.request().body.as_deref().unwrap_or_default();
-        let exchange =
-            archive::exchange(&self.requester, response, url, body.as_bytes(), self.reporter.now_ms())?;
+        let exchange = archive::exchange(&self.requester, response, url, body.as_bytes(), wall_ms())?;
         let task = &plan.work.task;
         Some(Exchange { via: task.referrer_url().map(str::to_owned), depth: task.depth, ..exchange })
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use anyhow::{Context as _, bail};
 use dolomedes_items::{Missed, RuleVersion};
-use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_raft::command::{
     Reply,
     inventory::Reach,
@@ -381,7 +381,7 @@ impl Pass<'_> {
             (entry.row.url.clone(), item.label.rule.clone(), item.label.key.clone())
         });
         let batch = fastrand::u64(1..);
-        let time = rfc3339_ms(self.own.reporter.now_ms());
+        let time = rfc3339_ms(wall_ms());
         let all = |edit| gone.iter().map(|(_, entry)| edit_of(entry, edit)).collect();
         let mut lines = Vec::new();
         for ((item, entry), verdict) in gone.iter().zip(self.edit_keys(all(Edit::Gone(batch))).await?) {

@@ -146,11 +146,22 @@ impl Cluster for ClusterService {
         let jobs = self.jobs.clone();
         let here = |group: Group, request: v1::RemoveNodeRequest| async move {
             check_removable(&group, request.node).await?;
+            let _turn = jobs.copying.turn.lock().await;
+            if let Some(copies) = jobs.copies().filter(|_| request.exported) {
+                copies
+                    .waive(&group, request.node)
+                    .await
+                    .map_err(|error| Status::unavailable(format!("{error:#}")))?;
+            }
             submit(&group, Command::RemoveNode { node: request.node }, None).await?;
             if request.exported {
+                if let Some(copies) = jobs.copies() {
+                    // The controller repeats it.
+                    let _ = copies.after_removal(&group, request.node).await;
+                }
                 return Ok(v1::RemoveNodeReply { recalled: 0 });
             }
-            let recalled = requeue(&jobs, request.node).await.map_err(|error| {
+            let recalled = requeue::after_removal(&jobs, &group, request.node).await.map_err(|error| {
                 Status::unavailable(format!(
                     "node {} is removed, but some of its pages were not requeued; repeat the call: {error:#}",
                     request.node

@@ -3,35 +3,32 @@
 use std::path::PathBuf;
 
 use dolomedes_netproto::wire::v1;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::jobs::files::{Deliverable, deliverables, read_chunks};
+pub(super) use crate::jobs::export::{CHUNKS_AHEAD, Chunks};
+use crate::jobs::{
+    copies::{Copies, plan::holder, reader},
+    export::{Input, stream},
+};
 
-/// Number of chunks buffered for sending.
-pub(super) const CHUNKS_AHEAD: usize = 4;
+/// The output files in these directories of this node.
+pub(super) async fn of_directories(dirs: Vec<PathBuf>) -> Result<Chunks, Status> {
+    let open = move || dirs.into_iter().map(|dir| Input::open(vec![dir])).collect();
+    let inputs = tokio::task::spawn_blocking(open).await.map_err(anyhow::Error::new).flatten();
+    Ok(stream(inputs.map_err(|error| Status::internal(format!("{error:#}")))?, None))
+}
 
-pub(super) type Chunks = ReceiverStream<Result<v1::ExportChunk, Status>>;
-
-/// The output files in these job directories.
-pub(super) async fn stream(dirs: Vec<PathBuf>) -> Result<Chunks, Status> {
-    let list = move || dirs.iter().map(|dir| deliverables(dir)).collect::<anyhow::Result<Vec<_>>>();
-    let files = tokio::task::spawn_blocking(list)
-        .await
-        .map_err(|error| Status::internal(error.to_string()))?
-        .map_err(|error| Status::internal(format!("{error:#}")))?;
-    let mut files: Vec<Deliverable> = files.into_iter().flatten().collect();
-    let mut downloads = std::collections::HashSet::new();
-    files.retain(|it| {
-        !it.name.starts_with(dolomedes_sink::record::FILES_DIR) || downloads.insert(it.name.clone())
-    });
-    let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
-    // The task ends after the last file, or when the client disconnects.
-    tokio::task::spawn_blocking(move || {
-        if let Err(error) = read_chunks(&files, |chunk| sender.blocking_send(Ok(chunk)).is_ok()) {
-            let _ = sender.blocking_send(Err(Status::data_loss(format!("{error:#}"))));
-        }
-    });
-    Ok(ReceiverStream::new(receiver))
+/// The parts that a node holds, from any of their copies.
+pub(super) async fn of_holder(
+    copies: &Copies,
+    request: &v1::ExportRequest,
+    is_running: bool,
+) -> Result<Chunks, Status> {
+    if copies.api.address_of(request.node).await.is_none() {
+        return Err(Status::not_found(format!("there is no node {}", request.node)));
+    }
+    let mut parts = copies.parts(&request.name, is_running).await?;
+    parts.retain(|part| [request.node, 0].contains(&holder(&part.record)));
+    let gap = parts.iter().find_map(|part| part.gap(is_running));
+    Ok(stream(parts.iter().map(|part| Input::Checked(reader(copies, part))).collect(), gap))
 }

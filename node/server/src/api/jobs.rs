@@ -16,9 +16,11 @@ use dolomedes_crawl::{
     config::{CrawlConfig, resolve},
     crawl::queue_rules,
 };
-use dolomedes_netproto::wire::v1::{self, jobs_client::JobsClient, jobs_server::Jobs as JobsApi};
+use dolomedes_netproto::wire::v1::{
+    self, cluster_server::Cluster as _, jobs_client::JobsClient, jobs_server::Jobs as JobsApi,
+};
 use dolomedes_raft::{
-    cluster::{ClusterNode, META},
+    cluster::{META, worker::is_worker},
     command::{
         Command, QueueState, Reply,
         shards::{Action, Settings},
@@ -31,7 +33,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Api, MESSAGE_BYTES, export, read, submit, unexpected};
 use crate::jobs::{
-    Changes, Jobs, Policy, Spec,
+    Changes, Jobs, Spec,
     shards::settle,
     spec::{PREFIX, check_name, newest_option},
 };
@@ -81,6 +83,18 @@ impl JobService {
         }
     }
 
+    /// Two, if two nodes have lasting disks and the job's files are needed.
+    async fn default_copies(&self, config: &CrawlConfig) -> Result<Option<u32>, Status> {
+        let rules =
+            config.extract.rules.clone().and_then(|text| dolomedes_items::RuleVersion::parse(text).ok());
+        if self.jobs.copies().is_none() || config.is_all_remote(rules.as_ref()) {
+            return Ok(None);
+        }
+        let cluster = super::cluster::ClusterService { api: self.api.clone(), jobs: self.jobs.clone() };
+        let nodes = cluster.status(Request::new(v1::StatusRequest::default())).await?.into_inner().nodes;
+        Ok((nodes.iter().filter(|node| !is_worker(&node.version)).count() > 1).then_some(2))
+    }
+
     /// Has every node that answers apply an update, so that the URLs of the caller's next command get the new options.
     async fn announce_update(&self, job: &str) {
         let calls = self.api.node.members().into_keys().map(|node| {
@@ -126,7 +140,7 @@ impl JobsApi for JobService {
     ) -> Result<Response<v1::SubmitJobReply>, Status> {
         let group = self.group_of(&request.get_ref().name);
         self.require_options(&request.get_ref().options).await?;
-        let here = |group, request| submit_job(&self.api.node, &self.jobs.policy, group, request);
+        let here = |group, request| submit_job(self, group, request);
         self.api.serve(group, request, here, there!(submit_job)).await
     }
 
@@ -141,7 +155,7 @@ impl JobsApi for JobService {
             self.require_options(&definition.options).await?;
         }
         let as_written = self.api.node.cluster_version() >= dolomedes_raft::command::rounds::SINCE;
-        let here = |group, request| seeds::add(&self.api.node, &self.jobs.policy, group, request, as_written);
+        let here = |group, request| seeds::add(self, group, request, as_written);
         self.api.serve(group, request, here, there!(add_seeds)).await
     }
 
@@ -245,7 +259,12 @@ impl JobsApi for JobService {
     ) -> Result<Response<v1::DeleteJobReply>, Status> {
         shards::require_whole(&request.get_ref().name)?;
         self.api.require(lifecycle::SINCE, "job delete").await?;
-        let here = |meta, request| lifecycle::delete(&self.api.node, meta, request);
+        let here = |meta, request| async {
+            // No record of a part may be written after the job's checkpoints are deleted.
+            let _turn = self.jobs.copying.turn.lock().await;
+            self.jobs.copying.forget_options();
+            lifecycle::delete(&self.api.node, meta, request).await
+        };
         self.api.serve(META, request, here, there!(delete_job)).await
     }
 
@@ -259,6 +278,10 @@ impl JobsApi for JobService {
             if is_after_update {
                 jobs.apply_update(&request.name).await;
             }
+            let correction =
+                dolomedes_options::clock::wall_ms().wrapping_sub(self.api.node.now_ms()).cast_signed();
+            // Whole seconds, so that a line keeps its time from call to call.
+            let correction = correction / 1_000 * 1_000;
             let found = jobs.on_node(&request.name, request.lines.min(MAX_LINES) as usize);
             Ok(v1::JobOnNodeReply {
                 working: found.working,
@@ -271,7 +294,11 @@ impl JobsApi for JobService {
                 stuck: found.stuck,
                 sinks: found.sinks.into_iter().map(sink_status).collect(),
                 delivered: found.delivered,
-                log: found.log.into_iter().map(|(at_ms, text)| v1::LogLine { at_ms, text }).collect(),
+                log: found
+                    .log
+                    .into_iter()
+                    .map(|(at_ms, text)| v1::LogLine { at_ms: at_ms.saturating_add_signed(correction), text })
+                    .collect(),
             })
         };
         let node = request.get_ref().node;
@@ -284,14 +311,18 @@ impl JobsApi for JobService {
         &self,
         request: Request<v1::ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
-        let node = request.get_ref().node;
+        // With copies, any member can answer for a node.
+        let node = self.jobs.copies().map_or(request.get_ref().node, |_| self.api.node.number());
         let here = |request: v1::ExportRequest| async move {
             let found = self.jobs.frontiers(&request.name).await;
             let found = found.map_err(|error| Status::unavailable(error.to_string()))?;
             let (info, frontiers) = found.ok_or_else(|| no_job(&request.name))?;
+            if let Some(copies) = self.jobs.copies() {
+                return export::of_holder(&copies, &request, info.state == QueueState::Running).await;
+            }
             let dirs = self.jobs.exportable(&frontiers, info.state != QueueState::Running).await;
             let dirs = dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?;
-            export::stream(dirs.into_iter().map(|dir| dir.path).collect()).await
+            export::of_directories(dirs.into_iter().map(|dir| dir.path).collect()).await
         };
         let there = |channel, request| async move {
             let stream = client(channel).export(request).await?.into_inner();
@@ -327,17 +358,22 @@ async fn check_sinks(config: &CrawlConfig, spec: &Spec) -> Result<(), Status> {
 
 /// Validates a job and creates it unless its name is taken. Returns the requested spec and whether it was created.
 async fn create(
-    node: &ClusterNode,
-    policy: &Policy,
+    service: &JobService,
     group: &Group,
     request: v1::SubmitJobRequest,
 ) -> Result<(Spec, bool), Status> {
     check_name(&request.name).map_err(bad)?;
     let options = Spec::options(&request.options).map_err(bad)?;
-    let spec = Spec::new(&request.seeds, options, request.ca).map_err(bad)?;
+    let mut spec = Spec::new(&request.seeds, options, request.ca).map_err(bad)?;
     let config = config_of(&spec)?;
-    if !spec.options.sink.is_empty() && find(group, &request.name).await.is_err() {
-        policy.admit(&request.name, &spec.options).map_err(forbidden)?;
+    let stored = find(group, &request.name).await.ok();
+    spec.default_copies(match &stored {
+        // The same request again must match, whatever has become of the cluster.
+        Some((_, stored)) => stored.as_ref().and_then(|stored| Spec::read(stored).ok()?.options.copies),
+        None => service.default_copies(&config).await?,
+    });
+    if !spec.options.sink.is_empty() && stored.is_none() {
+        service.jobs.policy.admit(&request.name, &spec.options).map_err(forbidden)?;
         check_sinks(&config, &spec).await?;
     }
     let bytes = spec.bytes().map_err(|error| Status::internal(format!("{error:#}")))?;
@@ -345,7 +381,7 @@ async fn create(
     let create = match spec.options.shards {
         None => Command::CreateQueue { name, config: rules, spec: bytes.into() },
         Some(count) => {
-            let groups = shards::choose_groups(node, group.number(), count).await?;
+            let groups = shards::choose_groups(&service.api.node, group.number(), count).await?;
             let settings = Settings::new(groups, &rules, Some(bytes.into()), config.run.schedule());
             Action::Create(Box::new(settings)).to_command(&name, 0)
         }
@@ -356,13 +392,12 @@ async fn create(
 }
 
 async fn submit_job(
-    node: &ClusterNode,
-    policy: &Policy,
+    service: &JobService,
     group: Group,
     request: v1::SubmitJobRequest,
 ) -> Result<v1::SubmitJobReply, Status> {
     let name = request.name.clone();
-    let (spec, created) = create(node, policy, &group, request).await?;
+    let (spec, created) = create(service, &group, request).await?;
     if !created {
         let (info, stored) = find(&group, &name).await?;
         let stored = stored.and_then(|stored| Spec::read(&stored).ok());
@@ -401,7 +436,7 @@ fn sink_status(
     v1::SinkStatus { name, lag, rejected, error: error.unwrap_or_default() }
 }
 
-pub(super) fn no_job(name: &str) -> Status {
+pub(crate) fn no_job(name: &str) -> Status {
     Status::not_found(format!("there is no job `{name}`"))
 }
 

@@ -4,6 +4,7 @@
 mod auth;
 mod authority;
 mod cluster;
+mod copies;
 mod disk;
 mod export;
 mod feed;
@@ -50,6 +51,7 @@ use tonic::{
     transport::Channel,
 };
 
+pub(crate) use self::jobs::no_job;
 pub use self::results::MAX_REPLY_BYTES as MAX_RESULT_BYTES;
 pub use self::{auth::CALLER_REMOVED, jobs::describe as describe_job, roles::Role};
 use crate::{
@@ -134,6 +136,7 @@ pub fn services(
         let explain = jobs::explain::service(api.clone(), jobs.clone());
         let results = results::service(api.clone(), jobs.clone());
         let gone = results::gone_service(api.clone(), jobs.clone());
+        let copies = copies::service(crate::jobs::copies::Copies { api: api.clone(), jobs: jobs.clone() });
         let records = records::service(api.clone(), jobs.clone());
         let jobs = v1::jobs_server::JobsServer::new(jobs::JobService { api, jobs })
             .max_decoding_message_size(MESSAGE_BYTES)
@@ -161,6 +164,7 @@ pub fn services(
             .add_service(certificates)
             .add_service(jobs)
             .add_service(records)
+            .add_service(copies)
             .add_service(results)
             .add_service(gone)
             .add_service(rounds)
@@ -384,7 +388,7 @@ fn judge(reply: Reply) -> Result<Reply, Status> {
     }
 }
 
-fn failed(error: SubmitError) -> Status {
+pub(crate) fn failed(error: SubmitError) -> Status {
     let text = error.to_string();
     match error {
         SubmitError::Closed | SubmitError::NotLeader { .. } => Status::unavailable(text),

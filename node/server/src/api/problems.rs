@@ -9,7 +9,7 @@ use dolomedes_netproto::wire::v1::{
     problems_server::{Problems, ProblemsServer},
     queues_server::Queues as _,
 };
-use dolomedes_options::redact;
+use dolomedes_options::{clock::wall_ms, redact};
 use dolomedes_raft::{
     cluster::META,
     command::{
@@ -26,11 +26,13 @@ use tonic::{Request, Response, Status};
 
 use super::{Api, queues::QueueService};
 use crate::{
-    health::problems::{MAX_PROBLEMS, MEMBER, SHARD, SINK, SNAPSHOT, merge},
+    health::problems::{COPIES, MAX_PROBLEMS, MEMBER, SHARD, SINK, SNAPSHOT, merge, skew},
     jobs::{Jobs, PREFIX},
     snapshot::Snapshotter,
 };
 
+/// The header of a node's report that has its system time.
+const WALL_TIME: &str = "dolomedes-wall-ms";
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct ProblemService {
@@ -92,17 +94,24 @@ impl Problems for ProblemService {
     ) -> Result<Response<v1::ProblemReport>, Status> {
         let reports = join_all(self.api.node.members().into_keys().map(|node| async move {
             let asking = self.node_problems(Request::new(v1::NodeProblemsRequest { node }));
-            Some(timeout(TIMEOUT, asking).await.ok()?.ok()?.into_inner())
+            let reply = timeout(TIMEOUT, asking).await.ok()?.ok()?;
+            let time =
+                reply.metadata().get(WALL_TIME).and_then(|time| time.to_str().ok()?.parse::<u64>().ok());
+            Some((reply.into_inner(), time.map(|time| (time.wrapping_sub(wall_ms()).cast_signed(), node))))
         }));
         let groups =
             join_all(self.api.node.queue_groups().map(|group| timeout(TIMEOUT, self.without_pages(group))));
         let shards =
             join_all(self.api.node.queue_groups().map(|group| timeout(TIMEOUT, self.lost_shards(group))));
         let (reports, groups, shards) = tokio::join!(reports, groups, shards);
-        let shards =
-            v1::ProblemReport { problems: shards.into_iter().flatten().flatten().collect(), snapshots: None };
+        let (reports, offsets): (Vec<_>, Vec<_>) = reports.into_iter().flatten().unzip();
+        let skew = skew(&Vec::from_iter(offsets.into_iter().flatten()));
+        let own = v1::ProblemReport {
+            problems: shards.into_iter().flatten().flatten().chain(skew).collect(),
+            snapshots: None,
+        };
         Ok(Response::new(merge(
-            reports.into_iter().flatten().chain([shards]).collect(),
+            reports.into_iter().chain([own]).collect(),
             groups.into_iter().flatten().flatten().collect(),
         )))
     }
@@ -114,7 +123,12 @@ impl Problems for ProblemService {
         let here = |_| std::future::ready(Ok(self.local.report()));
         let there =
             |channel, request| async move { ProblemsClient::new(channel).node_problems(request).await };
-        self.api.serve_on(request.get_ref().node, request, here, there).await
+        let node = request.get_ref().node;
+        let mut reply = self.api.serve_on(node, request, here, there).await?;
+        if node == self.api.node.number() {
+            reply.metadata_mut().insert(WALL_TIME, wall_ms().into());
+        }
+        Ok(reply)
     }
 }
 
@@ -190,6 +204,13 @@ fn gauges(samples: &mut Samples, report: &v1::ProblemReport) {
             records as f64,
         );
     }
+    let at_risk = report.problems.iter().filter(|problem| problem.kind == COPIES).count();
+    samples.gauge(
+        "crawler_parts_at_risk",
+        "Parts of jobs that are damaged or have too few good copies",
+        &[],
+        at_risk as f64,
+    );
     let Some(schedule) = report.snapshots else { return };
     let failing = report.problems.iter().any(|problem| problem.kind == SNAPSHOT);
     let age = schedule.age_ms.map_or(f64::INFINITY, |age| age as f64 / 1e3);

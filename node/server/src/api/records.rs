@@ -1,6 +1,6 @@
 //! The gRPC service for the records that jobs keep on the nodes.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
 use dolomedes_netproto::wire::v1::{
@@ -23,7 +23,7 @@ use super::{
     pass_stream_on, read,
 };
 use crate::jobs::{
-    Jobs, PREFIX, Part, files::read_chunks, handover, holders, job_of, spec::check_name, worker,
+    Jobs, PREFIX, Part, copies, files::read_chunks, handover, holders, job_of, spec::check_name, worker,
 };
 
 /// How long a hand-over may go without progress. That includes the fsync of a large file.
@@ -84,14 +84,16 @@ impl Records for RecordService {
             read(&meta, move |state| {
                 let mut parts = Vec::new();
                 for (job, (_, queue)) in frontiers {
-                    for (origin, holder) in holders::recorded(state, &job, queue)? {
-                        let part = v1::JobPart {
-                            job: job.clone(),
-                            origin,
-                            holder: holder.node,
-                            ..Default::default()
-                        };
-                        parts.extend((holder.node != origin).then_some(part));
+                    let mut holders: BTreeMap<u64, u64> = holders::recorded(state, &job, queue)?
+                        .into_iter()
+                        .map(|(origin, it)| (origin, it.node))
+                        .collect();
+                    for (origin, (record, _)) in copies::records::of_job(state, &job, queue)? {
+                        holders.extend(record.end.map(|_| (origin, copies::plan::holder(&record))));
+                    }
+                    for (origin, holder) in holders {
+                        let part = v1::JobPart { job: job.clone(), origin, holder, ..Default::default() };
+                        parts.extend((holder != origin && holder != 0).then_some(part));
                     }
                 }
                 Ok(v1::ListPartsReply { parts })
@@ -143,7 +145,7 @@ impl Records for RecordService {
         request: Request<v1::ExportRequest>,
     ) -> Result<Response<export::Chunks>, Status> {
         let here = |request: v1::ExportRequest| async move {
-            export::stream(self.jobs.stored(&request.name).await.map_err(given_up)?).await
+            export::of_directories(self.jobs.stored(&request.name).await.map_err(given_up)?).await
         };
         let there = |channel, request| async move {
             let stream = client(channel).export_stored(request).await?.into_inner();

@@ -12,6 +12,7 @@ use dolomedes_netproto::wire::v1::{
     rounds_server::Rounds as _,
 };
 use dolomedes_raft::command::QueueState;
+use dolomedes_sink::part::Reader;
 use futures_util::future::join_all;
 use tonic::{Code, Request, Response, Status};
 
@@ -22,7 +23,9 @@ use super::{
 };
 use crate::jobs::{
     Jobs, PartDir,
-    cursor::{Cursor, ForeignCursor, count_records, part_key, read_lines},
+    copies::{plan::holder, reader},
+    cursor::{Cursor, ForeignCursor, part_key, read_lines},
+    export::local_reader,
     shards::shard_of,
 };
 
@@ -63,15 +66,14 @@ impl Results for ResultService {
         &self,
         request: Request<v1::ReadNodeResultsRequest>,
     ) -> Result<Response<v1::ReadNodeResultsReply>, Status> {
-        let here =
-            |request: v1::ReadNodeResultsRequest| self.read_here(request.read.unwrap_or_default(), false);
+        let here = |request: v1::ReadNodeResultsRequest| self.read_here(request, false);
         let there = |channel, request| async move {
             ResultsClient::new(channel)
                 .max_decoding_message_size(MAX_REPLY_BYTES)
                 .read_node_results(request)
                 .await
         };
-        self.0.api.serve_on(request.get_ref().node, request, here, there).await
+        self.0.api.serve_on(self.server(request.get_ref().node), request, here, there).await
     }
 }
 
@@ -89,15 +91,14 @@ impl GoneItems for ResultService {
         &self,
         request: Request<v1::ReadNodeResultsRequest>,
     ) -> Result<Response<v1::ReadNodeResultsReply>, Status> {
-        let here =
-            |request: v1::ReadNodeResultsRequest| self.read_here(request.read.unwrap_or_default(), true);
+        let here = |request: v1::ReadNodeResultsRequest| self.read_here(request, true);
         let there = |channel, request| async move {
             GoneItemsClient::new(channel)
                 .max_decoding_message_size(MAX_REPLY_BYTES)
                 .read_node_gone(request)
                 .await
         };
-        self.0.api.serve_on(request.get_ref().node, request, here, there).await
+        self.0.api.serve_on(self.server(request.get_ref().node), request, here, there).await
     }
 }
 
@@ -125,7 +126,12 @@ impl ResultService {
             let request = Request::new(v1::ShowRoundRequest { name: read.name.clone() });
             missing += RoundService(self.0.api.clone()).show_round(request).await?.into_inner().past_results;
         }
+        let located =
+            if self.0.jobs.copies().is_some() { Some(self.locate(&read.name).await?) } else { None };
         let ask = async |node| {
+            if let Some(located) = &located {
+                return (node, located.read(&read, node, is_gone).await.map(Response::new));
+            }
             let request = Request::new(v1::ReadNodeResultsRequest { read: Some(read.clone()), node });
             let answer = if is_gone { self.read_node_gone(request) } else { self.read_node_results(request) };
             let answer = tokio::time::timeout(NODE_TIMEOUT, answer).await;
@@ -176,38 +182,113 @@ impl ResultService {
         Ok(Response::new(reply))
     }
 
+    /// The node that answers for `node`. With copies, any member can.
+    fn server(&self, node: u64) -> u64 {
+        self.0.jobs.copies().map_or(node, |_| self.0.api.node.number())
+    }
+
+    /// The job's parts: all of them with copies, and otherwise those on this node.
+    async fn locate(&self, name: &str) -> Result<Located, Status> {
+        let jobs = &self.0.jobs;
+        let (info, frontiers) = jobs.frontiers(name).await.map_err(failed)?.ok_or_else(|| no_job(name))?;
+        let is_final = !matches!(info.state, QueueState::Running | QueueState::Paused);
+        let mut parts = Vec::new();
+        if let Some(copies) = jobs.copies() {
+            for view in copies.parts(name, !is_final).await? {
+                let id = view.id();
+                parts.push(Readable {
+                    holder: holder(&view.record),
+                    key: part_key(id.origin, shard_of(&id.job)),
+                    reader: reader(&copies, &view),
+                    gap: view.gap(!is_final),
+                    is_copy: view.original().is_none(),
+                });
+            }
+        } else {
+            let unavailable = |error| Status::unavailable(format!("{error:#}"));
+            for PartDir { job, part, path } in
+                jobs.exportable(&frontiers, is_final).await.map_err(unavailable)?
+            {
+                let reader = tokio::task::spawn_blocking(move || local_reader(&[path])).await;
+                let reader = reader.map_err(anyhow::Error::new).flatten().map_err(unavailable)?;
+                parts.push(Readable {
+                    holder: self.0.api.node.number(),
+                    key: part_key(part.origin, shard_of(&job)),
+                    is_copy: reader.head.sequence == 0,
+                    reader,
+                    gap: None,
+                });
+            }
+        }
+        Ok(Located { queue: info.id, is_final, parts })
+    }
+
     async fn read_here(
         &self,
-        read: v1::ReadResultsRequest,
+        request: v1::ReadNodeResultsRequest,
         is_gone: bool,
     ) -> Result<v1::ReadNodeResultsReply, Status> {
-        let (jobs, name) = (&self.0.jobs, &read.name);
+        let read = request.read.unwrap_or_default();
+        self.locate(&read.name).await?.read(&read, request.node, is_gone).await
+    }
+}
+
+struct Located {
+    queue: u64,
+    is_final: bool,
+    parts: Vec<Readable>,
+}
+
+struct Readable {
+    holder: u64,
+    /// See [`part_key`].
+    key: u64,
+    reader: Reader,
+    /// Why it cannot be read whole.
+    gap: Option<String>,
+    is_copy: bool,
+}
+
+impl Located {
+    /// The next lines of the parts that `node` holds. A gap is an error once there are no lines before it.
+    async fn read(
+        &self,
+        read: &v1::ReadResultsRequest,
+        node: u64,
+        is_gone: bool,
+    ) -> Result<v1::ReadNodeResultsReply, Status> {
         let cursor: Cursor = read.cursor.parse().map_err(foreign)?;
-        let (info, frontiers) = jobs.frontiers(name).await.map_err(failed)?.ok_or_else(|| no_job(name))?;
-        if cursor.queue.is_some_and(|queue| queue != info.id) {
+        if cursor.queue.is_some_and(|queue| queue != self.queue) {
             return Err(foreign(ForeignCursor));
         }
-        let is_final = !matches!(info.state, QueueState::Running | QueueState::Paused);
-        let dirs = jobs.exportable(&frontiers, is_final).await;
-        let dirs = dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?;
         let file = match read.kind() {
             _ if is_gone => dolomedes_items::GONE_FILE,
             v1::ResultKind::Pages => "pages.jsonl",
             v1::ResultKind::Items => dolomedes_items::FILE,
         };
         let mut left = NODE_BYTES;
-        let read_part = move |PartDir { job, part, path: dir }| {
-            let origin = part_key(part.origin, shard_of(&job));
-            let (data, has_more) =
-                read_lines(&dir, file, cursor.offsets.get(&origin).copied().unwrap_or(0), left)?;
+        let mut parts = Vec::new();
+        let mut gap = None;
+        for part in self.parts.iter().filter(|part| [node, 0].contains(&part.holder)) {
+            let offset = cursor.offsets.get(&part.key).copied().unwrap_or(0);
+            let lines = read_lines(&mut part.reader.clone(), file, offset, left, part.is_copy).await;
+            let (data, has_more) = lines.map_err(|error| match error.downcast() {
+                Ok(error) => foreign(error),
+                Err(error) => Status::data_loss(format!("{error:#}")),
+            })?;
             left = left.saturating_sub(data.len() as u64);
-            anyhow::Ok(v1::PartLines { origin, data: data.into(), has_more, records: count_records(&dir)? })
-        };
-        let parts = tokio::task::spawn_blocking(move || dirs.into_iter().map(read_part).collect()).await;
-        let parts = parts.map_err(anyhow::Error::new).flatten().map_err(|error| match error.downcast() {
-            Ok(error) => foreign(error),
-            Err(error) => Status::internal(format!("{error:#}")),
-        })?;
-        Ok(v1::ReadNodeResultsReply { queue: info.id, parts, is_final })
+            gap = gap.or(part.gap.as_ref());
+            let has_more = has_more || gap.is_some();
+            parts.push(v1::PartLines {
+                origin: part.key,
+                data: data.into(),
+                has_more,
+                records: part.reader.head.records,
+            });
+        }
+        if let Some(gap) = gap.filter(|_| left == NODE_BYTES) {
+            return Err(Status::unavailable(gap));
+        }
+        Ok(v1::ReadNodeResultsReply { queue: self.queue, parts, is_final: self.is_final && gap.is_none() })
     }
 }

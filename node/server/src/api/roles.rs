@@ -14,6 +14,7 @@ const MARKER_AT: usize = 24;
 const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Read, "Checkpoints", &["GetCheckpoint", "CheckpointHistory", "WatchCheckpoints"]),
     (Role::Read, "Cluster", &["Status"]),
+    (Role::Read, "Copies", &["ListCopies", "ListStored", "ReadPart"]),
     (Role::Read, "Explain", &["Why", "SearchNode"]),
     (Role::Read, "GoneItems", &["ReadGone", "ReadNodeGone"]),
     (Role::Read, "Jobs", &["ListJobs", "ShowJob", "JobOnNode", "Export"]),

@@ -14,6 +14,12 @@ pub const SHARD: &str = "shard";
 pub const SNAPSHOT: &str = "snapshot";
 /// A member of a Raft group answers but does not catch up.
 pub const MEMBER: &str = "member";
+/// Results are damaged, or have too few copies.
+pub const COPIES: &str = "copies";
+/// The clocks of two nodes differ.
+pub const CLOCK: &str = "clock";
+/// A node has lost its job policy.
+pub const POLICY: &str = "policy";
 /// Problems in one report.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
 
@@ -33,12 +39,15 @@ pub(crate) fn merge(
         }
         let same =
             |old: &&mut v1::Problem| (&old.kind, &old.job, &old.sink) == (&new.kind, &new.job, &new.sink);
-        let Some(old) = problems.iter_mut().find(same).filter(|_| new.kind != MEMBER) else {
+        let Some(old) =
+            problems.iter_mut().find(same).filter(|_| ![MEMBER, POLICY].contains(&new.kind.as_str()))
+        else {
             problems.push(new);
             continue;
         };
         old.records = old.records.saturating_add(new.records);
         old.nodes.extend(new.nodes);
+        old.nodes.sort_unstable();
         old.nodes.dedup();
         if old.cause.is_empty() {
             old.cause = new.cause;
@@ -58,6 +67,25 @@ pub(crate) fn merge(
     v1::ProblemReport { problems, snapshots }
 }
 
+/// Takes how far each node's clock is ahead of some clock, in milliseconds.
+pub(crate) fn skew(offsets: &[(i64, u64)]) -> Option<v1::Problem> {
+    /// Far more than the time that a report may take.
+    const MAX_SKEW_MS: u64 = 5_000;
+    let (slow, fast) = offsets.iter().min().zip(offsets.iter().max())?;
+    let skew = fast.0.abs_diff(slow.0);
+    (skew > MAX_SKEW_MS).then(|| v1::Problem {
+        kind: CLOCK.to_owned(),
+        cause: format!(
+            "node {} is {} s ahead of node {}, so records get wrong dates; synchronize them",
+            fast.1,
+            skew / 1_000,
+            slow.1
+        ),
+        nodes: vec![slow.1, fast.1],
+        ..Default::default()
+    })
+}
+
 /// One line about a problem, without the name of its job.
 pub fn describe(problem: &v1::Problem) -> String {
     let v1::Problem { kind, sink, records, cause, .. } = problem;
@@ -69,6 +97,9 @@ pub fn describe(problem: &v1::Problem) -> String {
         NO_SEED => "no seed could be reached".to_owned(),
         SNAPSHOT => "scheduled snapshots are not being saved".to_owned(),
         MEMBER => "a member makes no progress".to_owned(),
+        COPIES => "results are at risk".to_owned(),
+        CLOCK => "the clocks differ".to_owned(),
+        POLICY => "jobs are no longer restricted".to_owned(),
         other => other.to_owned(),
     };
     if cause.is_empty() { what } else { format!("{what}: {cause}") }

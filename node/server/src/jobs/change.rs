@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::spec::{Spec, newest_option, set_options};
 
 /// The options that can change after a job is submitted, with the cluster version that allows it.
-pub const UPDATABLE: [(&str, u32); 19] = [
+pub const UPDATABLE: [(&str, u32); 20] = [
     ("delay", 2),
     ("per-host", 2),
     ("concurrency", 2),
@@ -28,10 +28,12 @@ pub const UPDATABLE: [(&str, u32); 19] = [
     ("only-changes", 3),
     ("accept-gone", 4),
     ("full", 4),
+    ("copies", 4),
     ("max-validator-age", 4),
 ];
-/// Those without a default to return to: sinks would lose records, and excluded links are forgotten.
-pub const NOT_UNSETTABLE: [&str; 2] = ["sink", "exclude"];
+/// Those without a default to return to: sinks would lose records, excluded links are forgotten, and that of copies
+/// depends on the cluster.
+pub const NOT_UNSETTABLE: [&str; 3] = ["sink", "exclude", "copies"];
 
 /// Changed options by name. A null restores the default.
 pub(crate) struct Changes(Map<String, Value>);
@@ -72,9 +74,9 @@ impl Changes {
         self.0.contains_key(option)
     }
 
-    /// Whether nothing but sinks changes.
-    pub(crate) fn only_sinks(&self) -> bool {
-        self.0.keys().eq(["sink"])
+    /// Whether nothing but sinks and copies changes.
+    pub(crate) fn only_output(&self) -> bool {
+        self.0.keys().all(|key| key == "sink" || key == "copies")
     }
 
     /// The changed options alone.

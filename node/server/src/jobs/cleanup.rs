@@ -13,7 +13,7 @@ use std::{
 
 use dolomedes_raft::{command::QueueId, timer};
 
-use super::{JobId, Jobs, PREFIX, Part, spec::check_name};
+use super::{JobId, Jobs, PREFIX, Part, copies, spec::check_name};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -42,12 +42,23 @@ impl Jobs {
     /// The job directories on this node.
     pub(super) async fn directories(&self) -> io::Result<Vec<PartDir>> {
         let (dir, own) = (self.dir.clone(), self.node.number());
-        let describe = move |path: PathBuf| {
-            let (name, job, origin) = parse(&path)?;
-            Some(PartDir { job: name.to_owned(), part: Part { job, origin: origin.unwrap_or(own) }, path })
-        };
-        Ok(tokio::task::spawn_blocking(move || list(&dir)).await??.into_iter().filter_map(describe).collect())
+        tokio::task::spawn_blocking(move || parts_in(&dir, own)).await?
     }
+
+    /// The directories of its copies.
+    pub(super) async fn copy_directories(&self) -> io::Result<Vec<PartDir>> {
+        let dir = self.dir.join(copies::DIR);
+        tokio::task::spawn_blocking(move || parts_in(&dir, 0)).await?
+    }
+}
+
+/// The parts in a directory of the node `own`. Blocks.
+pub(super) fn parts_in(dir: &Path, own: u64) -> io::Result<Vec<PartDir>> {
+    let describe = move |path: PathBuf| {
+        let (name, job, origin) = parse(&path)?;
+        Some(PartDir { job: name.to_owned(), part: Part { job, origin: origin.unwrap_or(own) }, path })
+    };
+    Ok(list(dir)?.into_iter().filter_map(describe).collect())
 }
 
 /// Runs until the node stops.
@@ -66,6 +77,8 @@ async fn sweep(jobs: &Jobs) -> io::Result<()> {
     // Directories first: the job of each one was then created before the listings below.
     let mut unused = jobs.directories().await?;
     unused.retain(|found| !jobs.table().contains_key(&found.part));
+    let copies = jobs.copy_directories().await?.into_iter();
+    unused.extend(copies.filter(|found| jobs.table().range(Part::all_of(found.part.job)).next().is_none()));
     let groups: BTreeSet<u32> = unused.iter().map(|found| found.part.job.0).collect();
     let mut result = Ok(());
     for group in groups {
@@ -99,7 +112,7 @@ fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Whether a directory with the name of a part also has the content of one, which may be half created or half removed.
 fn is_part(path: &Path) -> bool {
-    ["sinks", "spool", "out", "ca.pem"].iter().any(|name| path.join(name).exists())
+    ["sinks", "spool", "out", "ca.pem", "checksums", "record"].iter().any(|name| path.join(name).exists())
         || fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
 }
 
@@ -120,7 +133,7 @@ fn parse(path: &Path) -> Option<(&str, JobId, Option<u64>)> {
 pub fn keep_leftovers(data_dir: &Path, now_ms: u64) -> io::Result<()> {
     let dir = data_dir.join("jobs");
     let aside = dir.join(format!("earlier-{now_ms}"));
-    for path in list(&dir)? {
+    for path in list(&dir)?.into_iter().chain(Some(dir.join(copies::DIR)).filter(|copies| copies.is_dir())) {
         fs::create_dir_all(&aside)?;
         fs::rename(&path, aside.join(path.file_name().unwrap_or_default()))?;
         dolomedes_telemetry::notice!(
@@ -130,6 +143,11 @@ pub fn keep_leftovers(data_dir: &Path, now_ms: u64) -> io::Result<()> {
         );
     }
     Ok(())
+}
+
+/// For a node's first start: whether `snapshot restore` has given it copies.
+pub fn has_restored_results(dir: &dolomedes_storage::directory::DataDir) -> bool {
+    dir.identity().is_some() && dir.path().join("jobs").join(copies::DIR).is_dir()
 }
 
 /// Removes the files of all jobs from a data directory that is not in use.

@@ -1,15 +1,8 @@
 //! A position in a job's results: an offset in the file of each part. A hand-over copies those files, so it stays valid.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    fs::File,
-    io::{BufRead as _, BufReader, Read as _, Seek as _, SeekFrom},
-    path::Path,
-    str::FromStr,
-};
+use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use dolomedes_sink::sink::CommittedOffsets;
+use dolomedes_sink::part::{OUT, Reader};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cursor {
@@ -55,33 +48,22 @@ pub(crate) fn part_key(origin: u64, shard: Option<u32>) -> u64 {
     shard.map_or(origin, |group| origin << 9 | u64::from(group))
 }
 
-/// The committed records of the part in `dir`.
-pub(crate) fn count_records(dir: &Path) -> anyhow::Result<u64> {
-    let sinks = dir.join("sinks");
-    Ok(if sinks.exists() { CommittedOffsets::open(&sinks)?.records()? } else { 0 })
-}
-
-/// The committed lines of `file` in the part's directory `dir`, from `offset` until they exceed `bytes`, and whether more follow.
-pub(crate) fn read_lines(dir: &Path, file: &str, offset: u64, bytes: u64) -> anyhow::Result<(Vec<u8>, bool)> {
-    let sinks = dir.join("sinks");
-    let lengths = sinks.exists().then(|| CommittedOffsets::open(&sinks)?.lengths()).transpose()?;
-    let end = lengths.and_then(|lengths| lengths.get(file).copied()).unwrap_or(0);
-    let left = end.checked_sub(offset).ok_or(ForeignCursor)?;
-    if left == 0 || bytes == 0 {
-        return Ok((Vec::new(), left > 0));
+/// The lines of the output file `name` from `offset` until they exceed `bytes`, and whether more follow. With `may_be_short`, the
+/// cursor can be from a fuller copy.
+pub(crate) async fn read_lines(
+    reader: &mut Reader,
+    name: &str,
+    offset: u64,
+    bytes: u64,
+    may_be_short: bool,
+) -> anyhow::Result<(Vec<u8>, bool)> {
+    // From the line feed before the cursor.
+    let before = offset.min(1);
+    let (mut data, has_more) = reader.lines(&format!("{OUT}{name}"), offset - before, bytes + before).await?;
+    if before == 1 && !(data.is_empty() && may_be_short) {
+        anyhow::ensure!(data.starts_with(b"\n"), ForeignCursor);
+        data.remove(0);
     }
-    let mut input = File::open(dir.join("out").join(file))?;
-    if let Some(before) = offset.checked_sub(1) {
-        let mut last = [0];
-        input.seek(SeekFrom::Start(before))?;
-        input.read_exact(&mut last)?;
-        anyhow::ensure!(last == *b"\n", ForeignCursor);
-    }
-    let (mut input, mut data) = (BufReader::new(input.take(left)), Vec::new());
-    input.by_ref().take(bytes - 1).read_to_end(&mut data)?;
-    input.read_until(b'\n', &mut data)?;
-    anyhow::ensure!(data.ends_with(b"\n"), "`{file}` is shorter than what was written to it");
-    let has_more = (data.len() as u64) < left;
     Ok((data, has_more))
 }
 

@@ -60,7 +60,9 @@ impl Jobs {
             "it holds records of job {name} that go to no remote sink"
         );
         ensure!(
-            config.sinks.covers_files() || !config.job.out.join(dolomedes_sink::record::FILES_DIR).exists(),
+            config.sinks.covers_files()
+                || config.extract.rules.is_none() && config.sinks.covers_screenshots()
+                || !config.job.out.join(dolomedes_sink::record::FILES_DIR).exists(),
             "it holds downloads of job {name} that go to no remote sink"
         );
         if let Some(reason) = undelivered {

@@ -1,20 +1,12 @@
-//! Lists and reads a node's output files of a job, up to their committed offsets.
+//! Reads files in chunks, without checksums.
 
-use std::{
-    fs,
-    io::{self, Read as _},
-    path::{Path, PathBuf},
-};
+use std::{fs, io::Read as _, path::PathBuf};
 
 use anyhow::Context as _;
 use dolomedes_netproto::wire::v1;
-use dolomedes_sink::{
-    record::FILES_DIR,
-    sink::{CommittedOffsets, files_below, finished_files},
-};
 
 /// Bytes of a file in one chunk.
-const CHUNK: usize = 256 << 10;
+pub(super) const CHUNK: usize = 256 << 10;
 
 /// A file below the job's OUT.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,60 +17,6 @@ pub(crate) struct Deliverable {
     pub path: PathBuf,
     /// Its committed length.
     pub bytes: u64,
-}
-
-/// The job's files in `dir`, sorted by name. Per-node indexes are omitted, because an export builds its own.
-pub(crate) fn deliverables(dir: &Path) -> anyhow::Result<Vec<Deliverable>> {
-    let sinks = dir.join("sinks");
-    if !sinks.exists() {
-        return Ok(Vec::new());
-    }
-    // Open files end at their committed offset. The others are complete.
-    let marked = CommittedOffsets::open(&sinks)?.lengths()?;
-    let out = dir.join("out");
-    let mut found = Vec::new();
-    for below in ["", "warc"] {
-        let folder = out.join(below);
-        let entries = match fs::read_dir(&folder) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            entries => entries.with_context(|| format!("cannot list `{}`", folder.display()))?,
-        };
-        for entry in entries {
-            let entry = entry.with_context(|| format!("cannot list `{}`", folder.display()))?;
-            let Ok(file) = entry.file_name().into_string() else { continue };
-            let name = if below.is_empty() { file.clone() } else { format!("{below}/{file}") };
-            let wanted = match below {
-                "" => [
-                    "pages.jsonl",
-                    dolomedes_items::FILE,
-                    dolomedes_items::GONE_FILE,
-                    dolomedes_sink::record::SKIPPED_FILE,
-                ]
-                .contains(&&*file),
-                _ => file.ends_with(".warc.gz") || (file.ends_with(".cdxj") && file != "index.cdxj"),
-            };
-            if !wanted {
-                continue;
-            }
-            let path = entry.path();
-            let length = entry.metadata().with_context(|| format!("cannot read `{}`", path.display()))?.len();
-            let bytes = marked.get(&name).copied().unwrap_or(length);
-            found.push(Deliverable { name, path, bytes });
-        }
-    }
-    for (name, bytes) in finished_files(&sinks, &out)? {
-        found.push(Deliverable { path: out.join(&name), name, bytes });
-    }
-    for path in files_below(&out.join(FILES_DIR))? {
-        let bytes = path.metadata().with_context(|| format!("cannot read `{}`", path.display()))?.len();
-        found.push(Deliverable {
-            name: path.strip_prefix(&out)?.to_string_lossy().into_owned(),
-            path,
-            bytes,
-        });
-    }
-    found.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(found)
 }
 
 /// Passes the files to `send` in chunks, until it returns false. An empty file also gets a chunk.

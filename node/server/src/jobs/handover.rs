@@ -1,4 +1,5 @@
-//! Moves the directory of a [`Part`] to another node, which then exports its records and delivers its spool.
+//! Moves the directory of a [`Part`] to another node, with its spool, which that node then delivers. From cluster version 4,
+//! only a part with undelivered records moves this way, and any other as a [copy](super::copies).
 //!
 //! The sender writes the part's checkpoint and puts its version in a marker file, which is copied with the rest. Once the copy is
 //! durable, the receiver makes itself the holder by compare-and-set on that version. Before a node uses a directory that has the
@@ -91,7 +92,7 @@ impl Jobs {
         remove_all(&self.dir.join(SCRATCH))
     }
 
-    fn scratch(&self, dir: &Path) -> PathBuf {
+    pub(super) fn scratch(&self, dir: &Path) -> PathBuf {
         self.dir.join(SCRATCH).join(dir.file_name().unwrap_or_default())
     }
 }
@@ -107,6 +108,7 @@ impl Transit {
         let Self { jobs, job, part } = self;
         let (node, dir) = (jobs.node.number(), jobs.place(job, *part));
         ensure!(dir.is_dir(), "`{}` is missing", dir.display());
+        jobs.check_spool(job, *part).await?;
         let from = Holder { node, version: jobs.set_holder(job, *part, node, None).await? };
         let list = move || {
             dolomedes_storage::file::replace(&dir.join(MARKER), &serde_json::to_vec(&from)?)?;
@@ -175,13 +177,7 @@ fn store(
 ) -> anyhow::Result<Holder> {
     remove_all(dir)?;
     dolomedes_storage::private::create_dir(dir)?;
-    let disk = rustix::fs::statvfs(dir)?;
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    ensure!(
-        free.saturating_sub(RESERVED_BYTES) >= offer.bytes,
-        "the records need {} bytes and the node keeps {RESERVED_BYTES} in reserve, but only {free} are free",
-        offer.bytes
-    );
+    check_room(dir, offer.bytes)?;
     let (mut open, mut files, mut bytes): (Option<(String, File)>, _, _) = (None, 0, 0);
     let mut folders = std::collections::BTreeSet::new();
     while let Some(v1::ExportChunk { file: name, data }) = chunks.blocking_recv() {
@@ -216,15 +212,26 @@ fn store(
     read_marker(dir)?.context("the sender did not mark the records as in transit")
 }
 
+/// Fails if the disk of `dir` cannot spare `bytes`.
+pub(super) fn check_room(dir: &Path, bytes: u64) -> anyhow::Result<()> {
+    let disk = rustix::fs::statvfs(dir)?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    ensure!(
+        free.saturating_sub(RESERVED_BYTES) >= bytes,
+        "the records need {bytes} bytes and the node keeps {RESERVED_BYTES} in reserve, but only {free} are free"
+    );
+    Ok(())
+}
+
 /// Deletes `dir` in a way that a crash cannot leave a part of it.
-fn discard(dir: &Path, scratch: &Path) -> io::Result<()> {
+pub(super) fn discard(dir: &Path, scratch: &Path) -> io::Result<()> {
     remove_all(scratch)?;
     dolomedes_storage::private::create_dir(scratch)?;
     fs::rename(dir, scratch)?;
     remove_all(scratch)
 }
 
-fn remove_all(dir: &Path) -> io::Result<()> {
+pub(super) fn remove_all(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             Ok(())

@@ -90,6 +90,16 @@ impl Jobs {
         self.set_holder(job, part, from.node, Some(from.version)).await.map(drop)
     }
 
+    /// Whether the part stays with `node`. Another may have all its files, and be about to become the holder. For the leader of
+    /// group 0.
+    pub(super) async fn end_hand_over(&self, job: &str, part: Part, node: u64) -> anyhow::Result<bool> {
+        let Some(holder) = self.recorded_holders(job, part.job.1).await?.remove(&part.origin) else {
+            return Ok(true);
+        };
+        self.fence(job, part, holder).await?;
+        Ok(self.holder(job, part).await? == node)
+    }
+
     /// [`recorded`] from the local replica. For the leader of group 0.
     pub(crate) async fn recorded_holders(
         &self,

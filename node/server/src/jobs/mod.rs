@@ -5,15 +5,18 @@
 mod assignment;
 mod change;
 mod cleanup;
+pub mod copies;
 pub(crate) mod cursor;
 mod departure;
+pub mod export;
 pub(crate) mod files;
 pub mod handover;
 pub(crate) mod holders;
 mod listing;
 mod load;
 mod policy;
-mod requeue;
+pub(crate) mod requeue;
+mod rollback;
 pub mod rules;
 mod runner;
 pub(crate) mod shards;
@@ -45,9 +48,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::{change::Changes, cleanup::PartDir};
 pub use self::{
     change::{NOT_UNSETTABLE, UPDATABLE},
-    cleanup::{keep_leftovers, remove_directories},
+    cleanup::{has_restored_results, keep_leftovers, remove_directories},
     policy::{Policy, PolicyFlags},
-    requeue::{requeue, requeue_restored},
     shards::job_of,
     spec::{PREFIX, Spec},
 };
@@ -90,6 +92,7 @@ pub struct Jobs {
     table: Mutex<BTreeMap<Part, Entry>>,
     listings: listing::Listings,
     shards: shards::Shards,
+    pub(crate) copying: copies::State,
     /// Stops the crawls and prevents new ones.
     stopping: CancellationToken,
     /// Aborts pending frontier calls.
@@ -109,6 +112,8 @@ struct Entry {
     in_transit: bool,
     /// False once a run has found that another node holds it.
     held: bool,
+    /// The last run found that the spool does not match the frontier.
+    is_rolled_back: bool,
     job_has_ended: bool,
     trouble: String,
     seed_warning: Option<String>,
@@ -160,12 +165,14 @@ impl Jobs {
             table: Mutex::default(),
             listings: listing::Listings::default(),
             shards: shards::Shards::default(),
+            copying: copies::State::default(),
             stopping: CancellationToken::new(),
             closing: CancellationToken::new(),
         });
         if let Err(error) = jobs.clear_scratch() {
             tracing::warn!(%error, "cannot remove the files of an interrupted hand-over");
         }
+        jobs.policy.remember(jobs.node.dir().path());
         jobs
     }
 
@@ -178,6 +185,7 @@ impl Jobs {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             tokio::spawn(cleanup::run(self.clone()));
+            tokio::spawn(copies::run(self.clone()));
             let mut every = dolomedes_raft::timer::interval(POLL_INTERVAL);
             // Each group has one poll in flight, so that one that is unavailable delays no other.
             let (mut polls, mut polled) = (FuturesUnordered::new(), BTreeSet::new());
@@ -251,6 +259,7 @@ impl Jobs {
             ended_cleanly: !self.place(name, part).exists(),
             in_transit: false,
             held: true,
+            is_rolled_back: false,
             job_has_ended: false,
             trouble: String::new(),
             seed_warning: None,
@@ -287,6 +296,7 @@ impl Jobs {
             if Stats::get(&entry.watch.stats.pages) > 0 {
                 // Progress clears the errors of earlier runs.
                 entry.trouble.clear();
+                entry.is_rolled_back = false;
                 entry.failures = 0;
             }
             if matches!(info.state, QueueState::Paused | QueueState::Cancelled)
@@ -332,7 +342,16 @@ impl Jobs {
         let task = tokio::spawn(async move {
             match jobs.settle(&name, part).await? {
                 holder if holder == jobs.node.number() => {
-                    updates::work_until_updated(run, part.job.1, used).await.map(|()| true)
+                    if jobs.part_record(&part.id(&name)).await?.is_some_and(|record| record.end.is_some()) {
+                        run.say(
+                            "this node has lost files of the job, and leaves it to the others".to_owned(),
+                        );
+                        return Ok(false);
+                    }
+                    match updates::work_until_updated(run, part.job.1, used).await {
+                        Ok(()) => Ok(true),
+                        Err(error) => Err(jobs.diagnose(&name, part, error).await),
+                    }
                 }
                 holder => {
                     run.say(format!("node {holder} holds the records of node {}", part.origin));
@@ -355,6 +374,7 @@ impl Jobs {
             None => return,
         };
         entry.seed_warning = entry.watch.seed_warning().or(entry.seed_warning.take());
+        entry.is_rolled_back = ended.as_ref().is_err_and(|error| error.is::<rollback::RolledBack>());
         match ended {
             Ok(held) => {
                 entry.held = held;

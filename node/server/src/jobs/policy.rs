@@ -1,14 +1,19 @@
 //! The operator's limits on what the jobs on this node may use: its credentials, and addresses that the address guard
 //! does not check.
 
+use std::path::Path;
+
 use anyhow::{Context as _, bail, ensure};
 use dolomedes_crawl::{config::Browsers, middleware};
-use dolomedes_netproto::fetch::StaticNames;
+use dolomedes_netproto::{fetch::StaticNames, wire::v1};
 use dolomedes_options::{JobOptions, NetworkOptions, redact};
+use dolomedes_raft::cluster::ClusterNode;
 use dolomedes_sink::sink::{RemoteSink, SinkPattern};
 use ipnet::IpNet;
 use url::Url;
 
+/// In the data directory of a node that has had a policy.
+const MARKER: &str = "POLICY";
 const HEADING: &str = "Job policy";
 /// Lifts the limit on sinks or proxies.
 const ANY: &str = "any";
@@ -78,6 +83,32 @@ impl Policy {
             proxies: allow_list(allow_job_proxy, |text| Ok(endpoint(&proxy(text)?)))
                 .context("--allow-job-proxy")?,
             browsers: Browsers::default(),
+        })
+    }
+
+    /// Notes in the data directory that this node has a policy.
+    pub(super) fn remember(&self, dir: &Path) {
+        let text = b"this node has run with a job policy; health warns if it starts without one\n";
+        if self.restricted
+            && !dir.join(MARKER).exists()
+            && let Err(error) = dolomedes_storage::file::replace(&dir.join(MARKER), text)
+        {
+            tracing::warn!(%error, "cannot record that this node has a job policy");
+        }
+    }
+
+    /// Reports a node that had a policy, and runs without one.
+    pub(super) fn problem(&self, node: &ClusterNode) -> Option<v1::Problem> {
+        let marker = node.dir().path().join(MARKER);
+        (!self.restricted && marker.exists()).then(|| v1::Problem {
+            kind: crate::health::problems::POLICY.to_owned(),
+            cause: format!(
+                "node {} was started without its policy flags; restart it with them, or delete `{}`",
+                node.number(),
+                marker.display()
+            ),
+            nodes: vec![node.number()],
+            ..Default::default()
         })
     }
 

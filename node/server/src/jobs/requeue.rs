@@ -1,106 +1,160 @@
 //! Requeues pages whose records are lost with a removed node.
 
-use std::collections::BTreeSet;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail};
+use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
     cluster::{META, Restore},
-    command::{Command, QueueId, QueueState, Reply, RequeueFrom, shards::split_name},
+    command::{Command, QueueState, Reply, RequeueFrom, requeue::RequeueTail},
+    group::Group,
 };
 
-use super::{Jobs, Part, holders, shards, spec, worker};
+use super::{Jobs, PREFIX, Part, holders, job_of, shards, worker};
 
 /// Maximum number of messages requeued per command.
 const BATCH_SIZE: u32 = 4_096;
+/// How long a command waits for a leader.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Requeues every page, in all jobs, whose record `node` holds and remote sinks lack. Returns their number.
-/// Safe to repeat. For the leader of group 0.
-pub async fn requeue(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
+/// Makes sure that the removal of `node` is completed, even if this node then stops leading group 0. Returns the pages that are
+/// requeued already. The caller has the turn of the copies.
+pub(crate) async fn before_removal(jobs: &Arc<Jobs>, meta: &Group, node: u64) -> anyhow::Result<u64> {
+    match jobs.copies() {
+        Some(copies) => copies.register(meta, node).await.map(|()| 0),
+        None => without_copies(jobs, node).await,
+    }
+}
+
+/// Requeues every page, in all jobs, whose record only `node` had. Returns their number. Safe to repeat.
+pub(crate) async fn after_removal(jobs: &Arc<Jobs>, meta: &Group, node: u64) -> anyhow::Result<u64> {
+    let requeued = before_removal(jobs, meta, node).await?;
+    match jobs.copies() {
+        Some(copies) => copies.after_removal(meta, node).await,
+        None => Ok(requeued),
+    }
+}
+
+/// Below cluster version 4.
+async fn without_copies(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
     jobs.node.update_groups().await.map_err(anyhow::Error::msg)?;
-    let (mut requeued, mut heads) = (0, BTreeSet::new());
+    let mut requeued = 0;
     for group in jobs.node.queue_groups() {
-        let found = jobs.node.queues(group, spec::PREFIX).await;
+        let found = jobs.node.queues(group, PREFIX).await;
         let found = found.with_context(|| format!("cannot list the jobs of group {group}"))?;
         // A cancelled job fetches nothing more. Its counters stay, so that an export can tell what is missing.
         for info in found.iter().filter(|info| info.state != QueueState::Cancelled) {
-            let name = info.name.trim_start_matches(spec::PREFIX);
-            let recorded = jobs.recorded_holders(name, info.id).await?;
-            for origin in holders::held_by(&recorded, node) {
+            let name = info.name.trim_start_matches(PREFIX);
+            for origin in holders::held_by(&jobs.recorded_holders(name, info.id).await?, node) {
                 let part = Part { job: (group, info.id), origin };
-                if let Some(holder) = recorded.get(&origin) {
-                    // Another node may have a complete copy, and be about to become the holder.
-                    jobs.fence(name, part, *holder).await?;
-                    if jobs.holder(name, part).await? != node {
-                        continue;
-                    }
+                if jobs.end_hand_over(name, part, node).await? && fence(jobs, part).await? > 0 {
+                    requeued += tail(jobs, name, part, 0, 0).await?;
                 }
-                requeued += requeue_job(jobs, group, &info.name, info.id, origin).await?;
-                heads.extend(split_name(&info.name).map(|(head, _)| head.to_owned()));
             }
         }
     }
-    for head in heads {
+    Ok(requeued)
+}
+
+async fn submit(jobs: &Jobs, group: u32, command: Command) -> anyhow::Result<Reply> {
+    let reply = tokio::time::timeout(TIMEOUT, jobs.frontier(group, String::new()).submit(command)).await;
+    Ok(reply.ok().with_context(|| format!("group {group} has no leader"))??)
+}
+
+/// Refuses any later completion from the part's writer, and returns its last sequence number.
+pub(super) async fn fence(jobs: &Jobs, part: Part) -> anyhow::Result<u64> {
+    let worker = worker(part.origin, part.job);
+    if matches!(jobs.node.consumer(part.job.0, worker).await, Ok(None)) {
+        return Ok(0);
+    }
+    match submit(jobs, part.job.0, Command::Attach { node: worker }).await? {
+        Reply::Attached(attached) => Ok(attached.judged_upto),
+        other => bail!("cannot fence out node {}: {other:?}", part.origin),
+    }
+}
+
+/// Requeues the pages of the `missing` records that follow the sequence number `kept`, except those in remote sinks.
+pub(super) async fn tail(jobs: &Jobs, job: &str, part: Part, kept: u64, missing: u64) -> anyhow::Result<u64> {
+    let mut tail = Tail::new(part, kept, missing);
+    while let Some(command) = tail.command() {
+        tail.advance(submit(jobs, part.job.0, command).await?)?;
+    }
+    if job != job_of(job) {
+        let head = format!("{PREFIX}{}", job_of(job));
         shards::reopen(&jobs.node, &head).await.with_context(|| format!("cannot reach `{head}`"))?;
         shards::settle(&jobs.node, &head).await;
     }
-    Ok(requeued)
+    Ok(tail.requeued)
 }
 
-async fn requeue_job(jobs: &Jobs, group: u32, name: &str, queue: QueueId, node: u64) -> anyhow::Result<u64> {
-    let frontier = jobs.frontier(group, name.to_owned());
-    let worker = worker(node, (group, queue));
-    if frontier.judged_upto(worker).await?.is_none() {
-        return Ok(0);
+/// The commands that do so.
+struct Tail {
+    part: Part,
+    kept: u64,
+    missing: u64,
+    next: Option<RequeueFrom>,
+    requeued: u64,
+}
+
+impl Tail {
+    fn new(part: Part, kept: u64, missing: u64) -> Self {
+        Self { part, kept, missing, next: Some(RequeueFrom::default()), requeued: 0 }
     }
-    // Fences out any later completion from the node, even its first.
-    let attached = match frontier.submit(Command::Attach { node: worker }).await? {
-        Reply::Attached(attached) => attached,
-        other => bail!("cannot fence node {node} out of `{name}`: {other:?}"),
-    };
-    if attached.judged_upto == 0 {
-        return Ok(0);
-    }
-    let (mut requeued, mut next) = (0, Some(RequeueFrom::default()));
-    while let Some(from) = next {
-        match frontier.submit(Command::Recall { queue, worker, from, limit: BATCH_SIZE }).await? {
-            Reply::Recalled { moved, next: on } => {
-                requeued += moved;
-                next = on;
-            }
-            other => bail!("cannot requeue the pages of `{name}` from node {node}: {other:?}"),
+
+    fn command(&self) -> Option<Command> {
+        let queue = self.part.job.1;
+        let worker = worker(self.part.origin, self.part.job);
+        if let Some(from) = self.next {
+            return Some(RequeueTail::command(queue, worker, self.kept, from, BATCH_SIZE));
         }
+        // Other nodes have visited some pages since, and have taken the lost changes for written. This moves no message, but has
+        // the next reconciliation write the worker's items again.
+        (self.kept > 0 && self.requeued < self.missing).then(|| Command::Recall {
+            queue,
+            worker,
+            from: RequeueFrom::default(),
+            limit: 0,
+        })
     }
-    Ok(requeued)
+
+    fn advance(&mut self, reply: Reply) -> anyhow::Result<()> {
+        let Reply::Recalled { moved, next } = reply else {
+            bail!("cannot requeue the pages of node {}: {reply:?}", self.part.origin)
+        };
+        self.requeued += moved;
+        match self.next {
+            Some(_) => self.next = next,
+            None => self.missing = 0,
+        }
+        Ok(())
+    }
 }
 
-/// Requeues the pages of all nodes in a snapshot being restored, because it does not contain their records.
-pub fn requeue_restored(restored: &mut Restore) -> anyhow::Result<u64> {
+/// Requeues the pages of all nodes in a snapshot being restored, except those of the parts that it has `saved`.
+pub(crate) fn restored(restored: &mut Restore, saved: &[v1::PartRecord]) -> anyhow::Result<u64> {
     let nodes = restored.old_nodes()?;
+    let saved: std::collections::BTreeMap<Part, &v1::PartRecord> =
+        saved.iter().filter_map(|record| Some((Part::of(record.id.as_ref()?), record))).collect();
     let mut requeued = 0;
     for group in restored.queue_groups() {
-        for info in restored.read(group, |state| state.queues_named(spec::PREFIX, usize::MAX))? {
-            let name = info.name.trim_start_matches(spec::PREFIX);
+        for info in restored.read(group, |state| state.queues_named(PREFIX, usize::MAX))? {
+            let name = info.name.trim_start_matches(PREFIX);
             let recorded = restored.read(META, |state| holders::recorded(state, name, info.id))?;
             let origins = nodes.iter().flat_map(|node| holders::held_by(&recorded, *node));
-            for node in origins.filter(|_| info.state != QueueState::Cancelled) {
-                let worker = worker(node, (group, info.id));
-                let known = restored.read(group, |state| state.consumer(worker))?;
-                if known.is_none_or(|known| known.judged_upto == 0) {
+            for origin in origins.filter(|_| info.state != QueueState::Cancelled) {
+                let part = Part { job: (group, info.id), origin };
+                let record = saved.get(&part);
+                let kept = record.and_then(|record| record.end).unwrap_or_default().sequence;
+                let known = restored.read(group, |state| state.consumer(worker(origin, part.job)))?;
+                let missing = known.map_or(0, |known| known.judged_upto.saturating_sub(kept));
+                if missing == 0 || record.is_some_and(|record| !record.needs_requeue) {
                     continue;
                 }
-                let mut next = Some(RequeueFrom::default());
-                while let Some(from) = next {
-                    let recall = Command::Recall { queue: info.id, worker, from, limit: BATCH_SIZE };
-                    match restored.apply(group, recall)? {
-                        Reply::Recalled { moved, next: on } => {
-                            requeued += moved;
-                            next = on;
-                        }
-                        other => {
-                            bail!("cannot requeue the pages of `{}` from node {node}: {other:?}", info.name)
-                        }
-                    }
+                let mut tail = Tail::new(part, kept, missing);
+                while let Some(command) = tail.command() {
+                    tail.advance(restored.apply(group, command)?)?;
                 }
+                requeued += tail.requeued;
             }
         }
     }

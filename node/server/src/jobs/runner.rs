@@ -8,6 +8,7 @@ use dolomedes_crawl::crawl::{
 };
 use dolomedes_options::{JobOptions, clock::Clock};
 use dolomedes_raft::command::{QueueId, QueueState};
+use dolomedes_sink::sink::Checksums;
 use dolomedes_storage::spool::{Spool, SpoolOptions};
 use tokio_util::sync::CancellationToken;
 
@@ -44,6 +45,9 @@ impl Run {
         {
             // A policy that came after the job must not lock in its records. This run sends no request to a site.
             if self.has_empty_spool().await? {
+                if self.dir.join("sinks").exists() {
+                    tokio::task::spawn_blocking(move || Checksums::open(&self.dir)?.complete()).await??;
+                }
                 return Ok(());
             }
             self.stop.cancel();

@@ -131,6 +131,14 @@ impl Spec {
         Ok(serde_json::to_vec(self)?)
     }
 
+    /// Gives a job without `--copies` that many.
+    pub(crate) fn default_copies(&mut self, copies: Option<u32>) {
+        if self.options.copies.is_none() && copies.is_some() {
+            self.options.copies = copies;
+            self.version = self.version.max(super::copies::SINCE);
+        }
+    }
+
     /// Whether the specs are equal, ignoring random fields.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Self { hash_seed: 0, ..self.clone() } == Self { hash_seed: 0, ..other.clone() }

@@ -8,7 +8,12 @@ use dolomedes_netproto::wire::v1;
 use dolomedes_sink::sink::SinkStatus;
 use tokio::time::Instant;
 
-use super::{Entry, JobId, Jobs, POLL_INTERVAL, Part, cleanup::PartDir, job_of};
+use super::{
+    Entry, JobId, Jobs, POLL_INTERVAL, Part,
+    cleanup::PartDir,
+    copies::{plan::holder, saved_record},
+    job_of,
+};
 use crate::health::problems::{NO_SEED, SINK};
 
 /// Consecutive failures, while no node completes a URL, after which a job counts as stuck here.
@@ -110,7 +115,8 @@ impl Jobs {
 
     /// The records that wait for a sink on this node, and why seeds failed. The job may have reached other seeds.
     pub(crate) fn problems(&self) -> Vec<v1::Problem> {
-        let mut problems = Vec::new();
+        let mut problems = self.copying.problems();
+        problems.extend(self.policy.problem(&self.node));
         for entry in self.table().values() {
             let problem = |kind: &str, cause| v1::Problem {
                 kind: kind.to_owned(),
@@ -163,6 +169,11 @@ impl Jobs {
     /// The directories of the newest job with this name, judged by the disk alone.
     pub(crate) async fn stored(&self, name: &str) -> anyhow::Result<Vec<PathBuf>> {
         let mut found = self.directories().await?;
+        found.retain(|found| self.disk(&found.part.id(&found.job)).1);
+        let is_held = |copy: &PartDir| {
+            saved_record(&copy.path).is_some_and(|record| holder(&record) == self.node.number())
+        };
+        found.extend(self.copy_directories().await?.into_iter().filter(is_held));
         found.retain(|found| belongs_to(&found.job, name));
         let mut dirs = Vec::new();
         for dir in &found {

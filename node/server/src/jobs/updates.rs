@@ -22,6 +22,7 @@ pub(super) type RunOptions = Arc<OnceLock<JobOptions>>;
 impl Jobs {
     /// Stops the runs of a job that may have outdated options, so that they take no more URLs.
     pub(crate) async fn apply_update(&self, job: &str) {
+        self.copying.forget_options();
         let queue = format!("{PREFIX}{job}");
         let Ok(Some((_, spec))) = self.node.queue(self.node.group_of(&queue), &queue).await else { return };
         let Ok(spec) = Spec::read(&spec) else { return };

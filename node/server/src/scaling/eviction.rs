@@ -8,6 +8,7 @@ use dolomedes_raft::{
     group::Group,
     machine::read::State,
 };
+use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
 use super::INTERVAL;
@@ -26,7 +27,7 @@ pub async fn evict_workers(node: Arc<ClusterNode>, jobs: Arc<Jobs>, after: Durat
             if node.silent(id).min(first_seen.entry(id).or_insert_with(Instant::now).elapsed()) < after {
                 continue;
             }
-            match evict(&meta, &jobs, id).await {
+            match evict(&meta, &jobs, id).boxed().await {
                 Ok(requeued) => tracing::warn!(worker = id, requeued, "removed a silent worker"),
                 Err(error) => tracing::error!(
                     error = format!("{error:#}"),
@@ -46,9 +47,9 @@ async fn workers(meta: &Group) -> anyhow::Result<Vec<u64>> {
     Ok(nodes.iter().filter(|node| is_worker(&node.version)).map(|node| node.node).collect())
 }
 
-/// Requeues before the removal, after which a new leader would not retry, and again in case the worker came back meanwhile.
-async fn evict(meta: &Group, jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
-    let requeued = requeue(jobs, node).await?;
+async fn evict(meta: &Group, jobs: &Arc<Jobs>, node: u64) -> anyhow::Result<u64> {
+    let _turn = jobs.copying.turn.lock().await;
+    let requeued = requeue::before_removal(jobs, meta, node).await?;
     meta.submit(Command::RemoveNode { node }).await?;
-    Ok(requeued + requeue(jobs, node).await?)
+    Ok(requeued + requeue::after_removal(jobs, meta, node).await?)
 }

@@ -35,6 +35,9 @@ pub struct Manifest {
     pub taken_at_ms: u64,
     /// All groups, ascending.
     pub groups: Vec<GroupFiles>,
+    /// The index of its [results](super::results).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) results: Option<FileInfo>,
 }
 
 /// The files of one group.
@@ -66,6 +69,16 @@ impl Manifest {
     /// Bytes of all files.
     pub fn bytes(&self) -> u64 {
         self.groups.iter().map(GroupFiles::bytes).fold(0, u64::saturating_add)
+    }
+
+    /// Whether it was saved with `--with-results`.
+    pub fn has_results(&self) -> bool {
+        self.results.is_some()
+    }
+
+    /// The log entries that it includes. They order the snapshots of a cluster, whatever its clocks have shown.
+    pub(super) fn entries(&self) -> u128 {
+        self.groups.iter().map(|group| u128::from(group.index)).sum()
     }
 
     fn format(&self) -> u32 {
@@ -125,7 +138,13 @@ mod tests {
         let group = (any::<(u32, u64, u64)>(), prop::collection::vec(file, 0..4))
             .prop_map(|((group, term, index), files)| GroupFiles { group, term, index, files });
         ("[0-9a-f]{32}", ".{0,9}", any::<u64>(), prop::collection::vec(group, 0..4)).prop_map(
-            |(cluster, version, taken_at_ms, groups)| Manifest { cluster, version, taken_at_ms, groups },
+            |(cluster, version, taken_at_ms, groups)| Manifest {
+                cluster,
+                version,
+                taken_at_ms,
+                groups,
+                results: None,
+            },
         )
     }
 
@@ -158,8 +177,13 @@ mod tests {
         for (label, format, readable) in
             [("a", 2, true), ("b+cluster.2", 3, true), ("c+cluster.9", 10, false)]
         {
-            let manifest =
-                Manifest { cluster: "c".into(), version: label.into(), taken_at_ms: 0, groups: Vec::new() };
+            let manifest = Manifest {
+                cluster: "c".into(),
+                version: label.into(),
+                taken_at_ms: 0,
+                groups: Vec::new(),
+                results: None,
+            };
             let text = manifest.text().unwrap();
             let rest = text.strip_prefix(&format!("{HEADER} {format} ")).unwrap();
             let by_old_client = format!("{HEADER} 2 {rest}");

@@ -7,6 +7,7 @@ mod file;
 mod manifest;
 pub mod part;
 mod restore;
+mod results;
 mod retention;
 pub mod save;
 pub mod schedule;
@@ -17,6 +18,7 @@ pub use self::{
     manifest::Manifest,
     part::Part,
     restore::{RestoreOptions, Restored, restore},
+    results::Results,
     save::save,
     store::SnapshotStore,
     take::{Snapshotter, Source},

@@ -21,10 +21,11 @@ use super::{
     file,
     manifest::{FileInfo, Manifest},
     part::Part,
+    results::Index,
     store::SnapshotStore,
 };
 use crate::{
-    jobs::{PREFIX, requeue_restored},
+    jobs::{PREFIX, keep_leftovers, requeue},
     keys::{Keys, random},
 };
 
@@ -56,6 +57,8 @@ pub struct Restored {
     pub groups: Vec<u32>,
     /// URLs that were requeued because their records were on the old cluster's nodes.
     pub recalled: u64,
+    /// The restored records of jobs.
+    pub records: u64,
     /// Jobs that were paused.
     pub paused: u64,
     /// Where the access token is; `None` in an insecure cluster.
@@ -87,6 +90,8 @@ pub async fn restore(
     let part = RestorePart { source, number: part.number, count: part.count };
     let (sender, receiver) = mpsc::channel(AHEAD);
     let files: Vec<FileInfo> = manifest.groups.iter().flat_map(|group| group.files.clone()).collect();
+    let results = Index::load(store, &name, &manifest).await?;
+    let packs = store.clone();
     let store = store.clone();
     let fetching = tokio::spawn(async move {
         for file in files {
@@ -98,12 +103,14 @@ pub async fn restore(
         }
     });
     let dir = dir.to_owned();
-    let built = tokio::task::spawn_blocking(move || build(&manifest, receiver, &dir, options, part)).await;
+    let built =
+        tokio::task::spawn_blocking(move || build(&manifest, receiver, &dir, options, part, results, &packs))
+            .await;
     fetching.abort();
     built.context("the restore was interrupted")?
 }
 
-async fn fetch(store: &SnapshotStore, name: &str, file: &FileInfo) -> anyhow::Result<Bytes> {
+pub(super) async fn fetch(store: &SnapshotStore, name: &str, file: &FileInfo) -> anyhow::Result<Bytes> {
     let bytes = store.get(name, &file.name).await?;
     ensure!(
         bytes.len() as u64 == file.bytes && blake3::hash(&bytes).to_hex().as_str() == file.blake3,
@@ -121,6 +128,8 @@ fn build(
     dir: &Path,
     options: RestoreOptions,
     part: RestorePart,
+    results: Index,
+    packs: &SnapshotStore,
 ) -> anyhow::Result<Restored> {
     let RestoreOptions { insecure, paused, exported, .. } = options;
     let keys = Keys::of(dir);
@@ -142,14 +151,16 @@ fn build(
     }
     restore.end_claims()?;
     renumber_shards(&mut restore)?;
-    let recalled = if exported { 0 } else { requeue_restored(&mut restore)? };
+    let recalled = if exported { 0 } else { requeue::restored(&mut restore, &results.records())? };
     let paused = if paused { pause_jobs(&mut restore)? } else { 0 };
     let groups = restore.queue_groups();
     if part.number > 1 {
         restore.finish_later_part(&part)?;
-        return Ok(Restored { founded: None, groups, recalled, paused, token: None });
+        return Ok(Restored { founded: None, groups, recalled, paused, token: None, records: 0 });
     }
     let (cluster, node) = (random()?, restore.next_node()?);
+    keep_leftovers(dir, Clock::start().now_ms())?;
+    let records = results.restore(packs, &manifest.cluster, &mut restore, node)?;
     let (mut uuid, mut access, mut token) = (random()?, None, None);
     if !insecure {
         uuid = keys.key()?.uuid();
@@ -160,7 +171,7 @@ fn build(
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let new = NewCluster { cluster, uuid, version, access, now_ms: Clock::start().now_ms() };
     restore.finish_first_part(node, new, part)?;
-    Ok(Restored { founded: Some((cluster, node)), groups, recalled, paused, token })
+    Ok(Restored { founded: Some((cluster, node)), groups, recalled, paused, token, records })
 }
 
 /// See [`Action::Restored`].

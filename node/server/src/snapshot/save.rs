@@ -8,8 +8,9 @@ use tonic::Status;
 use super::{
     file,
     manifest::{FileInfo, GroupFiles, Manifest, name_at},
+    results::{INDEX, Results, remove_unused},
     retention::{Kind, MAX_CLOCK_SKEW_MS, UNFINISHED_MS, obsolete},
-    store::{Found, MANIFEST, SnapshotStore},
+    store::{Found, MANIFEST, SnapshotStore, order_by_entries},
 };
 
 /// A file is buffered in memory, and written once it reaches this size.
@@ -23,6 +24,8 @@ pub struct Saved {
     pub manifest: Manifest,
     /// Older ones that were removed.
     pub removed: usize,
+    /// The size of the results that no earlier snapshot had.
+    pub new_result_bytes: u64,
 }
 
 /// Saves a snapshot durably, then deletes all but the newest `keep` of this cluster.
@@ -30,37 +33,39 @@ pub async fn save(
     store: &SnapshotStore,
     mut parts: impl Stream<Item = Result<SnapshotPart, Status>> + Unpin,
     keep: Option<usize>,
+    results: Option<Results>,
 ) -> anyhow::Result<Saved> {
     let Some(Part::Head(head)) = next(&mut parts).await? else {
         bail!("the cluster sent a snapshot without a header");
     };
     let mut writer = SnapshotWriter::begin(store, &head).await?;
-    if let Err(error) = write(&mut writer, &mut parts).await {
+    if let Err(error) = write(&mut writer, &mut parts, results).await {
         // Remove the partial snapshot, since the next attempt may need the space.
         if let Err(also) = store.remove(&writer.name).await {
             tracing::warn!(error = format!("{also:#}"), "cannot remove an incomplete snapshot");
         }
         return Err(error);
     }
-    let SnapshotWriter { name, manifest, .. } = writer;
+    let SnapshotWriter { name, manifest, new_result_bytes, .. } = writer;
     let removed = match keep {
         Some(keep) => retain(store, &name, &manifest, keep)
             .await
             .context("saved the snapshot, but cannot remove old ones")?,
         None => 0,
     };
-    Ok(Saved { name, manifest, removed })
+    Ok(Saved { name, manifest, removed, new_result_bytes })
 }
 
 async fn write(
     writer: &mut SnapshotWriter<'_>,
     parts: &mut (impl Stream<Item = Result<SnapshotPart, Status>> + Unpin),
+    results: Option<Results>,
 ) -> anyhow::Result<()> {
     loop {
         match next(parts).await?.context("the snapshot was interrupted")? {
             Part::Piece(piece) => writer.add(piece.group, &piece.data).await?,
             Part::Head(_) => bail!("the cluster sent a snapshot with two headers"),
-            Part::End(_) => return writer.finish().await,
+            Part::End(_) => return writer.finish(results).await,
         }
     }
 }
@@ -85,6 +90,7 @@ struct SnapshotWriter<'a> {
     /// The group in `manifest` that is being written, and its file.
     at: usize,
     file: Vec<u8>,
+    new_result_bytes: u64,
 }
 
 impl<'a> SnapshotWriter<'a> {
@@ -101,9 +107,10 @@ impl<'a> SnapshotWriter<'a> {
             version: head.version.clone(),
             taken_at_ms: head.taken_at_ms,
             groups: groups.collect(),
+            results: None,
         };
         let name = store.reserve_name(head.taken_at_ms, &head.cluster).await?;
-        Ok(Self { store, name, manifest, at: 0, file: Vec::new() })
+        Ok(Self { store, name, manifest, at: 0, file: Vec::new(), new_result_bytes: 0 })
     }
 
     async fn add(&mut self, group: u32, piece: &[u8]) -> anyhow::Result<()> {
@@ -133,8 +140,16 @@ impl<'a> SnapshotWriter<'a> {
         self.store.put(&self.name, &name, file.into()).await
     }
 
-    async fn finish(&mut self) -> anyhow::Result<()> {
+    async fn finish(&mut self, results: Option<Results>) -> anyhow::Result<()> {
         self.flush().await?;
+        if let Some(results) = results {
+            let (index, uploaded) = results.save(self.store, &self.manifest.cluster).await?;
+            let blake3 = blake3::hash(&index).to_hex().to_string();
+            self.manifest.results =
+                Some(FileInfo { name: INDEX.to_owned(), bytes: index.len() as u64, blake3 });
+            self.new_result_bytes = uploaded;
+            self.store.put(&self.name, INDEX, index.into()).await?;
+        }
         self.store.put(&self.name, MANIFEST, self.manifest.text()?.into()).await
     }
 }
@@ -149,12 +164,18 @@ async fn retain(store: &SnapshotStore, saved: &str, newest: &Manifest, keep: usi
     // A snapshot dated after the one just saved is really older, and had a wrong clock.
     let now = name_at(newest.taken_at_ms.saturating_add(MAX_CLOCK_SKEW_MS));
     found.sort_by(|a, b| (a.name <= now, &a.name).cmp(&(b.name <= now, &b.name)));
+    order_by_entries(&mut found);
+    // A snapshot without results does not replace one that has them.
+    found.retain(|found| newest.has_results() || !found.manifest.iter().flatten().any(Manifest::has_results));
     let kinds: Vec<(&str, Kind<'_>)> = found.iter().map(|found| (&found.name[..], kind(found))).collect();
     let unfinished = name_at(newest.taken_at_ms.saturating_sub(UNFINISHED_MS));
     let mut gone = obsolete(&kinds, &newest.cluster, keep, &unfinished);
     gone.retain(|name| *name != saved);
     for name in &gone {
         store.remove(name).await?;
+    }
+    if newest.has_results() {
+        remove_unused(store, &newest.cluster).await?;
     }
     Ok(gone.len())
 }
@@ -185,7 +206,7 @@ mod tests {
 
     async fn saved(store: &SnapshotStore, cluster: &str, at: u64, keep: usize) -> String {
         let parts = futures_util::stream::iter(parts(cluster, at, true));
-        save(store, parts, Some(keep)).await.unwrap().name
+        save(store, parts, Some(keep), None).await.unwrap().name
     }
 
     async fn names(store: &SnapshotStore) -> Vec<String> {
@@ -199,7 +220,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
         let broken = futures_util::stream::iter(parts("a", NOW, false));
-        assert!(save(&store, broken, None).await.is_err());
+        assert!(save(&store, broken, None, None).await.is_err());
         assert_eq!(names(&store).await, [""; 0]);
     }
 
@@ -214,6 +235,21 @@ mod tests {
         }
         let latest = store.choose("latest").await.unwrap_err().to_string();
         assert!(latest.contains("2 clusters"), "{latest}");
+    }
+
+    #[tokio::test]
+    async fn the_log_orders_snapshots_whatever_the_clock_says() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = SnapshotStore::open(&dir.path().display().to_string(), true).unwrap();
+        let mut expected = Vec::new();
+        for (index, at) in [(1, NOW), (2, 2 * NOW), (3, NOW / 2), (4, NOW + 9_000)] {
+            let mut parts = parts("a", at, true);
+            let Ok(SnapshotPart { part: Some(Part::Head(head)) }) = &mut parts[0] else { unreachable!() };
+            head.groups[0].index = index;
+            expected.push(save(&store, futures_util::stream::iter(parts), Some(3), None).await.unwrap().name);
+            assert_eq!(Some(&store.choose("latest").await.unwrap().0), expected.last());
+        }
+        assert_eq!(names(&store).await, expected[1..]);
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 use std::{sync::PoisonError, time::Duration};
 
 use dolomedes_netproto::wire::v1;
+use dolomedes_options::clock::wall_ms;
 use dolomedes_raft::cluster::META;
 use tokio::time::timeout;
 
@@ -37,7 +38,7 @@ impl Snapshotter {
             error.map(|cause| v1::Problem { kind: SNAPSHOT.to_owned(), cause, nodes, ..Default::default() });
         let schedule = v1::SnapshotSchedule {
             every_ms: u64::try_from(every.as_millis()).unwrap_or(u64::MAX),
-            age_ms: newest_ms.map(|at| self.node().now_ms().saturating_sub(at)),
+            age_ms: newest_ms.map(|at| wall_ms().saturating_sub(at)),
         };
         v1::ProblemReport { problems: problem.into_iter().collect(), snapshots: Some(schedule) }
     }
@@ -90,8 +91,7 @@ async fn list(
     let own = found.iter().filter_map(|found| found.manifest.as_ref()?.as_ref().ok());
     let mut at: Vec<u64> =
         own.filter(|manifest| manifest.cluster == cluster).map(|manifest| manifest.taken_at_ms).collect();
-    snapshotter
-        .observe(|observed| observed.newest_ms = newest_of(at.iter().copied(), snapshotter.node().now_ms()));
+    snapshotter.observe(|observed| observed.newest_ms = newest_of(at.iter().copied(), wall_ms()));
     let unreadable = found.last().is_some_and(|newest| matches!(newest.manifest, Some(Err(_))));
     at.extend(saved_at.filter(|_| unreadable));
     Ok(at)
@@ -106,13 +106,13 @@ async fn next(
     saved_at: &mut Option<u64>,
 ) -> anyhow::Result<Duration> {
     let at = list(snapshotter, store, *saved_at).await?;
-    let due = due_in(at.into_iter(), snapshotter.node().now_ms(), every);
+    let due = due_in(at.into_iter(), wall_ms(), every);
     if !due.is_zero() {
         return Ok(due.min(CHECK_INTERVAL));
     }
     let parts =
         snapshotter.take(Source::Cluster).await.map_err(|status| anyhow::anyhow!("{}", status.message()))?;
-    let saved = save(store, parts, Some(keep)).await?;
+    let saved = save(store, parts, Some(keep), None).await?;
     *saved_at = Some(saved.manifest.taken_at_ms);
     snapshotter.observe(|observed| observed.newest_ms = *saved_at);
     tracing::info!(

@@ -2,7 +2,12 @@
 
 #![expect(clippy::disallowed_methods, reason = "folders that this cluster has reserved")]
 
-use std::{fs::Permissions, os::unix::fs::PermissionsExt as _, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::Permissions,
+    os::unix::fs::PermissionsExt as _,
+    sync::Arc,
+};
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
@@ -46,6 +51,7 @@ pub struct SnapshotStore {
 }
 
 /// A folder with the name of a snapshot.
+#[derive(Default)]
 pub struct Found {
     /// Its name in the store.
     pub name: String,
@@ -170,7 +176,16 @@ impl SnapshotStore {
             let manifest = self.manifest(&name).await.unwrap_or_else(|error| Some(Err(error)));
             found.push(Found { name, manifest });
         }
+        order_by_entries(&mut found);
         Ok(found)
+    }
+
+    /// The names of the files in a folder.
+    pub(super) async fn files(&self, folder: &str) -> anyhow::Result<BTreeSet<String>> {
+        let listed = self.store.list_with_delimiter(Some(&self.path(folder, ""))).await;
+        let listed =
+            listed.map_err(explain).with_context(|| format!("cannot list `{}`", self.shown(folder, "")))?;
+        Ok(listed.objects.iter().filter_map(|file| file.location.filename().map(str::to_owned)).collect())
     }
 
     async fn manifest(&self, name: &str) -> anyhow::Result<Option<anyhow::Result<Manifest>>> {
@@ -246,8 +261,13 @@ impl SnapshotStore {
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
         let manifest = self.manifest(name).await?.transpose()?;
         let is_ours = |file: &str| match &manifest {
-            Some(manifest) => manifest.groups.iter().flat_map(|group| &group.files).any(|it| it.name == file),
-            None => is_data_file(file),
+            Some(manifest) => manifest
+                .groups
+                .iter()
+                .flat_map(|group| &group.files)
+                .chain(&manifest.results)
+                .any(|it| it.name == file),
+            None => is_data_file(file) || file == super::results::INDEX,
         };
         let removed = async {
             self.delete(name, MANIFEST).await?;
@@ -260,10 +280,27 @@ impl SnapshotStore {
         removed.await.with_context(|| format!("cannot remove `{}`", self.shown(name, "")))
     }
 
-    async fn delete(&self, name: &str, file: &str) -> object_store::Result<()> {
+    pub(super) async fn delete(&self, name: &str, file: &str) -> object_store::Result<()> {
         match self.store.delete(&self.path(name, file)).await {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
             deleted => deleted,
+        }
+    }
+}
+
+/// Rearranges the snapshots of each cluster among their places, by their [entries](Manifest::entries).
+pub(super) fn order_by_entries(found: &mut [Found]) {
+    let mut places = BTreeMap::<String, Vec<usize>>::new();
+    for (place, found) in found.iter().enumerate() {
+        if let Some(Ok(manifest)) = &found.manifest {
+            places.entry(manifest.cluster.clone()).or_default().push(place);
+        }
+    }
+    for places in places.into_values() {
+        let mut own: Vec<Found> = places.iter().map(|place| std::mem::take(&mut found[*place])).collect();
+        own.sort_by_key(|found| found.manifest.iter().flatten().next().map(Manifest::entries));
+        for (place, snapshot) in places.into_iter().zip(own) {
+            found[place] = snapshot;
         }
     }
 }

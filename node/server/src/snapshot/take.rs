@@ -77,7 +77,7 @@ impl Snapshotter {
         let head = SnapshotHead {
             cluster: format!("{:032x}", self.node.cluster()),
             version: version::label(env!("CARGO_PKG_VERSION"), self.node.cluster_version()),
-            taken_at_ms: self.node.now_ms(),
+            taken_at_ms: dolomedes_options::clock::wall_ms(),
             groups: groups
                 .map(|cut| GroupCut { group: cut.group, term: cut.term, index: cut.index })
                 .collect(),

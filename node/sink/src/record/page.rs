@@ -102,6 +102,9 @@ pub struct OptionalKeys {
     /// In a recrawl: `new`, `changed`, `unchanged` or `gone`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<&'static str>,
+    /// Its earlier record was lost with a node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub refetched: bool,
     /// With `--metadata`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<dolomedes_rules::Metadata>,

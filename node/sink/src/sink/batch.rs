@@ -39,7 +39,7 @@ pub(super) struct Record {
     pub items: Bytes,
     pub capture: Option<Capture>,
     pub rendering: Rendering,
-    /// A download, if the sink takes items.
+    /// A screenshot, or a download if the sink takes items.
     pub file: Option<StoredFile>,
 }
 
@@ -83,12 +83,15 @@ impl Batch {
             if input.columns == Some(Columns::Current) && envelope.line.is_empty() {
                 removals.extend([std::mem::take(&mut items), gone].into_iter().filter(|_| spec.items));
             }
+            // Quotes within a string are escaped, so this can only be a key.
+            let is_screenshot =
+                file.is_some() && memchr::memmem::find(&envelope.line, br#""screenshot":""#).is_some();
             let record = Record {
                 envelope,
                 page,
                 capture,
                 rendering,
-                file: file.filter(|_| spec.items),
+                file: file.filter(|_| spec.items || is_screenshot),
                 items: if spec.items { items } else { Bytes::new() },
             };
             if input.columns.is_some() {

@@ -79,8 +79,17 @@ pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Re
     spool.release(rows)?;
     let (cancel, started) = (CancellationToken::new(), Instant::now());
     let _stop = cancel.clone().drop_guard();
-    Pipeline { spec, stream, destination, offset, hold, progress: progress.clone(), index: 0 }
-        .spawn(spool.reader(), cancel)?;
+    Pipeline {
+        spec,
+        stream,
+        destination,
+        offset,
+        checksums: None,
+        hold,
+        progress: progress.clone(),
+        index: 0,
+    }
+    .spawn(spool.reader(), cancel)?;
     let mut reported = started;
     while progress.released() < rows {
         tokio::time::sleep(POLL).await;

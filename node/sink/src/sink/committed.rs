@@ -104,6 +104,15 @@ impl CommittedOffsets {
         self.start
     }
 
+    /// The highest committed offset. It differs from [`Self::start`] after a crash between the sinks' commits.
+    pub(super) fn end(&self) -> Result<u64> {
+        let mut end = 0;
+        for name in self.active()? {
+            end = end.max(read(&self.path(&name))?.unwrap_or_default().seq);
+        }
+        Ok(end)
+    }
+
     /// The committed lengths of the files that the last run was writing, by path below OUT.
     pub fn lengths(&self) -> Result<BTreeMap<String, u64>> {
         let mut lengths = BTreeMap::new();

@@ -101,6 +101,11 @@ pub(super) trait Destination: Send {
     /// same batch. Changes to `offset` are committed together with the batch.
     async fn write(&mut self, batch: &Batch, offset: &mut Offset) -> anyhow::Result<Vec<Rejection>>;
 
+    /// The whole files that it writes for a batch, by path below OUT.
+    fn files_of(&self, _batch: &Batch) -> Vec<String> {
+        Vec::new()
+    }
+
     /// How many cells it has changed in this run to protect a spreadsheet.
     fn altered_cells(&self) -> u64 {
         0

@@ -109,20 +109,31 @@ impl Offset {
     /// Removes our files below `folder` that end in `suffix` and hold batches past the committed offset. An older copy of the data
     /// directory leaves such files, and their records are delivered again.
     pub(super) fn truncate_batches(&self, out: &Path, folder: &str, suffix: &str) -> Result<()> {
-        let tag = stream_tag(self.state.stream);
         let ledger = Ledger::load(out)?;
         for name in ledger.names().filter(|name| name.starts_with(folder)) {
-            let first = name
-                .rsplit_once(&tag)
-                .and_then(|(_, rest)| rest.split(['-', '.']).next()?.parse::<u64>().ok());
-            if name.ends_with(suffix)
-                && first.is_some_and(|first| first > self.state.committed)
-                && ledger.remove(name)?
-            {
+            if name.ends_with(suffix) && self.is_later_batch(name) && ledger.remove(name)? {
                 tracing::info!(file = name, "removed a file past the committed offset");
             }
         }
         Ok(())
+    }
+
+    fn is_later_batch(&self, file: &str) -> bool {
+        let rest = file.rsplit_once(&stream_tag(self.state.stream)).map(|(_, rest)| rest);
+        rest.and_then(|rest| rest.split(['-', '.']).next()?.parse().ok()) > Some(self.state.committed)
+    }
+
+    /// Names the sink's own files.
+    pub(super) fn stem(&self) -> String {
+        self.path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    /// Whether a file of a part is from a batch that this sink will write again.
+    pub(super) fn is_uncommitted(&self, file: &str) -> bool {
+        let stem = self.stem();
+        let is_own = file.starts_with(&format!("{}{stem}/", crate::part::OUT))
+            || file.ends_with(&format!("-{stem}.jsonl"));
+        is_own && self.is_later_batch(file)
     }
 
     pub(super) fn store(&self) -> Result<()> {

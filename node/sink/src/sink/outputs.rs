@@ -11,13 +11,14 @@ use dolomedes_storage::spool::{Spool, SpoolOptions};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Catalog, CommittedOffsets, Delivery, DeliveryHandle, DeliveryOptions, Progress, Sink, SinkSettings,
+    Catalog, Checksums, CommittedOffsets, Delivery, DeliveryHandle, DeliveryOptions, Progress, Sink,
+    SinkSettings,
     batch::Stream,
     check,
     offset::{Offset, State},
     output, owner,
     pipeline::Pipeline,
-    progress::SinkProgress,
+    progress::{Boundary, SinkProgress},
     spec::Spec,
 };
 use crate::totals::Totals;
@@ -30,6 +31,8 @@ pub struct Origin {
     pub node: Option<String>,
     /// The directory of the spool.
     pub spool: PathBuf,
+    /// In a cluster.
+    pub checksums: Option<Checksums>,
 }
 
 /// Dropping it stops all delivery, as a crash would.
@@ -50,13 +53,16 @@ impl Outputs {
         settings: SinkSettings<'_>,
         origin: Origin,
         file_offsets: &CommittedOffsets,
-        files: Vec<Box<dyn Sink>>,
+        mut files: Vec<Box<dyn Sink>>,
     ) -> anyhow::Result<(Self, Spool)> {
         let defaults = SpoolOptions::default();
         let max_bytes = settings.sinks.spool_bytes.unwrap_or(defaults.max_bytes);
         let (mut spool, recovered) = Spool::open(&origin.spool, SpoolOptions { max_bytes, ..defaults })?;
         if recovered.cut_bytes > 0 {
             tracing::info!(bytes = recovered.cut_bytes, "truncated a torn write in the spool");
+        }
+        if let Some(checksums) = &origin.checksums {
+            files.push(Box::new(checksums.clone()));
         }
         let files = DeliveryHandle::spawn(Delivery::new(
             spool.reader(),
@@ -91,6 +97,15 @@ impl Outputs {
             });
         }
         let progress = Progress::new(spool.reader(), files.offset(), sinks);
+        if let Some(checksums) = &origin.checksums {
+            let local = || specs.iter().zip(&offsets).filter(|(spec, _)| !spec.is_remote());
+            checksums.follow(
+                &offsets,
+                local().map(|(_, offset)| offset.stem()).collect(),
+                recovered.last_seq,
+            )?;
+            progress.lock().boundary = local().map(|(spec, _)| spec.interval).max().map(Boundary::every);
+        }
         let (cancel, threads) = (CancellationToken::new(), Mutex::default());
         let outputs = Self { progress, late, files, spool: origin.spool, cancel, threads };
         let ca = check::read_ca(settings)?;
@@ -107,7 +122,16 @@ impl Outputs {
             offset.truncate_batches(&stream.out, "rejected/", &format!("-{}.jsonl", spec.file_stem()))?;
             offset.store()?;
             let (hold, progress) = (spool.hold(offset.state.committed), outputs.progress.clone());
-            let pipeline = Pipeline { spec, stream, destination, offset, hold, progress, index };
+            let pipeline = Pipeline {
+                spec,
+                stream,
+                destination,
+                offset,
+                checksums: origin.checksums.clone(),
+                hold,
+                progress,
+                index,
+            };
             let thread = pipeline.spawn(spool.reader(), outputs.cancel.clone())?;
             outputs.threads.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
         }

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Progress,
+    Checksums, Progress,
     batch::{Batch, Rejection, Stream},
     destination::Destination,
     offset::Offset,
@@ -37,6 +37,7 @@ pub(super) struct Pipeline {
     pub stream: Stream,
     pub destination: Box<dyn Destination>,
     pub offset: Offset,
+    pub checksums: Option<Checksums>,
     pub hold: SpoolHold,
     pub progress: Progress,
     /// The sink's position in `progress`.
@@ -86,25 +87,29 @@ impl Pipeline {
                 self.offset.store()?;
             }
             let rejected = self.write(&batch).await?;
-            self.set_aside(&batch, &rejected)?;
+            let mut files = self.destination.files_of(&batch);
+            files.extend(self.set_aside(&batch, &rejected)?);
             (reader, batch) = if let Some(ready) = (&mut next).now_or_never() {
                 // Under load, one write of the offset commits this batch and begins the next.
                 let (reader, following) = ready??;
                 self.offset.state.begun = *following.range.end();
-                self.commit(last)?;
+                self.commit(last, &files)?;
                 delivered = Some(batch);
                 (reader, following)
             } else {
-                self.commit(last)?;
+                self.commit(last, &files)?;
                 drop(batch);
                 next.await??
             };
         }
     }
 
-    fn commit(&mut self, last: u64) -> anyhow::Result<()> {
+    fn commit(&mut self, last: u64, files: &[String]) -> anyhow::Result<()> {
         self.offset.state.committed = last;
         self.offset.store()?;
+        if let Some(checksums) = &self.checksums {
+            checksums.add_batch(&self.offset, files)?;
+        }
         self.hold.release(last)?;
         let mut shared = self.progress.lock();
         let sink = &mut shared.sinks[self.index];
@@ -129,7 +134,8 @@ impl Pipeline {
         }
     }
 
-    fn set_aside(&mut self, batch: &Batch, rejected: &[Rejection]) -> anyhow::Result<()> {
+    /// Returns the file that has the rejected lines, if there are any.
+    fn set_aside(&mut self, batch: &Batch, rejected: &[Rejection]) -> anyhow::Result<Option<String>> {
         let mut lines = Vec::new();
         for Rejection { line, reason } in batch.rejected.iter().chain(rejected) {
             let record: Value =
@@ -141,11 +147,13 @@ impl Pipeline {
             lines.push(b'\n');
             self.offset.state.rejected += 1;
         }
-        if !lines.is_empty() {
-            let sink = self.spec.file_stem();
-            publish(&self.stream.out, &format!("rejected/{}-{sink}.jsonl", batch.name), &sink, &lines)?;
+        if lines.is_empty() {
+            return Ok(None);
         }
-        Ok(())
+        let sink = self.spec.file_stem();
+        let name = format!("rejected/{}-{sink}.jsonl", batch.name);
+        publish(&self.stream.out, &name, &sink, &lines)?;
+        Ok(Some(name))
     }
 }
 
@@ -207,11 +215,8 @@ impl Reader {
     fn collect(&mut self, pending: &mut Pending) -> anyhow::Result<Option<Batch>> {
         let Pending { first, last, next, entries, bytes, since } = pending;
         while last.map_or(*bytes < self.spec.batch_bytes, |last| *next <= last) {
-            let (decided, flush) = {
-                let shared = self.progress.lock();
-                (shared.decided, shared.flush_upto >= *first)
-            };
-            let upto = decided.min(last.unwrap_or(u64::MAX));
+            let (available, wait) = self.progress.lock().available(&self.spec, *first, last.is_some());
+            let upto = available.min(last.unwrap_or(u64::MAX));
             let read = self.spool.read(*next, upto, READ_BYTES.min(self.spec.batch_bytes))?;
             if let Some(newest) = read.last() {
                 *next = newest.seq + 1;
@@ -219,9 +224,7 @@ impl Reader {
                 since.get_or_insert_with(Instant::now);
                 let shared = self.progress.lock();
                 entries.extend(read.into_iter().filter(|entry| !shared.refused.contains(&entry.seq)));
-            } else if last.is_none()
-                && since.is_some_and(|since| flush || since.elapsed() >= self.spec.interval)
-            {
+            } else if last.is_none() && since.is_some_and(|since| since.elapsed() >= wait) {
                 break;
             } else {
                 return Ok(None);

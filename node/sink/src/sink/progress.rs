@@ -6,9 +6,12 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
+    time::{Duration, Instant},
 };
 
 use dolomedes_storage::spool::SpoolReader;
+
+use super::spec::Spec;
 
 /// How far a sink is behind the crawl on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -48,6 +51,47 @@ pub(super) struct Shared {
     pub sinks: Vec<SinkProgress>,
     /// An error that ends the run.
     pub failure: Option<String>,
+    /// Present in a cluster, if a `--sink` writes files.
+    pub boundary: Option<Boundary>,
+}
+
+/// A commit of the default files at which every local sink ends a batch, so that all files can be cut there.
+#[derive(Debug)]
+pub(super) struct Boundary {
+    at: u64,
+    /// The longest interval of those sinks.
+    interval: Duration,
+    /// Since when the files have had later records.
+    passed: Option<Instant>,
+}
+
+impl Boundary {
+    pub(super) fn every(interval: Duration) -> Self {
+        Self { at: 0, interval, passed: None }
+    }
+}
+
+impl Shared {
+    /// The last record that a sink may add to its batch from `first`, and the age at which that batch then ends.
+    pub(super) fn available(&mut self, spec: &Spec, first: u64, is_repeat: bool) -> (u64, Duration) {
+        let is_flushed = self.flush_upto >= first;
+        let Some(boundary) = self.boundary.as_mut().filter(|_| !spec.is_remote() && !is_repeat) else {
+            return (self.decided, if is_flushed { Duration::ZERO } else { spec.interval });
+        };
+        // No sink reads past the files, so none has passed a new boundary.
+        let files = self.files.load(Ordering::Acquire).min(self.decided);
+        if files > boundary.at && self.sinks.iter().all(|sink| sink.remote || sink.committed >= boundary.at) {
+            let is_due = boundary.passed.get_or_insert_with(Instant::now).elapsed() >= boundary.interval;
+            if is_due || is_flushed && files >= self.flush_upto {
+                boundary.at = files;
+                boundary.passed = None;
+            }
+        }
+        if boundary.at >= first {
+            return (boundary.at, Duration::ZERO);
+        }
+        (files, if spec.interval < boundary.interval { spec.interval } else { Duration::MAX })
+    }
 }
 
 /// The delivery progress of all sinks. Cheap to clone, and keeps no thread or file alive.
@@ -67,6 +111,7 @@ impl Progress {
             files_closed: false,
             sinks,
             failure: None,
+            boundary: None,
         };
         Self(Arc::new(Mutex::new(shared)))
     }

@@ -97,6 +97,12 @@ impl SinkConfig {
     pub fn covers_files(&self) -> bool {
         self.specs.iter().any(|spec| spec.is_remote() && spec.items && spec.target.input().records)
     }
+
+    /// Whether a remote sink stores screenshots.
+    #[doc(hidden)]
+    pub fn covers_screenshots(&self) -> bool {
+        self.specs.iter().any(|spec| spec.is_remote() && spec.target.input().records)
+    }
 }
 
 /// A query may hold a misplaced password, and a password may hold a `?`.

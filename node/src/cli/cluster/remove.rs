@@ -1,5 +1,6 @@
 //! `dolomedes cluster remove`.
 
+mod copies;
 mod records;
 
 use std::time::{Duration, Instant};
@@ -27,7 +28,7 @@ pub(super) struct RemoveArgs {
     /// The node's records are already exported, so do not fetch its pages again
     #[arg(long)]
     exported: bool,
-    /// Do not hand the records of a running node to another one; fetch its pages again
+    /// Do not hand the records of a running node to another one; fetch again the pages that have no copy
     #[arg(long, conflicts_with = "exported")]
     refetch: bool,
     /// Only say what would happen to the node's records

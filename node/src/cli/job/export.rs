@@ -11,8 +11,15 @@ use dolomedes_netproto::wire::{
     Client, ClientError,
     v1::{self, records_client::RecordsClient},
 };
-use dolomedes_server::health::NO_QUORUM;
+use dolomedes_server::{
+    health::NO_QUORUM,
+    jobs::{
+        copies::{self, plan::View},
+        export::{self, INCOMPLETE},
+    },
+};
 use dolomedes_sink::sink::OutDir;
+use futures_util::{Stream, StreamExt as _};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
@@ -60,8 +67,14 @@ impl ExportCounts {
     }
 
     /// Whether only `cluster remove --exported` can have taken records away. Otherwise their pages were fetched again.
-    fn is_waived(&self) -> bool {
-        self.job.as_ref().is_some_and(|job| job.state() != v1::JobState::Cancelled && !has_remote_sinks(job))
+    fn is_waived(&self, parts: &[View]) -> bool {
+        let has_other_loss = parts.iter().any(|part| part.record.lost > 0);
+        let waived: u64 = parts.iter().map(|part| part.record.waived).sum();
+        (!has_other_loss || self.missing_records() <= waived)
+            && self
+                .job
+                .as_ref()
+                .is_some_and(|job| job.state() != v1::JobState::Cancelled && !has_remote_sinks(job))
     }
 
     fn shortfall(&self) -> Option<String> {
@@ -114,6 +127,7 @@ pub(super) async fn download(
     name: &str,
     out: &Path,
     replace: bool,
+    replace_originals: bool,
     partial: bool,
 ) -> anyhow::Result<ExportCounts> {
     let (mut job, nodes) = sources(client, name, partial).await?;
@@ -124,6 +138,8 @@ pub(super) async fn download(
         round.over_host_budget = refresh::round(client, name).await?.over_host_budget;
     }
     let holders = if job.is_some() { handed_over(client, name).await? } else { Vec::new() };
+    let request = v1::ListCopiesRequest { job: name.to_owned(), ..Default::default() };
+    let parts = if job.is_some() { copies::list(client, &request).await? } else { None };
     let out = std::path::absolute(out).context("--out")?;
     let locked = OutDir::lock(&out)?;
     for file in COMBINED.map(|name| out.join(name)) {
@@ -136,19 +152,17 @@ pub(super) async fn download(
     locked.claim_for_export(name)?;
     let (mut files, mut missing) = (Files::new(out.clone())?, Vec::new());
     for (id, down) in nodes {
-        let before = files.lengths.clone();
-        let received = match down.filter(|_| partial) {
+        let received = match down.filter(|_| partial && parts.is_none()) {
             Some(why) => Err(why),
             None => receive(client, name, id, job.is_some(), &mut files).await?,
         };
         if let Err(why) = received {
             ensure!(
                 partial,
-                "the records of node {id} are unavailable: {why}; wait until it is back, or pass --partial \
-                 to export the rest. If it is permanently lost, `dolomedes cluster remove {id} --dry-run` says \
+                "the records of node {id} are unavailable: {why}. Pass --partial \
+                 to export the rest. If the node is permanently lost, `dolomedes cluster remove {id} --dry-run` says \
                  what its removal would cost"
             );
-            files.roll_back(before)?;
             missing.push((id, why));
         }
     }
@@ -163,7 +177,9 @@ pub(super) async fn download(
     );
     let mut counts =
         ExportCounts { out, records, received, bytes: 0, files: files.lengths.len(), job, round, missing };
-    if let Some(shortfall) = counts.shortfall().filter(|_| !partial && !counts.is_waived()) {
+    if let Some(shortfall) =
+        counts.shortfall().filter(|_| !partial && !counts.is_waived(parts.as_deref().unwrap_or_default()))
+    {
         bail!("{shortfall}; pass --partial to export the rest");
     }
     let lacks_records = counts.job.is_none() || !counts.missing.is_empty() || counts.missing_records() > 0;
@@ -172,6 +188,10 @@ pub(super) async fn download(
     ensure!(
         !(lacks_records || has_shrunk) || !counts.out.join(PAGES).exists(),
         "the earlier export may be the only copy of records that this one lacks; choose another --out"
+    );
+    ensure!(
+        replace_originals || !files.replaces_originals(name)?,
+        "the earlier export is the only copy of pages that were lost and fetched again; choose another --out, or pass --replace-originals"
     );
     files.adopt_earlier(name)?;
     counts.bytes = files.complete()?;
@@ -237,16 +257,68 @@ async fn receive(
     };
     let stream =
         if has_quorum { client.export_job(name, node).await } else { client.with_members(stored).await };
-    let mut stream = match stream {
-        Ok(stream) => stream,
-        Err(error) => return Ok(Err(error.to_string())),
-    };
+    match stream {
+        Ok(stream) => store(stream, files).await,
+        Err(error) => Ok(Err(error.to_string())),
+    }
+}
+
+/// `job salvage`. Returns what to print.
+pub(super) async fn salvage(
+    name: &str,
+    data_dirs: &[PathBuf],
+    out: &Path,
+    partial: bool,
+    as_json: bool,
+) -> anyhow::Result<String> {
+    let chunks = export::salvage(name, data_dirs)?;
+    let out = std::path::absolute(out).context("--out")?;
+    let locked = OutDir::lock(&out)?;
+    ensure!(
+        COMBINED.iter().all(|file| !out.join(file).exists()),
+        "`{}` has results already; choose another --out",
+        out.display()
+    );
+    locked.claim_for_export(name)?;
+    let mut files = Files::new(out.clone())?;
+    let damage = store(chunks, &mut files).await?.err();
+    if let Some(damage) = &damage {
+        ensure!(
+            partial,
+            "{damage}; add the --data-dir of another node, or pass --partial to export the rest"
+        );
+        eprintln!("warning: {damage}");
+    }
+    let (_, records) = files.count_records()?;
+    let bytes = files.complete()?;
+    if as_json {
+        return Ok(json!({"records": records, "bytes": bytes, "out": out, "damage": damage}).to_string());
+    }
+    Ok(format!(
+        "{} records, {} under {}; without the cluster, it is unknown whether the job has more",
+        HumanCount(records),
+        HumanBytes(bytes),
+        out.display()
+    ))
+}
+
+/// Writes chunks to the files. The errors are those of [`receive`].
+async fn store(
+    mut stream: impl Stream<Item = Result<v1::ExportChunk, tonic::Status>> + Unpin,
+    files: &mut Files,
+) -> anyhow::Result<Result<(), String>> {
+    let before = files.lengths.clone();
     let (mut last, mut is_copy) = (String::new(), false);
     loop {
-        let v1::ExportChunk { file, data } = match stream.message().await {
+        let v1::ExportChunk { file, data } = match stream.next().await.transpose() {
             Ok(Some(chunk)) => chunk,
             Ok(None) => return Ok(Ok(())),
-            Err(status) => return Ok(Err(status.message().to_owned())),
+            Err(status) => {
+                if status.code() != INCOMPLETE {
+                    files.roll_back(before)?;
+                }
+                return Ok(Err(status.message().to_owned()));
+            }
         };
         if file != last {
             // A download is named after its content.

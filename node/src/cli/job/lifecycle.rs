@@ -92,6 +92,9 @@ struct Changes {
     /// Trust a page's ETag and Last-Modified only this long after its last download, such as 7d
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     max_validator_age: Option<u64>,
+    /// Keep the job's results on this many nodes, including those that it has already
+    #[arg(long, value_name = "N")]
+    copies: Option<u32>,
 }
 
 fn unsettable() -> Vec<&'static str> {

@@ -1,5 +1,6 @@
 //! `dolomedes job …`: manages cluster crawl jobs.
 
+mod copies;
 mod export;
 mod file;
 mod lifecycle;
@@ -114,7 +115,29 @@ enum JobCommand {
         /// Overwrite an earlier export in the directory
         #[arg(long)]
         replace: bool,
+        /// With --replace: also overwrite the originals of pages that were fetched again after a loss
+        #[arg(long, requires = "replace")]
+        replace_originals: bool,
         /// Export what is available even if records are missing or the cluster has no quorum
+        #[arg(long)]
+        partial: bool,
+        /// Print one JSON object at the end
+        #[arg(long)]
+        json: bool,
+    },
+    /// Wait for the copies of a job's results and list them; exit with 1 if some are missing or damaged
+    Copies(copies::CopiesArgs),
+    /// Export a job's results from the data directories of stopped nodes, even if their databases are damaged
+    Salvage {
+        /// Job name
+        name: String,
+        /// Data directory of a node (repeatable)
+        #[arg(long, value_name = "DIR", required = true)]
+        data_dir: Vec<PathBuf>,
+        /// Output directory
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+        /// Leave out damaged blocks instead of failing
         #[arg(long)]
         partial: bool,
         /// Print one JSON object at the end
@@ -173,7 +196,11 @@ pub(super) fn run(args: JobArgs) -> anyhow::Result<Exit> {
 async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
     match command {
         JobCommand::Submit(args) => submit(*args).await,
-        JobCommand::List { to, json } => say(&show::list(&to.client()?, json).await?),
+        JobCommand::List { to, json } => {
+            let (text, is_whole) = show::list(&to.client()?, json).await?;
+            say(&text)?;
+            Ok(if is_whole { Exit::Done } else { Exit::Failed })
+        }
         JobCommand::Show { to, name, json } => {
             let client = to.client()?;
             let shown = show::fetch_status(&client, &name).await?;
@@ -193,8 +220,13 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
             if lines.is_empty() { Ok(Exit::Done) } else { say(&lines.join("\n")) }
         }
         JobCommand::Items { to, name, table } => super::items::of_job(&to.client()?, &name, table).await,
-        JobCommand::Export { to, name, out, replace, partial, json } => {
-            let done = export::download(&to.client()?, &name, &out, replace, partial).await?;
+        JobCommand::Copies(args) => copies::run(args).await,
+        JobCommand::Salvage { name, data_dir, out, partial, json } => {
+            say(&export::salvage(&name, &data_dir, &out, partial, json).await?)
+        }
+        JobCommand::Export { to, name, out, replace, replace_originals, partial, json } => {
+            let done =
+                export::download(&to.client()?, &name, &out, replace, replace_originals, partial).await?;
             say(&if json { done.json().to_string() } else { done.text() })
         }
     }
@@ -281,6 +313,15 @@ async fn wait(
     upload: Option<seeds::Upload>,
 ) -> anyhow::Result<Exit> {
     let job = show::wait_for_end(client, name).await?;
+    let options: serde_json::Value = serde_json::from_str(&job.options).unwrap_or_default();
+    let mut missing_copies = Vec::new();
+    if job.state() == v1::JobState::Finished && options["copies"].as_u64() > Some(1) {
+        missing_copies = match copies::Report::fetch(client, name, false).await {
+            Ok(report) => report.iter().flat_map(copies::Report::shortages).collect(),
+            Err(error) => vec![format!("cannot check the copies: {error:#}")],
+        };
+        missing_copies.iter().for_each(|line| eprintln!("warning: {line}"));
+    }
     let nodes = match job.state() {
         // The nodes report the cause.
         v1::JobState::Failed => show::on_nodes(client, name, 0).await?,
@@ -295,7 +336,9 @@ async fn wait(
     };
     let shown =
         show::JobView { nodes, completeness, ..show::JobView::of(client, job, &report.problems).await };
-    say(&if json { with_upload(show::json(&shown), upload) } else { show::text(&shown) })?;
+    let mut object = show::json(&shown);
+    object["missing_copies"] = missing_copies.into();
+    say(&if json { with_upload(object, upload) } else { show::text(&shown) })?;
     let finished = shown.job.state() == v1::JobState::Finished;
     let counts = shown.job.counts.unwrap_or_default();
     let is_empty = |round: v1::Round| counts.pages == 0 || round.number > 0 && round.pages == 0;

@@ -4,8 +4,8 @@ use std::{fmt::Write as _, time::Duration};
 
 use dolomedes_crawl::status::completeness;
 use dolomedes_netproto::wire::{
-    Client,
-    v1::{self, shortfalls_client::ShortfallsClient},
+    Client, ClientError,
+    v1::{self, jobs_client::JobsClient, shortfalls_client::ShortfallsClient},
 };
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_server::health::problems::{NO_SEED, SINK, describe};
@@ -110,7 +110,14 @@ pub(super) async fn wait_for_end(client: &Client, name: &str) -> anyhow::Result<
     let mut said = tokio::time::Instant::now();
     let mut failed = None;
     loop {
-        let job = client.show_job(name).await?;
+        let job = match client.show_job(name).await {
+            // The cluster is there, and the job's group may come back.
+            Err(error @ ClientError::NoAnswer { .. }) if status_now(client).await.is_some() => {
+                eprintln!("job {name}: its Raft group is unavailable; still waiting ({error})");
+                continue;
+            }
+            job => job?,
+        };
         let mut note = String::new();
         match job.state() {
             v1::JobState::Cancelled => return Ok(job),
@@ -255,17 +262,51 @@ pub(super) fn json(shown: &JobView) -> Value {
     })
 }
 
-pub(super) async fn list(client: &Client, as_json: bool) -> anyhow::Result<String> {
-    let (jobs, problems) = (client.list_jobs().await?, problems::fetch(client).await.problems);
+/// After a call has timed out: the status, if the cluster as a whole does answer.
+async fn status_now(client: &Client) -> Option<v1::StatusReply> {
+    tokio::time::timeout(Duration::from_secs(3), client.status()).await.ok()?.ok()
+}
+
+/// The jobs of the groups that answer, and whether all do.
+async fn available_jobs(client: &Client) -> anyhow::Result<(Vec<v1::Job>, bool)> {
+    let error = match client.list_jobs().await {
+        Err(error @ ClientError::NoAnswer { .. }) => error,
+        jobs => return Ok((jobs?, true)),
+    };
+    let Some(status) = status_now(client).await else { return Err(error.into()) };
+    let mut jobs = Vec::new();
+    let mut is_whole = true;
+    for &v1::Group { group, leader, .. } in status.groups.iter().skip(1) {
+        if leader == 0 {
+            eprintln!(
+                "dolomedes: the jobs of group {group} are not listed, because it has no leader; see `dolomedes cluster health`"
+            );
+            is_whole = false;
+            continue;
+        }
+        let call = |connection| async move {
+            JobsClient::new(connection)
+                .max_decoding_message_size(dolomedes_server::api::MAX_RESULT_BYTES)
+                .list_jobs(v1::ListJobsRequest { group })
+                .await
+        };
+        jobs.extend(client.with_members(call).await?.into_inner().jobs);
+    }
+    Ok((jobs, is_whole))
+}
+
+/// Also returns whether the list is whole.
+pub(super) async fn list(client: &Client, as_json: bool) -> anyhow::Result<(String, bool)> {
+    let (jobs, is_whole) = available_jobs(client).await?;
+    let problems = problems::fetch(client).await.problems;
     let views = stream::iter(jobs).map(|job| JobView::of(client, job, &problems));
     let jobs: Vec<JobView> = views.buffered(CONCURRENT_CALLS).collect().await;
-    if as_json {
-        return Ok(serde_json::to_string(&jobs.iter().map(json).collect::<Value>())?);
-    }
-    Ok(match &jobs[..] {
-        [] => "there are no jobs".to_owned(),
+    let text = match &jobs[..] {
+        jobs if as_json => serde_json::to_string(&jobs.iter().map(json).collect::<Value>())?,
+        [] if is_whole => "there are no jobs".to_owned(),
         jobs => jobs.iter().map(JobView::summary).collect::<Vec<_>>().join("\n"),
-    })
+    };
+    Ok((text, is_whole))
 }
 
 /// The log lines of all nodes, sorted by time.

@@ -19,14 +19,14 @@ use tokio::{
 
 use super::{
     super::{
-        controller,
+        clones, controller,
         directory::Directory,
         discovery, disk,
         groups::{self, Groups},
         heartbeat::{self, Heartbeats},
         idle_keys,
         node_config::NodeConfig,
-        part, placement, reclaim, secret, upgrade, view,
+        part, placement, rebuild, reclaim, secret, upgrade, view,
     },
     ClusterError, ClusterOptions, ClusterStart, FIRST_NODE, Shared,
 };
@@ -83,10 +83,14 @@ async fn open(
     let peers = PeerClient::new(local, options.security.clone(), Handle::current(), SNAPSHOT_RATE);
     peers.raise_cluster_version(cluster_version);
     let directory = Directory::open(identity.node_id, &config, dir.path(), peers.clone());
+    if start == ClusterStart::Again {
+        clones::check(&peers, identity.node_id, &config).await.map_err(ClusterError::Start)?;
+    }
     let welcome = heartbeat::check_incarnation(&peers, identity.node_id, &config, &options.version, life);
     welcome.await.map_err(ClusterError::Start)?;
     let last_group = groups::load_last(dir.path(), config.groups)?;
     part::take_over(&dir, identity.node_id, &config, &peers, (&engine, &sync), last_group).await?;
+    rebuild::carry_out(dir.path(), &sync, identity.node_id, last_group).await?;
     let transport = batch_heartbeats(Arc::new(peers.clone()));
     let (snapshots, shared_floor, initial) = (dir.snapshots(), floor.clone(), config.groups);
     let (clock, group_options) = (options.clock.clone(), options.group.clone());

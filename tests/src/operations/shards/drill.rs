@@ -49,7 +49,7 @@ pub(super) fn run() -> Value {
     let (started, forest, mut cluster) =
         (Instant::now(), Forest::start(HOSTS, PAGES_PER_HOST), start_cluster());
     let options = format!("--shards {SHARDS} --max-pages {BUDGET} --delay {}", DELAY.as_millis());
-    ok(&cluster, &format!("job submit --name big {options} {}", forest.job()));
+    ok(&cluster, &format!("job submit --name big --copies 1 {options} {}", forest.job()));
     wait_for_progress(&cluster);
 
     say("growing to 9 nodes, with kills while groups move");

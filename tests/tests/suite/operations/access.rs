@@ -10,11 +10,11 @@ use super::ok;
 use crate::cluster::runtime;
 
 const ADMIN_ONLY: &str = "RemoveNode DrainNode TransferLeader CreateToken CreateRoleToken ListTokens RevokeToken Take TakeLocal \
-    GetCa RotateCa SyncCredentials GetCredentials GetCaKey HandOver Receive SetPlacement";
+    GetCa RotateCa SyncCredentials GetCredentials GetCaKey HandOver Receive SetPlacement Evacuate UpdateCopies";
 const READ_ONLY: &str = "Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
     ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad \
     ListHeld ListHandedOver ExportStored ListProblems NodeProblems ShowRound ListShortfalls Why SearchNode \
-    ReadResults ReadNodeResults ReadGone ReadNodeGone GetPlacement";
+    ReadResults ReadNodeResults ReadGone ReadNodeGone GetPlacement ListCopies ListStored ReadPart";
 
 /// Calls `path` with an empty request.
 async fn call(address: &str, token: &Token, path: &str) -> Code {

@@ -42,7 +42,7 @@ fn remove(lab: &mut Lab, place: usize) -> Finished {
 fn records_follow_removals_from_node_to_node_and_nothing_is_fetched_again() {
     let mut lab = Lab::new(3);
     let web = lab.web(7, 9, PAGES, LATENCY);
-    lab.submit("whole", &web, &["--warc", "--sink", "csv"]);
+    lab.submit("whole", &web, &["--warc", "--sink", "csv", "--copies", "1"]);
     wait_until_all_have_records(&lab);
     assert_eq!(plan(&lab, 2)[0]["action"], "hand_over");
     remove(&mut lab, 2).says(&["move to another node"]);
@@ -81,10 +81,10 @@ fn records_follow_removals_from_node_to_node_and_nothing_is_fetched_again() {
 fn losing_a_receiver_fetches_the_received_pages_again_and_a_cancelled_job_reports_its_loss() {
     let mut lab = Lab::new(4);
     let (web, other) = (lab.web(8, 12, PAGES, LATENCY), Site::start());
-    lab.submit("kept", &web, &[]);
+    lab.submit("kept", &web, &["--copies", "1"]);
     let shop = Shop { pages: 100_000, items: 1 }.install(&other);
     let network = "--resolve *.test=127.0.0.1 --allow-net 127.0.0.0/8 --scope any --traps off";
-    ok(&lab.cluster, &format!("job submit --name ended --seed {shop} --delay 1s {network}"));
+    ok(&lab.cluster, &format!("job submit --name ended --seed {shop} --copies 1 --delay 1s {network}"));
     eventually("every node has records of both jobs", TIMEOUT, || {
         (0..4).find(|place| plan(&lab, *place).len() < 2).map_or(Ok(()), Err)
     });
@@ -114,9 +114,9 @@ fn losing_a_receiver_fetches_the_received_pages_again_and_a_cancelled_job_report
 fn a_hand_over_that_fails_keeps_the_node_and_its_records() {
     let lab = Lab::new(2);
     let web = lab.web(9, 6, PAGES, LATENCY);
-    lab.submit("docs", &web, &[]);
+    lab.submit("docs", &web, &["--copies", "1"]);
     wait_until_all_have_records(&lab);
-    let (obstacle, id) = (lab.cluster.nodes[0].dir().join("jobs/transit"), lab.cluster.nodes[1].id);
+    let (obstacle, id) = (lab.cluster.nodes[0].dir().join("jobs/copies"), lab.cluster.nodes[1].id);
     std::fs::write(&obstacle, "not a directory").unwrap();
     lab.cluster
         .command(&words(&format!("cluster remove {id}")))
@@ -127,6 +127,7 @@ fn a_hand_over_that_fails_keeps_the_node_and_its_records() {
 
     let refetched = ok(&lab.cluster, &format!("cluster remove {id} --refetch --json")).summary();
     assert_eq!(refetched["requeued"], refetched["records"][0]["records"]);
+    std::fs::remove_dir_all(lab.dir.path().join("out-docs")).unwrap();
     lab.assert_whole("docs", &web);
 }
 
@@ -134,7 +135,7 @@ fn a_hand_over_that_fails_keeps_the_node_and_its_records() {
 fn a_partial_export_needs_no_quorum() {
     let mut lab = Lab::new(3);
     let web = lab.web(10, 9, PAGES, LATENCY);
-    lab.submit("docs", &web, &[]);
+    lab.submit("docs", &web, &["--copies", "1"]);
     wait_until_all_have_records(&lab);
     lab.assert_whole("docs", &web);
     let held = plan(&lab, 0)[0]["records"].clone();
@@ -153,7 +154,7 @@ fn a_partial_export_needs_no_quorum() {
 fn an_export_of_an_unfinished_job_does_not_replace_a_fuller_one() {
     let mut lab = Lab::new(2);
     let web = lab.web(11, 6, PAGES, LATENCY);
-    lab.submit("watch", &web, &["--every", "1h"]);
+    lab.submit("watch", &web, &["--every", "1h", "--copies", "1"]);
     wait_until_all_have_records(&lab);
     eventually("the first round is complete", TIMEOUT, || {
         let shown = lab.show("watch")?;

@@ -129,7 +129,7 @@ fn each_page_reaches_every_output_once_through_kills_removals_and_a_restore() {
 #[test]
 fn a_lost_node_costs_no_page_and_a_deleted_job_leaves_nothing() {
     let (mut cluster, forest) = (Cluster::start(3), Forest::start(8, 15));
-    let submit = format!("job submit --name a --shards 4 --delay 0 --wait {}", forest.job());
+    let submit = format!("job submit --name a --copies 1 --shards 4 --delay 0 --wait {}", forest.job());
     ok(&cluster, &submit);
     let shown = ok(&cluster, "job show a --json").summary();
     let busiest =

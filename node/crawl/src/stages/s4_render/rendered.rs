@@ -142,7 +142,7 @@ impl PageRender<'_> {
         for resource in log.resources.iter().filter(|resource| resource.claim()) {
             Stats::add(&self.reporter.stats().bytes_wire, resource.response.wire_bytes);
             let age_ms = u64::try_from(resource.received.elapsed().as_millis()).unwrap_or(0);
-            let ended_ms = self.reporter.now_ms().saturating_sub(age_ms);
+            let ended_ms = dolomedes_options::clock::wall_ms().saturating_sub(age_ms);
             let response = resource.response.clone();
             let url = resource.url.as_str();
             if let Some(exchange) =

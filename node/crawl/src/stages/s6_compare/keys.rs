@@ -1,7 +1,7 @@
 //! Claims the keys of a page's items in the frontier, so that the job has one item for each key in a round.
 
 use dolomedes_items::{Held, Missed, Output, RuleVersion};
-use dolomedes_options::clock::{Clock, rfc3339_ms};
+use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_raft::command::{
     Command, Extension, QueueId,
     inventory::Reach,
@@ -23,7 +23,6 @@ pub(crate) struct Keys {
     /// The job's own queue.
     pub head: (Frontier, QueueId),
     pub worker: u64,
-    pub clock: Clock,
     pub only_changes: bool,
     /// Whether a round may begin before the last has ended.
     pub is_scheduled: bool,
@@ -110,7 +109,7 @@ impl Keys {
                     item.version = self.is_reconciled.then_some(verdict.version);
                     // The key may have been gone since the request began. `new` must sort after that, also by time.
                     if self.only_changes && verdict.previous.is_none() && plan.round() > 0 {
-                        item.set_time(rfc3339_ms(self.clock.now_ms()));
+                        item.set_time(rfc3339_ms(wall_ms()));
                     }
                     if !item.compare(verdict.previous.as_deref()) && !wants_unchanged {
                         continue;

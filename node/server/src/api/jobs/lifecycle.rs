@@ -68,7 +68,7 @@ pub(super) async fn update(
 async fn changed(group: &Group, name: &str, changes: &Changes) -> Result<(QueueInfo, Spec), Status> {
     let (info, stored) = find(group, name).await?;
     // A cancelled job still delivers its records.
-    if info.state == QueueState::Cancelled && !changes.only_sinks() {
+    if info.state == QueueState::Cancelled && !changes.only_output() {
         return Err(cancelled(name));
     }
     let mut spec = Spec::read(&stored.unwrap_or_default())

@@ -18,11 +18,11 @@ use dolomedes_raft::{
 use futures_util::future::join_all;
 use tonic::Status;
 
-use super::{cancelled, create, find, shards};
+use super::{JobService, cancelled, create, find, shards};
 use crate::{
     api::{failed, judge, unexpected},
     jobs::{
-        JobId, Policy, Spec,
+        JobId, Spec,
         shards::{reopen, settle},
     },
 };
@@ -33,12 +33,12 @@ const MAX_SEEDS: usize = PUT_MESSAGES;
 const PUT_BYTES: usize = 256 << 10;
 
 pub(super) async fn add(
-    node: &ClusterNode,
-    policy: &Policy,
+    service: &JobService,
     group: Group,
     request: v1::AddSeedsRequest,
     as_written: bool,
 ) -> Result<v1::AddSeedsReply, Status> {
+    let node = &*service.api.node;
     let v1::AddSeedsRequest { name, seeds, definition } = request;
     if seeds.len() > MAX_SEEDS {
         return Err(Status::invalid_argument(format!("send at most {MAX_SEEDS} seeds per call")));
@@ -46,7 +46,7 @@ pub(super) async fn add(
     let (mut created, mut wanted) = (false, None);
     if let Some(v1::JobDefinition { options, ca }) = definition {
         let request = v1::SubmitJobRequest { name: name.clone(), seeds: seeds.clone(), options, ca };
-        let (spec, is_new) = create(node, policy, &group, request).await?;
+        let (spec, is_new) = create(service, &group, request).await?;
         (created, wanted) = (is_new, Some(spec));
     }
     let (info, stored) = find(&group, &name).await?;

@@ -68,6 +68,10 @@ impl Destination for Parquet {
         }
         Ok(Vec::new())
     }
+
+    fn files_of(&self, batch: &Batch) -> Vec<String> {
+        batch.tables.iter().map(|table| file_name(batch, table)).collect()
+    }
 }
 
 pub(super) fn file_name(batch: &Batch, table: &Table) -> String {

@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use async_trait::async_trait;
 use dolomedes_options::JobOptions;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -133,15 +133,47 @@ impl S3 {
     }
 
     async fn put_all(&self, name: &str, bytes: bytes::Bytes) -> anyhow::Result<()> {
-        self.store.put(&self.path(name)?, bytes.into()).await.map(drop).map_err(|error| match error {
-            Error::NotFound { .. } => anyhow!("the bucket `{}` does not exist; create it", self.bucket.name),
+        let Err(error) = self.store.put(&self.path(name)?, bytes.into()).await else { return Ok(()) };
+        let answer = Answer::of(&error.to_string());
+        let remedy = match error {
+            _ if answer.as_ref().is_some_and(|it| it.code == "RequestTimeTooSkewed") => {
+                "correct this machine's clock".to_owned()
+            }
+            Error::NotFound { .. } => format!("the bucket `{}` does not exist; create it", self.bucket.name),
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-                anyhow!(
+                format!(
                     "access is denied; check the permission s3:PutObject and the AWS credentials ({SOURCES})"
                 )
             }
-            other => anyhow!("{other}").context(Unreachable),
-        })
+            _ if answer.as_ref().is_some_and(|it| it.is_refusal) => {
+                "check the bucket's settings and the AWS_* variables".to_owned()
+            }
+            other => return Err(anyhow!("{other}").context(Unreachable)),
+        };
+        match answer {
+            Some(Answer { code, message, .. }) => bail!("the store answered {code}{message}: {remedy}"),
+            None => bail!(remedy),
+        }
+    }
+}
+
+/// An error response, which `object_store` passes on only as text. Its other elements may quote credentials.
+struct Answer {
+    code: String,
+    /// In brackets, or empty.
+    message: String,
+    /// Whether a retry is pointless.
+    is_refusal: bool,
+}
+
+impl Answer {
+    fn of(error: &str) -> Option<Self> {
+        let element = |name: &str| error.split_once(&format!("<{name}>"))?.1.split('<').next();
+        let code = element("Code")?.to_owned();
+        let message = element("Message").map(|text| format!(" ({text})")).unwrap_or_default();
+        let may_pass =
+            ["status code: 5", "status code: 429", "RequestTimeout"].iter().any(|text| error.contains(text));
+        Some(Self { code, message, is_refusal: !may_pass })
     }
 }
 

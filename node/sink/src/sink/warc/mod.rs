@@ -269,9 +269,15 @@ pub fn merge_indexes(parts: &[PathBuf], target: &Path) -> Result<()> {
 
 /// The finished files and the sorted index that belong to an offset, by path below OUT.
 pub(super) fn owned_files(committed: &Committed) -> Vec<String> {
+    let index = stem(committed).map(|_| format!("{DIR}/{INDEX}"));
+    index.into_iter().chain(finished_files(committed, 1)).collect()
+}
+
+/// The finished files from the number `first`.
+pub(super) fn finished_files(committed: &Committed, first: u32) -> Vec<String> {
     let Some(stem) = stem(committed) else { return Vec::new() };
-    let mut files = vec![format!("{DIR}/{INDEX}")];
-    for number in 1..committed.number {
+    let mut files = Vec::new();
+    for number in first.max(1)..committed.number {
         files.extend(["warc.gz", "cdxj"].map(|extension| file_name(stem, number, extension)));
     }
     files

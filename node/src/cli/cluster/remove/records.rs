@@ -2,21 +2,24 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{anyhow, ensure};
 use dolomedes_netproto::wire::{
     Client, ClientError,
     v1::{self, problems_client::ProblemsClient, records_client::RecordsClient},
 };
 use dolomedes_raft::cluster::worker::is_worker;
-use dolomedes_server::jobs::{handover, job_of};
+use dolomedes_server::jobs::{
+    copies::{list, plan::View},
+    handover, job_of,
+};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
-use super::{CHANGE_TIMEOUT, GONE_MS, POLL_INTERVAL};
+use super::{CHANGE_TIMEOUT, GONE_MS, POLL_INTERVAL, copies};
 use crate::cli::job::sinks::has_remote_sinks;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// A node reports the progress of a hand-over every second.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -24,6 +27,8 @@ pub(super) struct Plan {
     node: u64,
     /// `None` if the cluster cannot list them.
     parts: Option<Vec<v1::JobPart>>,
+    /// The parts that list the node. `None` below cluster version 4.
+    copies: Option<Vec<View>>,
     jobs: Vec<v1::Job>,
     fate: Fate,
 }
@@ -49,14 +54,33 @@ impl Plan {
             (_, true) => Fate::Lost("--refetch is given"),
             _ => possible_fate(client, node).await?,
         };
-        let parts = match held(client, node).await {
+        let mut parts = match held(client, node).await {
             // A group without a leader must not prevent the removal of a lost node.
             Err(ClientError::NoAnswer { .. }) if !matches!(fate, Fate::HandOver(_)) => None,
             parts => parts?,
         };
+        let mut copies = None;
+        if let Some(parts) = &mut parts {
+            copies = list(client, &v1::ListCopiesRequest { node, ..Default::default() }).await?;
+            add_ended(parts, copies.as_deref().unwrap_or_default(), node);
+        }
         let jobs =
             if parts.iter().flatten().next().is_some() { client.list_jobs().await? } else { Vec::new() };
-        Ok(Self { node, parts, jobs, fate })
+        for part in parts.iter_mut().flatten() {
+            part.cancelled |= jobs
+                .iter()
+                .any(|job| job.name == job_of(&part.job) && job.state() == v1::JobState::Cancelled);
+        }
+        Ok(Self { node, parts, copies, jobs, fate })
+    }
+
+    fn view(&self, part: &v1::JobPart) -> Option<&View> {
+        self.copies.iter().flatten().find(|view| is_same(view, part))
+    }
+
+    /// The records that other nodes have.
+    fn copied(&self, part: &v1::JobPart) -> u64 {
+        self.view(part).map_or(0, |view| copies::elsewhere(view, self.node)).min(part.records)
     }
 
     /// What will happen, with a line for each part.
@@ -65,6 +89,7 @@ impl Plan {
         let mut lines = Vec::new();
         match (&self.fate, self.parts.as_deref()) {
             (_, Some([])) => lines.push(format!("node {node} holds no records")),
+            (_, Some(parts)) if parts.iter().all(|part| self.copied(part) == part.records) => {}
             (Fate::Lost(why), None) => lines.push(format!(
                 "warning: the records of node {node} cannot be handed over: {why}. Its pages are fetched again, but those of \
                  cancelled jobs are lost"
@@ -81,15 +106,25 @@ impl Plan {
     fn effect(&self, part: &v1::JobPart) -> String {
         let job = self.jobs.iter().find(|job| job.name == job_of(&part.job));
         let options: Value = job.and_then(|job| serde_json::from_str(&job.options).ok()).unwrap_or_default();
-        let (remote, rest) = (job.is_some_and(has_remote_sinks), undelivered(part));
+        let remote = job.is_some_and(has_remote_sinks);
+        let copied = self.copied(part);
+        let rest = part.records.saturating_sub(part.delivered.max(copied));
         let has_budget = ["max-pages", "max-bytes", "max-pages-per-host", "max-bytes-per-host"]
             .iter()
             .any(|key| !options[key].is_null());
         let [all, delivered, lacking] = [part.records, part.delivered, rest].map(HumanCount);
         let mut effects = Vec::new();
+        if copied > 0 && !matches!(self.fate, Fate::HandOver(_)) {
+            effects.push(format!("{} of its {all} records have a copy on another node", HumanCount(copied)));
+        }
         match self.fate {
+            Fate::HandOver(_) if self.view(part).is_some_and(View::has_lost_files) && rest > 0 => {
+                effects.push(format!("the node has lost files, so up to {lacking} pages are fetched again"));
+            }
             Fate::HandOver(_) => effects.push(format!("its records ({all} so far) move to another node")),
+            _ if copied == part.records => {}
             Fate::Exported => {
+                let all = HumanCount(part.records - copied);
                 effects.push(format!("its records ({all}) are dropped, because --exported is given"));
                 effects.extend(
                     (remote && rest > 0)
@@ -117,6 +152,14 @@ impl Plan {
                 }
             }
         }
+        if let Some(view) = self.view(part).filter(|_| copied < part.records) {
+            for other in
+                view.record.nodes.iter().filter(|other| **other != self.node && view.on(**other).is_none())
+            {
+                effects
+                    .push(format!("node {other} may have a copy, so this waits until it is back or removed"));
+            }
+        }
         effects.join("; ")
     }
 
@@ -125,11 +168,12 @@ impl Plan {
         let describe = |part: &v1::JobPart| {
             let action = match self.fate {
                 Fate::HandOver(_) => "hand_over",
+                _ if self.copied(part) == part.records => "keep",
                 Fate::Exported => "drop",
                 Fate::Lost(_) if part.cancelled => "lose",
                 Fate::Lost(_) => "refetch",
             };
-            json!({"job": part.job, "origin": part.origin, "records": part.records, "delivered": part.delivered, "action": action})
+            json!({"job": part.job, "origin": part.origin, "records": part.records, "delivered": part.delivered, "copied": self.copied(part), "action": action})
         };
         let records = self.parts.as_ref().map(|parts| parts.iter().map(describe).collect::<Value>());
         json!({"node": self.node, "removed": requeued.is_some(), "requeued": requeued, "records": records})
@@ -138,9 +182,23 @@ impl Plan {
     /// Moves the parts of the drained node if that is the plan. Returns the number of records.
     pub(super) async fn hand_over(&mut self, client: &Client) -> anyhow::Result<u64> {
         let (node, Fate::HandOver(receivers)) = (self.node, &self.fate) else { return Ok(0) };
+        let mut views = None;
+        if self.copies.is_some() {
+            views = Some(
+                copies::evacuate(client, node)
+                    .await
+                    .map_err(|error| not_removed(node, &format!("{error:#}")))?,
+            );
+        }
         // The node has crawled on since the plan was made.
         let parts = self.parts.insert(held(client, node).await?.unwrap_or_default());
+        add_ended(parts, self.copies.as_deref().unwrap_or_default(), node);
         'parts: for (turn, part) in parts.iter().enumerate() {
+            if views.as_ref().is_some_and(|views| {
+                !views.iter().any(|view| is_same(view, part) && copies::has_spool(view, node))
+            }) {
+                continue;
+            }
             let mut errors = Vec::new();
             for &to in receivers.iter().cycle().skip(turn % receivers.len()).take(receivers.len()) {
                 match send(client, part, to).await {
@@ -148,12 +206,7 @@ impl Plan {
                     Err(error) => errors.push(format!("to node {to}: {error:#}")),
                 }
             }
-            bail!(
-                "node {node} is not removed, and nothing is lost: cannot hand over the records of job {} {}. Run the command \
-                 again, pass --refetch to give them up, or keep the node with `dolomedes cluster drain {node} --undo`",
-                part.job,
-                errors.join("; ")
-            );
+            return Err(not_removed(node, &format!("job {} {}", part.job, errors.join("; "))));
         }
         Ok(parts.iter().map(|part| part.records).sum())
     }
@@ -166,8 +219,35 @@ fn title(part: &v1::JobPart) -> String {
     }
 }
 
-fn undelivered(part: &v1::JobPart) -> u64 {
-    part.records.saturating_sub(part.delivered)
+fn not_removed(node: u64, cause: &str) -> anyhow::Error {
+    anyhow!(
+        "node {node} is not removed, and nothing is lost: cannot hand over the records of {cause}. Run the command again, pass \
+         --refetch to give them up, or keep the node with `dolomedes cluster drain {node} --undo`"
+    )
+}
+
+fn is_same(view: &View, part: &v1::JobPart) -> bool {
+    view.record.id.as_ref().is_some_and(|id| id.job == part.job && id.origin == part.origin)
+}
+
+/// Adds the parts on `holder` whose writer is gone or down.
+fn add_ended(parts: &mut Vec<v1::JobPart>, views: &[View], holder: u64) {
+    for view in views {
+        let is_orphan = view.record.writer != holder && view.original().is_none();
+        let Some(records) = view.record.end.map(|end| end.sequence).or(is_orphan.then_some(view.committed))
+        else {
+            continue;
+        };
+        let v1::PartId { job, origin, .. } = view.id();
+        parts.retain(|part| !is_same(view, part));
+        parts.extend((records > 0).then(|| v1::JobPart {
+            job,
+            origin,
+            holder,
+            records,
+            ..Default::default()
+        }));
+    }
 }
 
 /// Waits until the node either answers or counts as down, so that a slow answer does not cost its records.

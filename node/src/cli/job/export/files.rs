@@ -121,6 +121,13 @@ impl Files {
             .with_context(|| format!("cannot read `{}`", path.display()))
     }
 
+    /// Whether this export has pages that were fetched again, in place of records in the one that it would replace.
+    pub(super) fn replaces_originals(&self, job: &str) -> anyhow::Result<bool> {
+        Ok(self.out.join(PAGES).exists()
+            && superseded::has_refetched(&self.staged(PAGES))?
+            && self.lacks_earlier_records(job)?)
+    }
+
     /// Builds the WARC index and moves all files into place, durably. Returns the number of bytes without that index.
     pub(super) fn complete(&mut self) -> anyhow::Result<u64> {
         let indexes = self.lengths.keys().filter(|name| name.starts_with("warc/") && name.ends_with(".cdxj"));

@@ -26,6 +26,8 @@ struct Record<'a> {
     fetched_at: &'a str,
     /// Set by recrawls, where the record of every round counts.
     change: Option<&'a str>,
+    #[serde(default)]
+    refetched: bool,
     #[serde(borrow)]
     request: Option<Request<'a>>,
 }
@@ -114,12 +116,22 @@ pub(super) fn lacks(new: &Path, old: &Path, job: &str) -> io::Result<bool> {
     Ok(!wanted.is_empty())
 }
 
+/// Whether some page in the file was fetched again after a loss.
+pub(super) fn has_refetched(path: &Path) -> io::Result<bool> {
+    let mut found = false;
+    scan(path, |_, record, _| {
+        found |= record.refetched;
+        Ok(())
+    })?;
+    Ok(found)
+}
+
 /// Visits each record with its line number and line. Returns the number of lines.
 fn scan(path: &Path, mut visit: impl FnMut(u64, &Record<'_>, &[u8]) -> io::Result<()>) -> io::Result<u64> {
     let (mut reader, mut line, mut number) = (BufReader::new(File::open(path)?), Vec::new(), 0);
     while reader.read_until(b'\n', &mut line)? > 0 {
         number += 1;
-        // A line that was damaged on its node is exported as it is.
+        // A line that was damaged before it had a checksum is exported as it is.
         visit(number, &serde_json::from_slice(&line).unwrap_or_default(), &line)?;
         line.clear();
     }

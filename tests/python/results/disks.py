@@ -1,0 +1,132 @@
+"""Promise 18: results survive lost and damaged disks, or the export says what it lacks."""
+
+import csv
+import os
+import shutil
+
+import pyarrow.parquet
+
+from render.harness import Output, dolomedes, wait_for
+from results.harness import RULES, Cluster, Shop, content, flip
+
+
+def test_three_disks_are_lost_while_bits_flip_on_a_fourth():
+    cluster, shop = Cluster(5), Shop(hosts=20)
+    job = cluster.submit(shop, "--shards", 4, "--warc", "--rules-text", RULES, "--sink", "csv", "--sink", "parquet", "--wait", delay=100)
+    assert (job["options"]["copies"], job["missing_copies"]) == (2, [])
+    before = cluster.export()
+    assert len(before.items()) == shop.size == sum(name.startswith("files/") for name in content(before))
+    shop.routes.clear()
+    shop.log.clear()
+    rotten = cluster.fullest()
+    for turn, node in enumerate([node for node in cluster.nodes if node != rotten][:3]):
+        for path in rotten.files("**/out/**/[!.]*") + rotten.files("**/checksums"):
+            flip(path, 0.3 * (turn + 1))
+        assert content(cluster.export()) == content(before)
+        cluster("job", "copies", "shop", "--verify")
+        assert cluster.lose(node)["requeued"] == 0
+        cluster("cluster", "placement", "--wait")
+        cluster("job", "copies", "shop")
+    assert content(cluster.export()) == content(before)
+    assert "repaired results" in rotten.child.stderr
+    assert shop.log == []
+
+
+def test_only_the_tail_of_a_running_job_is_fetched_again():
+    cluster, shop = Cluster(3), Shop(hosts=9, pages=60)
+    cluster.submit(shop, "--sink", "csv", "--sink", "parquet?interval=2s", "--warc", delay=200)
+    victim = wait_for("records", lambda: cluster.fullest().files() and cluster.fullest())
+
+    def plan():
+        return cluster.json("cluster", "remove", victim.id, "--dry-run")["records"][0]
+
+    wait_for("a copy", lambda: plan()["copied"])
+    removal = cluster.lose(victim)
+    assert removal["requeued"] < removal["records"][0]["records"]
+    assert cluster.json("job", "wait", "shop")["missing_copies"] == []
+    export = cluster.export()
+    assert len(set(export.urls())) == len(export.urls()) == shop.size
+    assert sum("refetched" in record for record in export.records()) == removal["requeued"]
+    tables = [path.read_text("utf-8-sig").splitlines() for path in export.out.glob("csv/*.csv")]
+    assert sorted(row["url"] for lines in tables for row in csv.DictReader(lines)) == export.urls()
+    assert sorted(pyarrow.parquet.read_table(export.out / "parquet/pages")["url"].to_pylist()) == export.urls()
+
+
+def test_an_update_copies_a_finished_job_which_is_then_read_while_its_node_is_down():
+    cluster, shop = Cluster(3), Shop()
+    cluster.submit(shop, "--copies", 1, "--rules-text", RULES, "--wait")
+    before, items = content(cluster.export()), cluster("job", "items", "shop").stdout
+    cluster("job", "update", "shop", "--copies", 2)
+    cluster("job", "copies", "shop")
+    cluster.fullest().kill()
+    assert content(cluster.export()) == before
+    assert cluster("job", "items", "shop").stdout == items
+    assert "1 of 2 good copies" in cluster.problem("copies")
+    cluster("job", "delete", "shop", "--yes")
+    wait_for("the copies to go", lambda: not any(os.listdir(path) for node in cluster.up() for path in node.data.glob("jobs/copies")))
+
+
+def test_damage_without_a_copy_fails_the_export():
+    cluster, shop = Cluster(1), Shop()
+    cluster.submit(shop, "--rules-text", RULES, "--wait")
+    records, node = cluster.export().records(), cluster.nodes[0]
+    flip(node.files("*/out/items.jsonl")[0])
+    assert "items.jsonl` has no good copy" in cluster.export(code=1).stderr
+    cluster("job", "items", "shop", code=1)
+    assert cluster.export("--partial").records() == records
+    assert "items.jsonl" in cluster.problem("copies")
+    node.kill()
+    shutil.rmtree(node.data / "jobs")
+    node.restart()
+    assert "has lost files" in cluster.export(code=1).stderr
+
+
+def test_a_node_that_has_lost_its_job_files_gets_them_back():
+    cluster, shop = Cluster(3), Shop()
+    cluster.submit(shop, "--wait")
+    before, node = content(cluster.export()), cluster.fullest()
+    node.kill()
+    shutil.rmtree(node.data / "jobs")
+    node.restart()
+    wait_for("the copies", lambda: not cluster.json("job", "copies", "shop", code=None)["missing_copies"])
+    assert content(cluster.export()) == before
+    cluster("job", "refresh", "shop", "--wait")
+    assert len(cluster.export().urls()) == 2 * shop.size
+
+
+def test_pages_that_are_fetched_again_do_not_replace_their_originals():
+    cluster, shop = Cluster(3), Shop(hosts=1)
+    cluster.submit(shop, "--copies", 1, "--wait")
+    export = cluster.export()
+    shop.routes.clear()
+    assert cluster.lose(cluster.fullest())["requeued"]
+    cluster("job", "wait", "shop")
+    assert "--replace-originals" in cluster.export("--replace", into=export, code=1).stderr
+    assert {record["status"] for record in export.records()} == {200}
+    cluster.export("--replace", "--replace-originals", into=export)
+    assert {record["status"] for record in export.records() if record.get("refetched")} == {404}
+
+
+def test_a_job_says_that_its_copies_are_missing():
+    cluster = Cluster(2)
+    for node in cluster.nodes:
+        (node.data / "jobs").mkdir(exist_ok=True)
+        (node.data / "jobs/copies").write_text("in the way")
+    assert "1 of 2 good copies" in cluster.submit(Shop(), "--wait")["missing_copies"][0]
+    for node in cluster.nodes:
+        (node.data / "jobs/copies").unlink()
+    wait_for("the copies", lambda: not cluster.json("job", "copies", "shop", code=None)["missing_copies"])
+
+
+def test_results_are_salvaged_without_a_database():
+    cluster, output = Cluster(2), Output()
+    cluster.submit(Shop(), "--warc", "--wait")
+    before, damaged = content(cluster.export()), cluster.fullest()
+    for node in cluster.nodes:
+        node.kill()
+        shutil.rmtree(node.data / "db")
+    flip(damaged.files()[0])
+    salvage = ["job", "salvage", "shop", "--out", output.out]
+    assert "no good copy" in dolomedes(*salvage, "--data-dir", damaged.data).finish(1).stderr
+    dolomedes(*salvage, *(f"--data-dir={node.data}" for node in cluster.nodes)).finish()
+    assert content(output) == before

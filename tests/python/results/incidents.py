@@ -1,0 +1,116 @@
+"""Backups, clones, old disks, lost groups and forgotten flags."""
+
+import json
+
+import pytest
+
+from render.harness import Crawl, Response, Server, dolomedes, temporary_directory, wait_for
+from results.harness import RULES, Cluster, Shop, content
+
+
+def back_up_and_restore(store):
+    cluster, shop, data = Cluster(2), Shop(), temporary_directory() / "data"
+    cluster.submit(shop, "--warc", "--shards", 2, "--rules-text", RULES, "--wait")
+    save = ["snapshot", "save", "--into", store, "--with-results", "--keep", 1]
+    assert cluster.json(*save)["new_result_bytes"] > 0
+    assert cluster.json(*save)["new_result_bytes"] == 0
+    cluster("job", "refresh", "shop", "--wait")
+    assert cluster.json(*save)["removed"] == 1
+    shop.log.clear()
+    restore = dolomedes("snapshot", "restore", "latest", "--from", store, "--data-dir", data, "--insecure", "--json")
+    assert json.loads(restore.finish().stdout)["recalled"] == 0
+    restored = Cluster(2, data=data)
+    assert restored.json("job", "wait", "shop")["missing_copies"] == []
+    assert content(restored.export()) == content(cluster.export())
+    assert shop.log == []
+    cluster("job", "delete", "shop", "--yes")
+    cluster(*save)
+
+
+def test_a_snapshot_with_results_is_incremental_and_nothing_is_fetched_again():
+    store = temporary_directory()
+    back_up_and_restore(store)
+    assert not list(store.glob("*/*.pack"))
+
+
+def test_a_clone_stops_itself_however_often_it_starts():
+    cluster = Cluster(3)
+    image = cluster.nodes[2].image()
+    cluster.submit(Shop(), "--wait")
+    for _ in range(3):
+        clone = dolomedes("node", "--insecure", "--data-dir", image, "--listen", "127.0.0.1:0").finish(1)
+        assert "already running" in clone.stderr
+    cluster("cluster", "health", "--strict")
+
+
+@pytest.mark.parametrize("copies", [1, 2])
+def test_a_spare_with_an_old_disk_is_reported_and_can_be_removed(copies):
+    cluster, shop = Cluster(2, "--voters", 1), Shop()
+    first, spare = cluster.nodes
+    cluster("cluster", "drain", first.id)
+    cluster.submit(shop, "--copies", copies, "--max-pages", 10, "--wait")
+    image = spare.image()
+    cluster("job", "update", "shop", "--unset", "max-pages")
+    cluster("job", "wait", "shop")
+    cluster("cluster", "drain", first.id, "--undo")
+    cluster("job", "copies", "shop")
+    spare.data = image
+    spare.restart()
+    wait_for("the report", lambda: "older disk" in cluster.problem("copies"))
+    assert bool(cluster.json("cluster", "remove", spare.id)["requeued"]) == (copies == 1)
+    cluster("job", "wait", "shop")
+    urls = cluster.export().urls()
+    assert len(urls) == len(set(urls)) == shop.size
+
+
+def test_a_lost_policy_is_reported():
+    cluster = Cluster(1, "--restrict-jobs")
+    assert cluster.json("cluster", "health", code=None)["problems"] == []
+    cluster.nodes[0].restart()
+    assert "without its policy flags" in cluster.problem("policy")
+
+
+def test_one_group_is_rebuilt_from_a_survivor():
+    cluster, shop = Cluster(5), Shop(hosts=2)
+    cluster("cluster", "placement", "spread", "--wait")
+    voters = {it["group"]: {member["node"] for member in it["members"]} for it in cluster.json("cluster", "status")["groups"]}
+    group = next(group for group in voters if voters[group] != voters[0])
+    *lost, survivor = sorted((node for node in cluster.nodes if node.id in voters[group]), key=lambda node: node.id in voters[0])
+    down = {group for group in voters if voters[group] >= {node.id for node in lost}}
+    for number in range(16):
+        cluster.submit(shop, "--copies", 1, "--max-pages", 1, name=f"job{number}")
+    groups = {job["name"]: job["group"] for job in cluster.json("job", "list")}
+    for node in lost:
+        node.kill()
+    waiting = cluster.start("job", "wait", next(name for name in groups if groups[name] == group))
+    assert {job["name"] for job in cluster.json("job", "list", code=1)} == {name for name in groups if groups[name] not in down}
+    assert "cluster remove" in dolomedes("cluster", "rebuild-group", group, "--data-dir", survivor.data).finish(1).stderr
+    for removal in [cluster.start("cluster", "remove", node.id) for node in lost]:
+        removal.finish(None)
+    for node in cluster.up():
+        for group in (group for group in down if node.id in voters[group]):
+            dolomedes("cluster", "rebuild-group", group, "--data-dir", node.data).finish()
+            node.restart()
+    waiting.finish()
+    assert {job["name"] for job in cluster.json("job", "list")} == set(groups)
+
+
+@pytest.mark.parametrize(("status", "code"), [(403, "RequestTimeTooSkewed"), (400, "InvalidRegion"), (404, "NoSuchBucket")])
+def test_s3_errors_keep_their_code_and_cause(monkeypatch, status, code):
+    store = Server(default=Response(f"<Error><Code>{code}</Code><Message>The cause</Message></Error>", status=status))
+    use_store(monkeypatch, store.url(""))
+    said = Crawl(Shop().seeds[0], "--sink", "s3://bucket/crawl").start().finish(None).stderr
+    assert f"{code} (The cause)" in said
+    assert "cannot reach" not in said
+
+
+def test_screenshots_reach_s3(monkeypatch):
+    store = Server(default=Response("<DeleteResult/>", headers={"ETag": '"1"'}))
+    use_store(monkeypatch, store.url(""))
+    crawl = Crawl(Shop(pages=1).seeds[0], "--screenshot", "--sink", "s3://bucket/crawl").run()
+    assert store.requests(f"/bucket/crawl/{crawl.records()[0]['render']['screenshot']}")
+
+
+def use_store(monkeypatch, url):
+    for name, value in {"ENDPOINT_URL": url, "ACCESS_KEY_ID": "example", "SECRET_ACCESS_KEY": "example"}.items():
+        monkeypatch.setenv(f"AWS_{name}", value)
