@@ -24,7 +24,9 @@ def start_store():
     flags += ["-master.volumeSizeLimitMB=64", "-volume.max=50", *(f"-{name}={port}" for name, port in ports.items())]
     Child(WEED, "server", f"-dir={temporary_directory()}", *flags)
     url = f"http://127.0.0.1:{ports['s3.port']}"
-    store = S3FileSystem(access_key="example", secret_key="example", endpoint_override=url, region="us-east-1", allow_bucket_creation=True)
+    store = S3FileSystem(
+        access_key="example", secret_key="example", endpoint_override=url, region="us-east-1", allow_bucket_creation=True
+    )
 
     def create():
         with suppress(OSError):

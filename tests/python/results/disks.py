@@ -12,7 +12,9 @@ from results.harness import RULES, Cluster, Shop, content, flip
 
 def test_three_disks_are_lost_while_bits_flip_on_a_fourth():
     cluster, shop = Cluster(5), Shop(hosts=20)
-    job = cluster.submit(shop, "--shards", 4, "--warc", "--rules-text", RULES, "--sink", "csv", "--sink", "parquet", "--wait", delay=100)
+    job = cluster.submit(
+        shop, "--shards", 4, "--warc", "--rules-text", RULES, "--sink", "csv", "--sink", "parquet", "--wait", delay=100
+    )
     assert (job["options"]["copies"], job["missing_copies"]) == (2, [])
     before = cluster.export()
     assert len(before.items()) == shop.size == sum(name.startswith("files/") for name in content(before))
@@ -54,16 +56,19 @@ def test_only_the_tail_of_a_running_job_is_fetched_again():
 
 def test_an_update_copies_a_finished_job_which_is_then_read_while_its_node_is_down():
     cluster, shop = Cluster(3), Shop()
-    cluster.submit(shop, "--copies", 1, "--rules-text", RULES, "--wait")
+    cluster.submit(shop, "--copies", 1, "--rules-text", RULES, "--sink", "csv", "--wait")
     before, items = content(cluster.export()), cluster("job", "items", "shop").stdout
     cluster("job", "update", "shop", "--copies", 2)
     cluster("job", "copies", "shop")
     cluster.fullest().kill()
     assert content(cluster.export()) == before
     assert cluster("job", "items", "shop").stdout == items
+    assert cluster.json("job", "wait", "shop")["missing_copies"]
     assert "1 of 2 good copies" in cluster.problem("copies")
     cluster("job", "delete", "shop", "--yes")
-    wait_for("the copies to go", lambda: not any(os.listdir(path) for node in cluster.up() for path in node.data.glob("jobs/copies")))
+    wait_for(
+        "the copies to go", lambda: not any(os.listdir(path) for node in cluster.up() for path in node.data.glob("jobs/copies"))
+    )
 
 
 def test_damage_without_a_copy_fails_the_export():
@@ -130,3 +135,17 @@ def test_results_are_salvaged_without_a_database():
     assert "no good copy" in dolomedes(*salvage, "--data-dir", damaged.data).finish(1).stderr
     dolomedes(*salvage, *(f"--data-dir={node.data}" for node in cluster.nodes)).finish()
     assert content(output) == before
+
+
+def test_a_removal_waits_for_a_node_that_may_have_the_copy():
+    cluster, shop = Cluster(5, "--voters", 5), Shop(hosts=1)
+    cluster.submit(shop, "--wait")
+    before, nodes = content(cluster.export()), {node.id: node for node in cluster.nodes}
+    writer, other = map(nodes.get, cluster.json("job", "copies", "shop")["parts"][0]["nodes"])
+    shop.log.clear()
+    other.kill()
+    cluster.lose(writer)
+    assert f"node {other.id} does not answer" in cluster.export(code=1).stderr
+    other.restart()
+    wait_for("the copies", lambda: not cluster.json("job", "copies", "shop", code=None)["missing_copies"])
+    assert (content(cluster.export()), shop.log) == (before, [])

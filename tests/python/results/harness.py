@@ -20,7 +20,9 @@ class Node:
 
     def start(self, *flags):
         self.child = dolomedes("node", "--insecure", "--data-dir", self.data, *flags)
-        found = self.child.wait_for("its start", lambda: re.search(r"node (\d+) of cluster .* advertised at (\S+)\n", self.child.stderr))
+        found = self.child.wait_for(
+            "its start", lambda: re.search(r"node (\d+) of cluster .* advertised at (\S+)\n", self.child.stderr)
+        )
         self.id, self.address = int(found[1]), found[2]
 
     def kill(self):
@@ -62,7 +64,9 @@ class Cluster:
         return self.start(*command).finish(code)
 
     def json(self, *command, code=0):
-        return json.loads(self(*command, "--json", code=code).stdout)
+        done = self(*command, "--json", code=code)
+        assert done.stdout, done.stderr
+        return json.loads(done.stdout)
 
     def submit(self, shop, *flags, delay=0, name="shop"):
         return self.json("job", "submit", "--name", name, "--seed", *shop.seeds, *LOCAL, "--delay", delay, *flags)

@@ -45,21 +45,22 @@ def test_a_clone_stops_itself_however_often_it_starts():
 
 @pytest.mark.parametrize("copies", [1, 2])
 def test_a_spare_with_an_old_disk_is_reported_and_can_be_removed(copies):
-    cluster, shop = Cluster(2, "--voters", 1), Shop()
-    first, spare = cluster.nodes
-    cluster("cluster", "drain", first.id)
-    cluster.submit(shop, "--copies", copies, "--max-pages", 10, "--wait")
-    image = spare.image()
-    cluster("job", "update", "shop", "--unset", "max-pages")
+    cluster, shop = Cluster(2, "--voters", 1), Shop(hosts=12, pages=30)
+    spare = cluster.nodes[1]
+    cluster.submit(shop, "--copies", copies, delay="1s")
+    pages = wait_for("records on the spare", spare.files)[0]
+    image, size = spare.image(), pages.stat().st_size
+    wait_for("more records than its spool had", lambda: pages.stat().st_size > size + 25_000)
+    cluster("job", "update", "shop", "--delay", 0)
     cluster("job", "wait", "shop")
-    cluster("cluster", "drain", first.id, "--undo")
-    cluster("job", "copies", "shop")
     spare.data = image
     spare.restart()
     wait_for("the report", lambda: "older disk" in cluster.problem("copies"))
-    assert bool(cluster.json("cluster", "remove", spare.id)["requeued"]) == (copies == 1)
+    assert ("fetched again" in cluster("cluster", "remove", spare.id).stderr) == (copies == 1)
     cluster("job", "wait", "shop")
-    urls = cluster.export().urls()
+    export = cluster.export()
+    assert any("refetched" in record for record in export.records()) == (copies == 1)
+    urls = export.urls()
     assert len(urls) == len(set(urls)) == shop.size
 
 

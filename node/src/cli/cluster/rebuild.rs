@@ -41,13 +41,13 @@ pub(super) async fn run(
         .status()
         .await
         .context("group 0 must have a quorum; if it has none, use `snapshot save --local`")?;
-    let leader = status
+    let health = super::health::fetch(&client).await?;
+    let state = health
         .groups
         .iter()
         .find(|it| it.group == group)
-        .with_context(|| format!("there is no group {group}"))?
-        .leader;
-    ensure!(leader == 0, "group {group} needs no rebuild: node {leader} leads it");
+        .with_context(|| format!("there is no group {group}"))?;
+    ensure!(!state.available, "group {group} needs no rebuild: node {} leads it", state.leader);
     let replica = local
         .groups
         .iter()

@@ -89,7 +89,10 @@ impl Report {
         for (part, good) in &self.0 {
             let v1::PartId { job, origin, .. } = part.id();
             let records = HumanCount(part.target().records);
-            let nodes = part.record.nodes.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+            let name = |node: &u64| {
+                if part.on(*node).is_some() { node.to_string() } else { format!("{node} is down") }
+            };
+            let nodes = part.record.nodes.iter().map(name).collect::<Vec<_>>().join(", ");
             lines.push(format!(
                 "{job}, fetched by node {origin}: {records} records, {good} of {} copies (nodes {nodes})",
                 part.wanted

@@ -153,6 +153,9 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
         return say(&show::json(&show::JobView::of(&client, job, &[]).await).to_string());
     }
     let mut text = format!("job {} is updated; {}", job.name, condition(&job));
+    if changes.contains_key("copies") {
+        text += &format!("\nto wait for its copies, run `dolomedes job copies {}`", job.name);
+    }
     let affects_requests =
         ["header", "proxy", "middleware", "allow-net"].iter().any(|option| changes.contains_key(*option));
     if affects_requests && job.counts.is_some_and(|counts| counts.dead > 0) {

@@ -25,6 +25,8 @@ const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 const FAILURE_GRACE: Duration = Duration::from_secs(12);
 /// `job show` does without the shortfalls of a job that has an unavailable shard.
 const SHORTFALLS_TIMEOUT: Duration = Duration::from_secs(3);
+/// For each further call after one has found a group unavailable.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Open breakers that the text form lists.
 const MAX_BREAKERS: usize = 20;
 /// Jobs that `list` asks about at once.
@@ -264,7 +266,7 @@ pub(super) fn json(shown: &JobView) -> Value {
 
 /// After a call has timed out: the status, if the cluster as a whole does answer.
 async fn status_now(client: &Client) -> Option<v1::StatusReply> {
-    tokio::time::timeout(Duration::from_secs(3), client.status()).await.ok()?.ok()
+    tokio::time::timeout(OUTAGE_TIMEOUT, client.status()).await.ok()?.ok()
 }
 
 /// The jobs of the groups that answer, and whether all do.
@@ -274,23 +276,25 @@ async fn available_jobs(client: &Client) -> anyhow::Result<(Vec<v1::Job>, bool)>
         jobs => return Ok((jobs?, true)),
     };
     let Some(status) = status_now(client).await else { return Err(error.into()) };
+    let calls = status.groups.iter().skip(1).map(|&v1::Group { group, .. }| async move {
+        let call = |connection| async move {
+            let mut jobs = JobsClient::new(connection)
+                .max_decoding_message_size(dolomedes_server::api::MAX_RESULT_BYTES);
+            jobs.list_jobs(v1::ListJobsRequest { group }).await
+        };
+        (group, tokio::time::timeout(OUTAGE_TIMEOUT, client.with_members(call)).await)
+    });
     let mut jobs = Vec::new();
     let mut is_whole = true;
-    for &v1::Group { group, leader, .. } in status.groups.iter().skip(1) {
-        if leader == 0 {
+    for (group, answer) in futures_util::future::join_all(calls).await {
+        if let Ok(Ok(reply)) = answer {
+            jobs.extend(reply.into_inner().jobs);
+        } else {
             eprintln!(
-                "dolomedes: the jobs of group {group} are not listed, because it has no leader; see `dolomedes cluster health`"
+                "dolomedes: the jobs of group {group} are not listed, because it does not answer; see `dolomedes cluster health`"
             );
             is_whole = false;
-            continue;
         }
-        let call = |connection| async move {
-            JobsClient::new(connection)
-                .max_decoding_message_size(dolomedes_server::api::MAX_RESULT_BYTES)
-                .list_jobs(v1::ListJobsRequest { group })
-                .await
-        };
-        jobs.extend(client.with_members(call).await?.into_inner().jobs);
     }
     Ok((jobs, is_whole))
 }

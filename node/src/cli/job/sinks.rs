@@ -25,7 +25,17 @@ pub(super) async fn pending(client: &Client, job: &v1::Job) -> anyhow::Result<Op
     if !has_sinks(job) {
         return Ok(None);
     }
-    let nodes = super::show::on_nodes(client, &job.name, 0).await?;
+    let mut nodes = super::show::on_nodes(client, &job.name, 0).await?;
+    let request = v1::ListCopiesRequest { job: job.name.clone(), ..Default::default() };
+    if nodes.iter().any(|(_, reply)| reply.is_err())
+        && let Ok(Some(mut parts)) = dolomedes_server::jobs::copies::list(client, &request).await
+    {
+        // A copy can show that a node had delivered everything before it went down.
+        parts.retain(|part| part.record.end.is_none() && part.best().cut < part.committed);
+        nodes.retain(|(node, reply)| {
+            reply.is_ok() || parts.iter().any(|part| part.record.nodes.contains(node))
+        });
+    }
     Ok(nodes.into_iter().find_map(|(node, reply)| match reply {
         Ok(reply) if reply.delivered => None,
         Ok(reply) if !reply.trouble.is_empty() => {

@@ -207,7 +207,9 @@ impl View {
             Some(_) => head(copy).hash != target.hash || copy.record.as_ref() != Some(&self.record),
             None => head(copy).hash != target.hash && copy.node != self.record.writer,
         };
-        self.stored.iter().filter(is_behind).filter(|_| self.best().hash == target.hash).collect()
+        // A pull that was under way can have passed the end.
+        let has_source = self.best().bytes >= target.bytes;
+        self.stored.iter().filter(is_behind).filter(|_| has_source).collect()
     }
 
     /// What to copy, and from where.

@@ -208,7 +208,12 @@ impl Plan {
             }
             return Err(not_removed(node, &format!("job {} {}", part.job, errors.join("; "))));
         }
-        Ok(parts.iter().map(|part| part.records).sum())
+        let moved = |part: &v1::JobPart| {
+            let end =
+                views.iter().flatten().find(|view| is_same(view, part)).and_then(|view| view.record.end);
+            end.map_or(part.records, |end| end.sequence)
+        };
+        Ok(parts.iter().map(moved).sum())
     }
 }
 
