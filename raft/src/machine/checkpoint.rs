@@ -50,7 +50,9 @@ impl ApplyContext<'_, '_> {
                 version
             }
             (None, Some(found)) => {
-                clock.checkpoint_floor = clock.checkpoint_floor.max(version);
+                if !is_part_record(name) {
+                    clock.checkpoint_floor = clock.checkpoint_floor.max(version);
+                }
                 self.store.rows.delete(Family::State, row);
                 self.drop_versions(name, found.oldest, version);
                 self.emit(Change::Checkpoint { name: name.to_owned(), version, removed: true })?;
@@ -81,6 +83,13 @@ impl ApplyContext<'_, '_> {
             self.store.rows.delete(Family::State, self.tables.named_at(Table::History, name, version));
         }
     }
+}
+
+/// `job/NAME/copies.QUEUE.ORIGIN`. Such a name never comes back, so deleting a job need not change the first version of users'
+/// checkpoints.
+fn is_part_record(name: &str) -> bool {
+    let ids = name.strip_prefix("job/").and_then(|rest| rest.split_once("/copies.")?.1.split_once('.'));
+    ids.is_some_and(|(queue, origin)| queue.parse::<u64>().is_ok() && origin.parse::<u64>().is_ok())
 }
 
 fn validate(name: &str, value: Option<&Bytes>, keep: u32) -> Option<String> {

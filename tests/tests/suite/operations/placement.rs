@@ -91,6 +91,7 @@ fn groups_spread_during_a_job_survive_a_kill_and_gather_again() {
     settled(&lab.cluster, &[0, 0, 4, 4, 4]);
     assert_queues(&lab.cluster);
 
+    std::fs::remove_dir_all(lab.dir.path().join("out-docs")).unwrap();
     lab.cluster = Cluster::restored("latest", &backups);
     assert_queues(&lab.cluster);
     lab.assert_whole("docs", &web);
@@ -104,7 +105,7 @@ fn the_cluster_serves_while_a_whole_zone_is_down() {
     }
     eventually("the operator is told", TIMEOUT, || {
         let (log, health) = (cluster.process(3).stderr(), cluster.command(&["cluster", "health"]).stdout);
-        let told = log.contains("--zone has no effect") && health.contains("zone a has a majority");
+        let told = log.contains("has no effect on groups") && health.contains("zone a has a majority");
         if told { Ok(()) } else { Err((log, health)) }
     });
     fill_queues(&cluster);

@@ -33,7 +33,7 @@ fn a_worker_never_votes_and_stays_a_member_while_it_holds_records() {
     lab.cluster.stop(1).expect_code(143).says(&["stays a member", "job local", "no remote sink"]);
     lab.cluster.restart(1);
     lab.cluster.join_at(&WORKER);
-    lab.assert_whole("local", &web);
+    std::fs::remove_dir_all(lab.assert_whole("local", &web)).unwrap();
     lab.cluster.command(&words("cluster remove 1")).expect_code(1).says(&["--worker"]);
     ok(&lab.cluster, "cluster drain 1 --undo");
 

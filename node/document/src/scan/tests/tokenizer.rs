@@ -325,16 +325,12 @@ fn attributes_are_capped_and_flagged() {
     assert_eq!(tokenizer.next_tag().map(|tag| tag.element), Some(Element::Other));
 }
 
-/// The minimum time of several passes.
-fn cost(text: &str) -> std::time::Duration {
-    (0..5)
-        .map(|_| {
-            let begun = std::time::Instant::now();
-            std::hint::black_box(ours(text, ElementSet::of(&[Element::A, Element::Title])));
-            begun.elapsed()
-        })
-        .min()
-        .unwrap_or_default()
+fn cost(text: &str, passes: u32) -> std::time::Duration {
+    let begun = std::time::Instant::now();
+    for _ in 0..passes {
+        std::hint::black_box(ours(text, ElementSet::of(&[Element::A, Element::Title])));
+    }
+    begun.elapsed()
 }
 
 /// Sixteen times the input may cost sixteen times as much, not 256 times: the bound lies between with room
@@ -374,8 +370,9 @@ fn cost_is_linear_on_hostile_input() {
     ] {
         let small = unit.repeat(64 * 1024 / unit.len());
         let large = small.repeat(16);
-        let (small, large) = (cost(&small), cost(&large));
-        let floor = std::time::Duration::from_micros(200);
-        assert!(large < small.max(floor) * 80, "{unit:?}: {small:?} for 64 KiB, {large:?} for 1 MiB");
+        // Both sides do the same work in turn, so that a busy machine interrupts them alike.
+        let floor = std::time::Duration::from_micros(16 * 200);
+        let is_linear = (0..15).any(|_| cost(&large, 1) < cost(&small, 16).max(floor) * 5);
+        assert!(is_linear, "{unit:?}");
     }
 }

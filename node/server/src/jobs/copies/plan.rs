@@ -207,9 +207,8 @@ impl View {
             Some(_) => head(copy).hash != target.hash || copy.record.as_ref() != Some(&self.record),
             None => head(copy).hash != target.hash && copy.node != self.record.writer,
         };
-        // A pull that was under way can have passed the end.
-        let has_source = self.best().bytes >= target.bytes;
-        self.stored.iter().filter(is_behind).filter(|_| has_source).collect()
+        // Also if no copy reports the end: a late pull or an earlier record can hide that it has it.
+        self.stored.iter().filter(is_behind).collect()
     }
 
     /// What to copy, and from where.
