@@ -7,11 +7,12 @@ from contextlib import closing
 from functools import cache
 from urllib.parse import quote, urlsplit
 
+import pytest
 from firecrawl import Firecrawl
 from firecrawl.v2.types import ScrapeOptions
 from .harness import (
     TIMEOUT, Gate, Response, Site, cleanup, contains, dolomedes, each_once, equal, html, links, redirect,
-    serve, settings, temporary_directory, three_nodes, wait_for,
+    serve, settings, temporary_directory, set_copies, three_nodes, wait_for,
 )  # fmt: skip
 from langchain_community.document_loaders import FireCrawlLoader
 
@@ -514,7 +515,8 @@ def test_restart():
         contains(page.markdown, f"Page {path[1:]}.")
 
 
-def test_failover():
+@pytest.mark.parametrize("copies", [1, 2])
+def test_failover(copies):
     nodes, (site, gate) = three_nodes(), chain(8, held=4)
     hosts = ["site.test", *[f"host{n}.site.test" for n in range(23)]]
     site.routes["/0"] = html(f"<p>Home</p>{links(1, *[site.url('/0', host) for host in hosts])}")
@@ -522,6 +524,7 @@ def test_failover():
     job = nodes[0].client.start_crawl(site.url("/0", hosts[0]), allow_subdomains=True).id
     gate.wait(len(hosts))
     wait_for("the first pages", lambda: len(nodes[1].client.get_crawl_status(job).data) == 4 * len(hosts))
+    set_copies(nodes[0], job, copies)
     nodes.sort(key=lambda node: -sum(path.stat().st_size for path in node.data.glob("jobs/*/out/pages.jsonl")))
     killed = nodes[0].announced(r"(node \d+) of cluster")
     before, last = nodes[0].stream(f"/v1/jobs/{job}/pages")
@@ -532,14 +535,15 @@ def test_failover():
         return nodes[1].get(f"/v2/crawl/{job}")
 
     wait_for("the other nodes to finish", lambda: status()["completed"] == len(expected))
-    partial = status()
-    assert len(partial["data"]) < len(expected), "the killed node held no records"
-    equal(partial["status"], "scraping")
-    contains(partial["warning"], killed)
-    end = nodes[2].stream(f"/v1/jobs/{job}/pages")[1]["end"]
-    assert end["problems"] and not end["complete"], end
-    nodes[0].start()
-    for node in nodes:
+    if copies == 1:
+        partial = status()
+        assert len(partial["data"]) < len(expected), "the killed node held no records"
+        equal(partial["status"], "scraping")
+        contains(partial["warning"], killed)
+        end = nodes[2].stream(f"/v1/jobs/{job}/pages")[1]["end"]
+        assert end["problems"] and not end["complete"], end
+        nodes[0].start()
+    for node in nodes if copies == 1 else nodes[1:]:
         each_once(urls(node.finished(job)), expected)
     after, last = nodes[2].stream(f"/v1/jobs/{job}/pages?cursor={quote(last['cursor'])}")
     assert last["end"]["complete"], last

@@ -21,6 +21,7 @@ from .harness import (
     links,
     serve,
     temporary_directory,
+    set_copies,
     three_nodes,
     wait_for,
 )
@@ -117,17 +118,12 @@ def test_records_of_a_removed_node_are_reported_missing():
     for number in range(20):
         name, seeds = f"job{number}", [site.url("/", f"h{n}.test") for n in range(30)]
         nodes[2].call("PUT", f"/v1/jobs/{name}", {"seeds": seeds}).ok()
-        dolomedes("job", "update", name, "--copies", "1", *cluster)
         assert nodes[0].stream(f"/v1/jobs/{name}/pages?follow=true")[1]["end"]["complete"]
         if any(path.stat().st_size for path in nodes[2].data.glob(f"jobs/{name}.*/out/pages.jsonl")):
             break
     else:
         raise AssertionError("the node never got a host")
-
-    def has_one_copy():
-        return all(len(part["nodes"]) == 1 for part in json.loads(dolomedes("job", "copies", name, "--json", *cluster))["parts"])
-
-    wait_for("a single copy", has_one_copy)
+    set_copies(nodes[0], name, 1)
     nodes[2].kill()
     dolomedes("cluster", "remove", lost, "--exported", *cluster)
 

@@ -287,3 +287,15 @@ def three_nodes(*more):
 
     wait_for("three voters", has_three_voters)
     return nodes
+
+
+def set_copies(node, job, copies):
+    """Waits until every part of a job is on exactly so many nodes."""
+    cluster = ["--to", node.announced(r"advertised at (\S+)\n"), "--insecure"]
+    dolomedes("job", "update", job, "--copies", str(copies), *cluster)
+
+    def is_done():
+        parts = json.loads(dolomedes("job", "copies", job, "--json", *cluster))["parts"]
+        return all(len(part["nodes"]) == copies for part in parts)
+
+    wait_for("the copies", is_done)
