@@ -15,6 +15,7 @@ use dolomedes_raft::command::{
     item_keys::{ClaimItems, ClaimKeys, ItemClaim, KeyClaim},
     placement::{RestorePart, SetPlacement},
     reconcile::Step,
+    requeue::RequeueTail,
     rounds::{Adopt, Adopted, CompleteVisits, Recurring, Schedule, SetRounds, Visit},
 };
 
@@ -412,6 +413,13 @@ impl Scenario {
                 after: words.option("after").map(scenarios::place),
             },
             "delivered" => Command::Delivered { consumer: self.consumer(words.next()), upto: words.number() },
+            "requeue-tail" => RequeueTail::command(
+                self.queue(words.next()),
+                words.number(),
+                words.number(),
+                RequeueFrom::default(),
+                9,
+            ),
             "recall" => Command::Recall {
                 queue: self.queue(words.next()),
                 worker: words.number(),
