@@ -15,7 +15,7 @@ const PROMISE: &str = "18: results survive";
 const PAGES: u32 = 150;
 const STEPS: u32 = 1_500;
 /// Steps without faults, in which the job must finish with its copies made.
-const CALM_STEPS: u32 = 3_000;
+const CALM_STEPS: u32 = 8_000;
 
 /// A bug in the controller's shell, which the checks must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

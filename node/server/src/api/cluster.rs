@@ -157,11 +157,11 @@ impl Cluster for ClusterService {
             if request.exported {
                 if let Some(copies) = jobs.copies() {
                     // The controller repeats it.
-                    let _ = copies.after_removal(&group, request.node).await;
+                    let _ = copies.end_parts(&group, request.node).await;
                 }
                 return Ok(v1::RemoveNodeReply { recalled: 0 });
             }
-            let recalled = requeue::after_removal(&jobs, &group, request.node).await.map_err(|error| {
+            let recalled = requeue::pages_of(&jobs, &group, request.node).await.map_err(|error| {
                 Status::unavailable(format!(
                     "node {} is removed, but some of its pages were not requeued; repeat the call: {error:#}",
                     request.node

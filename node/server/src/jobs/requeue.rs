@@ -17,22 +17,12 @@ const BATCH_SIZE: u32 = 4_096;
 /// How long a command waits for a leader.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Makes sure that the removal of `node` is completed, even if this node then stops leading group 0. Returns the pages that are
-/// requeued already. The caller has the turn of the copies.
-pub(crate) async fn before_removal(jobs: &Arc<Jobs>, meta: &Group, node: u64) -> anyhow::Result<u64> {
-    match jobs.copies() {
-        Some(copies) => copies.register(meta, node).await.map(|()| 0),
-        None => without_copies(jobs, node).await,
-    }
-}
-
-/// Requeues every page, in all jobs, whose record only `node` had. Returns their number. Safe to repeat.
-pub(crate) async fn after_removal(jobs: &Arc<Jobs>, meta: &Group, node: u64) -> anyhow::Result<u64> {
-    let requeued = before_removal(jobs, meta, node).await?;
-    match jobs.copies() {
-        Some(copies) => copies.after_removal(meta, node).await,
-        None => Ok(requeued),
-    }
+/// Requeues every page, in all jobs, whose record only `node` has. Returns their number. Safe to repeat. For the leader of group 0,
+/// while it has the turn of the copies.
+pub(crate) async fn pages_of(jobs: &Arc<Jobs>, meta: &Group, node: u64) -> anyhow::Result<u64> {
+    let Some(copies) = jobs.copies() else { return without_copies(jobs, node).await };
+    copies.register(meta, node).await?;
+    copies.end_parts(meta, node).await
 }
 
 /// Below cluster version 4.

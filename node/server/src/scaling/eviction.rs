@@ -47,9 +47,10 @@ async fn workers(meta: &Group) -> anyhow::Result<Vec<u64>> {
     Ok(nodes.iter().filter(|node| is_worker(&node.version)).map(|node| node.node).collect())
 }
 
+/// Requeues before the removal, so that no job seems finished after it, and again in case the worker came back meanwhile.
 async fn evict(meta: &Group, jobs: &Arc<Jobs>, node: u64) -> anyhow::Result<u64> {
     let _turn = jobs.copying.turn.lock().await;
-    let requeued = requeue::before_removal(jobs, meta, node).await?;
+    let requeued = requeue::pages_of(jobs, meta, node).await?;
     meta.submit(Command::RemoveNode { node }).await?;
-    Ok(requeued + requeue::after_removal(jobs, meta, node).await?)
+    Ok(requeued + requeue::pages_of(jobs, meta, node).await?)
 }

@@ -151,10 +151,14 @@ impl Copies {
         Ok(())
     }
 
-    /// Ends the parts of a removed node, and returns the number of pages that are queued again. The caller has the turn.
-    pub(crate) async fn after_removal(&self, meta: &Group, node: u64) -> anyhow::Result<u64> {
+    /// Ends the parts of a node that is being removed, and returns the number of pages that are queued again. The caller has the turn.
+    pub(crate) async fn end_parts(&self, meta: &Group, node: u64) -> anyhow::Result<u64> {
         let queues = self.queues().await?;
-        let (members, mut parts) = self.survey(meta, &queues, Depth::Disks, false).await?;
+        let (mut members, mut parts) = self.survey(meta, &queues, Depth::Disks, false).await?;
+        members.remove(&node);
+        for part in &mut parts {
+            part.view.stored.retain(|copy| copy.node != node);
+        }
         parts.retain(|part| part.view.record.nodes.contains(&node) || part.view.record.needs_requeue);
         self.carry_out(&members, parts).await
     }
