@@ -5,6 +5,7 @@ import os
 import shutil
 
 import pyarrow.parquet
+import pytest
 
 from render.harness import Output, dolomedes, wait_for
 from results.harness import RULES, Cluster, Shop, content, flip
@@ -84,6 +85,43 @@ def test_damage_without_a_copy_fails_the_export():
     shutil.rmtree(node.data / "jobs")
     node.restart()
     assert "has lost files" in cluster.export(code=1).stderr
+
+
+def truncate(path):
+    os.truncate(path, path.read_bytes().index(b"\n") + 1)
+
+
+@pytest.mark.parametrize("lose", [os.unlink, truncate])
+def test_lost_checksums_come_from_a_copy_and_not_from_damaged_files(lose):
+    cluster, shop = Cluster(3), Shop()
+    cluster.submit(shop, "--wait")
+    before, node = content(cluster.export()), cluster.fullest()
+    node.kill()
+    pages = node.files()[0]
+    intact = pages.read_bytes()
+    lose(node.files("*/checksums")[0])
+    flip(pages, 0.99)
+    node.restart()
+    assert content(cluster.export()) == before
+    wait_for("the repair", lambda: pages.read_bytes() == intact)
+    wait_for("the copies", lambda: not cluster.json("job", "copies", "shop", code=None)["missing_copies"])
+    assert content(cluster.export()) == before
+
+
+def test_lost_checksums_without_a_copy_fail_until_the_operator_accepts_the_files():
+    cluster = Cluster(1)
+    cluster.submit(Shop(), "--wait")
+    before, node = content(cluster.export()), cluster.nodes[0]
+    node.kill()
+    node.files("*/checksums")[0].unlink()
+    salvage = dolomedes("job", "salvage", "shop", "--out", Output().out, "--data-dir", node.data)
+    assert "`checksums` has no good copy" in salvage.finish(1).stderr
+    node.restart()
+    note = node.files("*/sinks/checksums.length")[0]
+    assert str(note) in cluster.export(code=1).stderr
+    note.unlink()
+    node.restart()
+    assert content(cluster.export()) == before
 
 
 def test_a_node_that_has_lost_its_job_files_gets_them_back():

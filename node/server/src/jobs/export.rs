@@ -67,16 +67,13 @@ pub(crate) fn local_reader(dirs: &[PathBuf]) -> anyhow::Result<Reader> {
     let mut committed = 0;
     for dir in dirs {
         let disk = Disk(dir.clone());
-        let bytes = disk.log_bytes();
+        committed = committed.max(disk.expected_log_bytes()?);
         let head = disk.head().with_context(|| format!("cannot read `{}`", dir.display()))?;
-        if disk.read_range(dolomedes_sink::part::LOG, bytes.saturating_sub(1), 1)? == "\n" {
-            committed = committed.max(bytes);
-        }
         disks.push((head, disk));
     }
     disks.sort_by_key(|(head, _)| std::cmp::Reverse((head.sequence, head.bytes)));
     let mut head = disks.first().map(|(head, _)| *head).unwrap_or_default();
-    // A damaged last line must fail the read, and not just shorten it.
+    // Damaged or lost last lines must fail the read, and not just shorten it.
     head.bytes = head.bytes.max(committed);
     let mut reader = Reader::new(disks.into_iter().map(|(_, disk)| Arc::new(disk) as _).collect(), head);
     reader.limit = dirs

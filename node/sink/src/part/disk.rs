@@ -14,7 +14,7 @@ use dolomedes_storage::file;
 
 use super::{
     Block, Entry, LOG, Source,
-    log::{MAX_LINE_BYTES, is_shared},
+    log::{LOG_LENGTH, MAX_LINE_BYTES, is_shared},
 };
 
 /// The directory of a part.
@@ -22,14 +22,36 @@ use super::{
 pub struct Disk(pub PathBuf);
 
 impl Disk {
-    /// Whether it has a checksum log.
+    /// Whether it has a checksum log, or has lost one.
     pub fn has_log(&self) -> bool {
-        self.0.join(LOG).exists()
+        self.0.join(LOG).exists() || self.noted_log_bytes() > 0
     }
 
     /// The size of that log, including a damaged end.
     pub fn log_bytes(&self) -> u64 {
         self.0.join(LOG).metadata().map_or(0, |log| log.len())
+    }
+
+    /// The least size that the log should have, including lines that are damaged or lost, but not a torn one.
+    pub fn expected_log_bytes(&self) -> io::Result<u64> {
+        let noted = self.noted_log_bytes();
+        let bytes = self.log_bytes();
+        let ends_with_line = self.read_range(LOG, bytes.saturating_sub(1), 1)? == "\n";
+        Ok(if ends_with_line { bytes.max(noted) } else { noted })
+    }
+
+    /// See [`LOG_LENGTH`]. 0 if the note is missing or torn.
+    pub(crate) fn noted_log_bytes(&self) -> u64 {
+        let note = std::fs::read(self.0.join(LOG_LENGTH)).unwrap_or_default();
+        let bytes = note.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+        if note == length_note(bytes) { bytes } else { 0 }
+    }
+
+    /// Needs no sync, because an older note is still a lower bound.
+    pub(crate) fn note_log_bytes(&self, bytes: u64) -> io::Result<()> {
+        #[expect(clippy::suspicious_open_options, reason = "a crash must not leave it empty")]
+        let note = File::options().write(true).create(true).open(self.0.join(LOG_LENGTH))?;
+        note.write_all_at(&length_note(bytes), 0)
     }
 
     /// Unverified bytes, fewer at the end of the file.
@@ -102,6 +124,11 @@ impl Disk {
         }
         Ok(self.0.join(file))
     }
+}
+
+fn length_note(bytes: u64) -> Vec<u8> {
+    let length = bytes.to_le_bytes();
+    [&length[..], &crc32fast::hash(&length).to_le_bytes()].concat()
 }
 
 #[async_trait::async_trait]

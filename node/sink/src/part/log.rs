@@ -13,6 +13,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The log's name in the directory of a part.
 pub const LOG: &str = "checksums";
+/// Where a writer notes the length of the log after each sync. Without it, lost lines would look like those that a crash has kept
+/// from being written, and damaged results would get new checksums.
+pub(crate) const LOG_LENGTH: &str = "sinks/checksums.length";
 /// What the names of output files begin with.
 pub const OUT: &str = "out/";
 /// The one listed file that is no output.

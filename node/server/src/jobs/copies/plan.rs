@@ -246,6 +246,7 @@ impl View {
                 Some(_) if node == self.record.writer && self.has_lost_files() => format!(
                     "node {node} has lost files of this job or has an older disk, and no longer crawls the job; replace the node"
                 ),
+                Some(copy) if !copy.damage.is_empty() && !copy.trouble.is_empty() => format!("node {node}: {}; {}", copy.damage, copy.trouble),
                 Some(copy) if !copy.damage.is_empty() => format!("node {node}: {}", copy.damage),
                 Some(copy) if !copy.trouble.is_empty() => format!("node {node}: {}", copy.trouble),
                 Some(copy) if self.record.end.is_some_and(|end| end.hash != head(copy).hash) => format!("the copy on node {node} is incomplete"),

@@ -107,11 +107,10 @@ impl Copies {
     async fn verify(&self, id: &v1::PartId, is_slow: bool) -> anyhow::Result<()> {
         let (disk, is_original) = self.jobs.disk(id);
         let head = on_disk(&disk, move |disk| {
-            let bytes = disk.log_bytes();
-            let head = disk.last_entry(bytes)?.head;
-            // No pull replaces the damaged last line of a writer.
-            let has_line = is_original && disk.read_range(LOG, bytes.saturating_sub(1), 1)? == "\n";
-            Ok(if has_line { v1::PartHead { bytes, ..head } } else { head })
+            // No pull replaces the damaged or lost last lines of a writer.
+            let expected = if is_original { disk.expected_log_bytes()? } else { 0 };
+            let head = disk.head()?;
+            Ok(v1::PartHead { bytes: head.bytes.max(expected), ..head })
         });
         let head = head.await?;
         let mut others = self.jobs.part_record(id).await?.unwrap_or_default().nodes;

@@ -114,7 +114,10 @@ impl Jobs {
             Ok(entry) => copy.head = Some(entry.head),
             Err(error) => copy.damage = format!("cannot read `{}`: {error}", disk.0.display()),
         }
-        if is_original && !copy.is_writing && super::plan::head(&copy).bytes < disk.log_bytes() {
+        if is_original
+            && !copy.is_writing
+            && disk.expected_log_bytes().is_ok_and(|bytes| super::plan::head(&copy).bytes < bytes)
+        {
             self.suspect(&id);
         }
         let sinks = disk.0.join("sinks");

@@ -23,7 +23,7 @@ use super::{CommittedOffsets, Result, Sink, SinkError, offset::Offset};
 use crate::{
     part::{
         Block, Disk, Entry, LOG, OUT,
-        log::{Point, SKIP_LOG, State},
+        log::{LOG_LENGTH, Point, SKIP_LOG, State},
     },
     record::{Envelope, StoredFile},
 };
@@ -282,7 +282,8 @@ impl Writer {
         let entry =
             Entry::new(self.last.head, self.sequence, std::mem::take(&mut self.blocks), self.state.clone());
         self.last = entry.map_err(|error| failed(error.into()))?;
-        self.disk.store(&[], &[], std::slice::from_ref(&self.last)).map_err(failed)
+        self.disk.store(&[], &[], std::slice::from_ref(&self.last)).map_err(failed)?;
+        self.disk.note_log_bytes(self.last.head.bytes).map_err(failed)
     }
 }
 
@@ -303,7 +304,7 @@ fn recover(disk: &Disk) -> Result<Entry> {
     let failed = |source| SinkError::io("recover", &path, source);
     let last = disk.last_entry(u64::MAX).map_err(failed)?;
     let rest = disk.read_range(LOG, last.head.bytes, ENTRY_BYTES).map_err(failed)?;
-    if rest.ends_with(b"\n") && !rest.contains(&0) {
+    if rest.ends_with(b"\n") && !rest.contains(&0) || last.head.bytes < disk.noted_log_bytes() {
         return Err(damaged(&path));
     }
     if disk.has_log() {
@@ -319,6 +320,9 @@ fn recover(disk: &Disk) -> Result<Entry> {
 }
 
 fn damaged(path: &Path) -> SinkError {
-    let remedy = "a line is wrong; if no copy repairs it, delete the file to accept the results as they are";
+    let remedy = format!(
+        "lines are wrong or missing; if no copy repairs it, replace the node, or delete that file and `{}` to accept the results unverified",
+        path.with_file_name(LOG_LENGTH).display()
+    );
     Error::corrupt(format!("`{}`", path.display()), remedy).into()
 }
