@@ -114,7 +114,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="dolomedes-bench-") as name:
         directory = Path(name)
         urls, crawl_cpu = crawl(arguments.binary, arguments.url, arguments.pages, directory)
-        command = [arguments.binary, "serve", "--listen", "127.0.0.1:0", "--browser", "none", *FLAGS]
+        command = [arguments.binary, "serve", "--listen", "127.0.0.1:0", "--browser", "none", "--politeness-per-job", *FLAGS]
         with open(directory / "log", "w") as log:
             server = subprocess.Popen([*command, "--data-dir", str(directory / "serve")], stdout=log, stderr=log)
         try:

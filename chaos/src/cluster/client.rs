@@ -170,8 +170,9 @@ impl Client {
                     _ => matches!(self.round_trip(deadline, group.linearizable()).await, Some(Ok(()))),
                 };
                 if may_answer {
-                    let found = group
-                        .view(|reader, generation| read(&State::new(reader, group.number(), generation)));
+                    let found = group.view(|reader, generation| {
+                        read(&State::new(reader, group.number(), generation).at(group.now()))
+                    });
                     // Discard the result if the node stopped meanwhile.
                     if self.world.is_up(incarnation) {
                         return found.ok().filter(|_| !self.has_ended());

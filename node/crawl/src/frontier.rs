@@ -19,7 +19,7 @@ use dolomedes_raft::{
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::model::job::JOB;
+use crate::{model::job::JOB, politeness::shared::SharedHosts};
 
 /// The delays between attempts to reach a cluster's leader.
 const BACKOFF: Backoff = Backoff::from_millis(20, 500);
@@ -46,6 +46,8 @@ pub struct Shared {
     pub closing: CancellationToken,
     /// Present if the queue is a shard.
     pub shard: Option<Arc<ShardOf>>,
+    /// Present if the job shares the limits of its hosts with other jobs.
+    pub hosts: Option<SharedHosts>,
 }
 
 /// The job that a shard belongs to.
@@ -89,6 +91,17 @@ impl Frontier {
                 shard.as_ref().map_or(nodes, |shard| shard.crawlers(nodes))
             }
         }
+    }
+
+    pub(crate) fn shared_hosts(&self) -> Option<&SharedHosts> {
+        let Self::Cluster(shared) = self else { return None };
+        shared.hosts.as_ref()
+    }
+
+    /// See [`Group::idle_index`]. `None` for an embedded queue, whose reads are cheap.
+    pub fn idle_index(&self) -> Option<u64> {
+        let Self::Cluster(shared) = self else { return None };
+        shared.node.group(shared.group)?.idle_index()
     }
 
     fn shard(&self) -> Option<(&Shared, &ShardOf)> {

@@ -444,6 +444,14 @@ options! {
     #[arg(long, value_name = "N", help_heading = "Cluster")]
     #[serde(skip_serializing_if = "Option::is_none")]
     copies: Option<u32> [since 4],
+    /// Which jobs go first when more have work than a node runs at once, from 0 (last) to 9 (first) [default: 5]
+    #[arg(long, value_name = "N", help_heading = "Cluster")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    priority: Option<u32> [since 4],
+    /// Do not share a host's delay, Retry-After and request limit with the cluster's other jobs and scrapes
+    #[arg(long, help_heading = "Cluster")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    politeness_per_job: bool [since 4],
 
     /// Stop after this many pages; redirects do not count
     #[arg(long, value_name = "N", help_heading = "Budgets")]

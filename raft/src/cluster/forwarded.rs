@@ -11,12 +11,12 @@ use crate::{
         encode_kind, encode_reply, encode_state,
     },
     command::{
-        Command, Consumer, Counters, Entry, Reply, TokenHash,
+        Claimed, Command, Consumer, Counters, Entry, Reply, TokenHash,
         placement::Placement,
         shards::{self, Query, Report},
     },
     group::{Group, SubmitError, WriteBarrier},
-    machine::read::{ConsumerInfo, QueueInfo, State, TokenInfo},
+    machine::read::{ConsumerInfo, Outlook, QueueInfo, State, TokenInfo},
 };
 
 /// Maximum number of queues in a response.
@@ -49,6 +49,8 @@ pub(super) enum ForwardedRequest {
     Delivered(u64),
     /// See [`State::shard_report`].
     Shards(Query),
+    /// See [`State::outlooks`]. Needs cluster version 4.
+    Outlooks(String),
 }
 
 /// The leader's response.
@@ -78,6 +80,8 @@ pub(super) enum ForwardedResponse {
     Delivered(u64),
     /// To [`ForwardedRequest::Shards`].
     Shards(Box<Report>),
+    /// To [`ForwardedRequest::Outlooks`].
+    Outlooks(Vec<Outlook>),
 }
 
 impl ForwardedRequest {
@@ -85,6 +89,9 @@ impl ForwardedRequest {
     pub(super) async fn answer(self, group: &Group) -> Result<ForwardedResponse, SubmitError> {
         match self {
             Self::Submit(command) => {
+                if let Some(claimed) = empty_claim(group, &command).await {
+                    return Ok(ForwardedResponse::Reply(Box::new(Reply::Claimed(claimed))));
+                }
                 return group.submit(*command).await.map(|reply| ForwardedResponse::Reply(Box::new(reply)));
             }
             // Boxed to keep the callers' future types within the compiler's recursion limit.
@@ -101,7 +108,7 @@ impl ForwardedRequest {
         let (number, reading, now) = (group.number(), group.clone(), group.now());
         let read = move || {
             reading.view(|reader, generation| {
-                let state = State::new(reader, number, generation);
+                let state = State::new(reader, number, generation).at(now);
                 Ok(match &self {
                     Self::Submit(_) | Self::WriteBarrier | Self::LiftBarrier(_) | Self::ExcludedAt(_) => None,
                     Self::Placement => Some(ForwardedResponse::Placement(Box::new(state.placement()?))),
@@ -114,6 +121,7 @@ impl ForwardedRequest {
                     Self::Queues(prefix) => {
                         Some(ForwardedResponse::Queues(state.queues_named(prefix, MAX_QUEUES)?))
                     }
+                    Self::Outlooks(prefix) => Some(ForwardedResponse::Outlooks(state.outlooks(prefix)?)),
                     Self::Queue(name) => {
                         let found = match state.queue_by_name(name)? {
                             Some(queue) => state.queue(queue)?.zip(state.spec(queue)?),
@@ -144,6 +152,22 @@ impl ForwardedRequest {
     }
 }
 
+/// Answers a claim that would get nothing, without a log entry. A former leader may be wrong, which costs its caller one more poll.
+async fn empty_claim(group: &Group, command: &Command) -> Option<Claimed> {
+    let only_asks = matches!(command, Command::Claim { more, .. } if more.is_empty());
+    if !only_asks || !group.watch().borrow().leads {
+        return None;
+    }
+    let group = group.clone();
+    let command = command.clone();
+    let read = move || {
+        group.view(|reader, generation| {
+            State::new(reader, group.number(), generation).at(group.now()).empty_claim(&command)
+        })
+    };
+    tokio::task::spawn_blocking(read).await.ok()?.ok()?
+}
+
 pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
     match request {
         ForwardedRequest::Submit(command) => {
@@ -161,6 +185,7 @@ pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
         ForwardedRequest::ExcludedAt(node) => to.u8(10).uint(*node),
         ForwardedRequest::Delivered(worker) => to.u8(11).uint(*worker),
         ForwardedRequest::Shards(query) => to.u8(12).bytes(&query.encode_to_vec()),
+        ForwardedRequest::Outlooks(prefix) => to.u8(13).str(prefix),
     };
 }
 
@@ -187,6 +212,7 @@ pub(super) fn request(from: &mut Decoder<'_>) -> Result<ForwardedRequest, Decode
         12 => {
             ForwardedRequest::Shards(Query::decode(from.bytes()?).map_err(|_| from.error("malformed query"))?)
         }
+        13 => ForwardedRequest::Outlooks(from.str()?.to_owned()),
         _ => return Err(from.error("unknown forwarded request type")),
     })
 }
@@ -234,6 +260,12 @@ pub(super) fn put_response(to: &mut Encoder, response: &Result<ForwardedResponse
         }
         Ok(ForwardedResponse::Delivered(upto)) => _ = to.u8(17).uint(*upto),
         Ok(ForwardedResponse::Shards(report)) => _ = to.u8(18).bytes(&report.encode_to_vec()),
+        Ok(ForwardedResponse::Outlooks(outlooks)) => {
+            to.u8(19).list(outlooks, |to, outlook| {
+                put_info(to, &outlook.info);
+                to.option(outlook.due_ms, |to, due_ms| _ = to.uint(due_ms));
+            });
+        }
         Err(SubmitError::Closed) => _ = to.u8(10),
         Err(SubmitError::NotLeader { leader }) => {
             to.u8(11).option(*leader, |to, leader| _ = to.uint(leader));
@@ -294,6 +326,9 @@ pub(super) fn response(
             let report = Report::decode(from.bytes()?).map_err(|_| from.error("malformed report"))?;
             ForwardedResponse::Shards(Box::new(report))
         }
+        19 => ForwardedResponse::Outlooks(
+            from.list(|from| Ok(Outlook { info: info(from)?, due_ms: from.option(Decoder::uint)? }))?,
+        ),
         _ => return Err(from.error("unknown forwarded response type")),
     }))
 }
@@ -404,6 +439,7 @@ mod tests {
                 ForwardedRequest::Placement,
                 ForwardedRequest::ExcludedAt(worker),
                 ForwardedRequest::Delivered(worker),
+                ForwardedRequest::Outlooks("job/".to_owned()),
             ] {
                 let mut to = Encoder::with_capacity(0);
                 put_request(&mut to, &one);
@@ -427,6 +463,7 @@ mod tests {
             let first = infos.first().cloned().map(|info| Box::new((info, Bytes::from(spec))));
             for one in [
                 Ok(ForwardedResponse::Reply(Box::new(Reply::Redriven(upto)))),
+                Ok(ForwardedResponse::Outlooks(infos.iter().cloned().map(|info| Outlook { info, due_ms: leader }).collect())),
                 Ok(ForwardedResponse::Queues(infos)),
                 Ok(ForwardedResponse::Queue(first)),
                 Ok(ForwardedResponse::Consumer(Some(consumer))),

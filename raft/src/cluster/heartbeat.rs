@@ -329,6 +329,9 @@ pub(super) async fn answer(
         NodeRequest::Addresses(entries) => {
             Ok(NodeResponse::Addresses(discovery::answer(shared, from, entries)))
         }
+        NodeRequest::Arbiter(request) => {
+            Ok(NodeResponse::Arbiter(super::arbiter::answer(shared, from, &request)))
+        }
         NodeRequest::Versions => upgrade::sync_local(shared).await.map(NodeResponse::Versions),
         NodeRequest::Secret => secret::hand_over(shared, from).map(NodeResponse::Secret),
         NodeRequest::Outdated => {

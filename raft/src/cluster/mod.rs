@@ -2,6 +2,7 @@
 //! `node` crate.
 
 mod address_book;
+mod arbiter;
 mod clones;
 mod controller;
 mod cut;

@@ -137,6 +137,7 @@ pub(super) struct Shared {
     pub(super) peers: PeerClient,
     pub(super) options: ClusterOptions,
     pub(super) heartbeats: Heartbeats,
+    pub(super) arbiter: std::sync::OnceLock<super::arbiter::Handler>,
     pub(super) life: Incarnation,
     /// Each node's incarnation and desired state, from the local replica.
     infos: Mutex<BTreeMap<u64, (Incarnation, DesiredState)>>,

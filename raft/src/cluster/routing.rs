@@ -18,9 +18,11 @@ use crate::{
         shards::{Action, Query, Report},
     },
     group::{SubmitError, WriteBarrier},
-    machine::read::{ConsumerInfo, Outbox, QueueInfo, TokenInfo},
+    machine::read::{ConsumerInfo, Outbox, Outlook, QueueInfo, TokenInfo},
 };
 
+/// The cluster version that introduced [`ForwardedRequest::Outlooks`].
+const OUTLOOKS_SINCE: u32 = 4;
 /// Timeout of a forwarded request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval for leader hints, which a node outside the group depends on.
@@ -49,6 +51,19 @@ impl ClusterNode {
     pub async fn queues(&self, group: u32, prefix: &str) -> Result<Vec<QueueInfo>, SubmitError> {
         match self.shared().ask_leader(group, ForwardedRequest::Queues(prefix.to_owned())).await? {
             ForwardedResponse::Queues(queues) => Ok(queues),
+            _ => Err(SubmitError::Unknown),
+        }
+    }
+
+    /// The queues of `group` with this name prefix, and when each has work. Below cluster version 4, that is always now.
+    #[doc(hidden)]
+    pub async fn outlooks(&self, group: u32, prefix: &str) -> Result<Vec<Outlook>, SubmitError> {
+        if self.cluster_version() < OUTLOOKS_SINCE {
+            let queues = self.queues(group, prefix).await?;
+            return Ok(queues.into_iter().map(|info| Outlook { info, due_ms: Some(0) }).collect());
+        }
+        match self.shared().ask_leader(group, ForwardedRequest::Outlooks(prefix.to_owned())).await? {
+            ForwardedResponse::Outlooks(outlooks) => Ok(outlooks),
             _ => Err(SubmitError::Unknown),
         }
     }

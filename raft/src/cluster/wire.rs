@@ -50,6 +50,8 @@ pub(super) enum NodeRequest {
     Versions,
     /// The sender's address book, in exchange for the receiver's. Since cluster version 3.
     Addresses(Entries),
+    /// For the [arbiter](super::arbiter). Since cluster version 4.
+    Arbiter(Bytes),
 }
 
 /// A node's response.
@@ -80,6 +82,8 @@ pub(super) enum NodeResponse {
     Versions(MemberVersions),
     /// To [`NodeRequest::Addresses`].
     Addresses(Entries),
+    /// To [`NodeRequest::Arbiter`]; `None` if the receiver is not the arbiter.
+    Arbiter(Option<Bytes>),
 }
 
 pub(super) fn encode_request(ask: &NodeRequest) -> Bytes {
@@ -104,6 +108,7 @@ pub(super) fn encode_request(ask: &NodeRequest) -> Bytes {
         NodeRequest::Outdated => to.u8(6),
         NodeRequest::Versions => to.u8(7),
         NodeRequest::Addresses(entries) => to.u8(8).bytes(&entries.encode_to_vec()),
+        NodeRequest::Arbiter(request) => to.u8(9).bytes(request),
     };
     to.finish().into()
 }
@@ -123,6 +128,7 @@ pub(super) fn decode_request(bytes: &[u8]) -> Result<NodeRequest, DecodeError> {
         6 => NodeRequest::Outdated,
         7 => NodeRequest::Versions,
         8 => NodeRequest::Addresses(entries(&mut from)?),
+        9 => NodeRequest::Arbiter(Bytes::copy_from_slice(from.bytes()?)),
         _ => return Err(from.error("unknown request type")),
     };
     from.finish()?;
@@ -173,6 +179,9 @@ pub(super) fn encode_response(answer: &NodeResponse) -> Bytes {
         NodeResponse::Versions(members) => {
             to.u8(6).bytes(&members.encode_to_vec());
         }
+        NodeResponse::Arbiter(reply) => {
+            to.u8(8).option(reply.as_ref(), |to, reply| _ = to.bytes(reply));
+        }
         NodeResponse::Addresses(entries) => {
             to.u8(7).bytes(&entries.encode_to_vec());
         }
@@ -206,6 +215,7 @@ pub(super) fn decode_response(bytes: &[u8]) -> Result<NodeResponse, DecodeError>
             MemberVersions::decode(from.bytes()?).map_err(|_| from.error("malformed member versions"))?,
         ),
         7 => NodeResponse::Addresses(entries(&mut from)?),
+        8 => NodeResponse::Arbiter(from.option(Decoder::bytes)?.map(Bytes::copy_from_slice)),
         _ => return Err(from.error("unknown response type")),
     };
     from.finish()?;

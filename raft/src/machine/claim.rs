@@ -7,6 +7,7 @@ use super::{
     apply::ApplyContext,
     key_context::room_in,
     limits,
+    records::Queue,
     tables::{Table, parts},
 };
 use crate::command::{
@@ -48,6 +49,11 @@ pub(super) fn too_many_leases(count: usize) -> Option<Reply> {
         let most = limits::LEASES_PER_COMMAND;
         Reply::Refused(Refusal::Invalid(format!("{count} leases at once, at most {most} are allowed")))
     })
+}
+
+/// Whether the budgets and limits of a queue allow another lease.
+pub(super) fn can_grant(queue: &Queue) -> bool {
+    room_in(queue) > 0 && queue.expiry.count < limits::LEASES_PER_QUEUE
 }
 
 impl ApplyContext<'_, '_> {
@@ -157,11 +163,7 @@ impl ApplyContext<'_, '_> {
             let through = due.len() < limit;
             for (row, _) in due {
                 let queue = self.existing(id)?;
-                if claim.left == 0
-                    || claim.bytes == 0
-                    || room_in(queue) == 0
-                    || queue.expiry.count >= limits::LEASES_PER_QUEUE
-                {
+                if claim.left == 0 || claim.bytes == 0 || !can_grant(queue) {
                     return Ok(());
                 }
                 let mut parts = parts(&row);
@@ -223,7 +225,7 @@ impl ApplyContext<'_, '_> {
         if queue.review.is_some() {
             return Ok(Some(0));
         }
-        let open = room_in(queue) > 0 && queue.expiry.count < limits::LEASES_PER_QUEUE;
+        let open = can_grant(queue);
         let mut due = self.earliest(id, Table::Expiry)?.into_iter().chain(self.rounds_due(id)?).min();
         if open {
             for table in [Table::Schedule, Table::Delayed] {

@@ -40,6 +40,17 @@ pub(super) fn begin_round(queue: &mut Queue, now: LogTime) {
     }
 }
 
+impl Queue {
+    /// When the next round begins, or a message of this one is due.
+    pub(super) fn rounds_due(&self, now: LogTime) -> Option<LogTime> {
+        let rounds = self.rounds.as_ref().filter(|it| it.to_replace.is_none())?;
+        let pass = rounds.pass.is_some().then_some(now);
+        let next_round = rounds.schedule.map(|schedule| rounds.began.saturating_add(schedule.min_ms));
+        let message = rounds.due_from.map(|due| if due <= rounds.horizon { now } else { due });
+        [next_round, message].into_iter().flatten().filter(|at| *at <= self.due_limit()).chain(pass).min()
+    }
+}
+
 impl ApplyContext<'_, '_> {
     /// Does no steps of the pass, so that the results of a crashed consumer can be resubmitted first.
     pub(super) fn set_rounds(&mut self, set: &SetRounds) -> Result<Reply> {
@@ -144,19 +155,7 @@ impl ApplyContext<'_, '_> {
     /// When [`Self::advance_rounds`] next has work.
     pub(super) fn rounds_due(&mut self, id: QueueId) -> Result<Option<LogTime>> {
         let now = self.now;
-        let queue = self.existing(id)?;
-        let Some(rounds) = queue.rounds.as_ref().filter(|it| it.to_replace.is_none()) else {
-            return Ok(None);
-        };
-        let pass = rounds.pass.is_some().then_some(now);
-        let next_round = rounds.schedule.map(|schedule| rounds.began.saturating_add(schedule.min_ms));
-        let message = rounds.due_from.map(|due| if due <= rounds.horizon { now } else { due });
-        Ok([next_round, message]
-            .into_iter()
-            .flatten()
-            .filter(|at| *at <= queue.due_limit())
-            .chain(pass)
-            .min())
+        Ok(self.existing(id)?.rounds_due(now))
     }
 
     /// Starts a scheduled round if it is time, continues a pass, and requeues the messages that are due. Each row costs a step.

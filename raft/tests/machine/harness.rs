@@ -74,6 +74,7 @@ impl Node {
         self.index += 1;
         let entry = Entry { stamp, commands };
         self.check_filtering(&entry);
+        self.check_due(&entry);
         let mut overlay = Overlay::resume(&self.engine, std::mem::take(&mut self.records));
         let replies = self.machine.apply(&mut overlay, self.index, &entry).unwrap();
         let (batch, records) = overlay.finish();
@@ -100,6 +101,21 @@ impl Node {
             outcome(entry),
             "{entry:?}"
         );
+    }
+
+    /// A claim that a leader would answer without the log has that reply in the log too. One that gets work was announced as due.
+    fn check_due(&self, entry: &Entry) {
+        let [claim @ Command::Claim { queue, .. }] = &entry.commands[..] else { return };
+        let state = self.state().at(entry.stamp);
+        let mut overlay = Overlay::new(&self.engine);
+        let reply = Machine::new(GROUP, GENERATION).apply(&mut overlay, self.index, entry).unwrap().remove(0);
+        if let Some(empty) = state.empty_claim(claim).unwrap() {
+            assert_eq!(Reply::Claimed(empty), reply, "{entry:?}");
+        }
+        let outlook = state.outlooks("").unwrap().into_iter().find(|it| it.info.id == *queue);
+        if let (Reply::Claimed(claimed), Some(outlook)) = (reply, outlook) {
+            assert!(claimed.grants.is_empty() || outlook.due_ms == Some(0), "{outlook:?} before {entry:?}");
+        }
     }
 
     pub(super) fn duplicates(&self, queue: QueueId, messages: &[NewMessage]) -> Vec<bool> {

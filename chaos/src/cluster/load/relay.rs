@@ -41,6 +41,20 @@ fn next_page(payload: &[u8]) -> Option<NewMessage> {
     Some(page((id >> 32) as u32, (id as u32).checked_sub(1)?))
 }
 
+/// As on a node, a claim reaches the log only if the queue is due and the claim would do something. So a wrong prediction stalls the job.
+async fn claim_when_due(client: &mut Client, queue: u64, claim: &Command) -> Option<Reply> {
+    loop {
+        let is_idle = client.read(|state| {
+            let sleeps = state.outlooks("")?.iter().any(|it| it.info.id == queue && it.due_ms != Some(0));
+            Ok(sleeps || state.empty_claim(claim)?.is_some())
+        });
+        if is_idle.await != Some(true) {
+            return client.submit_with_retries(claim).await;
+        }
+        sleep(POLL).await;
+    }
+}
+
 /// Crawls the shard in the client's group.
 async fn work(mut client: Client, job: Arc<Sharded>) -> Option<()> {
     let queue = *job.shards.get(&client.group)?;
@@ -53,7 +67,7 @@ async fn work(mut client: Client, job: Arc<Sharded>) -> Option<()> {
         let consumer = attached.consumer;
         let claim =
             Command::Claim { queue, consumer, keys: 4, per_key: 2, more: Vec::new(), ttl_ms: LEASE_MS };
-        while let Reply::Claimed(claimed) = client.submit_with_retries(&claim).await? {
+        while let Reply::Claimed(claimed) = claim_when_due(&mut client, queue, &claim).await? {
             for Grant { lease, messages, .. } in claimed.grants {
                 let links = messages.iter().filter_map(|message| next_page(&message.payload)).collect();
                 client.submit_with_retries(&Command::Put { queue, messages: links }).await?;

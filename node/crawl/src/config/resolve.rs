@@ -51,6 +51,10 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
         "--copies needs a cluster; leave it out, or use `dolomedes job submit`"
     );
     ensure!(
+        options.job.priority.is_none(),
+        "--priority needs a cluster; leave it out, or use `dolomedes job submit`"
+    );
+    ensure!(
         options.job.shards.is_none_or(|shards| shards == 1),
         "--shards needs a cluster; leave it out, or use `dolomedes job submit`"
     );
@@ -91,6 +95,7 @@ pub fn job(
         );
     }
     ensure!((1..=5).contains(&options.copies.unwrap_or(1)), "--copies must be 1 to 5");
+    ensure!(options.priority <= Some(9), "--priority must be 0 to 9");
     let shards = options.shards.unwrap_or(1);
     ensure!((1..=MAX_SHARDS).contains(&shards), "--shards must be 1 to {MAX_SHARDS}");
     ensure!(

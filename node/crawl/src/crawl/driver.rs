@@ -1,6 +1,7 @@
 //! The crawl loop: the I/O shell of the [`HostScheduler`]. One task owns the scheduler and never blocks. Claims,
 //! renewals and requests run in other tasks and report through one bounded channel.
 
+mod permits;
 mod requests;
 
 use std::{
@@ -48,7 +49,8 @@ const MAX_UNCOMMITTED_BYTES: usize = 32 << 20;
 const HOSTS_DESCRIBED: usize = 64;
 
 enum Event {
-    QueueRead { info: Option<QueueInfo> },
+    QueueRead { info: Option<QueueInfo>, idle_index: Option<u64> },
+    Waited(Box<permits::Waited>),
     Claimed { answer: Result<Reply, SubmitError>, asked_at: u64 },
     Renewed { answer: Result<Reply, SubmitError>, leases: Vec<LeaseRef>, asked_at: u64 },
     Sent { host: HostId },
@@ -102,10 +104,14 @@ struct Run {
     renewing: bool,
     /// A read of the queue's counters is in flight.
     reading_queue: bool,
+    /// If the queue's group was idle before the last read: its index, and the number of hosts with work.
+    last_read: Option<(u64, u64)>,
+    /// Requests that have waited for other jobs, and now wait for a slot.
+    waited: VecDeque<permits::Waited>,
     stopping_since: Option<u64>,
     /// Cancels requests when the grace period ends.
     visits: CancellationToken,
-    /// Cancels robots.txt requests as soon as the crawl stops.
+    /// Cancels robots.txt requests and waits for other jobs as soon as the crawl stops.
     robots: CancellationToken,
     state: Option<QueueState>,
     /// What the reconciler asks for.
@@ -144,6 +150,8 @@ impl Driver {
             submitted: 0,
             renewing: false,
             reading_queue: false,
+            last_read: None,
+            waited: VecDeque::new(),
             stopping_since: None,
             robots: visits.child_token(),
             visits: visits.clone(),
@@ -226,6 +234,7 @@ impl Run {
                 break;
             }
         }
+        self.resume_waited(now)?;
         while let Some(returned) = self.driver.scheduler.poll_return(now) {
             self.finish(returned.into())?;
         }
@@ -239,7 +248,7 @@ impl Run {
         }
         if self.may_start() && !self.driver.watch.control().is_paused() {
             while let Some(start) = self.driver.scheduler.poll_start(now) {
-                self.start(start);
+                self.start_when_permitted(start);
             }
             // Starting a request may have revealed that a lease is about to expire.
             while let Some(returned) = self.driver.scheduler.poll_return(now) {
@@ -338,11 +347,13 @@ impl Run {
                 }
                 self.driver.scheduler.handle_claimed(got, claimed.next_due_ms, now);
             }
-            Event::QueueRead { info } => {
+            Event::Waited(waited) => self.waited.push_back(*waited),
+            Event::QueueRead { info, idle_index } => {
                 self.reading_queue = false;
                 if let Some(info) = info {
                     self.driver.watch.set_counters(info.counters);
                     let hosts = info.waiting_keys + info.leased_keys;
+                    self.last_read = idle_index.map(|index| (index, hosts));
                     self.driver.scheduler.rebalance(hosts, self.driver.frontier.crawlers(), now);
                 }
             }
@@ -392,15 +403,7 @@ impl Run {
                     && let Some(hold_ms) =
                         after.pace.as_ref().map(|pace| pace.hold_ms).filter(|ms| *ms > LONG_WAIT_MS)
                 {
-                    let (host, until) =
-                        (String::from_utf8_lossy(&lease.key), rfc3339_ms(now.saturating_add(hold_ms)));
-                    let until = until.get(..19).unwrap_or_default();
-                    watch.warn(
-                        "waits",
-                        &stages.reporter.job,
-                        now,
-                        format!("{host} answered {status}; its URLs wait until {until}Z"),
-                    );
+                    self.warn_of_wait(&lease.key, &format!("answered {status}"), hold_ms, now);
                 }
                 let result = Finished::new(lease, work.id, work.attempt, visited.outcome, after);
                 let result = result.with_record(visited.record).with_extras(visited.extras);
@@ -408,6 +411,13 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    fn warn_of_wait(&self, host: &[u8], cause: &str, wait_ms: u64, now: u64) {
+        let host = String::from_utf8_lossy(host);
+        let until = rfc3339_ms(now.saturating_add(wait_ms));
+        let text = format!("{host} {cause}; its URLs wait until {}Z", until.get(..19).unwrap_or_default());
+        self.driver.watch.warn("waits", &self.driver.stages.reporter.job, now, text);
     }
 
     fn finish(&mut self, mut result: Finished) -> anyhow::Result<()> {
@@ -481,13 +491,15 @@ impl Run {
     fn refresh_watch(&mut self, now: u64) {
         let (frontier, queue, events) =
             (self.driver.frontier.clone(), self.driver.queue, self.events_in.clone());
-        // One read at a time.
-        if !self.reading_queue {
+        let idle_index = frontier.idle_index();
+        if let Some((_, hosts)) = self.last_read.filter(|(index, _)| Some(*index) == idle_index) {
+            self.driver.scheduler.rebalance(hosts, frontier.crawlers(), now);
+        } else if !self.reading_queue {
             self.reading_queue = true;
             tokio::spawn(async move {
                 // Only a refresh is missed if this fails; a group reports a broken engine itself.
                 let info = frontier.info(queue).await.ok();
-                let _ = events.send(Event::QueueRead { info }).await;
+                let _ = events.send(Event::QueueRead { info, idle_index }).await;
             });
         }
         self.driver.watch.expire_blocked(now);

@@ -1,43 +1,34 @@
 //! Single pages for many callers at once. They share connections, robots.txt and each host's delay, but no cookies or credentials.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, SystemTime},
-};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::anyhow;
 use dolomedes_document::url::host_key;
 use dolomedes_items::RuleVersion;
-use dolomedes_netproto::fetch::{FetchFailure, Fetched};
 use dolomedes_options::{clock::Clock, redact::is_credential};
 use dolomedes_rules::{RenderMode, Request};
 use http::HeaderMap;
-use lru::LruCache;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 use url::Url;
 
 use super::single::{Gate, Single, SinglePage};
 use crate::{
     config::CrawlConfig,
     middleware::BoxFuture,
-    politeness::FetchResult,
+    politeness::shared::{Limits, Permit, SharedHosts},
     stages::{
-        s2_send::{host_result, request::Requester},
+        s2_send::request::Requester,
         s4_render::{Renderer, Robots},
     },
 };
-
-/// Hosts whose next turn is remembered.
-const MAX_HOSTS: usize = 65_536;
-/// The longest `Retry-After` that is obeyed.
-const MAX_HOLD: Duration = Duration::from_secs(3_600);
 
 /// Why a page is not fetched. Other errors are those of the site.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     /// The host's next turn comes after the deadline.
     #[error(
-        "other requests wait for {0}, whose delay applies to all of them; try again later, or raise `timeout`"
+        "other requests wait for {0}, whose limits apply to all of them; try again later, or raise `timeout`"
     )]
     Busy(String, Duration),
     /// By robots.txt.
@@ -67,20 +58,27 @@ pub struct Scraper {
     robots: Robots,
     delay: Duration,
     max_crawl_delay: Duration,
-    /// When each host may get its next request.
-    turns: Mutex<LruCache<String, Instant>>,
+    per_host: u32,
+    hosts: SharedHosts,
+    /// Present if nothing else shares `hosts`.
+    _timers: Option<AbortOnDropHandle<()>>,
 }
 
 impl Scraper {
-    /// Uses the network, politeness and rendering settings of `config`.
-    pub fn new(config: &CrawlConfig, clock: Clock) -> anyhow::Result<Self> {
+    /// Uses the network, politeness and rendering settings of `config`. Without `shared`, its scrapes wait only for each other's
+    /// delays, and any number may be in flight.
+    pub fn new(config: &CrawlConfig, shared: Option<SharedHosts>, clock: Clock) -> anyhow::Result<Self> {
+        let is_alone = shared.is_none();
+        let hosts = shared.unwrap_or_default();
         Ok(Self {
             requester: Requester::new(&config.network, false, config.run.retry_delay_ms, clock)?,
             renderer: Renderer::new(config.render.clone(), &config.network),
             robots: Robots::default(),
             delay: Duration::from_millis(config.run.delay_ms),
             max_crawl_delay: Duration::from_millis(config.run.max_crawl_delay_ms),
-            turns: Mutex::new(LruCache::unbounded()),
+            per_host: if is_alone { u32::MAX } else { config.run.per_host },
+            _timers: is_alone.then(|| AbortOnDropHandle::new(tokio::spawn(hosts.clone().run_timers()))),
+            hosts,
         })
     }
 
@@ -113,15 +111,7 @@ impl Scraper {
         self.robots.of(url, &self.requester).await.verdict.sitemaps().to_vec()
     }
 
-    fn with_turn<T>(&self, url: &Url, change: impl FnOnce(&mut Instant) -> T) -> T {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        if turns.len() > MAX_HOSTS {
-            turns.pop_lru();
-        }
-        change(turns.get_or_insert_mut_ref(&*host_key(url), Instant::now))
-    }
-
-    async fn wait_for_turn(&self, url: Url, deadline: Instant) -> anyhow::Result<()> {
+    async fn wait_for_turn(&self, url: Url, deadline: Instant) -> anyhow::Result<Permit> {
         let robots = self.robots.of(&url, &self.requester).await;
         if !robots.verdict.allows(&url) {
             return Err(match &robots.cause {
@@ -129,21 +119,20 @@ impl Scraper {
                 None => Refusal::Disallowed(url).into(),
             });
         }
-        let delay =
-            self.delay.max(robots.verdict.crawl_delay().unwrap_or_default().min(self.max_crawl_delay));
-        let now = Instant::now();
-        let turn = self.with_turn(&url, |next| {
-            let turn = now.max(*next);
-            if turn >= deadline {
-                return Err(Refusal::Busy(host_key(&url).into_owned(), turn - now));
-            }
-            *next = turn + delay;
-            Ok(turn)
-        })?;
-        if turn > Instant::now() {
-            tokio::time::sleep_until(turn).await;
+        let crawl_delay = robots.verdict.crawl_delay().unwrap_or_default().min(self.max_crawl_delay);
+        let limits = Limits {
+            delay_ms: self.delay.as_millis() as u64,
+            crawl_delay_ms: Some(crawl_delay.as_millis() as u64),
+            per_host: self.per_host,
+        };
+        let host = host_key(&url);
+        // So that the caller learns that the host is busy, and not that the page is slow.
+        let deadline = deadline - (deadline - Instant::now()) / 20;
+        let mut permit = self.hosts.enter(host.as_bytes(), limits, Some(deadline));
+        if let Err(wait_ms) = permit.wait().await {
+            return Err(Refusal::Busy(host.into_owned(), Duration::from_millis(wait_ms)).into());
         }
-        Ok(())
+        Ok(permit)
     }
 }
 
@@ -154,16 +143,7 @@ struct Turns<'a> {
 }
 
 impl Gate for Turns<'_> {
-    fn before<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, anyhow::Result<()>> {
+    fn before<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, anyhow::Result<Permit>> {
         Box::pin(self.scraper.wait_for_turn(url.clone(), self.deadline))
-    }
-
-    fn after(&self, url: &Url, result: &Result<Fetched, FetchFailure>) {
-        if let FetchResult::Response { status: 429 | 503, retry_after_ms: Some(ms) } =
-            host_result(result, SystemTime::now())
-        {
-            let until = Instant::now() + Duration::from_millis(ms).min(MAX_HOLD);
-            self.scraper.with_turn(url, |next| *next = until.max(*next));
-        }
     }
 }

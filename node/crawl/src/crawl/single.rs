@@ -1,6 +1,9 @@
 //! Fetches one page outside a crawl, by looping over the verdicts that a crawl would queue.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use anyhow::{Context as _, bail};
 use dolomedes_document::scan::ContentType;
@@ -13,10 +16,11 @@ use url::Url;
 
 use crate::{
     links::hsts::Hsts,
-    middleware::BoxFuture,
+    middleware::{BoxFuture, Call},
     model::{challenge, error_code::ErrorCode, task::MAX_HOPS},
+    politeness::shared::Permit,
     stages::{
-        s2_send::request::Requester,
+        s2_send::{host_result, request::Requester},
         s3_judge::{
             self, Policy, Verdict,
             document::{self, Document},
@@ -45,8 +49,7 @@ pub struct Single<'a> {
 /// Keeps the requests for a page polite.
 pub(super) trait Gate: Sync {
     /// May wait, or refuse the URL.
-    fn before<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, anyhow::Result<()>>;
-    fn after(&self, url: &Url, result: &Result<Fetched, FetchFailure>);
+    fn before<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, anyhow::Result<Permit>>;
 }
 
 /// One request, judged and rendered.
@@ -79,8 +82,22 @@ impl<'a> Single<'a> {
 
     /// Makes one request. It is not retried, so a partial body is a page.
     pub async fn step(self, url: &Url, request: &Arc<Request>) -> anyhow::Result<Step> {
+        self.step_with(None, url, request).await
+    }
+
+    async fn step_with(
+        self,
+        permit: Option<Permit>,
+        url: &Url,
+        request: &Arc<Request>,
+    ) -> anyhow::Result<Step> {
         let Self { requester, renderer, mode, rules, round, pause } = self;
-        let mut result = requester.fetch(url, request, pause).await;
+        let sent = || permit.iter().for_each(Permit::on_sent);
+        let mut result =
+            requester.send(Call { pause, ..requester.call(url, None).built(request) }, &sent).await.result;
+        if let Some(permit) = permit {
+            permit.finish(host_result(&result, SystemTime::now()));
+        }
         let mut verdict =
             s3_judge::response(url, &result, Policy { accepts_partial: true, ..Policy::default() });
         let mut dom = None;
@@ -115,13 +132,11 @@ impl<'a> Single<'a> {
             for _ in 0..=MAX_HOPS {
                 // The requester has the login, and it must not be printed. Neither call can fail on an http URL.
                 let _ = (url.set_username(""), url.set_password(None));
-                if let Some(gate) = gate {
-                    gate.before(&url).await?;
-                }
-                let Step { result, mut verdict, dom } = self.step(&url, &request).await?;
-                if let Some(gate) = gate {
-                    gate.after(&url, &result);
-                }
+                let permit = match gate {
+                    Some(gate) => Some(gate.before(&url).await?),
+                    None => None,
+                };
+                let Step { result, mut verdict, dom } = self.step_with(permit, &url, &request).await?;
                 let fetched = result.with_context(|| format!("cannot fetch {url}"))?;
                 hsts.learn(&url, &fetched.headers, clock.now_ms());
                 let Fetched { status, headers, body, .. } =

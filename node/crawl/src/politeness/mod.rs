@@ -3,6 +3,7 @@
 
 mod rejection;
 mod retry_after;
+pub mod shared;
 mod throttle;
 
 pub use rejection::RejectionRules;

@@ -207,6 +207,10 @@ impl HostThrottle {
         }
     }
 
+    pub(crate) fn crawl_delay_ms(&self) -> u64 {
+        self.crawl_delay_ms
+    }
+
     /// The effective politeness delay.
     pub fn delay_ms(&self) -> u64 {
         self.rules.delay_ms.max(self.crawl_delay_ms)

@@ -8,6 +8,7 @@ mod claims;
 mod feedback;
 mod groups;
 mod leases;
+mod permits;
 mod steps;
 
 use std::{
@@ -86,6 +87,8 @@ pub struct HostScheduler {
     next_turn: u64,
     next_id: HostId,
     in_flight: usize,
+    /// Started requests that wait for other jobs, without a slot.
+    suspended: usize,
     /// Hosts to release.
     leaving: Vec<HostId>,
     /// When the frontier may have new work.
@@ -132,6 +135,7 @@ impl HostScheduler {
             next_turn: 0,
             next_id: 1,
             in_flight: 0,
+            suspended: 0,
             leaving: Vec::new(),
             claim_at: Some(0),
             last_claim_at: 0,
@@ -284,7 +288,7 @@ impl HostScheduler {
         let slots = self.slots();
         loop {
             let &(at, turn, id) = self.due.first()?;
-            if at > now || self.stopping {
+            if at > now || self.stopping || !self.can_suspend() {
                 return None;
             }
             if self.in_flight >= slots {
@@ -546,7 +550,9 @@ impl HostScheduler {
         if self.stopping {
             return None;
         }
-        let start = (self.in_flight < self.slots()).then(|| self.due.first().map(|&(at, ..)| at)).flatten();
+        let start = (self.in_flight < self.slots() && self.can_suspend())
+            .then(|| self.due.first().map(|&(at, ..)| at))
+            .flatten();
         start.into_iter().chain(self.next_claim_at()).min()
     }
 

@@ -302,7 +302,17 @@ impl JobsApi for JobService {
             })
         };
         let node = request.get_ref().node;
-        self.api.serve_on(node, request, here, there!(job_on_node)).await
+        let name = request.get_ref().name.clone();
+        let mut reply = self.api.serve_on(node, request, here, there!(job_on_node)).await?;
+        // The released message cannot get another field.
+        if node == self.api.node.number()
+            && !reply.get_ref().working
+            && let Some((key, reason)) = self.jobs.why_closed(&name)
+            && let Ok(reason) = reason.parse()
+        {
+            reply.metadata_mut().insert(key, reason);
+        }
+        Ok(reply)
     }
 
     type ExportStream = ReceiverStream<Result<v1::ExportChunk, Status>>;

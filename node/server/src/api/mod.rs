@@ -417,7 +417,7 @@ pub(crate) async fn read<T: Send + 'static>(
     group.linearizable().await.map_err(failed)?;
     let group = group.clone();
     let reading = tokio::task::spawn_blocking(move || {
-        group.view(|reader, generation| read(&State::new(reader, group.number(), generation)))
+        group.view(|reader, generation| read(&State::new(reader, group.number(), generation).at(group.now())))
     });
     match reading.await {
         Ok(Ok(found)) => Ok(found),

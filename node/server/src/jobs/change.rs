@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::spec::{Spec, newest_option, set_options};
 
 /// The options that can change after a job is submitted, with the cluster version that allows it.
-pub const UPDATABLE: [(&str, u32); 20] = [
+pub const UPDATABLE: [(&str, u32); 22] = [
     ("delay", 2),
     ("per-host", 2),
     ("concurrency", 2),
@@ -30,6 +30,8 @@ pub const UPDATABLE: [(&str, u32); 20] = [
     ("full", 4),
     ("copies", 4),
     ("max-validator-age", 4),
+    ("priority", 4),
+    ("politeness-per-job", 4),
 ];
 /// Those without a default to return to: sinks would lose records, excluded links are forgotten, and that of copies
 /// depends on the cluster.

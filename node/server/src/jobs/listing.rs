@@ -3,13 +3,27 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
 use dolomedes_raft::{group::SubmitError, machine::read::QueueInfo};
+use tokio::time::Instant;
 
 use super::{Jobs, PREFIX};
 
-type Listing = Arc<[QueueInfo]>;
+/// The queues of a group's jobs, and when each has work.
+#[derive(Clone, Default)]
+pub(crate) struct Listing(Arc<[(QueueInfo, Option<Instant>)]>);
+
+impl Listing {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &QueueInfo> {
+        self.0.iter().map(|(info, _)| info)
+    }
+
+    pub(super) fn with_due_times(&self) -> impl Iterator<Item = (&QueueInfo, Option<Instant>)> {
+        self.0.iter().map(|(info, due_at)| (info, *due_at))
+    }
+}
 
 /// The last listing of each group, with the idle index from before it was read.
 #[derive(Default)]
@@ -23,7 +37,15 @@ impl Jobs {
         if let Some((_, listing)) = listings().get(&group).filter(|(read_at, _)| Some(*read_at) == index) {
             return Ok(listing.clone());
         }
-        let listing = Listing::from(self.node.queues(group, PREFIX).await?);
+        let now = Instant::now();
+        let mut queues = Vec::new();
+        for outlook in self.node.outlooks(group, PREFIX).await? {
+            queues.push((
+                outlook.info,
+                outlook.due_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms))),
+            ));
+        }
+        let listing = Listing(queues.into());
         match index {
             Some(index) => listings().insert(group, (index, listing.clone())),
             None => listings().remove(&group),

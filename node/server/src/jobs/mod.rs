@@ -1,7 +1,8 @@
-//! Runs cluster jobs on this node: polls the job list and starts a crawl for each running job. A job's spec and state
+//! Runs cluster jobs on this node: polls the job list and starts a crawl for each job with work. A job's spec and state
 //! are replicated with its queue. Only the spool and records are local, in `jobs/NAME.GROUP.QUEUE` of the data
 //! directory. Those received from another node are beside it, in `NAME.GROUP.QUEUE@ORIGIN`.
 
+mod admission;
 mod assignment;
 mod change;
 mod cleanup;
@@ -17,6 +18,7 @@ mod load;
 mod policy;
 pub(crate) mod requeue;
 mod rollback;
+mod roster;
 pub mod rules;
 mod runner;
 pub(crate) mod shards;
@@ -50,18 +52,21 @@ pub use self::{
     change::{NOT_UNSETTABLE, UPDATABLE},
     cleanup::{has_restored_results, keep_leftovers, remove_directories},
     policy::{Policy, PolicyFlags},
+    roster::{SLEEPING, WAITING},
     shards::job_of,
     spec::{PREFIX, Spec},
 };
 
 /// Polling interval of the job list.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Jobs that a node crawls at once, and parts of ended jobs that it delivers. Further ones wait.
+/// Jobs that a node crawls at once, and parts that it only delivers. Further ones wait.
 const MAX_RUNNING: usize = 64;
 /// Runs of jobs and shards whose log and statistics stay in memory.
 const MAX_REMEMBERED: usize = 1_024;
 /// Delay before a failed run is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How long shutdown tries to give back the turns of hosts.
+const RETURN_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long shutdown waits for crawls to release their leases.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -91,6 +96,7 @@ pub struct Jobs {
     dir: PathBuf,
     table: Mutex<BTreeMap<Part, Entry>>,
     listings: listing::Listings,
+    roster: roster::Roster,
     shards: shards::Shards,
     pub(crate) copying: copies::State,
     /// Stops the crawls and prevents new ones.
@@ -141,6 +147,8 @@ impl Entry {
 }
 
 struct RunningJob {
+    /// Otherwise it only delivers what an earlier run has fetched.
+    crawls: bool,
     stop: CancellationToken,
     options: updates::RunOptions,
     /// Returns whether this node holds the part.
@@ -164,6 +172,7 @@ impl Jobs {
             dir,
             table: Mutex::default(),
             listings: listing::Listings::default(),
+            roster: roster::Roster::default(),
             shards: shards::Shards::default(),
             copying: copies::State::default(),
             stopping: CancellationToken::new(),
@@ -180,6 +189,7 @@ impl Jobs {
     pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         // Boxing compiles the future in this crate and not in its caller, which is optimized less.
         Box::pin(async move {
+            tokio::spawn(self.clone().share_hosts());
             while let Err(error) = self.find_received().await {
                 tracing::error!(%error, dir = %self.dir.display(), "cannot list the files of jobs; retrying");
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -204,10 +214,18 @@ impl Jobs {
         })
     }
 
+    /// Runs until the last crawl has ended.
+    async fn share_hosts(self: Arc<Self>) {
+        let hosts = &self.policy.hosts;
+        let work = async { tokio::join!(hosts.clone().run_timers(), hosts.join(&self.node)) };
+        self.closing.run_until_cancelled(work).await;
+    }
+
     /// Acts on the jobs of a group, and returns its number.
     async fn poll(self: &Arc<Self>, group: u32) -> u32 {
         if let Ok(found) = self.poll_listing(group).await {
             self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
+            self.admit(group, &found).await;
             self.follow_shards(group, &found).await;
             found.iter().filter(|info| !info.is_head()).for_each(|info| self.reconcile(group, info));
             self.divide_concurrency();
@@ -271,22 +289,26 @@ impl Jobs {
     }
 
     fn reconcile_part(self: &Arc<Self>, name: &str, part: Part, info: &QueueInfo) {
-        let (shard, is_assigned) = (self.shard(part.job), self.is_assigned(part.job));
+        let shard = self.shard(part.job);
+        let is_held_back =
+            info.state == QueueState::Running && self.phase(&info.name) != Some(admission::Phase::Admitted);
+        let is_assigned = self.is_assigned(part.job) && !is_held_back;
         let mut table = self.table();
         let crawls = info.state == QueueState::Running && self.is_own(part) && is_assigned;
         if !crawls && table.get(&part).is_some_and(Entry::is_done) {
             return;
         }
-        // The shards of a job crawl together, because they end only together.
-        let at_work = table.values().filter(|entry| entry.working.is_some()).map(|entry| job_of(&entry.name));
-        let at_work = match crawls {
-            true => at_work.filter(|job| *job != job_of(name)).collect::<BTreeSet<_>>().len(),
-            false => table.values().filter(|entry| entry.working.is_some() && entry.job_has_ended).count(),
-        };
+        let is_open = table
+            .get(&part)
+            .is_some_and(|entry| entry.working.as_ref().is_some_and(|run| run.crawls == crawls));
+        let has_room = is_open || has_room(&table, name, crawls);
         let entry = self.entry(&mut table, name, part);
         entry.job_has_ended = !matches!(info.state, QueueState::Running | QueueState::Paused);
         let settled = info.counters.done + info.counters.dead;
-        if std::mem::replace(&mut entry.settled, settled) != settled {
+        // A run that only delivers fails while its sink is down, which does not make the job a failed one.
+        if std::mem::replace(&mut entry.settled, settled) != settled
+            || is_held_back && !entry.blocked_sinks().is_empty()
+        {
             entry.failures = 0;
         }
         if let Some(working) = entry.working.take_if(|working| working.task.is_finished()) {
@@ -299,6 +321,10 @@ impl Jobs {
                 entry.is_rolled_back = false;
                 entry.failures = 0;
             }
+            if is_held_back && !working.stop.is_cancelled() {
+                let text = "closing until it has work and a slot on this node".to_owned();
+                entry.watch.say(job_of(name), self.clock.now_ms(), text);
+            }
             if matches!(info.state, QueueState::Paused | QueueState::Cancelled)
                 || self.node.is_draining()
                 || !is_assigned
@@ -309,7 +335,7 @@ impl Jobs {
         }
         let delivers_only = self.node.is_draining() || !self.is_own(part) || !is_assigned;
         let wanted = crawls && entry.held && !delivers_only || !entry.ended_cleanly;
-        let may = at_work < MAX_RUNNING && !entry.in_transit && !self.stopping.is_cancelled();
+        let may = has_room && !entry.in_transit && !self.stopping.is_cancelled();
         if !wanted || !may || Instant::now() < entry.not_before {
             return;
         }
@@ -359,7 +385,7 @@ impl Jobs {
                 }
             }
         });
-        entry.working = Some(RunningJob { stop, options, task });
+        entry.working = Some(RunningJob { crawls, stop, options, task });
         if table.values().filter(|entry| entry.last_sinks.is_some()).count() > MAX_REMEMBERED {
             table.values_mut().filter(|entry| entry.is_done()).for_each(Entry::forget_runs);
         }
@@ -407,6 +433,7 @@ impl Jobs {
                 "aborting the remaining crawls; their hosts become available when the leases expire"
             );
         }
+        let _ = tokio::time::timeout(RETURN_TIMEOUT, self.policy.hosts.return_turns(&self.node)).await;
         self.closing.cancel();
     }
 
@@ -425,7 +452,14 @@ impl Jobs {
     }
 
     fn queue(&self, group: u32, name: String) -> Shared {
-        Shared { node: self.node.clone(), group, name, closing: self.closing.clone(), shard: None }
+        Shared {
+            node: self.node.clone(),
+            group,
+            name,
+            closing: self.closing.clone(),
+            shard: None,
+            hosts: None,
+        }
     }
 
     /// Where a part's files are on this node.
@@ -442,6 +476,22 @@ impl Jobs {
     fn table(&self) -> MutexGuard<'_, BTreeMap<Part, Entry>> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The number of other jobs that crawl. The shards of a job count as one, because they end only together.
+fn open_jobs(table: &BTreeMap<Part, Entry>, name: &str) -> usize {
+    let crawling = table.values().filter(|entry| entry.working.as_ref().is_some_and(|run| run.crawls));
+    let mut jobs: BTreeSet<&str> = crawling.map(|entry| job_of(&entry.name)).collect();
+    jobs.remove(job_of(name));
+    jobs.len()
+}
+
+/// Whether another run may start. A job that has lost its slot, or has ended, keeps its files open until its sinks have all records.
+fn has_room(table: &BTreeMap<Part, Entry>, name: &str, crawls: bool) -> bool {
+    if crawls {
+        return open_jobs(table, name) < MAX_RUNNING;
+    }
+    table.values().filter(|entry| entry.working.as_ref().is_some_and(|run| !run.crawls)).count() < MAX_RUNNING
 }
 
 /// A node's consumer number for a job. Users choose small or random numbers, so a collision is unlikely.

@@ -57,6 +57,8 @@ pub struct Policy {
     proxies: Option<Vec<String>>,
     /// The browsers that the node's jobs share.
     pub browsers: Browsers,
+    /// The limits of hosts that its jobs and scrapes share.
+    pub(crate) hosts: dolomedes_crawl::politeness::shared::SharedHosts,
 }
 
 impl Policy {
@@ -82,7 +84,7 @@ impl Policy {
             nets: IpNet::aggregate(allow_job_net),
             proxies: allow_list(allow_job_proxy, |text| Ok(endpoint(&proxy(text)?)))
                 .context("--allow-job-proxy")?,
-            browsers: Browsers::default(),
+            ..Self::default()
         })
     }
 

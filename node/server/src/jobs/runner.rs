@@ -37,7 +37,7 @@ pub(super) struct Run {
 
 impl Run {
     /// Works on the job until it ends or the work is stopped.
-    pub(super) async fn work(self, queue: QueueId) -> anyhow::Result<()> {
+    pub(super) async fn work(mut self, queue: QueueId) -> anyhow::Result<()> {
         let (info, spec) = self.frontier.described(queue).await?;
         let spec = Spec::read(&spec)?;
         if self.policy.check(&spec.options).is_err()
@@ -60,6 +60,9 @@ impl Run {
         dolomedes_storage::private::create_dir(&dir)
             .with_context(|| format!("cannot create `{}`", dir.display()))?;
         let mut config = spec.config(&dir)?;
+        if let Frontier::Cluster(shared) = &mut self.frontier {
+            shared.hosts = (!spec.options.politeness_per_job).then(|| self.policy.hosts.clone());
+        }
         config.render.pool = self.policy.browsers.clone();
         if config.render.is_enabled && info.state == QueueState::Running {
             // Before this node takes any of the job's hosts.

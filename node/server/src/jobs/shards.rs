@@ -24,7 +24,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{JobId, Jobs, PREFIX, assignment};
+use super::{JobId, Jobs, PREFIX, admission::Phase, assignment, listing::Listing};
 
 /// Each time that a shard with work goes this long without progress, one more node helps out.
 const STALL: Duration = Duration::from_secs(5);
@@ -77,9 +77,9 @@ struct KnownShard {
 }
 
 impl KnownShard {
-    fn observe(&mut self, info: &QueueInfo, now: Instant) {
+    fn observe(&mut self, info: &QueueInfo, is_due: bool, now: Instant) {
         let results = |info: &QueueInfo| (info.counters.done, info.counters.dead, info.counters.retries);
-        let has_work = info.waiting_keys + info.leased_keys + info.counters.delayed > 0;
+        let has_work = is_due && info.waiting_keys + info.leased_keys + info.counters.delayed > 0;
         if !has_work || info.state != QueueState::Running || results(info) != results(&self.info) {
             self.moved_at = now;
         }
@@ -138,16 +138,16 @@ impl Jobs {
     }
 
     /// Takes in a listing of `group`.
-    pub(super) async fn follow_shards(&self, group: u32, listing: &[QueueInfo]) {
+    pub(super) async fn follow_shards(&self, group: u32, listing: &Listing) {
         let leads = self.node.group(group).is_some_and(|group| group.watch().borrow().leads);
         let is_listed = |id: &JobId| id.0 != group || listing.iter().any(|info| info.id == id.1);
         self.known().heads.retain(|id, _| is_listed(id));
         self.known().shards.retain(|id, _| is_listed(id));
         listing.iter().filter(|info| info.is_head()).for_each(|info| self.follow_head(group, info, leads));
-        for info in listing {
+        for (info, due_at) in listing.with_due_times() {
             let Some((head, _)) = split_name(&info.name) else { continue };
             let Some(of) = self.describe_shard(group, info).await else { continue };
-            self.follow_shard(group, info, head, of.clone(), leads);
+            self.follow_shard(group, info, due_at, head, of.clone(), leads);
             let is_orphan = leads && !self.known().heads.contains_key(&of.head);
             if is_orphan
                 && let Ok(Ok(found)) = timeout(INTERVAL, self.node.queue(of.head.0, head)).await
@@ -169,7 +169,7 @@ impl Jobs {
         let head = known.heads.entry((group, info.id)).or_default();
         let task = || keep_coordinating(self.node.clone(), group, info.name.clone(), head.changed.clone());
         keep(&mut head.coordinator, leads, task);
-        if info.state == QueueState::Running {
+        if info.state == QueueState::Running && self.phase(&info.name) != Some(Phase::Asleep) {
             head.changed.notify_one();
         }
     }
@@ -186,7 +186,15 @@ impl Jobs {
         }))
     }
 
-    fn follow_shard(&self, group: u32, info: &QueueInfo, head: &str, of: Arc<ShardOf>, leads: bool) {
+    fn follow_shard(
+        &self,
+        group: u32,
+        info: &QueueInfo,
+        due_at: Option<Instant>,
+        head: &str,
+        of: Arc<ShardOf>,
+        leads: bool,
+    ) {
         let (now, members): (_, Vec<u64>) = (Instant::now(), self.node.members().into_keys().collect());
         let Known { heads, shards } = &mut *self.known();
         let shard = shards.entry((group, info.id)).or_insert_with(|| KnownShard {
@@ -204,8 +212,10 @@ impl Jobs {
         if let Some(head) = heads.get(&shard.of.head).filter(|_| shard.info != *info) {
             head.changed.notify_one();
         }
-        shard.observe(info, now);
-        let may_have_batches = matches!(info.state, QueueState::Running | QueueState::Paused);
+        let phase = self.phase(&info.name);
+        shard.observe(info, phase == Some(Phase::Admitted) && due_at.is_some_and(|at| at <= now), now);
+        let may_have_batches =
+            matches!(info.state, QueueState::Running | QueueState::Paused) && phase != Some(Phase::Asleep);
         keep(&mut shard.forwarder, leads && may_have_batches, || {
             let (node, head) = (self.node.clone(), head.to_owned());
             async move { match forward(&*node, group, &head, count_new_links).await {} }

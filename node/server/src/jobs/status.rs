@@ -45,7 +45,7 @@ pub(crate) struct LocalStatus {
 
 impl Entry {
     /// The sinks that fail, or that an ended job is waiting for.
-    fn blocked_sinks(&self) -> Vec<SinkStatus> {
+    pub(super) fn blocked_sinks(&self) -> Vec<SinkStatus> {
         let is_blocked = |sink: &SinkStatus| sink.lag > 0 && (sink.error.is_some() || self.job_has_ended);
         let current: Vec<_> = self.watch.sinks().into_iter().filter(is_blocked).collect();
         let recent =

@@ -26,6 +26,7 @@ impl Jobs {
         let queue = format!("{PREFIX}{job}");
         let Ok(Some((_, spec))) = self.node.queue(self.node.group_of(&queue), &queue).await else { return };
         let Ok(spec) = Spec::read(&spec) else { return };
+        self.set_priority(job, spec.options.priority);
         for entry in self.table().values().filter(|entry| job_of(&entry.name) == job) {
             if let Some(run) = &entry.working
                 && run.options.get() != Some(&spec.options)
@@ -54,9 +55,16 @@ async fn stop_on_change(
     initial: &JobOptions,
     stop: &CancellationToken,
 ) -> Infallible {
+    let mut read_at = None;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if options(frontier, queue).await.is_ok_and(|current| current != *initial) {
+        let idle_index = frontier.idle_index();
+        if idle_index.is_some() && idle_index == read_at {
+            continue;
+        }
+        let Ok(current) = options(frontier, queue).await else { continue };
+        read_at = idle_index;
+        if current != *initial {
             stop.cancel();
         }
     }

@@ -95,6 +95,13 @@ struct Changes {
     /// Keep the job's results on this many nodes, including those that it has already
     #[arg(long, value_name = "N")]
     copies: Option<u32>,
+    /// Which jobs go first when more have work than a node runs at once, from 0 (last) to 9 (first)
+    #[arg(long, value_name = "N")]
+    priority: Option<u32>,
+    /// Do not share a host's delay, Retry-After and request limit with the cluster's other jobs and scrapes
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    politeness_per_job: bool,
 }
 
 fn unsettable() -> Vec<&'static str> {

@@ -1,5 +1,6 @@
 //! `dolomedes job …`: manages cluster crawl jobs.
 
+mod closed;
 mod copies;
 mod export;
 mod file;

@@ -1,6 +1,6 @@
 //! Formats job status as text or JSON.
 
-use std::{fmt::Write as _, time::Duration};
+use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use dolomedes_crawl::status::completeness;
 use dolomedes_netproto::wire::{
@@ -13,7 +13,10 @@ use futures_util::{StreamExt as _, stream};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 
-use super::{refresh, sinks};
+use super::{
+    closed::{self, Closed},
+    refresh, sinks,
+};
 use crate::cli::{outdated, problems};
 
 /// How often to poll the job's status.
@@ -38,6 +41,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct JobView {
     pub job: v1::Job,
     pub nodes: Vec<(u64, Result<v1::JobOnNodeReply, String>)>,
+    pub closed: BTreeMap<u64, Closed>,
     pub problems: Vec<v1::Problem>,
     /// See [`v1::Round::over_host_budget`].
     pub over_host_budget: Option<u64>,
@@ -53,7 +57,14 @@ impl JobView {
             0 => Some(0),
             _ => refresh::round(client, &job.name).await.ok().and_then(|round| round.over_host_budget),
         };
-        Self { job, nodes: Vec::new(), problems, over_host_budget, completeness: None }
+        Self {
+            job,
+            nodes: Vec::new(),
+            closed: BTreeMap::new(),
+            problems,
+            over_host_budget,
+            completeness: None,
+        }
     }
 
     /// The state and counters, then a line for each problem.
@@ -79,7 +90,9 @@ pub(super) async fn fetch_status(client: &Client, name: &str) -> anyhow::Result<
     let list = tokio::time::timeout(SHORTFALLS_TIMEOUT, completeness(client, name));
     let (nodes, report, list) = tokio::join!(on_nodes(client, name, 0), problems::fetch(client), list);
     let completeness = Some(list.ok().and_then(Result::ok).unwrap_or_default());
-    Ok(JobView { nodes: nodes?, completeness, ..JobView::of(client, job, &report.problems).await })
+    let nodes = nodes?;
+    let closed = closed::on_nodes(client, &job, &nodes).await;
+    Ok(JobView { nodes, closed, completeness, ..JobView::of(client, job, &report.problems).await })
 }
 
 pub(super) async fn completeness(client: &Client, name: &str) -> anyhow::Result<v1::ShortfallList> {
@@ -137,6 +150,14 @@ pub(super) async fn wait_for_end(client: &Client, name: &str) -> anyhow::Result<
         }
         if said.elapsed() >= PROGRESS_INTERVAL {
             said = tokio::time::Instant::now();
+            if job.state() == v1::JobState::Running && job.counts.unwrap_or_default().leased == 0 {
+                let nodes = on_nodes(client, name, 0).await.unwrap_or_default();
+                if let Some((_, Closed { state, reason })) =
+                    closed::on_nodes(client, &job, &nodes).await.pop_first()
+                {
+                    note = format!("; {state}: {reason}");
+                }
+            }
             let shown = JobView::of(client, job, &problems::fetch(client).await.problems).await;
             eprintln!("{}{}", shown.summary(), if shown.problems.is_empty() { &note } else { "" });
         }
@@ -208,7 +229,10 @@ pub(super) fn text(shown: &JobView) -> String {
                 reply.limit,
                 reply.weight
             ),
-            Ok(_) => write!(text, "\n  node {node}: idle"),
+            Ok(_) => match shown.closed.get(node) {
+                Some(Closed { state, reason }) => write!(text, "\n  node {node}: {state}: {reason}"),
+                None => write!(text, "\n  node {node}: idle"),
+            },
             Err(error) => write!(text, "\n  node {node}: {error}"),
         };
         text.extend(reply.iter().map(sinks::text));
@@ -231,6 +255,7 @@ pub(super) fn json(shown: &JobView) -> Value {
                 "in_flight": reply.in_flight, "limit": reply.limit, "weight": reply.weight,
                 "trouble": (!reply.trouble.is_empty()).then_some(&reply.trouble),
                 "sinks": sinks::json(reply), "delivered": reply.delivered,
+                "idle": shown.closed.get(node).map(|it| json!({"state": it.state, "reason": it.reason})),
             }),
             Err(error) => json!({"node": node, "error": error}),
         })

@@ -117,6 +117,7 @@ async fn open(
         peers,
         options,
         heartbeats: Heartbeats::default(),
+        arbiter: std::sync::OnceLock::new(),
         life,
         infos: Mutex::default(),
         draining: AtomicBool::new(false),

@@ -77,7 +77,7 @@ impl State<'_> {
         };
         let mut parts = parts(&row);
         parts.u64()?;
-        Ok(Some((Place::Delayed { wait_ms: parts.u64()?.saturating_sub(self.log_time()?) }, payload)))
+        Ok(Some((Place::Delayed { wait_ms: parts.u64()?.saturating_sub(self.now()?) }, payload)))
     }
 
     /// The position, row key and payload of the first match.

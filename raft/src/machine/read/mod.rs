@@ -1,6 +1,7 @@
 //! Read-only queries of one group's state. They are linearizable only if the [`Reader`] is.
 
 mod cluster;
+mod due;
 mod find;
 mod locks;
 mod pending;
@@ -18,8 +19,6 @@ use dolomedes_storage::{
     engine::{Family, Reader},
 };
 
-#[doc(hidden)]
-pub use self::shards::Outbox;
 pub use self::{
     cluster::{ClusterInfo, NodeInfo, RemovedInfo, TokenInfo},
     find::Place,
@@ -27,6 +26,8 @@ pub use self::{
     pending::PendingMessage,
     registry::{Events, Feed, KeyEntry, PastVersion, RegistryPage},
 };
+#[doc(hidden)]
+pub use self::{due::Outlook, shards::Outbox};
 use super::{
     records::{Checkpoint, Clock, CompletionInfo, Dead, Done, Key, NamedQueue, Queue, Receipts, Record},
     tables::{Range, Table, Tables, parts, read_id},
@@ -38,6 +39,8 @@ use crate::command::{Consumer, Counters, Fence, LogTime, MessageId, QueueConfig,
 pub struct State<'a> {
     reader: &'a dyn Reader,
     tables: Tables,
+    /// See [`Self::at`].
+    read_at: LogTime,
 }
 
 /// A queue.
@@ -170,7 +173,17 @@ pub struct ConsumerInfo {
 impl<'a> State<'a> {
     /// The state of `generation` of `group` in `reader`.
     pub fn new(reader: &'a dyn Reader, group: u32, generation: u64) -> Self {
-        Self { reader, tables: Tables::new(group, generation) }
+        Self { reader, tables: Tables::new(group, generation), read_at: 0 }
+    }
+
+    /// Counts holds and delays from the log time `now`. Otherwise they count from the newest entry, which may be a minute old.
+    #[doc(hidden)]
+    pub fn at(self, now: LogTime) -> Self {
+        Self { read_at: now, ..self }
+    }
+
+    fn now(&self) -> Result<LogTime> {
+        Ok(self.log_time()?.max(self.read_at))
     }
 
     fn record<R: Record>(&self, row: &[u8]) -> Result<Option<R>> {
@@ -271,14 +284,14 @@ impl<'a> State<'a> {
 
     /// A key of a queue.
     pub fn key(&self, queue: QueueId, key: &[u8]) -> Result<Option<KeyInfo>> {
-        let now = self.log_time()?;
+        let now = self.now()?;
         let found = self.record::<Key>(&self.tables.of_key(Table::Key, queue, key))?;
         Ok(found.map(|record| key_info(Bytes::copy_from_slice(key), record, now)))
     }
 
     /// The keys of a queue that follow `after`, by their bytes, at most `limit`.
     pub fn keys(&self, queue: QueueId, after: Option<&[u8]>, limit: usize) -> Result<Vec<KeyInfo>> {
-        let now = self.log_time()?;
+        let now = self.now()?;
         let mut range = self.tables.all_of_queue(Table::Key, queue);
         if let Some(after) = after {
             range.0 = behind(self.tables.of_key(Table::Key, queue, after));
@@ -304,7 +317,7 @@ impl<'a> State<'a> {
 
     /// Keys with ready messages that cannot be leased for at least `min_hold_ms`, with their holds, the shortest first.
     pub fn held_keys(&self, queue: QueueId, min_hold_ms: u64, limit: usize) -> Result<Vec<(Bytes, u64)>> {
-        let now = self.log_time()?;
+        let now = self.now()?;
         let range = self.tables.times(Table::Schedule, queue, now.saturating_add(min_hold_ms), LogTime::MAX);
         self.list(range, limit, |mut parts, _| {
             parts.u64()?;

@@ -11,6 +11,7 @@ use super::{Event, Run, TaskRef};
 use crate::{
     middleware::BoxFuture,
     model::error_code::NotRequested,
+    politeness::shared::Permit,
     schedule::scheduler::{HostId, Start},
     stages::s7_commit::record::Visited,
 };
@@ -42,7 +43,7 @@ impl Sent {
 }
 
 impl Run {
-    pub(super) fn start(&mut self, start: Start) {
+    pub(super) fn start(&mut self, start: Start, permit: Option<Permit>) {
         let stages = self.driver.stages.clone();
         let preflight = self.driver.preflight.clone();
         let events = self.events_in.clone();
@@ -54,13 +55,21 @@ impl Run {
                     let name = String::from_utf8_lossy(&key).into_owned();
                     let pause = Duration::from_millis(pause_ms);
                     let sent = Sent::new(host, &events);
-                    let notify = || sent.notify();
+                    let notify = || {
+                        if let Some(permit) = &permit {
+                            permit.on_sent();
+                        }
+                        sent.notify();
+                    };
                     let event = tokio::select! {
                         (fetched, sitemaps) = preflight.check_host(&name, next, previous, pause, &notify) => {
                             Event::Robots { host, key, fetched, sitemaps }
                         }
                         () = stopped.cancelled() => Event::RobotsGivenUp { host },
                     };
+                    if let (Some(permit), Event::Robots { fetched, .. }) = (permit, &event) {
+                        permit.finish(fetched.result);
+                    }
                     sent.end().await;
                     let _ = events.send(event).await;
                 });
@@ -84,6 +93,9 @@ impl Run {
                 tokio::spawn(async move {
                     let sent = paced.then(|| Sent::new(host, &events));
                     let notify = || {
+                        if let Some(permit) = &permit {
+                            permit.on_sent();
+                        }
                         if let Some(sent) = &sent {
                             sent.notify();
                         }
@@ -97,6 +109,9 @@ impl Run {
                         visited = visit => visited,
                         () = visits.cancelled() => Visited::given_back(),
                     };
+                    if let Some((permit, result)) = permit.zip(visited.host) {
+                        permit.finish(result);
+                    }
                     let left = TaskRef {
                         id: work.id,
                         attempt: work.attempt,

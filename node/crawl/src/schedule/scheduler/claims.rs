@@ -100,7 +100,7 @@ impl HostScheduler {
         // A pending group lookup takes a slot, or a slow resolver would be flooded.
         let lookups =
             self.groups.as_ref().map_or(0, |groups| self.hosts.len().saturating_sub(groups.members()));
-        let mut idle = self.slots().saturating_sub(self.in_flight + lookups);
+        let mut idle = self.slots().saturating_sub(self.in_flight + self.suspended + lookups);
         for (.., id) in self.due.iter().take_while(|(at, ..)| *at <= now).take(idle) {
             let Some(host) = self.hosts.get(id) else { continue };
             let slots = self.limits.pace.per_host.saturating_sub(host.in_flight) as usize;

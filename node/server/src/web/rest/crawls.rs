@@ -186,6 +186,9 @@ pub(super) async fn status(
     } else if counts.dead > 0 || status == "failed" {
         warnings.push(format!("some URLs failed; see {}/errors", uri.path()));
     }
+    if let Some(reason) = call.waiting(&job).await? {
+        warnings.push(format!("the job is waiting: {reason}"));
+    }
     let completeness = call.shortfalls(&id).await;
     if let Some(v1::Shortfall { count, kind, .. }) = completeness.shortfalls.first() {
         warnings.push(format!("the result is incomplete ({count} {kind}); see `shortfalls`"));

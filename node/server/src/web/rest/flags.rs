@@ -25,9 +25,12 @@ pub struct ApiFlags {
     /// Least delay between its requests to a host [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = HEADING)]
     delay: Option<u64>,
-    /// Maximum concurrent requests per host in its crawls [default: 1]
+    /// Maximum concurrent requests per host in its crawls and scrapes [default: 1]
     #[arg(long, value_name = "N", help_heading = HEADING)]
     per_host: Option<u32>,
+    /// Apply --delay and --per-host to each crawl alone, and only --delay to this node's scrapes, instead of to the whole cluster
+    #[arg(long, help_heading = HEADING)]
+    politeness_per_job: bool,
     /// When it runs JavaScript, unless a request says so [default: auto if a browser starts on this node]
     #[arg(long, value_name = "WHEN", help_heading = HEADING)]
     pub(super) render: Option<RenderMode>,
@@ -53,11 +56,22 @@ impl ApiFlags {
 
     /// The name of a flag that is set, if any.
     pub fn first_set(&self) -> Option<&'static str> {
-        let Self { allow_net, delay, per_host, render, user_agent, proxy, resolve, webhook_secret: _ } = self;
+        let Self {
+            allow_net,
+            delay,
+            per_host,
+            politeness_per_job,
+            render,
+            user_agent,
+            proxy,
+            resolve,
+            webhook_secret: _,
+        } = self;
         let flags = [
             ("--allow-net", !allow_net.is_empty()),
             ("--delay", delay.is_some()),
             ("--per-host", per_host.is_some()),
+            ("--politeness-per-job", *politeness_per_job),
             ("--render", render.is_some()),
             ("--user-agent", user_agent.is_some()),
             ("--proxy", proxy.is_some()),
@@ -76,11 +90,21 @@ impl ApiFlags {
     }
 
     pub(super) fn resolve(&self, has_browser: bool) -> anyhow::Result<(JobOptions, CrawlConfig)> {
-        let Self { allow_net, delay, per_host, render, user_agent, proxy, resolve, webhook_secret: _ } =
-            self.clone();
+        let Self {
+            allow_net,
+            delay,
+            per_host,
+            politeness_per_job,
+            render,
+            user_agent,
+            proxy,
+            resolve,
+            webhook_secret: _,
+        } = self.clone();
         let mut options = JobOptions {
             delay,
             per_host,
+            politeness_per_job,
             rendering: RenderOptions {
                 render: render.or(has_browser.then_some(RenderMode::Auto)),
                 ..Default::default()
@@ -105,6 +129,7 @@ pub(super) fn within(
     for (flag, is_wider) in [
         ("delay", options.delay < defaults.delay),
         ("per-host", options.per_host > defaults.per_host),
+        ("politeness-per-job", options.politeness_per_job && !defaults.politeness_per_job),
         ("max-crawl-delay", options.max_crawl_delay.is_some_and(|ms| ms < DEFAULT_MAX_CRAWL_DELAY_MS)),
     ] {
         if is_wider {

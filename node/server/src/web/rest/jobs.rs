@@ -59,10 +59,12 @@ pub(super) async fn show(
 ) -> Result<Json<Value>, Error> {
     let job = call.job(&name).await?;
     let cause = call.failure(&job).await?;
+    let waiting = call.waiting(&job).await?;
     let list = call.shortfalls(&name).await;
     let mut job = describe(job);
     job["complete"] = list.complete.into();
     job["shortfalls"] = json!(list.shortfalls);
+    job["waiting"] = waiting.into();
     job["error"] = cause.into();
     job["webhook"] = call.webhook_state(&name).await?;
     Ok(Json(job))

@@ -107,9 +107,13 @@ impl Api {
             downloads: Semaphore::new(1),
             node: node.number(),
             services: services.prepare(),
+            scraper: Scraper::new(
+                &config,
+                (!defaults.politeness_per_job).then(|| node_policy.hosts.clone()),
+                clock,
+            )?,
             defaults,
             policy: flags.policy()?,
-            scraper: Scraper::new(&config, clock)?,
             browser: Browser::new(node_policy.browsers.clone(), has_browser && flags.render.is_none()),
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
         })
@@ -224,6 +228,20 @@ impl Call {
         }
         let request = v1::JobOnNodeRequest { name: job.name.clone(), node: self.api.node, lines: 0 };
         Ok(Some(self.ask(request, async |api, request| api.jobs().job_on_node(request).await).await?.trouble))
+    }
+
+    /// Why this node does not crawl a job that has work.
+    async fn waiting(&self, job: &v1::Job) -> Result<Option<String>, Error> {
+        if job.state() != v1::JobState::Running {
+            return Ok(None);
+        }
+        let request = v1::JobOnNodeRequest { name: job.name.clone(), node: self.api.node, lines: 0 };
+        let reason = self.ask(request, async |api, request| {
+            let reply = api.jobs().job_on_node(request).await?;
+            let reason = reply.metadata().get(crate::jobs::WAITING).and_then(|reason| reason.to_str().ok());
+            Ok(tonic::Response::new(reason.map(str::to_owned)))
+        });
+        reason.await
     }
 
     /// For work that no gRPC service checks.
