@@ -64,6 +64,19 @@ def test_a_retry_after_holds_for_other_jobs_and_nodes_unless_a_job_opts_out():
     nodes[0].call("PUT", "/v1/jobs/caller", {"seeds": site.urls("/"), "options": options}).refused(403, *options)
 
 
+def test_jobs_go_on_after_the_retry_after_of_another():
+    node = one_node()
+    pages = {f"/{number}": html("Page") for number in range(4)}
+    site = Site({**pages, "/busy": Response("Busy", status=429, headers={"Retry-After": "24"})})
+    submit(node, "started", site.urls(*pages), delay="1s")
+    wait_for("a page", lambda: len(site.log) > 1)
+    node.scrape(site.url("/busy")).ok()
+    submit(node, "new", site.urls(*pages))
+    assert [ask(node, "job", "wait", name)["pages"] for name in ("started", "new")] == [4, 4]
+    refused_at = site.requests("/busy")[0].time
+    assert [request for request in site.log if refused_at < request.time < refused_at + 23] == []
+
+
 def test_a_busy_host_holds_up_no_other_host_of_a_job():
     node, gate = one_node(), Gate(html("Held"))
     site = Site({"/": html("Home"), "/held": gate})

@@ -415,7 +415,7 @@ impl HostScheduler {
         self.after_robots(id, now);
     }
 
-    /// Records that a robots.txt request was cancelled at shutdown.
+    /// Records that a robots.txt request was cancelled or never sent.
     pub fn handle_robots_given_up(&mut self, id: HostId, now: u64) {
         self.update_group(id, GroupEvent::Ended, now);
         self.in_flight = self.in_flight.saturating_sub(1);
@@ -423,7 +423,7 @@ impl HostScheduler {
         host.in_flight = host.in_flight.saturating_sub(1);
         host.pace.on_result(now, FetchResult::Abandoned);
         host.robots = match std::mem::replace(&mut host.robots, Robots::Unknown) {
-            Robots::Fetching(Some(previous)) => Robots::Known(previous),
+            Robots::Fetching(previous) => previous.map_or(Robots::Unknown, Robots::Known),
             other => other,
         };
         self.after_robots(id, now);
