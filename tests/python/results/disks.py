@@ -150,6 +150,26 @@ def test_pages_that_are_fetched_again_do_not_replace_their_originals():
     assert {record["status"] for record in export.records() if record.get("refetched")} == {404}
 
 
+@pytest.mark.parametrize("flags", [[], ["--every", "24h"]])
+def test_a_lost_round_is_announced_and_fails_the_export(flags):
+    cluster, shop = Cluster(3), Shop(hosts=1)
+
+    def has_settled(pages):
+        job = cluster.json("job", "show", "shop")
+        return job["pages"] >= pages and job["done"] == job["urls"] and all(it.get("delivered") for it in job["nodes"])
+
+    cluster.submit(shop, "--copies", 1, *flags)
+    wait_for("the first round", lambda: has_settled(shop.size))
+    node = cluster.fullest()
+    cluster("job", "refresh", "shop")
+    wait_for("the second round", lambda: has_settled(2 * shop.size))
+    assert "only their last round" in cluster("cluster", "remove", node.id, "--dry-run", "--refetch").stdout
+    cluster.lose(node)
+    wait_for("the lost pages", lambda: has_settled(0))
+    assert "not in this export" in cluster.export(code=1).stderr
+    assert len(set(cluster.export("--partial").urls())) == shop.size
+
+
 def test_a_job_says_that_its_copies_are_missing():
     cluster = Cluster(2)
     for node in cluster.nodes:

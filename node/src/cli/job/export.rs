@@ -14,7 +14,7 @@ use dolomedes_netproto::wire::{
 use dolomedes_server::{
     health::NO_QUORUM,
     jobs::{
-        copies::{self, plan::View},
+        copies,
         export::{self, INCOMPLETE},
     },
 };
@@ -46,6 +46,9 @@ pub(super) struct ExportCounts {
     round: v1::Round,
     /// The nodes that were left out, and why.
     missing: Vec<(u64, String)>,
+    /// Upper bounds on the records that were lost with nodes and not fetched again, and on those that the operator has given up.
+    lost: u64,
+    waived: u64,
 }
 
 impl ExportCounts {
@@ -56,21 +59,22 @@ impl ExportCounts {
     }
 
     /// A lower bound on the records that are on missing nodes, or that removed nodes took with them. The counters of a running
-    /// job are ahead of its files.
+    /// job are ahead of its files, so for it only a recorded loss counts.
     fn missing_records(&self) -> u64 {
-        let is_comparable = |job: &&v1::Job| !is_running(job) || !self.missing.is_empty();
-        let counts = self.job.as_ref().filter(is_comparable).and_then(|job| job.counts);
-        counts.map_or(0, |counts| {
-            let failed = counts.dead.saturating_sub(self.round.over_host_budget.unwrap_or(counts.dead));
-            (counts.done + failed + self.round.past_results).saturating_sub(self.received)
-        })
+        let Some(job) = &self.job else { return 0 };
+        let counts = job.counts.unwrap_or_default();
+        let failed = counts.dead.saturating_sub(self.round.over_host_budget.unwrap_or(counts.dead));
+        let lacking = (counts.done + failed + self.round.past_results).saturating_sub(self.received);
+        if is_running(job) && self.missing.is_empty() {
+            lacking.min(self.lost + self.waived)
+        } else {
+            lacking
+        }
     }
 
     /// Whether only `cluster remove --exported` can have taken records away. Otherwise their pages were fetched again.
-    fn is_waived(&self, parts: &[View]) -> bool {
-        let has_other_loss = parts.iter().any(|part| part.record.lost > 0);
-        let waived: u64 = parts.iter().map(|part| part.record.waived).sum();
-        (!has_other_loss || self.missing_records() <= waived)
+    fn is_waived(&self) -> bool {
+        (self.lost == 0 || self.missing_records() <= self.waived)
             && self
                 .job
                 .as_ref()
@@ -175,15 +179,25 @@ pub(super) async fn download(
         job.is_some() || records > 0,
         "the cluster has no quorum, and no node that is up has records of a job `{name}`"
     );
-    let mut counts =
-        ExportCounts { out, records, received, bytes: 0, files: files.lengths.len(), job, round, missing };
-    if let Some(shortfall) =
-        counts.shortfall().filter(|_| !partial && !counts.is_waived(parts.as_deref().unwrap_or_default()))
-    {
+    let lost = parts.iter().flatten().map(|part| part.record.lost).sum();
+    let waived = parts.iter().flatten().map(|part| part.record.waived).sum();
+    let mut counts = ExportCounts {
+        out,
+        records,
+        received,
+        bytes: 0,
+        files: files.lengths.len(),
+        job,
+        round,
+        missing,
+        lost,
+        waived,
+    };
+    if let Some(shortfall) = counts.shortfall().filter(|_| !partial && !counts.is_waived()) {
         bail!("{shortfall}; pass --partial to export the rest");
     }
     let lacks_records = counts.job.is_none() || !counts.missing.is_empty() || counts.missing_records() > 0;
-    // Nothing else shows what a running job has lost, and a recrawl never ends.
+    // Below cluster version 4, nothing else shows what a running job has lost, and a recrawl never ends.
     let has_shrunk = !counts.has_ended() && files.lacks_earlier_records(name)?;
     ensure!(
         !(lacks_records || has_shrunk) || !counts.out.join(PAGES).exists(),

@@ -30,6 +30,8 @@ pub(super) struct Plan {
     /// The parts that list the node. `None` below cluster version 4.
     copies: Option<Vec<View>>,
     jobs: Vec<v1::Job>,
+    /// Those with records of earlier rounds, which cannot be fetched again.
+    refreshed: Vec<String>,
     fate: Fate,
 }
 
@@ -71,7 +73,17 @@ impl Plan {
                 .iter()
                 .any(|job| job.name == job_of(&part.job) && job.state() == v1::JobState::Cancelled);
         }
-        Ok(Self { node, parts, copies, jobs, fate })
+        let mut refreshed = Vec::new();
+        for job in jobs.iter().filter(|_| matches!(fate, Fate::Lost(_))) {
+            if parts.iter().flatten().any(|part| job_of(&part.job) == job.name)
+                && crate::cli::job::refresh::round(client, &job.name)
+                    .await
+                    .is_ok_and(|round| round.number > 0)
+            {
+                refreshed.push(job.name.clone());
+            }
+        }
+        Ok(Self { node, parts, copies, jobs, refreshed, fate })
     }
 
     fn view(&self, part: &v1::JobPart) -> Option<&View> {
@@ -106,6 +118,8 @@ impl Plan {
     fn effect(&self, part: &v1::JobPart) -> String {
         let job = self.jobs.iter().find(|job| job.name == job_of(&part.job));
         let options: Value = job.and_then(|job| serde_json::from_str(&job.options).ok()).unwrap_or_default();
+        let has_rounds =
+            !options["every"].is_null() || job.is_some_and(|job| self.refreshed.contains(&job.name));
         let remote = job.is_some_and(has_remote_sinks);
         let copied = self.copied(part);
         let rest = part.records.saturating_sub(part.delivered.max(copied));
@@ -137,7 +151,7 @@ impl Plan {
                     _ if part.cancelled => {
                         Some(format!("up to {lacking} records are lost, because the job is cancelled"))
                     }
-                    _ if !options["every"].is_null() => Some(format!(
+                    _ if has_rounds => Some(format!(
                         "up to {lacking} records are lost, and only their last round is fetched again"
                     )),
                     _ if has_budget => Some(format!(
