@@ -89,7 +89,7 @@ impl Sending<'_> {
             let polled = progress.poll(|| sending.as_mut().poll(cx));
             let gone_out = match &polled {
                 Poll::Ready(Ok(_)) => true,
-                Poll::Ready(Err(_)) => written.poll(cx) && progress.phase().0 == Phase::Waiting,
+                Poll::Ready(Err(_)) => progress.phase().0 == Phase::Waiting,
                 Poll::Pending => written.poll(cx),
             };
             if gone_out && !told {
