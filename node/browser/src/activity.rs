@@ -21,6 +21,8 @@ pub(crate) struct Activity(Mutex<State>);
 
 struct State {
     pending: usize,
+    /// Open requests that the page is not waited for.
+    polls: usize,
     /// When a request last began or ended, or a step acted.
     last: Instant,
     hasher: RandomState,
@@ -33,6 +35,7 @@ impl Activity {
     pub(crate) fn new() -> Self {
         Self(Mutex::new(State {
             pending: 0,
+            polls: 0,
             last: Instant::now(),
             hasher: RandomState::new(),
             repeats: HashMap::new(),
@@ -45,10 +48,11 @@ impl Activity {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether the page is waited for until [`Self::end`].
+    /// Returns whether the page is waited for until [`Self::end`], which must follow in either case.
     pub(crate) fn begin(&self, request: &Request) -> bool {
         let mut state = self.state();
         if state.repeats.len() >= MAX_DISTINCT {
+            state.polls += 1;
             return false;
         }
         // jQuery and others add `_=TIME` to get past caches.
@@ -59,13 +63,23 @@ impl Activity {
         let is_new = *count <= MAX_REPEATS;
         if is_new {
             (state.pending, state.last) = (state.pending + 1, Instant::now());
+        } else {
+            state.polls += 1;
         }
         is_new
     }
 
-    pub(crate) fn end(&self) {
+    pub(crate) fn end(&self, is_waited_for: bool) {
         let mut state = self.state();
-        (state.pending, state.last) = (state.pending.saturating_sub(1), Instant::now());
+        if is_waited_for {
+            (state.pending, state.last) = (state.pending.saturating_sub(1), Instant::now());
+        } else {
+            state.polls = state.polls.saturating_sub(1);
+        }
+    }
+
+    pub(crate) fn polls(&self) -> usize {
+        self.state().polls
     }
 
     /// After a navigation, scroll or click, the same request can bring something new.

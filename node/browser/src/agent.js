@@ -25,11 +25,14 @@
   // A page may replace these.
   const now = performance.now.bind(performance);
   const nextFrame = requestAnimationFrame.bind(window);
+  const always = Promise.prototype.finally;
 
   const shadowRoots = new WeakMap();
   const timers = new Map();
+  const sent = new Set();
   let changedAt = now();
   let changes = 0;
+  let awaited = 0;
   let hasSocket = false;
   let firstError;
   let watched = [];
@@ -66,6 +69,27 @@
       return Reflect.apply(clear, window, parameters);
     });
   }
+  // On a busy machine, a request or its response can spend seconds between the page and the interceptor.
+  function track(owner, name) {
+    wrap(owner, name, (start, self, parameters) => {
+      const result = Reflect.apply(start, self, parameters);
+      awaited += 1;
+      return Reflect.apply(always, result, [() => awaited--]);
+    });
+  }
+  track(window, "fetch");
+  for (const name of ["text", "json", "arrayBuffer", "blob"]) track(Response.prototype, name);
+  wrap(XMLHttpRequest.prototype, "send", (send, request, parameters) => {
+    Reflect.apply(send, request, parameters);
+    if (request.readyState === request.DONE) return;
+    sent.add(request);
+    request.addEventListener("loadend", () => request.readyState !== request.OPENED && sent.delete(request));
+  });
+  // Opening a request again ends it without an event.
+  wrap(XMLHttpRequest.prototype, "open", (reopen, request, parameters) => {
+    sent.delete(request);
+    return Reflect.apply(reopen, request, parameters);
+  });
   // As a popup blocker does.
   wrap(window, "open", (open, _, parameters) =>
     ["_self", "_top", "_parent"].includes(parameters[1]) ? Reflect.apply(open, window, parameters) : null,
@@ -213,7 +237,8 @@
         else if (due - time <= TIMER_HORIZON_MS) timersMs = Math.max(timersMs, Math.ceil(due - time));
       }
       const isLoaded = document.readyState === "complete";
-      return { isLoaded, quietMs: Math.floor(time - changedAt), timersMs, changes, lost: countLost() };
+      const quietMs = Math.floor(time - changedAt);
+      return { isLoaded, quietMs, timersMs, changes, awaited: awaited + sent.size, lost: countLost() };
     },
 
     has: (selector) => !select(selector).next().done,

@@ -17,6 +17,8 @@ const QUIET: Duration = Duration::from_millis(500);
 const QUIET_AFTER_STEP: Duration = Duration::from_millis(250);
 /// A DOM that still changes this long after the last request is an animation.
 const ANIMATION: Duration = Duration::from_secs(5);
+/// How long the browser may take to pass on a request or a response.
+const TRANSIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a quiet page's timers are waited for, if the last ones have changed it.
 const TIMER_ROUNDS: u32 = 3;
 const POLL: Duration = Duration::from_millis(50);
@@ -44,6 +46,8 @@ struct Progress {
     /// Until the last of the timers that are due soon.
     timers_ms: u64,
     changes: u64,
+    /// The requests and response bodies that its scripts wait for.
+    awaited: usize,
     /// Elements with text that a step found, and that are gone or show something else.
     lost: u32,
 }
@@ -180,7 +184,8 @@ impl Driver<'_> {
             // The answer may have waited for a long script, which may have made a request.
             let Some(idle) = self.activity.idle_for().filter(|idle| *idle >= quiet) else { continue };
             let unchanged = Duration::from_millis(progress.quiet_ms);
-            if !progress.is_loaded {
+            let is_in_transit = progress.awaited > self.activity.polls();
+            if !progress.is_loaded || is_in_transit && idle < TRANSIT_TIMEOUT {
                 sleep(POLL).await;
             } else if unchanged < quiet && idle < ANIMATION {
                 sleep(quiet - unchanged).await;
@@ -192,6 +197,9 @@ impl Driver<'_> {
                 (rounds, changes_before_timers) = (rounds + 1, Some(progress.changes));
                 sleep(Duration::from_millis(progress.timers_ms) + POLL).await;
             } else {
+                if is_in_transit {
+                    self.activity.note("the page still waits for a response, so content may be missing");
+                }
                 return Ok(progress);
             }
         }

@@ -170,9 +170,7 @@ impl Interceptor<'_> {
                     Some(response) => fulfil(self.pipe, &id, &response).await,
                     None => fail(self.pipe, &id).await,
                 }
-                if counts {
-                    self.activity.end();
-                }
+                self.activity.end(counts);
             }
         }
     }

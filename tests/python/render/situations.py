@@ -70,6 +70,35 @@ def test_endless_polling() -> None:
     result.record(site.url("/long")).shows("the content").has(attempt=1, error=None).has_note("--render-timeout")
 
 
+def test_response_that_reaches_the_script_late() -> None:
+    # As on a busy machine. Such short timers are not waited for.
+    script = """fetch('/data').then(response => response.body.getReader().read()).then(({value}) => {
+      let at = 0;
+      const pull = stream => new Promise(resolve => setTimeout(resolve, 90))
+        .then(() => at < value.length ? stream.enqueue(value.slice(at, ++at)) : stream.close());
+      return new Response(new ReadableStream({pull})).text();
+    }).then(show)"""
+    site = Server({"/": app(script), "/data": Response("the content comes late")})
+    crawl(site.url(), *ALWAYS).record(site.url()).shows("the content comes late").has(notes=[])
+
+
+def test_polling_without_a_pause_is_not_waited_for() -> None:
+    script = """show('the content');
+    const fetchAgain = () => get('/poll').then(fetchAgain);
+    const request = new XMLHttpRequest();
+    request.onload = () => { request.open('GET', '/poll?xhr'); request.send() };"""
+    site = Server(
+        {
+            "/fetch": app(script + "fetchAgain()"),
+            "/xhr": app(script + "request.onload()"),
+            "/poll": Response("nothing new"),
+        }
+    )
+    result = crawl(site.url("/fetch"), site.url("/xhr"), *ALWAYS)
+    for path in ["/fetch", "/xhr"]:
+        result.record(site.url(path)).shows("the content").has_no_note("content may be missing")
+
+
 def test_navigation_while_the_dom_is_read() -> None:
     # Animation frames are not timers, so these pages look ready at about the time that they navigate.
     delays = [450, 520, 590, 660, 730]
