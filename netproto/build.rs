@@ -5,7 +5,7 @@ use std::{env, error::Error, fs, path::PathBuf};
 /// The node-to-node protocol, relative to `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The public API.
-const API: [&str; 18] = [
+const API: [&str; 19] = [
     "dolomedes/v1/queue.proto",
     "dolomedes/v1/cluster.proto",
     "dolomedes/v1/placement.proto",
@@ -16,6 +16,7 @@ const API: [&str; 18] = [
     "dolomedes/v1/results.proto",
     "dolomedes/v1/problems.proto",
     "dolomedes/v1/rounds.proto",
+    "dolomedes/v1/times.proto",
     "dolomedes/v1/shortfalls.proto",
     "dolomedes/v1/explain.proto",
     "dolomedes/v1/lock.proto",

@@ -6,6 +6,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod clock;
+pub mod cron;
 pub mod document;
 pub mod file;
 pub mod host_pattern;
@@ -17,6 +18,7 @@ mod secret;
 pub mod units;
 pub mod versions;
 
+pub use cron::Cron;
 pub use options::{
     BrowserOptions, CrawlOptions, HttpChoice, JobOptions, NetworkOptions, PolitenessBy, RenderOptions, Switch,
 };

@@ -452,6 +452,18 @@ options! {
     #[arg(long, help_heading = "Cluster")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     politeness_per_job: bool [since 4],
+    /// Crawl now, and again at the times of this cron expression, such as '30 6 * * MON-FRI' or @daily
+    #[arg(long, value_name = "CRON", help_heading = "Cluster")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<String> [since 4],
+    /// The time zone of --schedule, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE", help_heading = "Cluster")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timezone: Option<String> [since 4],
+    /// Delete the job with its results this long after it has ended, such as 30d [default: never]
+    #[arg(long, value_name = "DURATION", help_heading = "Cluster")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expire_after: Option<String> [since 4],
 
     /// Stop after this many pages; redirects do not count
     #[arg(long, value_name = "N", help_heading = "Budgets")]

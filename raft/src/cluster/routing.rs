@@ -60,7 +60,10 @@ impl ClusterNode {
     pub async fn outlooks(&self, group: u32, prefix: &str) -> Result<Vec<Outlook>, SubmitError> {
         if self.cluster_version() < OUTLOOKS_SINCE {
             let queues = self.queues(group, prefix).await?;
-            return Ok(queues.into_iter().map(|info| Outlook { info, due_ms: Some(0) }).collect());
+            return Ok(queues
+                .into_iter()
+                .map(|info| Outlook { info, due_ms: Some(0), refreshes: 0 })
+                .collect());
         }
         match self.shared().ask_leader(group, ForwardedRequest::Outlooks(prefix.to_owned())).await? {
             ForwardedResponse::Outlooks(outlooks) => Ok(outlooks),

@@ -9,7 +9,8 @@
 use bytes::Bytes;
 
 use super::{
-    Command, Refusal, filtered_put, item_keys, placement, reconcile, requeue, rounds, shards, shortfalls,
+    Command, Refusal, filtered_put, item_keys, placement, reconcile, redrive, requeue, rounds, shards,
+    shortfalls,
 };
 
 /// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
@@ -39,6 +40,8 @@ pub enum Extension {
     Reconcile(reconcile::Reconcile),
     #[doc(hidden)]
     RequeueTail(requeue::RequeueTail),
+    #[doc(hidden)]
+    RedriveFrom(redrive::RedriveFrom),
     /// Writes the checkpoint with this name.
     #[cfg(test)]
     Example(String),
@@ -72,6 +75,7 @@ impl Extension {
             Self::SetShortfall(_) => shortfalls::SINCE,
             Self::Reconcile(_) => reconcile::SINCE,
             Self::RequeueTail(_) => requeue::SINCE,
+            Self::RedriveFrom(_) => redrive::SINCE,
             Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) | Self::ClaimKeys(_) => {
                 rounds::SINCE
             }
@@ -118,6 +122,7 @@ impl Extension {
             Self::SetShortfall(set) => (9, set.encode_to_vec()),
             Self::Reconcile(command) => (10, command.encode_to_vec()),
             Self::RequeueTail(command) => (11, command.encode_to_vec()),
+            Self::RedriveFrom(command) => (12, command.encode_to_vec()),
         };
         EncodedExtension { number, body: body.into() }
     }
@@ -177,6 +182,7 @@ impl EncodedExtension {
             9 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetShortfall),
             10 => prost::Message::decode(self.body.clone()).ok().map(Extension::Reconcile),
             11 => prost::Message::decode(self.body.clone()).ok().map(Extension::RequeueTail),
+            12 => prost::Message::decode(self.body.clone()).ok().map(Extension::RedriveFrom),
             _ => None,
         };
         // prost skips unknown fields, which would let replicas of different releases apply different commands.

@@ -18,6 +18,8 @@ mod queue;
 #[doc(hidden)]
 pub mod reconcile;
 #[doc(hidden)]
+pub mod redrive;
+#[doc(hidden)]
 pub mod requeue;
 #[doc(hidden)]
 pub mod rounds;

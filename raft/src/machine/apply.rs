@@ -68,7 +68,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             }
             Command::Attach { node } => self.attach(*node),
             Command::Redrive { queue, key, reason, limit } => {
-                self.redrive(*queue, key.as_ref(), reason.as_deref(), *limit)
+                self.redrive(*queue, key.as_ref(), reason.as_deref(), *limit, None)
             }
             Command::SetCheckpoint { name, expect, value, keep, guard } => {
                 self.set_checkpoint(name, *expect, value.as_ref(), *keep, guard.as_ref())
@@ -122,6 +122,9 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Extension::Reconcile(ref command) => self.reconcile(command),
             Extension::RequeueTail(tail) => {
                 self.recall(tail.queue, tail.worker, tail.kept_upto, tail.cursor(), tail.limit)
+            }
+            Extension::RedriveFrom(ref it) => {
+                self.redrive(it.queue, it.key.as_ref(), it.reason.as_deref(), it.limit, Some(it.first()))
             }
             Extension::FilteredPut(ref put) => self.put_filtered(put),
             Extension::SetPlacement(ref set) => self.set_placement(set),

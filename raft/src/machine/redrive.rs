@@ -9,7 +9,7 @@ use super::{
     records::{Dead, Stored, take},
     tables::{Table, tail_id},
 };
-use crate::command::{QueueId, Refusal, Reply};
+use crate::command::{MessageId, QueueId, Refusal, Reply};
 
 /// How many dead letters one scan brings into memory.
 const PAGE: usize = 256;
@@ -21,11 +21,15 @@ impl ApplyContext<'_, '_> {
         key: Option<&Bytes>,
         reason: Option<&str>,
         limit: u32,
+        first: Option<MessageId>,
     ) -> Result<Reply> {
         let Some(queue) = self.queue(id)? else { return Ok(Reply::Refused(Refusal::NoQueue(id))) };
         let space = queue.config.capacity.saturating_sub(queue.live());
         let limit = space.min(limit.min(limits::REDRIVE_MESSAGES).into());
         let (mut from, to) = self.tables.all_of_queue(Table::Dead, id);
+        if let Some(first) = first {
+            from = self.tables.dead(id, first);
+        }
         let (mut moved, mut visits, mut bytes) = (0, 0, 0);
         'pages: while visits < limits::REDRIVE_VISITS {
             let found = self.store.rows.first(Family::State, (&from, &to), PAGE)?;

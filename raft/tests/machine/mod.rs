@@ -9,6 +9,7 @@ mod ops;
 mod pending;
 mod pinned;
 mod promises;
+mod redrive;
 mod scenarios;
 mod seen;
 mod shards;

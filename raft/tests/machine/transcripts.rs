@@ -15,6 +15,7 @@ use dolomedes_raft::command::{
     item_keys::{ClaimItems, ClaimKeys, ItemClaim, KeyClaim},
     placement::{RestorePart, SetPlacement},
     reconcile::Step,
+    redrive::RedriveFrom,
     requeue::RequeueTail,
     rounds::{Adopt, Adopted, CompleteVisits, Recurring, Schedule, SetRounds, Visit},
 };
@@ -309,12 +310,12 @@ impl Scenario {
             },
             "complete" => self.complete(words),
             "attach" => Command::Attach { node: words.number() },
-            "redrive" => Command::Redrive {
-                queue: self.queue(words.next()),
-                limit: words.number(),
-                key: words.option("key").map(owned),
-                reason: words.option("reason").map(str::to_owned),
-            },
+            "redrive" => {
+                let (queue, limit) = (self.queue(words.next()), words.number());
+                let (key, reason) =
+                    (words.option("key").map(owned), words.option("reason").map(str::to_owned));
+                RedriveFrom::command(queue, key, reason, limit, words.option("from").map(id))
+            }
             "checkpoint" => Command::SetCheckpoint {
                 name: String::from_utf8(owned(words.next()).to_vec()).unwrap(),
                 expect: words.option("expect").map(number),

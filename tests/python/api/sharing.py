@@ -1,6 +1,7 @@
 """Many jobs on one cluster: they share each host's limits and the nodes' slots, and cost nothing while they sleep."""
 
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
@@ -137,3 +138,43 @@ def test_the_65th_job_says_that_it_waits_and_a_priority_moves_it_ahead():
     assert ask(node, "job", "wait", late)["pages"] == 1
     gate.opened.set()
     wait_for("all jobs", lambda: [job["counts"]["pages"] for job in node.get("/v1/jobs")["jobs"]] == [1] * 65)
+
+
+def test_jobs_and_scrapes_of_three_nodes_read_robots_txt_once_where_their_settings_allow():
+    nodes = three_nodes()
+    rules = Response("User-agent: *\nDisallow: /private\nSitemap: /map.txt\n")
+    site = Site({"/": html(links("/private")), "/listed": html("Listed"), "/robots.txt": rules})
+    site.routes["/map.txt"] = Response(site.url("/listed"))
+    nodes[0].scrape(site.url()).ok()
+    jobs = [node.call("POST", "/v2/crawl", {"url": site.url()}).ok()["id"] for node in nodes * 2]
+    assert [ask(nodes[0], "job", "wait", job)["pages"] for job in jobs] == [2] * 6
+    assert (len(site.requests("/robots.txt")), site.requests("/private")) == (1, [])
+
+    own = [["--user-agent", "other"], ["--header", "Cookie: a=b"], ["--header", "Cookie: a=b"], ["--politeness-per-job"]]
+    for number, flags in enumerate(own):
+        submit(nodes[0], f"own{number}", site.urls("/"), *flags, "--wait")
+        assert len(site.requests("/robots.txt")) == 2 + number
+    site.routes["/robots.txt"] = Response("")
+    ask(nodes[0], "job", "refresh", jobs[0], "--wait")
+    assert len(site.requests("/private")) == 1
+
+
+def test_a_node_opens_a_finished_job_at_its_start_only_if_its_files_have_changed():
+    node, site = one_node(), Site({"/": html("Home")})
+    for name, shards in [("plain", 1), ("sharded", 3), ("damaged", 1)]:
+        submit(node, name, site.urls("/"), "--shards", shards, "--warc", "--sink", "csv", "--wait")
+    sinks = ask(node, "job", "show", "plain")["nodes"][0]["sinks"]
+    node.kill()
+    next(node.data.glob("jobs/damaged.*/out/pages.jsonl")).write_text("")
+    node.start()
+
+    def on_node(name):
+        return ask(node, "job", "show", name)["nodes"][0]
+
+    wait_for("the closed jobs", lambda: on_node("plain")["delivered"] and on_node("sharded")["delivered"])
+    wait_for("the error", lambda: on_node("damaged")["trouble"])
+    assert set(re.findall(r'started: .* job="(\w+)"', (node.directory / "log").read_text())) == {"damaged"}
+    assert on_node("plain")["sinks"] == sinks
+    for name in ("plain", "sharded"):
+        assert ask(node, "job", "refresh", name, "--wait")["pages"] == 2
+        assert ask(node, "job", "export", name, "--out", node.directory / name)["complete"]

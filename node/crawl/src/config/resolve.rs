@@ -46,18 +46,15 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
         "--out and --data-dir must be different directories; both are `{}`",
         out.display()
     );
-    ensure!(
-        options.job.copies.is_none_or(|copies| copies == 1),
-        "--copies needs a cluster; leave it out, or use `dolomedes job submit`"
-    );
-    ensure!(
-        options.job.priority.is_none(),
-        "--priority needs a cluster; leave it out, or use `dolomedes job submit`"
-    );
-    ensure!(
-        options.job.shards.is_none_or(|shards| shards == 1),
-        "--shards needs a cluster; leave it out, or use `dolomedes job submit`"
-    );
+    for (flag, is_set) in [
+        ("copies", options.job.copies.is_some_and(|copies| copies != 1)),
+        ("priority", options.job.priority.is_some()),
+        ("shards", options.job.shards.is_some_and(|shards| shards != 1)),
+        ("schedule", options.job.schedule.is_some()),
+        ("expire-after", options.job.expire_after.is_some()),
+    ] {
+        ensure!(!is_set, "--{flag} needs a cluster; leave it out, or use `dolomedes job submit`");
+    }
     ensure!(
         !options.job.full
             || options.refresh
@@ -96,6 +93,8 @@ pub fn job(
     }
     ensure!((1..=5).contains(&options.copies.unwrap_or(1)), "--copies must be 1 to 5");
     ensure!(options.priority <= Some(9), "--priority must be 0 to 9");
+    dolomedes_options::Cron::of(options)?;
+    dolomedes_options::cron::expire_after_ms(options)?;
     let shards = options.shards.unwrap_or(1);
     ensure!((1..=MAX_SHARDS).contains(&shards), "--shards must be 1 to {MAX_SHARDS}");
     ensure!(

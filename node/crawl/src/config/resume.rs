@@ -39,7 +39,10 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["warc"], Refused(|old, new| old.warc != new.warc)),
     (&["out", "sink"], CheckedByOutput),
     // `crawl` takes only 1.
-    (&["shards", "copies", "priority", "politeness-per-job"], Applies),
+    (
+        &["shards", "copies", "priority", "politeness-per-job", "schedule", "timezone", "expire-after"],
+        Applies,
+    ),
     // A new value also drops the stored robots.txt rules, which were selected by the old one.
     (&["user-agent"], Warns(|it| crate::robots::product_token(&it.network.user_agent).to_owned())),
     (

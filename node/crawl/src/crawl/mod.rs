@@ -279,6 +279,9 @@ async fn work_on(
     let roots = version.iter().flat_map(|version| start::roots(&version.rules)).collect::<Vec<_>>();
     let seeds = [&config.job.seeds[..], &roots].concat();
     let mut requester = requester.with_seeds(&seeds, &attached.spec.seeds).for_job(&dirs.job);
+    if let Some(hosts) = frontier.shared_hosts() {
+        requester.share_robots(hosts, &config.network);
+    }
     let (listener, job) = (watch.clone(), dirs.job.clone());
     requester.announce = Box::new(move |text| listener.announce(&job, clock.now_ms(), text));
     let store = attempts::Store {

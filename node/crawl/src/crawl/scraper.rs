@@ -70,8 +70,10 @@ impl Scraper {
     pub fn new(config: &CrawlConfig, shared: Option<SharedHosts>, clock: Clock) -> anyhow::Result<Self> {
         let is_alone = shared.is_none();
         let hosts = shared.unwrap_or_default();
+        let mut requester = Requester::new(&config.network, false, config.run.retry_delay_ms, clock)?;
+        requester.share_robots(&hosts, &config.network);
         Ok(Self {
-            requester: Requester::new(&config.network, false, config.run.retry_delay_ms, clock)?,
+            requester,
             renderer: Renderer::new(config.render.clone(), &config.network),
             robots: Robots::default(),
             delay: Duration::from_millis(config.run.delay_ms),

@@ -253,6 +253,10 @@ impl Chain {
         self.push_for(&[], middleware);
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.steps.is_empty()
+    }
+
     fn push_for(&mut self, hosts: &[String], middleware: impl Middleware) {
         self.steps.push(Step { hosts: hosts.to_vec(), middleware: Arc::new(middleware) });
     }

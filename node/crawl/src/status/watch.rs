@@ -41,6 +41,7 @@ pub struct Watch {
     seeds_read: AtomicU64,
     completeness: Mutex<ShortfallList>,
     delivery: Mutex<Option<Progress>>,
+    closed_sinks: OnceLock<Vec<SinkStatus>>,
     /// Set if the crawl is that of one shard.
     pub(crate) shard: Option<u32>,
 }
@@ -152,7 +153,16 @@ impl Watch {
 
     /// The status of the default files, then of each `--sink`. Empty until the job is open.
     pub fn sinks(&self) -> Vec<SinkStatus> {
-        self.delivery().map(|progress| progress.sinks()).unwrap_or_default()
+        match self.delivery() {
+            Some(progress) => progress.sinks(),
+            None => self.closed_sinks.get().cloned().unwrap_or_default(),
+        }
+    }
+
+    /// For a job that need not be opened, because its sinks have all records.
+    #[doc(hidden)]
+    pub fn set_closed_sinks(&self, sinks: Vec<SinkStatus>) {
+        let _ = self.closed_sinks.set(sinks);
     }
 
     /// Once an embedded crawl has returned: whether its result is complete, and what it lacks.

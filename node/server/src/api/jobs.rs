@@ -8,6 +8,7 @@ pub(super) mod rounds;
 mod seeds;
 pub(super) mod shards;
 pub(super) mod shortfalls;
+pub(crate) mod times;
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,6 +37,7 @@ use crate::jobs::{
     Changes, Jobs, Spec,
     shards::settle,
     spec::{PREFIX, check_name, newest_option},
+    timetable,
 };
 
 /// The cluster version that introduced the AddSeeds call.
@@ -51,6 +53,7 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of log lines per response.
 const MAX_LINES: u32 = 500;
 
+#[derive(Clone)]
 pub(super) struct JobService {
     pub(super) api: Api,
     pub(super) jobs: Arc<Jobs>,
@@ -259,11 +262,16 @@ impl JobsApi for JobService {
     ) -> Result<Response<v1::DeleteJobReply>, Status> {
         shards::require_whole(&request.get_ref().name)?;
         self.api.require(lifecycle::SINCE, "job delete").await?;
+        let name = request.get_ref().name.clone();
         let here = |meta, request| async {
-            // No record of a part may be written after the job's checkpoints are deleted.
+            // No record may be written after the job's checkpoints are deleted.
             let _turn = self.jobs.copying.turn.lock().await;
-            self.jobs.copying.forget_options();
-            lifecycle::delete(&self.api.node, meta, request).await
+            let _times_turn = self.jobs.timetable.turn.lock().await;
+            self.jobs.forget_settings(&name);
+            let deleted = lifecycle::delete(&self.api.node, meta, request).await;
+            // Another loop may have read them again meanwhile.
+            self.jobs.forget_settings(&name);
+            deleted
         };
         self.api.serve(META, request, here, there!(delete_job)).await
     }
@@ -386,6 +394,9 @@ async fn create(
         service.jobs.policy.admit(&request.name, &spec.options).map_err(forbidden)?;
         check_sinks(&config, &spec).await?;
     }
+    if service.api.node.cluster_version() >= timetable::SINCE {
+        spec.created_ms = Some(dolomedes_options::clock::wall_ms());
+    }
     let bytes = spec.bytes().map_err(|error| Status::internal(format!("{error:#}")))?;
     let (name, rules) = (queue_name(&request.name), queue_rules(&config, RETAIN_FOREVER_MS));
     let create = match spec.options.shards {
@@ -408,7 +419,11 @@ async fn submit_job(
 ) -> Result<v1::SubmitJobReply, Status> {
     let name = request.name.clone();
     let (spec, created) = create(service, &group, request).await?;
-    if !created {
+    if created {
+        // Otherwise the nodes would find the job only at their next poll.
+        let (service, name) = (service.clone(), name.clone());
+        tokio::spawn(async move { service.announce_update(&name).await });
+    } else {
         let (info, stored) = find(&group, &name).await?;
         let stored = stored.and_then(|stored| Spec::read(&stored).ok());
         if !stored.is_some_and(|stored| stored.is_same(&spec)) {

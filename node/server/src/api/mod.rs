@@ -51,9 +51,13 @@ use tonic::{
     transport::Channel,
 };
 
-pub(crate) use self::jobs::no_job;
+pub(crate) use self::jobs::{no_job, times};
 pub use self::results::MAX_REPLY_BYTES as MAX_RESULT_BYTES;
-pub use self::{auth::CALLER_REMOVED, jobs::describe as describe_job, roles::Role};
+pub use self::{
+    auth::CALLER_REMOVED,
+    jobs::{describe as describe_job, times::add_to_json as add_job_times},
+    roles::Role,
+};
 use crate::{
     health::{Monitor, explain_outage},
     jobs::Jobs,
@@ -133,6 +137,7 @@ pub fn services(
         let placement = placement::service(api.clone());
         let rounds = jobs::rounds::service(api.clone());
         let shortfalls = jobs::shortfalls::service(api.clone());
+        let times = times::service(api.clone(), jobs.clone());
         let explain = jobs::explain::service(api.clone(), jobs.clone());
         let results = results::service(api.clone(), jobs.clone());
         let gone = results::gone_service(api.clone(), jobs.clone());
@@ -168,6 +173,7 @@ pub fn services(
             .add_service(results)
             .add_service(gone)
             .add_service(rounds)
+            .add_service(times)
             .add_service(shortfalls)
             .add_service(explain)
             .add_service(problems)

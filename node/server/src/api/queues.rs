@@ -13,7 +13,11 @@ mod wakes;
 
 use dolomedes_netproto::wire::v1::{self, queues_client::QueuesClient, queues_server::Queues};
 use dolomedes_raft::{
-    command::{Command, QueueState, Reply, shards::split_name},
+    command::{
+        Command, QueueState, Reply,
+        redrive::{self, RedriveFrom},
+        shards::split_name,
+    },
     group::Group,
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -186,7 +190,11 @@ impl Queues for QueueService {
             }
             let queue = queue_id(&group, &request.queue).await?;
             let limit = or(request.limit.into(), u64::from(MAX_ROWS)) as u32;
-            let command = Command::Redrive { queue, key: request.key, reason: request.reason, limit };
+            let mut from = None;
+            if self.0.node.cluster_version() >= redrive::SINCE {
+                from = rows::redrive_start(&group, queue, &request).await?;
+            }
+            let command = RedriveFrom::command(queue, request.key, request.reason, limit, from);
             let reply = submit(&group, command, request.operation).await?;
             let Reply::Redriven(redriven) = reply else { return Err(unexpected(&reply)) };
             wakes.wake(group.number(), queue);

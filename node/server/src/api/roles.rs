@@ -29,6 +29,7 @@ const METHODS: &[(Role, &str, &[&str])] = &[
     (Role::Read, "Rounds", &["ShowRound"]),
     (Role::Read, "Scaling", &["GetDemand", "GetNodeLoad"]),
     (Role::Read, "Shortfalls", &["ListShortfalls"]),
+    (Role::Read, "Times", &["ListTimes"]),
     (Role::Write, "Checkpoints", &["SetCheckpoint"]),
     (Role::Write, "Jobs", &["SubmitJob", "AddSeeds", "SetJobState", "UpdateJob", "DeleteJob"]),
     (Role::Write, "Locks", &["OpenSession", "KeepAlive", "CloseSession", "Acquire", "Release"]),

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Api, failed, read};
 use crate::{
-    jobs::{Jobs, PREFIX, Spec},
+    jobs::{Jobs, PREFIX},
     scaling::{INTERVAL, Policy, Stabilizer},
 };
 
@@ -93,11 +93,13 @@ impl ScalingService {
         let (node, mut jobs) = (&self.api.node, Vec::new());
         for group in node.queue_groups() {
             for info in self.jobs.poll_listing(group).await.map_err(failed)?.iter() {
+                let name = info.name.trim_start_matches(PREFIX);
                 if info.state == QueueState::Running
                     && split_name(&info.name).is_none()
-                    && let Some((info, spec)) = node.queue(group, &info.name).await.map_err(failed)?
+                    && let Some(settings) =
+                        self.jobs.settings(name, (group, info.id)).await.map_err(failed)?
                 {
-                    jobs.extend(Spec::read(&spec).ok().map(|spec| demand_of(&info, &spec)));
+                    jobs.push(demand_of(info, settings.per_host));
                 }
             }
         }
@@ -114,7 +116,7 @@ impl ScalingService {
     }
 }
 
-fn demand_of(info: &QueueInfo, spec: &Spec) -> v1::JobDemand {
+fn demand_of(info: &QueueInfo, per_host: u32) -> v1::JobDemand {
     let counters = &info.counters;
     let pages_left = info.config.unit_budget.map_or(u64::MAX, |budget| budget.saturating_sub(counters.units));
     v1::JobDemand {
@@ -122,7 +124,7 @@ fn demand_of(info: &QueueInfo, spec: &Spec) -> v1::JobDemand {
         backlog: (counters.ready + counters.leased).min(pages_left),
         hosts: info.waiting_keys + info.leased_keys,
         delay_ms: info.config.key_delay_ms,
-        per_host: spec.options.per_host.unwrap_or(1),
+        per_host,
         load: None,
     }
 }

@@ -20,6 +20,8 @@ pub const COPIES: &str = "copies";
 pub const CLOCK: &str = "clock";
 /// A node has lost its job policy.
 pub const POLICY: &str = "policy";
+/// A scheduled round has not started, or an expired job cannot be deleted.
+pub const SCHEDULE: &str = "schedule";
 /// Problems in one report.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
 
@@ -100,6 +102,7 @@ pub fn describe(problem: &v1::Problem) -> String {
         COPIES => "results are at risk".to_owned(),
         CLOCK => "the clocks differ".to_owned(),
         POLICY => "jobs are no longer restricted".to_owned(),
+        SCHEDULE => "behind schedule".to_owned(),
         other => other.to_owned(),
     };
     if cause.is_empty() { what } else { format!("{what}: {cause}") }

@@ -27,7 +27,6 @@ pub(super) struct Job {
     /// When it has work in each group that lists it.
     pub due: BTreeMap<u32, Option<Instant>>,
     pub priority: u32,
-    pub priority_read_at: Option<Instant>,
     /// A sink lacks some records. A run that is closing would wait for it, and fetch nothing meanwhile.
     pub is_delivering: bool,
     /// Its run has failed, and is not tried again yet.
@@ -43,7 +42,6 @@ impl Job {
         Self {
             due: BTreeMap::new(),
             priority: DEFAULT_PRIORITY,
-            priority_read_at: None,
             is_delivering: false,
             is_backing_off: false,
             phase: Phase::Waiting,
@@ -64,6 +62,11 @@ impl Job {
         if std::mem::replace(&mut self.phase, phase) != phase {
             self.since = now;
         }
+    }
+
+    /// Whether it sleeps, and [`Self::wake_or_sleep`] would not change that.
+    pub(super) fn stays_asleep(&self, now: Instant) -> bool {
+        self.phase == Phase::Asleep && !self.is_due_by(now + LEAD)
     }
 
     pub(super) fn wake_or_sleep(&mut self, now: Instant) {

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::spec::{Spec, newest_option, set_options};
 
 /// The options that can change after a job is submitted, with the cluster version that allows it.
-pub const UPDATABLE: [(&str, u32); 22] = [
+pub const UPDATABLE: [(&str, u32); 25] = [
     ("delay", 2),
     ("per-host", 2),
     ("concurrency", 2),
@@ -32,6 +32,9 @@ pub const UPDATABLE: [(&str, u32); 22] = [
     ("max-validator-age", 4),
     ("priority", 4),
     ("politeness-per-job", 4),
+    ("schedule", 4),
+    ("timezone", 4),
+    ("expire-after", 4),
 ];
 /// Those without a default to return to: sinks would lose records, excluded links are forgotten, and that of copies
 /// depends on the cluster.
@@ -76,9 +79,9 @@ impl Changes {
         self.0.contains_key(option)
     }
 
-    /// Whether nothing but sinks and copies changes.
+    /// Whether only the place and lifetime of the results change.
     pub(crate) fn only_output(&self) -> bool {
-        self.0.keys().all(|key| key == "sink" || key == "copies")
+        self.0.keys().all(|key| ["sink", "copies", "expire-after"].contains(&key.as_str()))
     }
 
     /// The changed options alone.
@@ -99,6 +102,9 @@ impl Changes {
         let mut new = Spec::options(&serde_json::to_string(&merged)?)?;
 
         new.sink = if given.sink.is_empty() { old.sink.clone() } else { replace_sinks(old, &given.sink)? };
+        if new.schedule.is_none() {
+            new.timezone = given.timezone;
+        }
         new.exclude.clone_from(&old.exclude);
         new.exclude.extend(given.exclude.into_iter().filter(|pattern| !old.exclude.contains(pattern)));
         if !given.network.header.is_empty() {

@@ -29,6 +29,7 @@ pub(crate) struct PartDir {
 impl Jobs {
     /// Stops the crawls of a group's jobs that no longer exist, and forgets those that have ended.
     pub(super) fn forget_deleted(&self, group: u32, existing: &BTreeSet<QueueId>) {
+        self.settings.retain(|(of, queue)| of != group || existing.contains(&queue));
         self.table().retain(|Part { job: (of, queue), .. }, entry| {
             if *of != group || existing.contains(queue) {
                 return true;

@@ -21,10 +21,13 @@ mod rollback;
 mod roster;
 pub mod rules;
 mod runner;
+mod seal;
+mod settings;
 pub(crate) mod shards;
 pub(crate) mod shortfalls;
 pub mod spec;
 mod status;
+pub(crate) mod timetable;
 mod updates;
 
 use std::{
@@ -44,10 +47,10 @@ use dolomedes_raft::{
 };
 use dolomedes_sink::sink::SinkStatus;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::{change::Changes, cleanup::PartDir};
+pub(crate) use self::{change::Changes, cleanup::PartDir, listing::Listing, settings::Settings};
 pub use self::{
     change::{NOT_UNSETTABLE, UPDATABLE},
     cleanup::{has_restored_results, keep_leftovers, remove_directories},
@@ -85,6 +88,10 @@ impl Part {
     fn all_of(job: JobId) -> RangeInclusive<Self> {
         Self { job, origin: 0 }..=Self { job, origin: u64::MAX }
     }
+
+    fn all_in(group: u32) -> RangeInclusive<Self> {
+        Self { job: (group, 0), origin: 0 }..=Self { job: (group, QueueId::MAX), origin: u64::MAX }
+    }
 }
 
 /// The jobs on this node.
@@ -96,9 +103,13 @@ pub struct Jobs {
     dir: PathBuf,
     table: Mutex<BTreeMap<Part, Entry>>,
     listings: listing::Listings,
+    /// Starts a poll before its time.
+    wake: Notify,
+    settings: settings::Cache,
     roster: roster::Roster,
     shards: shards::Shards,
     pub(crate) copying: copies::State,
+    pub(crate) timetable: timetable::State,
     /// Stops the crawls and prevents new ones.
     stopping: CancellationToken,
     /// Aborts pending frontier calls.
@@ -172,9 +183,12 @@ impl Jobs {
             dir,
             table: Mutex::default(),
             listings: listing::Listings::default(),
+            wake: Notify::new(),
+            settings: settings::Cache::default(),
             roster: roster::Roster::default(),
             shards: shards::Shards::default(),
             copying: copies::State::default(),
+            timetable: timetable::State::default(),
             stopping: CancellationToken::new(),
             closing: CancellationToken::new(),
         });
@@ -196,19 +210,25 @@ impl Jobs {
             }
             tokio::spawn(cleanup::run(self.clone()));
             tokio::spawn(copies::run(self.clone()));
+            tokio::spawn(timetable::run(self.clone()));
             let mut every = dolomedes_raft::timer::interval(POLL_INTERVAL);
             // Each group has one poll in flight, so that one that is unavailable delays no other.
-            let (mut polls, mut polled) = (FuturesUnordered::new(), BTreeSet::new());
+            let mut polls = FuturesUnordered::new();
+            let mut polled = BTreeSet::new();
+            let mut handled = BTreeMap::new();
             loop {
                 tokio::select! {
-                    _ = every.tick() => {
-                        let due = self.node.queue_groups().filter(|group| polled.insert(*group));
-                        polls.extend(due.map(|group| self.poll(group)));
-                    }
-                    Some(group) = polls.next() => {
+                    _ = every.tick() => {}
+                    () = self.wake.notified() => {}
+                    Some((group, listing)) = polls.next() => {
                         polled.remove(&group);
+                        handled.insert(group, listing);
+                        continue;
                     }
                     () = self.stopping.cancelled() => return self.forget_shards(),
+                }
+                for group in self.node.queue_groups().filter(|group| polled.insert(*group)) {
+                    polls.push(self.poll(group, handled.remove(&group).flatten()));
                 }
             }
         })
@@ -221,16 +241,20 @@ impl Jobs {
         self.closing.run_until_cancelled(work).await;
     }
 
-    /// Acts on the jobs of a group, and returns its number.
-    async fn poll(self: &Arc<Self>, group: u32) -> u32 {
-        if let Ok(found) = self.poll_listing(group).await {
-            self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
-            self.admit(group, &found).await;
+    /// Acts on the jobs of a group. Returns its number and its listing, which the next poll gets as `last`.
+    async fn poll(self: &Arc<Self>, group: u32, last: Option<Listing>) -> (u32, Option<Listing>) {
+        let Ok(found) = self.poll_listing(group).await else { return (group, None) };
+        if last.is_some_and(|last| last.is_same(&found)) && self.is_at_rest(group, &found) {
+            // A shard's job may be deleted in another group.
             self.follow_shards(group, &found).await;
-            found.iter().filter(|info| !info.is_head()).for_each(|info| self.reconcile(group, info));
-            self.divide_concurrency();
+            return (group, Some(found));
         }
-        group
+        self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
+        self.admit(group, &found).await;
+        self.follow_shards(group, &found).await;
+        found.iter().filter(|info| !info.is_head()).for_each(|info| self.reconcile(group, info));
+        self.divide_concurrency();
+        (group, Some(found))
     }
 
     /// Adds the parts on disk that came from other nodes, and those of shards: a job must not seem delivered while only some
@@ -365,30 +389,44 @@ impl Jobs {
         let (jobs, name) = (self.clone(), name.to_owned());
         let options = updates::RunOptions::default();
         let used = options.clone();
-        let task = tokio::spawn(async move {
-            match jobs.settle(&name, part).await? {
-                holder if holder == jobs.node.number() => {
-                    if jobs.part_record(&part.id(&name)).await?.is_some_and(|record| record.end.is_some()) {
-                        run.say(
-                            "this node has lost files of the job, and leaves it to the others".to_owned(),
-                        );
-                        return Ok(false);
-                    }
-                    match updates::work_until_updated(run, part.job.1, used).await {
-                        Ok(()) => Ok(true),
-                        Err(error) => Err(jobs.diagnose(&name, part, error).await),
-                    }
-                }
-                holder => {
-                    run.say(format!("node {holder} holds the records of node {}", part.origin));
-                    Ok(false)
-                }
-            }
-        });
+        let task = tokio::spawn(async move { jobs.run_part(&name, part, run, crawls, used).await });
         entry.working = Some(RunningJob { crawls, stop, options, task });
         if table.values().filter(|entry| entry.last_sinks.is_some()).count() > MAX_REMEMBERED {
             table.values_mut().filter(|entry| entry.is_done()).for_each(Entry::forget_runs);
         }
+    }
+
+    /// Returns whether this node holds the part.
+    async fn run_part(
+        &self,
+        name: &str,
+        part: Part,
+        run: runner::Run,
+        crawls: bool,
+        used: updates::RunOptions,
+    ) -> anyhow::Result<bool> {
+        let holder = self.settle(name, part).await?;
+        if holder != self.node.number() {
+            run.say(format!("node {holder} holds the records of node {}", part.origin));
+            return Ok(false);
+        }
+        if self.part_record(&part.id(name)).await?.is_some_and(|record| record.end.is_some()) {
+            run.say("this node has lost files of the job, and leaves it to the others".to_owned());
+            return Ok(false);
+        }
+        if !crawls && let Some(sinks) = self.sealed_sinks(name, part, &run.frontier).await {
+            run.watch.set_closed_sinks(sinks);
+            return Ok(true);
+        }
+        let watch = run.watch.clone();
+        let end = match updates::work_until_updated(run, part.job.1, used.clone()).await {
+            Ok(end) => end,
+            Err(error) => return Err(self.diagnose(name, part, error).await),
+        };
+        if let Some(options) = used.get() {
+            self.seal(name, part, options, end, watch.sinks()).await;
+        }
+        Ok(true)
     }
 
     /// Records the result of a finished run.

@@ -7,12 +7,12 @@ use std::{
 };
 
 use dolomedes_raft::command::QueueState;
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
 use super::{
-    Jobs, MAX_RUNNING, PREFIX, Spec,
-    admission::{self, DEFAULT_PRIORITY, Job, Phase},
+    JobId, Jobs, MAX_RUNNING, PREFIX, Part,
+    admission::{self, Job, Phase},
     job_of,
     listing::Listing,
 };
@@ -21,10 +21,8 @@ use super::{
 pub const SLEEPING: &str = "dolomedes-sleeping";
 /// See [`SLEEPING`].
 pub const WAITING: &str = "dolomedes-waiting";
-/// How long a job's priority is remembered, in case its update does not reach this node.
-const PRIORITY_MEMORY: Duration = Duration::from_secs(60);
-/// Priorities that one poll of a group reads.
-const MAX_READS: usize = 64;
+/// Priorities that one poll of a group reads at once.
+const CONCURRENT_READS: usize = 16;
 
 /// The running jobs, by name.
 #[derive(Default)]
@@ -39,7 +37,7 @@ impl Jobs {
     /// Takes in a listing of `group`.
     pub(super) async fn admit(&self, group: u32, listing: &Listing) {
         if self.note_due_times(group, listing) > MAX_RUNNING {
-            self.read_priorities(group).await;
+            self.read_priorities(group, listing).await;
         }
         admission::admit(self.roster().values_mut(), MAX_RUNNING, Instant::now());
     }
@@ -73,29 +71,42 @@ impl Jobs {
         roster.values().filter(|job| job.phase != Phase::Asleep).count()
     }
 
-    async fn read_priorities(&self, group: u32) {
+    async fn read_priorities(&self, group: u32, listing: &Listing) {
         let mut reads = Vec::new();
-        for (name, job) in self.roster().iter().filter(|(_, job)| job.phase != Phase::Asleep) {
-            let is_known = job.priority_read_at.is_some_and(|at| at.elapsed() < PRIORITY_MEMORY);
-            if !is_known && reads.len() < MAX_READS && self.node.group_of(&format!("{PREFIX}{name}")) == group
-            {
-                reads.push(self.read_priority(group, name.clone()));
+        for info in listing.iter() {
+            let name = info.name.trim_start_matches(PREFIX);
+            if self.roster().get(name).is_some_and(|job| job.phase != Phase::Asleep) {
+                reads.push(self.read_priority(name, (group, info.id)));
             }
         }
-        join_all(reads).await;
+        stream::iter(reads).buffer_unordered(CONCURRENT_READS).collect::<()>().await;
     }
 
-    async fn read_priority(&self, group: u32, job: String) {
-        if let Ok(Some((_, spec))) = self.node.queue(group, &format!("{PREFIX}{job}")).await {
-            self.set_priority(&job, Spec::read(&spec).ok().and_then(|spec| spec.options.priority));
+    async fn read_priority(&self, name: &str, id: JobId) {
+        if let Ok(Some(settings)) = self.settings(name, id).await
+            && let Some(job) = self.roster().get_mut(name)
+        {
+            job.priority = settings.priority;
         }
     }
 
-    pub(super) fn set_priority(&self, job: &str, priority: Option<u32>) {
-        if let Some(job) = self.roster().get_mut(job) {
-            job.priority = priority.unwrap_or(DEFAULT_PRIORITY);
-            job.priority_read_at = Some(Instant::now());
+    /// Whether a listing that was handled before needs nothing now: its jobs sleep or have ended, and their parts are closed.
+    pub(super) fn is_at_rest(&self, group: u32, listing: &Listing) -> bool {
+        let now = Instant::now();
+        let table = self.table();
+        let roster = self.roster();
+        for info in listing.iter() {
+            let own = Part { job: (group, info.id), origin: self.node.number() };
+            if !info.is_head() && !table.contains_key(&own) {
+                return false;
+            }
+            let name = job_of(info.name.trim_start_matches(PREFIX));
+            if info.state == QueueState::Running && !roster.get(name).is_some_and(|job| job.stays_asleep(now))
+            {
+                return false;
+            }
         }
+        table.range(Part::all_in(group)).all(|(_, entry)| entry.is_done())
     }
 
     /// The phase of the job that has this queue. `None` if it is not running.

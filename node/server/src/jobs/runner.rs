@@ -37,7 +37,7 @@ pub(super) struct Run {
 
 impl Run {
     /// Works on the job until it ends or the work is stopped.
-    pub(super) async fn work(mut self, queue: QueueId) -> anyhow::Result<()> {
+    pub(super) async fn work(mut self, queue: QueueId) -> anyhow::Result<End> {
         let (info, spec) = self.frontier.described(queue).await?;
         let spec = Spec::read(&spec)?;
         if self.policy.check(&spec.options).is_err()
@@ -48,7 +48,7 @@ impl Run {
                 if self.dir.join("sinks").exists() {
                     tokio::task::spawn_blocking(move || Checksums::open(&self.dir)?.complete()).await??;
                 }
-                return Ok(());
+                return Ok(End::Stopped);
             }
             self.stop.cancel();
             self.policy
@@ -106,7 +106,7 @@ impl Run {
             true => format!("{} records of node {} are on this node", totals.all(), self.origin),
             false => format!("ended: {why}; {} records are on this node", totals.all()),
         });
-        Ok(())
+        Ok(end)
     }
 
     /// Whether every record has reached every sink.

@@ -34,6 +34,9 @@ pub struct Spec {
     pub ca: String,
     /// Key of the fingerprint hash.
     pub hash_seed: u64,
+    /// In Unix milliseconds. Only from cluster version 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) created_ms: Option<u64>,
 }
 
 impl Spec {
@@ -66,7 +69,7 @@ impl Spec {
             "--sink - works only with `crawl`; use another sink, or `job export`"
         );
         let version = newest_option(&options)?.map_or(1, |(version, _)| version);
-        Ok(Self { version, seeds, options, ca, hash_seed: random_seed()? })
+        Ok(Self { version, seeds, options, ca, hash_seed: random_seed()?, created_ms: None })
     }
 
     /// The options in a JSON object; unknown keys are refused.
@@ -139,9 +142,9 @@ impl Spec {
         }
     }
 
-    /// Whether the specs are equal, ignoring random fields.
+    /// Whether the specs are equal, ignoring the fields that no request sets.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        Self { hash_seed: 0, ..self.clone() } == Self { hash_seed: 0, ..other.clone() }
+        Self { hash_seed: other.hash_seed, created_ms: other.created_ms, ..self.clone() } == *other
     }
 
     /// The crawl config for a node that keeps the job's files in `dir`. Writes the certificates there.

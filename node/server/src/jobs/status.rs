@@ -116,6 +116,7 @@ impl Jobs {
     /// The records that wait for a sink on this node, and why seeds failed. The job may have reached other seeds.
     pub(crate) fn problems(&self) -> Vec<v1::Problem> {
         let mut problems = self.copying.problems();
+        problems.extend(self.timetable.problems());
         problems.extend(self.policy.problem(&self.node));
         for entry in self.table().values() {
             let problem = |kind: &str, cause| v1::Problem {

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_crawl::crawl::Frontier;
+use dolomedes_crawl::crawl::{End, Frontier};
 use dolomedes_options::JobOptions;
 use dolomedes_raft::command::QueueId;
 use tokio_util::sync::CancellationToken;
@@ -22,11 +22,11 @@ pub(super) type RunOptions = Arc<OnceLock<JobOptions>>;
 impl Jobs {
     /// Stops the runs of a job that may have outdated options, so that they take no more URLs.
     pub(crate) async fn apply_update(&self, job: &str) {
-        self.copying.forget_options();
+        self.forget_settings(job);
         let queue = format!("{PREFIX}{job}");
+        self.poll_now(self.node.group_of(&queue));
         let Ok(Some((_, spec))) = self.node.queue(self.node.group_of(&queue), &queue).await else { return };
         let Ok(spec) = Spec::read(&spec) else { return };
-        self.set_priority(job, spec.options.priority);
         for entry in self.table().values().filter(|entry| job_of(&entry.name) == job) {
             if let Some(run) = &entry.working
                 && run.options.get() != Some(&spec.options)
@@ -38,7 +38,7 @@ impl Jobs {
 }
 
 /// Runs a job until it ends, is stopped or has its options changed.
-pub(super) async fn work_until_updated(run: Run, queue: QueueId, used: RunOptions) -> anyhow::Result<()> {
+pub(super) async fn work_until_updated(run: Run, queue: QueueId, used: RunOptions) -> anyhow::Result<End> {
     let (frontier, stop) = (run.frontier.clone(), run.stop.clone());
     // Read before the crawl does, so that no update falls in between.
     let initial = options(&frontier, queue).await?;

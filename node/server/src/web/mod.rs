@@ -21,6 +21,7 @@ use dolomedes_options::Usage;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
+pub(crate) use self::rest::webhooks::is_pending as is_webhook_pending;
 use self::{backend::Backend, routes::App};
 pub use self::{
     cluster::ClusterBackend,

@@ -10,7 +10,7 @@ use dolomedes_options::{ChangeBy, Every, Usage, units};
 use dolomedes_server::jobs::{NOT_UNSETTABLE, UPDATABLE};
 use serde_json::{Map, Value, json};
 
-use super::{say, seeds, show};
+use super::{say, seeds, show, times};
 use crate::cli::{Exit, outdated, to::To};
 
 #[derive(Args)]
@@ -102,6 +102,15 @@ struct Changes {
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     politeness_per_job: bool,
+    /// Start a round at the times of this cron expression, such as '30 6 * * MON-FRI' or @daily
+    #[arg(long, value_name = "CRON")]
+    schedule: Option<String>,
+    /// The time zone of --schedule, such as Europe/Berlin
+    #[arg(long, value_name = "ZONE")]
+    timezone: Option<String>,
+    /// Delete the job with its results this long after it has ended, or from now if it has already, such as 30d
+    #[arg(long, value_name = "DURATION")]
+    expire_after: Option<String>,
 }
 
 fn unsettable() -> Vec<&'static str> {
@@ -156,10 +165,14 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
     let client = args.to.client()?;
     let job = client.update_job(&args.name, json!(changes).to_string()).await;
     let job = job.map_err(outdated::explain("job update"))?;
+    let times = times::fetch(&client, &job.name).await.remove(&job.name);
     if args.json {
-        return say(&show::json(&show::JobView::of(&client, job, &[]).await).to_string());
+        return say(
+            &show::json(&show::JobView { times, ..show::JobView::of(&client, job, &[]).await }).to_string()
+        );
     }
     let mut text = format!("job {} is updated; {}", job.name, condition(&job));
+    text.extend(times.as_ref().map(times::future));
     if changes.contains_key("copies") {
         text += &format!("\nto wait for its copies, run `dolomedes job copies {}`", job.name);
     }

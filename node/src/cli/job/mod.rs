@@ -9,6 +9,7 @@ pub(super) mod refresh;
 mod seeds;
 mod show;
 pub(super) mod sinks;
+mod times;
 
 use std::{io::Write as _, path::PathBuf};
 
@@ -288,7 +289,9 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
         // Every batch is committed by now, so a job that drained between two batches is running again.
         return wait(&client, &name, json, strict, upload).await;
     }
-    say(&match (json, created, upload) {
+    let has_schedule = spec.options.schedule.is_some() && !json;
+    let outlook = if has_schedule { times::outlook(&client, &name).await } else { String::new() };
+    let text = match (json, created, upload) {
         (true, _, upload) => with_upload(serde_json::json!({"name": name, "created": created}), upload),
         (false, true, Some(upload)) => format!("job {name} is submitted: {upload}"),
         (false, false, Some(upload)) => format!("job {name}: {upload}"),
@@ -296,7 +299,8 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
             format!("job {name} is submitted; see its progress with `dolomedes job show {name}`")
         }
         (false, false, None) => format!("job {name} already exists; nothing has changed"),
-    })
+    };
+    say(&(text + &outlook))
 }
 
 fn with_upload(mut object: serde_json::Value, upload: Option<seeds::Upload>) -> String {
@@ -335,8 +339,13 @@ async fn wait(
         Err(error) if strict => return Err(error),
         known => Some(known.unwrap_or_default()),
     };
-    let shown =
-        show::JobView { nodes, completeness, ..show::JobView::of(client, job, &report.problems).await };
+    let times = times::fetch(client, name).await.remove(name);
+    let shown = show::JobView {
+        nodes,
+        completeness,
+        times,
+        ..show::JobView::of(client, job, &report.problems).await
+    };
     let mut object = show::json(&shown);
     object["missing_copies"] = missing_copies.into();
     say(&if json { with_upload(object, upload) } else { show::text(&shown) })?;

@@ -15,12 +15,13 @@ use serde_json::{Value, json};
 
 use super::{
     closed::{self, Closed},
-    refresh, sinks,
+    refresh, sinks, times,
 };
 use crate::cli::{outdated, problems};
 
-/// How often to poll the job's status.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The pauses between two polls of a job's status. They start short for the sake of small jobs.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Nodes without a heartbeat for this long are skipped.
 const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 /// How long a job must stay failed before waiting ends. Nodes retry every five seconds, and the cause may
@@ -47,6 +48,7 @@ pub(super) struct JobView {
     pub over_host_budget: Option<u64>,
     /// `None` in a list of jobs.
     pub completeness: Option<v1::ShortfallList>,
+    pub times: Option<v1::JobTimes>,
 }
 
 impl JobView {
@@ -64,6 +66,7 @@ impl JobView {
             problems,
             over_host_budget,
             completeness: None,
+            times: None,
         }
     }
 
@@ -80,6 +83,7 @@ impl JobView {
             text.push_str("; budget reached");
         }
         text.extend(self.problems.iter().map(|problem| format!("\n  {}", describe(problem))));
+        text.extend(self.times.as_ref().map(times::future));
         text
     }
 }
@@ -88,11 +92,13 @@ impl JobView {
 pub(super) async fn fetch_status(client: &Client, name: &str) -> anyhow::Result<JobView> {
     let job = client.show_job(name).await?;
     let list = tokio::time::timeout(SHORTFALLS_TIMEOUT, completeness(client, name));
-    let (nodes, report, list) = tokio::join!(on_nodes(client, name, 0), problems::fetch(client), list);
+    let (nodes, report, list, mut times) =
+        tokio::join!(on_nodes(client, name, 0), problems::fetch(client), list, times::fetch(client, name));
+    let times = times.remove(name);
     let completeness = Some(list.ok().and_then(Result::ok).unwrap_or_default());
     let nodes = nodes?;
     let closed = closed::on_nodes(client, &job, &nodes).await;
-    Ok(JobView { nodes, closed, completeness, ..JobView::of(client, job, &report.problems).await })
+    Ok(JobView { nodes, closed, completeness, times, ..JobView::of(client, job, &report.problems).await })
 }
 
 pub(super) async fn completeness(client: &Client, name: &str) -> anyhow::Result<v1::ShortfallList> {
@@ -123,6 +129,7 @@ pub(super) async fn on_nodes(
 /// Waits until a job ends, printing progress to stderr.
 pub(super) async fn wait_for_end(client: &Client, name: &str) -> anyhow::Result<v1::Job> {
     let mut said = tokio::time::Instant::now();
+    let started = said;
     let mut failed = None;
     loop {
         let job = match client.show_job(name).await {
@@ -161,7 +168,7 @@ pub(super) async fn wait_for_end(client: &Client, name: &str) -> anyhow::Result<
             let shown = JobView::of(client, job, &problems::fetch(client).await.problems).await;
             eprintln!("{}{}", shown.summary(), if shown.problems.is_empty() { &note } else { "" });
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep((started.elapsed() / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
     }
 }
 
@@ -203,6 +210,7 @@ fn line(job: &v1::Job, state: &str, over_host_budget: Option<u64>) -> String {
 
 pub(super) fn text(shown: &JobView) -> String {
     let mut text = shown.summary();
+    text.extend(shown.times.as_ref().map(times::past));
     if shown.job.state() == v1::JobState::Failed {
         text.push_str(
             "\n  it fails on every node. The nodes keep retrying: fix the cause, or cancel the job",
@@ -261,7 +269,7 @@ pub(super) fn json(shown: &JobView) -> Value {
         })
         .collect();
     let breaker = |it: &v1::OpenBreaker| json!({"host": it.host, "reason": it.reason, "next_probe_in_ms": it.next_probe_in_ms});
-    json!({
+    let mut object = json!({
         "name": name,
         "state": state(&shown.job),
         "budget_reached": budget_reached,
@@ -286,7 +294,9 @@ pub(super) fn json(shown: &JobView) -> Value {
         "seeds": seeds,
         "options": serde_json::from_str(options).unwrap_or(Value::Null),
         "nodes": nodes,
-    })
+    });
+    dolomedes_server::api::add_job_times(&mut object, shown.times.as_ref());
+    object
 }
 
 /// After a call has timed out: the status, if the cluster as a whole does answer.
@@ -327,9 +337,12 @@ async fn available_jobs(client: &Client) -> anyhow::Result<(Vec<v1::Job>, bool)>
 /// Also returns whether the list is whole.
 pub(super) async fn list(client: &Client, as_json: bool) -> anyhow::Result<(String, bool)> {
     let (jobs, is_whole) = available_jobs(client).await?;
-    let problems = problems::fetch(client).await.problems;
-    let views = stream::iter(jobs).map(|job| JobView::of(client, job, &problems));
-    let jobs: Vec<JobView> = views.buffered(CONCURRENT_CALLS).collect().await;
+    let (report, mut times) = tokio::join!(problems::fetch(client), times::fetch(client, ""));
+    let views = stream::iter(jobs).map(|job| JobView::of(client, job, &report.problems));
+    let mut jobs: Vec<JobView> = views.buffered(CONCURRENT_CALLS).collect().await;
+    for view in &mut jobs {
+        view.times = times.remove(&view.job.name);
+    }
     let text = match &jobs[..] {
         jobs if as_json => serde_json::to_string(&jobs.iter().map(json).collect::<Value>())?,
         [] if is_whole => "there are no jobs".to_owned(),

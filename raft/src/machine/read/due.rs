@@ -19,6 +19,8 @@ pub struct Outlook {
     pub info: QueueInfo,
     /// The time until then, which may be too short. `None` if only another command can give it work.
     pub due_ms: Option<u64>,
+    /// See [`Rounds::refreshes`](crate::command::rounds::Rounds::refreshes).
+    pub refreshes: u64,
 }
 
 impl State<'_> {
@@ -52,9 +54,10 @@ impl State<'_> {
         let mut outlooks = Vec::new();
         let names = self.tables.keyed_under(Table::Name, prefix.as_bytes());
         for NamedQueue(id) in self.list(names, usize::MAX, |_, value| NamedQueue::decode(&value))? {
-            if let Some(queue) = self.record(&self.tables.of_queue(Table::Queue, id))? {
+            if let Some(queue) = self.record::<Queue>(&self.tables.of_queue(Table::Queue, id))? {
                 let due_ms = self.work_due(id, &queue, now)?.map(|at| at.saturating_sub(now));
-                outlooks.push(Outlook { info: queue_info(id, queue), due_ms });
+                let refreshes = queue.rounds.as_ref().map_or(0, |rounds| rounds.refreshes);
+                outlooks.push(Outlook { info: queue_info(id, queue), due_ms, refreshes });
             }
         }
         Ok(outlooks)

@@ -6,6 +6,7 @@ mod find;
 mod locks;
 mod pending;
 mod reconcile;
+mod redrive;
 mod registry;
 mod shards;
 mod shortfalls;

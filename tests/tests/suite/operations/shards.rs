@@ -220,7 +220,15 @@ fn seeds_dead_letters_and_redrives_span_the_shards() {
         &format!("queue redrive job/a --key {}", String::from_utf8_lossy(&letters[0].key)),
         "requeued 1 ",
     );
-    prints(&cluster, "queue redrive job/a", "requeued 19");
+    // As a client does whose first reply was lost.
+    let operation = Some(v1::OperationId { client: vec![7; 16].into(), sequence: 1, opening: true });
+    let request = &v1::RedriveRequest { queue: "job/a".into(), limit: 12, operation, ..Default::default() };
+    for _ in 0..2 {
+        let call = |connection| async move { QueuesClient::new(connection).redrive(request.clone()).await };
+        let reply = block_on(async { cluster.client(TIMEOUT).with_members(call).await });
+        assert_eq!(reply.unwrap().into_inner().redriven, 12);
+    }
+    prints(&cluster, "queue redrive job/a", "requeued 7");
     assert_eq!(ok(&cluster, "job show a --json").number("ready"), 20);
     ok(&cluster, "job resume a");
     assert_eq!(ok(&cluster, "job wait a --json").number("done"), 40);

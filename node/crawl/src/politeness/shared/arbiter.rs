@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::messages::{Answer, HostKey, HostStatus, MAX_HOSTS, MAX_HOSTS_PER_MESSAGE, Pace, Report};
+use super::{
+    messages::{Answer, HostKey, HostStatus, MAX_HOSTS, MAX_HOSTS_PER_MESSAGE, Pace, Report},
+    robots,
+};
 
 /// A node that is silent for this long loses its turns. Its leases last longer, so this delays no failover.
 const SILENCE_MS: u64 = 5_000;
@@ -12,6 +15,7 @@ const SWEEP_INTERVAL_MS: u64 = 5_000;
 pub(super) struct Arbiter {
     hosts: BTreeMap<HostKey, Host>,
     nodes: BTreeMap<u64, Node>,
+    robots: robots::Store,
     swept_at: u64,
 }
 
@@ -36,6 +40,9 @@ struct Node {
 
 impl Arbiter {
     pub(super) fn handle(&mut self, from: u64, report: Report, now: u64) -> Answer {
+        for file in report.robots {
+            self.robots.insert(file, Some(from), now);
+        }
         let mut touched = BTreeSet::new();
         let is_void = |(id, node): &(&u64, &Node)| {
             now > node.heard_at + SILENCE_MS || **id == from && report.starts_over
@@ -64,7 +71,8 @@ impl Arbiter {
         }
         let hosts = if has_gap { Vec::new() } else { self.changes_for(from, now) };
         self.sweep(now);
-        Answer { has_gap, hosts }
+        let robots = self.robots.unsent(hosts.iter().map(|host| host.key), from, now);
+        Answer { has_gap, hosts, robots }
     }
 
     fn remove(&mut self, node: u64, touched: &mut BTreeSet<HostKey>) {

@@ -1,5 +1,7 @@
 //! What a node and the arbiter tell each other, and the pace of a host that travels with its turn. Times are in milliseconds.
 
+use super::robots::RobotsFile;
+
 /// The hash of a host's origin. A collision only makes two hosts share their limits.
 pub(super) type HostKey = u64;
 
@@ -88,6 +90,9 @@ pub(super) struct Report {
     pub starts_over: bool,
     #[prost(message, repeated, tag = "3")]
     pub hosts: Vec<HostStatus>,
+    /// Those that the node has fetched for these hosts.
+    #[prost(message, repeated, tag = "4")]
+    pub robots: Vec<RobotsFile>,
 }
 
 /// From the arbiter: the node's turns that have changed.
@@ -98,6 +103,9 @@ pub(super) struct Answer {
     pub has_gap: bool,
     #[prost(message, repeated, tag = "2")]
     pub hosts: Vec<HostStatus>,
+    /// Those that other nodes have fetched for these hosts.
+    #[prost(message, repeated, tag = "3")]
+    pub robots: Vec<RobotsFile>,
 }
 
 /// In a report, the requests are the node's own. In an answer, they are those of all other nodes.

@@ -7,6 +7,7 @@
 mod arbiter;
 mod host;
 mod messages;
+mod robots;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -35,11 +36,14 @@ use self::{
 pub(crate) use self::{
     host::{MAX_UNSENT_MS, Verdict},
     messages::Limits,
+    robots::RobotsFile,
 };
 use super::{FetchResult, PolitenessRules};
 
 /// The cluster version that introduced the arbiter.
 const SINCE: u32 = 4;
+/// Stands for the arbiter in a node's [`robots::Store`].
+const ARBITER: u64 = 0;
 const VERSION_POLL: Duration = Duration::from_millis(100);
 
 /// A node's handle to the shared limits. Cheap to clone.
@@ -58,6 +62,7 @@ struct Inner {
 #[derive(Default)]
 struct State {
     table: Table,
+    robots: robots::Store,
     waiters: HashMap<Ticket, oneshot::Sender<Verdict>>,
     /// When the two loops wake by themselves.
     timers_wake_at: Option<u64>,
@@ -71,6 +76,10 @@ pub(crate) struct Permit {
     ticket: Ticket,
     verdict: Option<Verdict>,
     pending: oneshot::Receiver<Verdict>,
+}
+
+fn host_key(origin: &[u8]) -> HostKey {
+    xxhash_rust::xxh3::xxh3_64(origin)
 }
 
 impl SharedHosts {
@@ -122,7 +131,7 @@ impl SharedHosts {
 
     /// Queues a request to the origin `host`. It is refused as soon as it cannot start by `deadline`.
     pub(crate) fn enter(&self, host: &[u8], limits: Limits, deadline: Option<Instant>) -> Permit {
-        let key = xxhash_rust::xxh3::xxh3_64(host);
+        let key = host_key(host);
         let left_ms = deadline.map(|at| at.saturating_duration_since(Instant::now()).as_millis() as u64);
         let (sender, mut pending) = oneshot::channel();
         let ticket = self.with_state(|state, now| {
@@ -133,12 +142,35 @@ impl SharedHosts {
         Permit { hosts: self.clone(), key, ticket, verdict: pending.try_recv().ok(), pending }
     }
 
+    /// The robots.txt of `origin`, if a job or scrape with the same `settings` has just fetched it.
+    pub(crate) fn robots(&self, origin: &str, settings: &[u8]) -> Option<RobotsFile> {
+        self.with_state(|state, now| state.robots.get(origin, settings, now))
+    }
+
+    pub(crate) fn share_robots(&self, file: RobotsFile) {
+        self.with_state(|state, now| {
+            state.table.mention(host_key(file.origin.as_bytes()));
+            state.robots.insert(file, None, now);
+        });
+    }
+
     async fn report(&self, node: &ClusterNode) {
         let _one_at_a_time = self.0.reporting.lock().await;
-        let report = self.with_state(|state, now| state.table.report(now));
+        let report = self.with_state(|state, now| {
+            let report = state.table.report(now);
+            Report {
+                robots: state.robots.unsent(report.hosts.iter().map(|host| host.key), ARBITER, now),
+                ..report
+            }
+        });
         let answer = node.ask_arbiter(report.encode_to_vec().into()).await;
-        let answer = answer.and_then(|answer| Answer::decode(answer).ok());
-        self.with_state(|state, now| state.table.handle_answer(answer, now));
+        let mut answer = answer.and_then(|answer| Answer::decode(answer).ok());
+        self.with_state(|state, now| {
+            for file in answer.iter_mut().flat_map(|answer| answer.robots.drain(..)) {
+                state.robots.insert(file, Some(ARBITER), now);
+            }
+            state.table.handle_answer(answer, now);
+        });
     }
 
     async fn sleep_until(&self, at: Option<u64>, wake: &Notify) {

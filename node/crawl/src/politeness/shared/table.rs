@@ -12,7 +12,7 @@ const BATCH_INTERVAL_MS: u64 = 10;
 const WAITING_INTERVAL_MS: u64 = 25;
 const HOLDING_INTERVAL_MS: u64 = 100;
 /// After this long without an answer, a node limits only its own requests, so that jobs do not depend on group 0.
-const PATIENCE_MS: u64 = 3_000;
+const TIMEOUT_MS: u64 = 3_000;
 
 #[derive(Default)]
 pub(super) struct Table {
@@ -83,8 +83,13 @@ impl Table {
     }
 
     pub(super) fn block(&mut self, key: HostKey, wait_ms: u64, now: u64) {
-        self.unreported.extend(self.is_in_step.then_some(key));
+        self.mention(key);
         self.update(key, now, |host| host.pace.blocked_until = host.pace.blocked_until.max(now + wait_ms));
+    }
+
+    /// Puts a host into the next report.
+    pub(super) fn mention(&mut self, key: HostKey) {
+        self.unreported.extend(self.is_in_step.then_some(key));
     }
 
     pub(super) fn next_timeout(&self) -> Option<u64> {
@@ -148,7 +153,7 @@ impl Table {
         }
         self.reports += 1;
         self.reported_at = now;
-        Report { number: self.reports, starts_over, hosts }
+        Report { number: self.reports, starts_over, hosts, robots: Vec::new() }
     }
 
     /// `None` if the report or its answer is lost.
@@ -161,7 +166,7 @@ impl Table {
         }
         let Some(answer) = answer else {
             let since = *self.failing_since.get_or_insert(self.reported_at);
-            return self.set_has_arbiter(now < since + PATIENCE_MS, now);
+            return self.set_has_arbiter(now < since + TIMEOUT_MS, now);
         };
         self.failing_since = None;
         self.set_has_arbiter(true, now);

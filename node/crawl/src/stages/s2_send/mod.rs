@@ -5,6 +5,7 @@ mod basic_auth;
 mod masking;
 pub(crate) mod request;
 mod sender;
+mod shared_robots;
 
 use std::{
     borrow::Cow,

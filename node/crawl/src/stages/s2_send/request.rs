@@ -20,6 +20,7 @@ use super::{
     basic_auth::Accounts,
     host_result, millis,
     sender::{Fetchers, Sender},
+    shared_robots::SharedRobots,
 };
 use crate::{
     config::NetworkConfig,
@@ -27,7 +28,7 @@ use crate::{
     middleware::{Call, Chain, Reply, SITE_COOKIES, attempts::Attempts},
     model::{cause::Cause, challenge},
     observe::Requests,
-    politeness::FetchResult,
+    politeness::{FetchResult, shared::SharedHosts},
     robots::{self, RobotsAnswer, RobotsPolicy, RobotsVerdict},
     schedule::{
         host_state::{HostState, Identity},
@@ -61,6 +62,7 @@ pub struct Requester {
     conditional: bool,
     ranged: bool,
     robots: RobotsPolicy,
+    shared_robots: Option<SharedRobots>,
     pub(crate) identity: Identity,
     pub(crate) clock: Clock,
 }
@@ -154,6 +156,7 @@ impl Requester {
                 forbidden_disallows: false,
                 retry_min_ms: robots_retry_ms,
             },
+            shared_robots: None,
             identity: Identity::of(config),
             clock,
         })
@@ -165,6 +168,11 @@ impl Requester {
         earlier.iter().filter_map(parse).for_each(|seed| self.credentials.add_login(&seed));
         seeds.iter().filter_map(parse).for_each(|seed| self.credentials.add_seed(&seed));
         self
+    }
+
+    /// Shares robots.txt with the other jobs and scrapes of `hosts`. `config` is the one that it was created with.
+    pub(crate) fn share_robots(&mut self, hosts: &SharedHosts, config: &NetworkConfig) {
+        self.shared_robots = SharedRobots::new(hosts.clone(), config);
     }
 
     /// A requester with the same connections and settings, and with cookies of its own.
@@ -180,6 +188,7 @@ impl Requester {
             accounts: Accounts::default(),
             withheld_from: Mutex::default(),
             robots: self.robots.clone(),
+            shared_robots: self.shared_robots.clone(),
             ..*self
         }
     }
@@ -315,6 +324,19 @@ impl Requester {
         let Ok(mut url) = Url::parse(host_key).and_then(|host| host.join("/robots.txt")) else {
             return RobotsFetched { verdict: verdict(RobotsAnswer::Unreachable, None), ..fetched };
         };
+        let shared =
+            self.shared_robots.as_ref().filter(|_| !self.has_credentials() && !self.has_cookies(&url));
+        // A later round must see the site as it is now.
+        if previous.is_none()
+            && let Some(file) = shared.and_then(|shared| shared.get(host_key))
+            && let Ok(status) = u16::try_from(file.status)
+        {
+            let answer = RobotsAnswer::Response { status, body: &file.body, truncated: false };
+            return RobotsFetched {
+                verdict: verdict(answer, Url::parse(&file.url).ok().as_ref()),
+                ..fetched
+            };
+        }
         for hop in 0..=robots::MAX_REDIRECTS {
             if hop > 0 {
                 fetched.redirected = true;
@@ -342,6 +364,9 @@ impl Requester {
                     fetched.cause = answer.err();
                     fetched.challenge =
                         exchange.as_ref().ok().and_then(|it| challenge::vendor(&it.headers, &it.body));
+                    if let (Some(shared), Ok(response), None) = (shared, &exchange, fetched.challenge) {
+                        shared.offer(host_key, &url, response);
+                    }
                     break;
                 }
             }

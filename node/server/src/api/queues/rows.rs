@@ -2,8 +2,9 @@
 
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
-    command::{Command, MessageId, PurgeFrom, Reply},
+    command::{Command, MessageId, PurgeFrom, QueueId, Reply},
     group::Group,
+    machine::limits::REDRIVE_VISITS,
 };
 use tonic::Status;
 
@@ -70,6 +71,22 @@ pub(super) async fn dead(group: Group, request: v1::DeadRequest) -> Result<v1::D
         })
     });
     Ok(v1::DeadReply { letters: page.await?.items })
+}
+
+/// Where a redrive starts, in a queue with more dead letters than one command searches.
+pub(super) async fn redrive_start(
+    group: &Group,
+    queue: QueueId,
+    request: &v1::RedriveRequest,
+) -> Result<Option<MessageId>, Status> {
+    let (key, reason) = (request.key.clone(), request.reason.clone());
+    read(group, move |state| {
+        if state.queue(queue)?.is_none_or(|info| info.counters.dead <= REDRIVE_VISITS as u64) {
+            return Ok(None);
+        }
+        state.first_to_redrive(queue, key.as_deref(), reason.as_deref())
+    })
+    .await
 }
 
 pub(super) async fn replay(

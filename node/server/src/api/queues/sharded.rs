@@ -83,17 +83,21 @@ impl QueueService {
         Ok(v1::PendingReply { messages })
     }
 
-    /// Not an idempotent request, because it spans groups. A repeated call may requeue further letters.
+    /// Each shard's group remembers its own reply to the operation, so a repeated call adds up the same numbers.
     pub(super) async fn redrive_in_shards(
         &self,
         head: HeadReport,
         request: v1::RedriveRequest,
     ) -> Result<v1::RedriveReply, Status> {
         let (limit, mut redriven) = (or(request.limit.into(), MAX_ROWS.into()), 0);
+        // The client may be new to a shard's group.
+        let operation =
+            request.operation.clone().map(|operation| v1::OperationId { opening: true, ..operation });
         for (_, entry) in shards(&head, 0) {
             if redriven < limit {
                 let (queue, limit) = (shard_name(&request.queue, entry.group), (limit - redriven) as u32);
-                let one = v1::RedriveRequest { queue, limit, operation: None, ..request.clone() };
+                let one =
+                    v1::RedriveRequest { queue, limit, operation: operation.clone(), ..request.clone() };
                 redriven += self.redrive(Request::new(one)).await?.into_inner().redriven;
             }
         }

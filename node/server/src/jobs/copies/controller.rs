@@ -27,8 +27,9 @@ use crate::{
 /// Between two rounds over the active jobs, and the least when a client waits.
 const INTERVAL: Duration = Duration::from_secs(1);
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
-/// Between two rounds over all jobs.
+/// Between two rounds over all jobs: the least, and the share of each job or shard.
 const FULL_INTERVAL: Duration = Duration::from_secs(10);
+const FULL_INTERVAL_PER_QUEUE: Duration = Duration::from_millis(100);
 /// How long a job stays active after a change.
 const ACTIVITY: Duration = Duration::from_secs(4);
 /// How long one call evacuates a node.
@@ -56,7 +57,6 @@ impl Copies {
             if !meta.watch().borrow().leads || self.jobs.node.cluster_version() < SINCE {
                 seen = Seen::default();
                 state.memory().problems.clear();
-                state.forget_options();
             } else if let Err(error) = self.round(&meta, &mut seen).await {
                 tracing::debug!(error = format!("{error:#}"), "cannot check the copies of results");
             }
@@ -95,13 +95,15 @@ impl Copies {
 
     async fn round(&self, meta: &Group, seen: &mut Seen) -> anyhow::Result<()> {
         let state = &self.jobs.copying;
-        let is_full = seen.full_at.is_none_or(|at| at.elapsed() >= FULL_INTERVAL);
+        let interval = FULL_INTERVAL.max(FULL_INTERVAL_PER_QUEUE * seen.counters.len() as u32);
+        let is_full = seen.full_at.is_none_or(|at| at.elapsed() >= interval);
         let before = std::mem::take(&mut seen.counters);
         state.memory().active.retain(|_, until| *until > Instant::now());
         let mut queues = Vec::new();
         for (queue, counters) in self.available().await {
-            let has_one_copy = state.memory().wanted.get(&queue.id).is_some_and(|(wanted, _)| *wanted == 1);
-            if before.get(&queue.id) != Some(&counters) && !has_one_copy {
+            if before.get(&queue.id) != Some(&counters)
+                && self.jobs.known_settings(queue.id).is_none_or(|settings| settings.copies > 1)
+            {
                 self.activate(queue.id);
             }
             seen.counters.insert(queue.id, counters);
@@ -118,7 +120,6 @@ impl Copies {
         if is_full {
             let mut memory = state.memory();
             memory.problems = parts.iter().filter_map(|part| problem(&part.view, &seen.sequences)).collect();
-            memory.wanted.retain(|job, _| seen.counters.contains_key(job));
             seen.sequences =
                 parts.iter().map(|part| (Part::of(&part.view.id()), part.view.target().sequence)).collect();
             seen.full_at = Some(Instant::now());

@@ -63,9 +63,7 @@ struct Memory {
     local: BTreeMap<Part, store::Local>,
     /// When the bytes so far are paid for.
     paced_until: Option<Instant>,
-    /// On the leader, like the rest: each job's `--copies`, and when it was read.
-    wanted: BTreeMap<JobId, (u32, Instant)>,
-    /// Until when a job is checked in every round.
+    /// On the leader, like the rest: until when a job is checked in every round.
     active: BTreeMap<JobId, Instant>,
     /// Until when a node is being evacuated.
     leaving: BTreeMap<u64, Instant>,
@@ -93,11 +91,6 @@ impl State {
     /// Empty unless this node leads group 0.
     pub(super) fn problems(&self) -> Vec<v1::Problem> {
         self.memory().problems.clone()
-    }
-
-    /// After a job has been updated.
-    pub(crate) fn forget_options(&self) {
-        self.memory().wanted.clear();
     }
 
     /// Waits as long as the rate limit asks for `bytes`.

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     api::{failed, no_job, read},
-    jobs::{JobId, PREFIX, Part, Spec, holders, job_of, worker},
+    jobs::{JobId, PREFIX, Part, holders, worker},
 };
 
 /// A node without a heartbeat for this long is not asked.
@@ -28,8 +28,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(3);
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The copies on a node that is down for this long are made again.
 const ABSENCE: Duration = Duration::from_secs(300);
-/// How long a job's `--copies` is remembered, in case its update does not reach this node.
-const OPTIONS_MEMORY: Duration = Duration::from_secs(300);
 
 /// A job without shards, or a shard.
 #[derive(Clone)]
@@ -165,7 +163,10 @@ impl Copies {
             for origin in unrecorded {
                 records.entry(origin).or_default();
             }
-            let Some(wanted) = self.wanted(queue).await? else { continue };
+            let Some(settings) = self.jobs.settings(&queue.name, queue.id).await.map_err(failed)? else {
+                continue;
+            };
+            let wanted = settings.copies;
             for (origin, (mut record, version)) in records {
                 let part = Part { job: queue.id, origin };
                 record.id = Some(part.id(&queue.name));
@@ -239,25 +240,6 @@ impl Copies {
             disks.insert(node, parts.filter_map(|copy| Some((Part::of(copy.id.as_ref()?), copy))).collect());
         }
         disks
-    }
-
-    /// The job's `--copies`. `None` if it has been deleted.
-    async fn wanted(&self, queue: &Queue) -> Result<Option<u32>, Status> {
-        let known = self.jobs.copying.memory().wanted.get(&queue.id).copied();
-        if let Some((wanted, _)) = known.filter(|(_, read_at)| read_at.elapsed() < OPTIONS_MEMORY) {
-            return Ok(Some(wanted));
-        }
-        let name = format!("{PREFIX}{}", job_of(&queue.name));
-        let node = &self.jobs.node;
-        let spec = match (node.queue(node.group_of(&name), &name).await, known) {
-            (Ok(Some((_, spec))), _) => spec,
-            (Ok(None), _) => return Ok(None),
-            (Err(_), Some((wanted, _))) => return Ok(Some(wanted)),
-            (Err(error), None) => return Err(failed(error)),
-        };
-        let wanted = Spec::read(&spec).ok().and_then(|spec| spec.options.copies).unwrap_or(1);
-        self.jobs.copying.memory().wanted.insert(queue.id, (wanted, Instant::now()));
-        Ok(Some(wanted))
     }
 }
 

@@ -48,7 +48,8 @@ impl Call {
             crate::keys::random().map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
         let id = format!("{NAME_PREFIX}{random:032x}");
         // The job comes first, so that a refused one leaves nothing behind.
-        self.submit(&id, seeds, options).await?;
+        self.submit(&id, seeds, JobOptions { expire_after: self.api.expire_after.clone(), ..options })
+            .await?;
         let value = Some(json!(formats).to_string().into());
         let request = v1::SetCheckpointRequest { name: checkpoint(&id), value, ..Default::default() };
         self.ask(request, async |api, request| api.checkpoints().set_checkpoint(request).await).await?;

@@ -2,7 +2,7 @@
 
 use dolomedes_crawl::config::{CrawlConfig, resolve};
 use dolomedes_options::{
-    JobOptions, NetworkOptions, RenderOptions,
+    JobOptions, NetworkOptions, RenderOptions, cron,
     options::{MergeDefaults as _, StaticName},
     proxy, units,
 };
@@ -43,6 +43,9 @@ pub struct ApiFlags {
     /// Let it resolve a host name or `*.` pattern to a fixed address (repeatable)
     #[arg(long, value_name = "NAME=ADDR", help_heading = HEADING)]
     resolve: Vec<StaticName>,
+    /// Delete its crawls and batches this long after they have ended, such as 24h [default: never]
+    #[arg(long, value_name = "DURATION", help_heading = HEADING)]
+    pub(super) expire_after: Option<String>,
     /// The key that signs webhooks, which are refused without one; prefer the variable, since other users can read arguments
     #[arg(long, value_name = "TEXT", env = "DOLOMEDES_WEBHOOK_SECRET", hide_env_values = true, help_heading = HEADING)]
     pub(super) webhook_secret: Option<String>,
@@ -51,6 +54,10 @@ pub struct ApiFlags {
 impl ApiFlags {
     /// Checks the values.
     pub fn check(&self) -> anyhow::Result<()> {
+        cron::expire_after_ms(&JobOptions {
+            expire_after: self.expire_after.clone(),
+            ..JobOptions::default()
+        })?;
         self.resolve(false).and(self.policy()).map(drop)
     }
 
@@ -65,6 +72,7 @@ impl ApiFlags {
             user_agent,
             proxy,
             resolve,
+            expire_after,
             webhook_secret: _,
         } = self;
         let flags = [
@@ -76,6 +84,7 @@ impl ApiFlags {
             ("--user-agent", user_agent.is_some()),
             ("--proxy", proxy.is_some()),
             ("--resolve", !resolve.is_empty()),
+            ("--expire-after", expire_after.is_some()),
         ];
         flags.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))
     }
@@ -99,6 +108,7 @@ impl ApiFlags {
             user_agent,
             proxy,
             resolve,
+            expire_after: _,
             webhook_secret: _,
         } = self.clone();
         let mut options = JobOptions {

@@ -1,6 +1,6 @@
 //! `/v1/jobs`: the gRPC services for jobs, as JSON.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
     Extension, Json,
@@ -8,7 +8,7 @@ use axum::{
     response::IntoResponse,
 };
 use dolomedes_netproto::wire::v1::{
-    self, explain_client::ExplainClient, shortfalls_client::ShortfallsClient,
+    self, explain_client::ExplainClient, shortfalls_client::ShortfallsClient, times_client::TimesClient,
 };
 use dolomedes_options::redact;
 use http::{StatusCode, header};
@@ -22,9 +22,13 @@ use super::{
     options::Options,
     scrape::compute,
 };
-use crate::jobs::{Changes, Spec, spec::set_options};
+use crate::{
+    api::{MAX_RESULT_BYTES, add_job_times},
+    jobs::{Changes, Spec, spec::set_options},
+};
 
 const SHORTFALLS_TIMEOUT: Duration = Duration::from_secs(5);
+const TIMES_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn describe(job: v1::Job) -> Value {
     json!({
@@ -47,10 +51,32 @@ impl Call {
         });
         tokio::time::timeout(SHORTFALLS_TIMEOUT, asked).await.ok().and_then(Result::ok).unwrap_or_default()
     }
+
+    /// The times of the job `name`, or of all if that is empty. None are known while group 0 is unavailable.
+    async fn times(&self, name: &str) -> BTreeMap<String, v1::JobTimes> {
+        let asked = self.ask(v1::ListTimesRequest { name: name.to_owned() }, async |api, request| {
+            TimesClient::new(api.services.clone())
+                .max_decoding_message_size(MAX_RESULT_BYTES)
+                .list_times(request)
+                .await
+        });
+        let reply =
+            tokio::time::timeout(TIMES_TIMEOUT, asked).await.ok().and_then(Result::ok).unwrap_or_default();
+        reply.jobs.into_iter().map(|times| (times.name.clone(), times)).collect()
+    }
 }
 
 pub(super) async fn list(Extension(call): Extension<Call>) -> Result<Json<Value>, Error> {
-    Ok(Json(json!({"jobs": call.all_jobs().await?.into_iter().map(describe).collect::<Value>()})))
+    let found = call.all_jobs().await?;
+    let times = call.times("").await;
+    let mut jobs = Vec::new();
+    for job in found {
+        let times = times.get(&job.name);
+        let mut job = describe(job);
+        add_job_times(&mut job, times);
+        jobs.push(job);
+    }
+    Ok(Json(json!({"jobs": jobs})))
 }
 
 pub(super) async fn show(
@@ -62,6 +88,7 @@ pub(super) async fn show(
     let waiting = call.waiting(&job).await?;
     let list = call.shortfalls(&name).await;
     let mut job = describe(job);
+    add_job_times(&mut job, call.times(&name).await.get(&name));
     job["complete"] = list.complete.into();
     job["shortfalls"] = json!(list.shortfalls);
     job["waiting"] = waiting.into();

@@ -14,7 +14,7 @@ mod results;
 mod rules;
 mod schemas;
 mod scrape;
-mod webhooks;
+pub(super) mod webhooks;
 
 use std::{sync::Arc, time::Duration};
 
@@ -67,6 +67,8 @@ pub struct Api {
     node: u64,
     /// What the operator has set for all requests.
     defaults: JobOptions,
+    /// For crawls and batches, which nobody knows by name.
+    expire_after: Option<String>,
     /// Keeps callers within those.
     policy: Policy,
     scraper: Scraper,
@@ -113,6 +115,7 @@ impl Api {
                 clock,
             )?,
             defaults,
+            expire_after: flags.expire_after.clone(),
             policy: flags.policy()?,
             browser: Browser::new(node_policy.browsers.clone(), has_browser && flags.render.is_none()),
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),

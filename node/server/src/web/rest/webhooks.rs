@@ -44,6 +44,11 @@ pub(super) struct Webhook {
     error: Option<String>,
 }
 
+/// Whether a stored webhook will be tried again.
+pub(crate) fn is_pending(stored: &[u8]) -> bool {
+    serde_json::from_slice::<Webhook>(stored).is_ok_and(|webhook| webhook.attempts < MAX_ATTEMPTS)
+}
+
 impl Call {
     /// Takes `webhook`: a URL, or an object with one.
     pub(super) fn take_webhook(

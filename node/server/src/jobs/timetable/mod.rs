@@ -1,0 +1,293 @@
+//! On the leader of group 0: records when jobs start and end, starts the rounds of `--schedule`, and deletes the jobs whose
+//! `--expire-after` is over. Each job has a [`Record`] in the checkpoint `job/NAME/times`.
+
+mod record;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use dolomedes_netproto::wire::v1;
+use dolomedes_options::clock::wall_ms;
+use dolomedes_raft::{
+    cluster::META,
+    command::{Command, QueueState, Reply},
+    group::Group,
+    machine::read::QueueInfo,
+    timer,
+};
+use futures_util::future::join_all;
+use prost::Message as _;
+use tokio::time::{Instant, timeout};
+use tonic::{Code, Status};
+
+use self::record::{Action, Now, Observed, Record};
+use super::{JobId, Jobs, Listing, PREFIX, Settings, shards::shard_of};
+use crate::{
+    api::{Api, failed, read, times},
+    health::problems::SCHEDULE,
+};
+
+/// The cluster version that introduced the records.
+pub(crate) const SINCE: u32 = 4;
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time between two looks at a job that does not change, in case the clock does.
+const MAX_QUIET: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
+const JOB_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// What the leader remembers. All of it can be rebuilt.
+#[derive(Default)]
+pub(crate) struct State {
+    /// Held while a record is written, and while a job is deleted.
+    pub turn: tokio::sync::Mutex<()>,
+    memory: Mutex<Memory>,
+}
+
+#[derive(Default)]
+struct Memory {
+    records: BTreeMap<JobId, Record>,
+    problems: BTreeMap<JobId, v1::Problem>,
+    passes: BTreeMap<u32, Pass>,
+}
+
+/// The last look at all jobs of a group, and how long it holds.
+struct Pass {
+    listing: Listing,
+    settings_updates: u64,
+    until: Instant,
+}
+
+/// A job whose stored record is up to date.
+struct Current {
+    job: Observed,
+    settings: Arc<Settings>,
+    record: Record,
+}
+
+impl State {
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Empty unless this node leads group 0.
+    pub(super) fn problems(&self) -> Vec<v1::Problem> {
+        self.memory().problems.values().cloned().collect()
+    }
+}
+
+/// Runs until the node stops.
+pub(super) async fn run(jobs: Arc<Jobs>) {
+    let Some((api, meta)) = jobs.copying.api.get().zip(jobs.node.group(META)) else { return };
+    let timetable = Timetable { api, jobs: &jobs, meta };
+    jobs.stopping.run_until_cancelled(Box::pin(timetable.run())).await;
+}
+
+pub(crate) struct Timetable<'a> {
+    pub api: &'a Api,
+    pub jobs: &'a Arc<Jobs>,
+    pub meta: Group,
+}
+
+impl Timetable<'_> {
+    async fn run(&self) {
+        loop {
+            timer::next_tick(INTERVAL).await;
+            if self.meta.watch().borrow().leads && self.jobs.node.cluster_version() >= SINCE {
+                join_all(self.jobs.node.queue_groups().map(|group| self.pass(group))).await;
+            } else {
+                *self.jobs.timetable.memory() = Memory::default();
+            }
+        }
+    }
+
+    fn now(&self) -> Now {
+        Now { wall_ms: wall_ms(), log_ms: self.meta.now(), cluster: self.jobs.node.cluster() as u64 }
+    }
+
+    async fn listing(&self, group: u32) -> Option<Listing> {
+        timeout(LISTING_TIMEOUT, self.jobs.poll_listing(group)).await.ok()?.ok()
+    }
+
+    async fn pass(&self, group: u32) {
+        let state = &self.jobs.timetable;
+        let settings_updates = self.jobs.settings_updates();
+        let Some(listing) = self.listing(group).await else { return };
+        let started = Instant::now();
+        if state.memory().passes.get(&group).is_some_and(|last| {
+            last.listing.is_same(&listing)
+                && last.settings_updates == settings_updates
+                && started < last.until
+        }) {
+            return;
+        }
+        let mut quiet = MAX_QUIET;
+        for (name, info, refreshes) in whole_jobs(&listing) {
+            match timeout(JOB_TIMEOUT, self.follow(name, group, info, refreshes)).await {
+                Ok(Ok(wait)) => quiet = quiet.min(wait),
+                Ok(Err(status)) if !matches!(status.code(), Code::Unavailable | Code::Unknown) => {
+                    self.report(name, (group, info.id), Some(status.message().to_owned()));
+                    quiet = quiet.min(RETRY_DELAY);
+                }
+                // The group's other jobs would wait as long.
+                Ok(Err(_)) | Err(_) => return,
+            }
+        }
+        let listed: std::collections::BTreeSet<u64> = listing.iter().map(|info| info.id).collect();
+        let mut memory = state.memory();
+        memory.records.retain(|(of, queue), _| *of != group || listed.contains(queue));
+        memory.problems.retain(|(of, queue), _| *of != group || listed.contains(queue));
+        memory.passes.insert(group, Pass { listing, settings_updates, until: started + quiet });
+    }
+
+    /// Does what is due for a job, and returns how long nothing else is.
+    async fn follow(
+        &self,
+        name: &str,
+        group: u32,
+        info: &QueueInfo,
+        refreshes: u64,
+    ) -> Result<Duration, Status> {
+        let id = (group, info.id);
+        let mut current = self.current(name, group, info, refreshes).await?;
+        if current.as_ref().is_some_and(|it| it.record.action(&it.job, self.now()).is_some()) {
+            // Nothing is done on the word of a cache.
+            current = self.update(name).await?;
+        }
+        let Some(Current { job, settings, record }) = current else { return Ok(Duration::MAX) };
+        let now = self.now();
+        match record.action(&job, now) {
+            Some(Action::Refresh) => {
+                times::refresh(self.api, name).await?;
+                tracing::info!(job = name, "started a scheduled round");
+            }
+            Some(Action::Delete) => {
+                if times::has_delivered(self.api, self.jobs, name, settings.has_sinks).await? {
+                    times::delete(self.api, self.jobs, name).await?;
+                    tracing::info!(job = name, "deleted an expired job");
+                }
+                self.report(name, id, None);
+                return Ok(RETRY_DELAY);
+            }
+            None => {}
+        }
+        let skipped = if job.state == QueueState::Running { record.skipped_rounds() } else { 0 };
+        let cause = (skipped > 0).then(|| {
+            format!("its round is still running, and has made it skip {skipped}; speed it up, or change --schedule")
+        });
+        self.report(name, id, cause);
+        Ok(Duration::from_millis(record.quiet_ms(now)))
+    }
+
+    /// Sets or clears the problem of a job.
+    fn report(&self, name: &str, id: JobId, cause: Option<String>) {
+        let problems = &mut self.jobs.timetable.memory().problems;
+        let Some(cause) = cause else {
+            problems.remove(&id);
+            return;
+        };
+        if problems.get(&id).is_none_or(|known| known.cause != cause) {
+            tracing::warn!(job = name, cause, "the job is behind schedule");
+            let nodes = vec![self.jobs.node.number()];
+            let kind = SCHEDULE.to_owned();
+            problems
+                .insert(id, v1::Problem { kind, job: name.to_owned(), cause, nodes, ..Default::default() });
+        }
+    }
+
+    /// Reads and writes only if the listing does not match the remembered record. `None` if the job is deleted.
+    async fn current(
+        &self,
+        name: &str,
+        group: u32,
+        info: &QueueInfo,
+        refreshes: u64,
+    ) -> Result<Option<Current>, Status> {
+        let id = (group, info.id);
+        let known = self.jobs.timetable.memory().records.get(&id).cloned();
+        if let Some(record) = known
+            && let Some(settings) = self.jobs.settings(name, id).await.map_err(failed)?
+        {
+            let job = Observed::of(info, refreshes);
+            if record.advanced(&job, &settings, self.now()) == record {
+                return Ok(Some(Current { job, settings, record }));
+            }
+        }
+        self.update(name).await
+    }
+
+    /// Brings a job's record up to date from linearizable reads.
+    async fn update(&self, name: &str) -> Result<Option<Current>, Status> {
+        let queue = format!("{PREFIX}{name}");
+        let group = self.jobs.node.group_of(&queue);
+        let key = format!("{queue}/times");
+        let state = &self.jobs.timetable;
+        let deletions = self.jobs.settings_updates();
+        let stored = {
+            let key = key.clone();
+            read(&self.meta, move |state| state.checkpoint(&key)).await?
+        };
+        let outlooks = self.jobs.node.outlooks(group, &queue).await.map_err(failed)?;
+        let Some(outlook) = outlooks.into_iter().find(|it| it.info.name == queue) else { return Ok(None) };
+        let id = (group, outlook.info.id);
+        let Some(settings) = self.jobs.read_settings(name, id).await.map_err(failed)? else {
+            return Ok(None);
+        };
+        let job = Observed::of(&outlook.info, outlook.refreshes);
+        let version = stored.as_ref().map_or(0, |stored| stored.version);
+        // One that a user has overwritten starts again.
+        let old = stored.and_then(|stored| Record::decode(stored.value).ok()).unwrap_or_default();
+        let record = old.advanced(&job, &settings, self.now());
+        if record != old {
+            let _turn = state.turn.lock().await;
+            // A deleted job must leave no checkpoint.
+            if deletions != self.jobs.settings_updates()
+                && self.jobs.read_settings(name, id).await.map_err(failed)?.is_none()
+            {
+                return Ok(None);
+            }
+            let value = Some(record.encode_to_vec().into());
+            let set =
+                Command::SetCheckpoint { name: key, expect: Some(version), value, keep: 0, guard: None };
+            match self.meta.submit(set).await.map_err(failed)? {
+                Reply::Checkpoint { written: true, .. } => {}
+                Reply::Refused(refusal) => return Err(Status::failed_precondition(refusal.to_string())),
+                _ => return Err(Status::unavailable("the job's times have just changed; try again")),
+            }
+        }
+        state.memory().records.insert(id, record.clone());
+        Ok(Some(Current { job, settings, record }))
+    }
+
+    /// Answers ListTimes.
+    pub(crate) async fn list(&self, only: &str) -> Result<Vec<v1::JobTimes>, Status> {
+        let describe = |name: &str, it: Current| it.record.times(name, &it.settings, self.now());
+        if !only.is_empty() {
+            return Ok(Vec::from_iter(self.update(only).await?.map(|it| describe(only, it))));
+        }
+        let groups: Vec<u32> = self.jobs.node.queue_groups().collect();
+        let listings = join_all(groups.iter().map(|group| self.listing(*group))).await;
+        let mut found = Vec::new();
+        for (group, listing) in groups.into_iter().zip(listings) {
+            let listing = listing.unwrap_or_default();
+            for (name, info, refreshes) in whole_jobs(&listing) {
+                found.extend(self.current(name, group, info, refreshes).await?.map(|it| describe(name, it)));
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The name, queue and refreshes of each job, without its shards.
+fn whole_jobs(listing: &Listing) -> Vec<(&str, &QueueInfo, u64)> {
+    let mut jobs = Vec::new();
+    for (info, refreshes) in listing.with_refreshes() {
+        if shard_of(&info.name).is_none() {
+            jobs.push((info.name.strip_prefix(PREFIX).unwrap_or(&info.name), info, refreshes));
+        }
+    }
+    jobs
+}
