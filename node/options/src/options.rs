@@ -215,7 +215,7 @@ options! {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     send_traceparent: bool [since 2],
     /// Add a middleware step, such as '{hosts: example.com, random-delay: 2s}' (repeatable); other keys: headers,
-    /// user-agents, referer, basic-auth, bearer-token, cookies-file, adaptive-delay, proxies, mirrors
+    /// user-agents, referer, basic-auth, bearer-token, login, cookies-file, adaptive-delay, proxies, mirrors
     #[arg(long, value_name = "YAML", value_parser = yaml_text, help_heading = "Network")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     middleware: Vec<serde_json::Value> [since 2],
@@ -309,7 +309,7 @@ options! {
     #[arg(long, value_name = "SIZE", value_parser = units::mebibytes, help_heading = "Files")]
     #[serde(deserialize_with = "units::de::mebibytes")]
     warc_size: Option<u64> [since 1],
-    /// Also deliver records and items to parquet, csv, - (standard output), clickhouse://HOST/DATABASE, postgres://HOST/DATABASE or s3://BUCKET/PREFIX (repeatable)
+    /// Also deliver records and items to parquet, csv, - (standard output; not for a job), clickhouse://HOST/DATABASE, postgres://HOST/DATABASE or s3://BUCKET/PREFIX (repeatable)
     #[arg(long, value_name = "SPEC", help_heading = "Files")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     sink: Vec<String> [since 2],
@@ -436,7 +436,7 @@ options! {
     #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
     max_validator_age: Option<u64> [since 4],
 
-    /// Divide the job's hosts among this many Raft groups, so that more nodes add capacity; a job of one host gains nothing [default: 1]
+    /// Divide the job's hosts among this many Raft groups, so that each node stores only a part of its frontier; this costs CPU time, and a job of one host gains nothing [default: 1]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
     #[serde(skip_serializing_if = "Option::is_none")]
     shards: Option<u32> [since 3],

@@ -11,6 +11,7 @@ mod crawl;
 mod extract;
 mod fetch;
 mod generate;
+mod help;
 mod items;
 mod job;
 mod lock;
@@ -69,7 +70,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Crawl from one or more URLs; the same command resumes after a stop or a crash
-    #[command(mut_arg("shards", |shards| shards.hide(true)))]
+    #[command(mut_args(help::for_crawl))]
     Crawl(Box<crawl::CrawlArgs>),
     /// Fetch one URL and show its redirects, protocol, TLS, timings, headers and robots.txt verdict
     Fetch(Box<fetch::FetchArgs>),

@@ -1,6 +1,10 @@
 //! Generates docs/commands.md from the clap definitions and checks that the file is current.
 
-use std::{fmt::Write as _, path::Path};
+use std::{
+    collections::{BTreeMap, HashMap},
+    fmt::Write as _,
+    path::Path,
+};
 
 use clap::{Arg, Command, CommandFactory as _};
 
@@ -9,10 +13,15 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from the clap definitions. Update with: UPDATE_DOCS=1 tests/run -E 'test(cli::reference)' -->
 
-[Configuration](configuration.md) describes units and options files.
+[Configuration](configuration.md) describes units and options files. Flags that several commands share are described at the first of them.
 ";
+/// Fewer flags are repeated, which is shorter than a reference to another command.
+const MIN_SHARED: usize = 3;
 
-fn render(command: &mut Command, page: &mut String) {
+/// The command that has each row of a table first.
+type Described = HashMap<String, String>;
+
+fn render(command: &mut Command, page: &mut String, described: &mut Described) {
     let usage = command.render_usage().to_string();
     let name = command.get_bin_name().unwrap_or(command.get_name());
     let level = if name.split(' ').count() > 2 { "###" } else { "##" };
@@ -21,15 +30,43 @@ fn render(command: &mut Command, page: &mut String) {
     let shown = |arg: &&Arg| {
         !arg.is_hide_set() && arg.get_id() != "help" && !(arg.get_id() == "log_format" && name.contains(' '))
     };
-    let rows: String = command.get_arguments().filter(shown).map(row).collect();
-    if !rows.is_empty() {
-        write!(page, "\n| Argument | Description |\n|---|---|\n{rows}").unwrap();
-    }
+    let arguments: Vec<&Arg> = command.get_arguments().filter(shown).collect();
+    render_arguments(name, &arguments, page, described);
     if let Some(notes) = command.get_after_help() {
         writeln!(page, "\n{notes}").unwrap();
     }
     for child in command.get_subcommands_mut().filter(|it| it.get_name() != "help" && !it.is_hide_set()) {
-        render(child, page);
+        render(child, page, described);
+    }
+}
+
+fn render_arguments(name: &str, arguments: &[&Arg], page: &mut String, described: &mut Described) {
+    let mut shared = BTreeMap::<String, Vec<String>>::new();
+    for arg in arguments {
+        if let (Some(first), Some(flag)) = (described.get(&row(arg)), arg.get_long()) {
+            shared.entry(first.clone()).or_default().push(format!("`--{flag}`"));
+        }
+    }
+    shared.retain(|_, flags| flags.len() >= MIN_SHARED);
+    let mut rows = String::new();
+    for row in arguments.iter().map(|arg| row(arg)) {
+        let first = described.entry(row.clone()).or_insert_with(|| name.to_owned());
+        if !shared.contains_key(first) {
+            rows += &row;
+        }
+    }
+    if !rows.is_empty() {
+        write!(page, "\n| Argument | Description |\n|---|---|\n{rows}").unwrap();
+    }
+    for (first, flags) in shared {
+        let anchor = first.replace(' ', "-");
+        writeln!(
+            page,
+            "\nAs in [{}](#{anchor}): {}.",
+            first.trim_start_matches("dolomedes "),
+            flags.join(", ")
+        )
+        .unwrap();
     }
 }
 
@@ -53,7 +90,7 @@ fn row(arg: &Arg) -> String {
 fn the_command_reference_is_current() {
     let (mut command, mut page) = (super::Cli::command(), INTRODUCTION.to_owned());
     command.build();
-    render(&mut command, &mut page);
+    render(&mut command, &mut page, &mut Described::new());
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
     if std::env::var_os("UPDATE_DOCS").is_some_and(|value| value == "1") {
         std::fs::write(&path, &page).unwrap();

@@ -29,6 +29,7 @@ pub(super) struct JobArgs {
 #[derive(Subcommand)]
 enum JobCommand {
     /// Submit a crawl job; the nodes start on it immediately
+    #[command(mut_args(super::help::for_job))]
     Submit(Box<SubmitArgs>),
     /// List jobs with their state and counters
     List {

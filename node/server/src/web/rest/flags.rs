@@ -22,28 +22,28 @@ pub struct ApiFlags {
     /// Let the HTTP API fetch from a private or reserved address range, such as 127.0.0.0/8 (repeatable)
     #[arg(long, value_name = "CIDR", help_heading = HEADING)]
     allow_net: Vec<IpNet>,
-    /// Least delay between its requests to a host [default: 1s]
+    /// Least delay between the API's requests to a host [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = HEADING)]
     delay: Option<u64>,
-    /// Maximum concurrent requests per host in its crawls and scrapes [default: 1]
+    /// Maximum concurrent requests per host in the API's crawls and scrapes [default: 1]
     #[arg(long, value_name = "N", help_heading = HEADING)]
     per_host: Option<u32>,
     /// Apply --delay and --per-host to each crawl alone, and only --delay to this node's scrapes, instead of to the whole cluster
     #[arg(long, help_heading = HEADING)]
     politeness_per_job: bool,
-    /// When it runs JavaScript, unless a request says so [default: auto if a browser starts on this node]
+    /// When the API runs JavaScript, unless a request says so [default: auto if a browser starts on this node]
     #[arg(long, value_name = "WHEN", help_heading = HEADING)]
     pub(super) render: Option<RenderMode>,
-    /// Its User-Agent header
+    /// The User-Agent header of the API's requests
     #[arg(long, value_name = "TEXT", help_heading = HEADING)]
     user_agent: Option<String>,
-    /// Let it fetch through this proxy, written as for `crawl`
+    /// Let the API fetch through this proxy, written as for `crawl`
     #[arg(long, value_name = "URL", value_parser = proxy::argument, help_heading = HEADING)]
     proxy: Option<String>,
-    /// Let it resolve a host name or `*.` pattern to a fixed address (repeatable)
+    /// Let the API resolve a host name or `*.` pattern to a fixed address (repeatable)
     #[arg(long, value_name = "NAME=ADDR", help_heading = HEADING)]
     resolve: Vec<StaticName>,
-    /// Delete its crawls and batches this long after they have ended, such as 24h [default: never]
+    /// Delete the API's crawls and batches this long after they have ended, such as 24h [default: never]
     #[arg(long, value_name = "DURATION", help_heading = HEADING)]
     pub(super) expire_after: Option<String>,
     /// The key that signs webhooks, which are refused without one; prefer the variable, since other users can read arguments
