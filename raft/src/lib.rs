@@ -2,14 +2,13 @@
 //! sinks and the command line belong to other crates.
 
 pub mod cluster;
-pub mod codec;
-pub mod command;
 mod compat;
 pub mod embedded;
 pub mod group;
-pub mod machine;
 #[doc(hidden)]
 pub mod shards;
 pub mod stamp;
 pub mod timer;
 pub mod version;
+
+pub use dolomedes_machine::{codec, command, machine};

@@ -1,6 +1,6 @@
 //! Items that a page no longer has, and their lines. A core.
 
-use dolomedes_raft::command::item_keys::Label;
+use dolomedes_machine::command::item_keys::Label;
 
 use super::{Comparison, Digests, Line, RuleVersion, item_id};
 

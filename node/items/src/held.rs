@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 
 use bytes::Bytes;
-use dolomedes_raft::command::item_keys::{Label, MAX_DIGEST_BYTES};
+use dolomedes_machine::command::item_keys::{Label, MAX_DIGEST_BYTES};
 use dolomedes_rules::{Data, FieldError, Item};
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use serde::{Deserialize, Serialize, Serializer};

@@ -17,7 +17,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use dolomedes_raft::command::shortfalls::Account;
+use dolomedes_machine::command::shortfalls::Account;
 use dolomedes_sink::record::{SKIPPED_FILE, SkipCounts, SkipReason, SkippedLink};
 use serde::Serialize;
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use dolomedes_raft::command::shortfalls::Shortfall;
+use dolomedes_machine::command::shortfalls::Shortfall;
 use dolomedes_sink::record::{LinkCounts, SkipCounts, Timings};
 use serde::{Deserialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use dolomedes_raft::command::shortfalls::Account;
+use dolomedes_machine::command::shortfalls::Account;
 
 use super::records::{JsonLines, Record};
 

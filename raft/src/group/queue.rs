@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     codec,
-    command::{Command, Compare, EncodedExtension, Entry, NewMessage, Outcome, RegistryOp, Reply},
+    command::{Command, Compare, Entry, Extension, NewMessage, Outcome, RegistryOp, Reply},
 };
 
 /// Maximum number of queued commands.
@@ -420,7 +420,7 @@ fn command_weight(command: &Command) -> usize {
         }
         // A nested `Once` is either an extension or never executed, so do not recurse into it.
         Command::Once { command: inner, .. } => match &**inner {
-            Command::Once { .. } => EncodedExtension::body_len(command),
+            Command::Once { .. } => Extension::body_len(command),
             inner => command_weight(inner),
         },
         Command::Bootstrap { first, .. } => first.address.len() + first.version.len(),

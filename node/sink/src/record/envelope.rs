@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use dolomedes_raft::command::{
+use dolomedes_machine::command::{
     Completion, Consumer, LeaseRef, MessageId, MessageResult, Outcome, PolitenessUpdate, QueueId,
     rounds::Visit,
 };

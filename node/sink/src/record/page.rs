@@ -98,7 +98,7 @@ pub struct OptionalKeys {
     pub skips: super::SkipCounts,
     /// What the page's result lacks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub shortfalls: Vec<dolomedes_raft::command::shortfalls::Shortfall>,
+    pub shortfalls: Vec<dolomedes_machine::command::shortfalls::Shortfall>,
     /// In a recrawl: `new`, `changed`, `unchanged` or `gone`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<&'static str>,

@@ -8,8 +8,8 @@ use std::{
 
 use anyhow::bail;
 use dolomedes_items::RuleVersion;
+use dolomedes_machine::command::{Consumer, LeaseRef, MessageId, Outcome};
 use dolomedes_options::clock::rfc3339_ms;
-use dolomedes_raft::command::{Consumer, LeaseRef, MessageId, Outcome};
 use dolomedes_storage::spool::{Spool, SpoolOptions};
 use tokio_util::sync::CancellationToken;
 

@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dolomedes_raft::command::{Consumer, LeaseRef, MessageId, Outcome};
+use dolomedes_machine::command::{Consumer, LeaseRef, MessageId, Outcome};
 use dolomedes_storage::spool::{Spool, SpoolOptions};
 use http::{HeaderMap, HeaderValue, Method, Version};
 use tempfile::TempDir;

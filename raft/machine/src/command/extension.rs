@@ -84,9 +84,8 @@ impl Extension {
         }
     }
 
-    /// The command to submit, alone or inside a [`Command::Once`]. Pass
-    /// [`ClusterNode::cluster_version`](crate::cluster::ClusterNode::cluster_version), or
-    /// [`MAX_CLUSTER_VERSION`](crate::version::MAX_CLUSTER_VERSION) on an embedded node.
+    /// The command to submit, alone or inside a [`Command::Once`]. Pass `ClusterNode::cluster_version`, or
+    /// `MAX_CLUSTER_VERSION` on an embedded node.
     ///
     /// # Errors
     /// If `cluster_version` is below [`Self::since`], because some replica could not apply the command.
@@ -98,6 +97,14 @@ impl Extension {
             )));
         }
         Ok(self.encode().into_carrier())
+    }
+
+    /// The body size of the extension that `command` carries, alone or inside an idempotent request; otherwise 0.
+    #[doc(hidden)]
+    pub fn body_len(command: &Command) -> usize {
+        let Command::Once { command: inner, .. } = command else { return 0 };
+        let encoded = EncodedExtension::of(command).or_else(|| EncodedExtension::of(inner));
+        encoded.map_or(0, |encoded| encoded.body.len())
     }
 
     /// The extension that `command` carries, if any.
@@ -147,12 +154,6 @@ impl EncodedExtension {
             return Some(Self { number: *number, body: body.clone() });
         }
         None
-    }
-
-    /// The body size of the extension that `command` carries, alone or inside an idempotent request; otherwise 0.
-    pub(crate) fn body_len(command: &Command) -> usize {
-        let Command::Once { command: inner, .. } = command else { return 0 };
-        Self::of(command).or_else(|| Self::of(inner)).map_or(0, |encoded| encoded.body.len())
     }
 
     pub(crate) fn into_carrier(self) -> Command {
@@ -274,7 +275,7 @@ mod tests {
     #[test]
     fn the_body_counts_towards_the_size_of_a_command() {
         for (command, bytes) in [(example("a"), 3), (once(CLIENT, 1, example("a")), 3), (Command::Tick, 0)] {
-            assert_eq!(EncodedExtension::body_len(&command), bytes);
+            assert_eq!(Extension::body_len(&command), bytes);
         }
     }
 }

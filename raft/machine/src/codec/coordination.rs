@@ -82,7 +82,8 @@ pub(crate) fn decode_desired_state(from: &mut Decoder<'_>) -> Result<DesiredStat
 }
 
 /// Also part of a token's row.
-pub(crate) fn encode_kind(kind: TokenKind) -> u8 {
+#[doc(hidden)]
+pub fn encode_kind(kind: TokenKind) -> u8 {
     match kind {
         TokenKind::Join => 1,
         TokenKind::Access => 2,
@@ -90,7 +91,8 @@ pub(crate) fn encode_kind(kind: TokenKind) -> u8 {
 }
 
 /// Reads what [`encode_kind`] wrote.
-pub(crate) fn decode_kind(from: &mut Decoder<'_>) -> Result<TokenKind, DecodeError> {
+#[doc(hidden)]
+pub fn decode_kind(from: &mut Decoder<'_>) -> Result<TokenKind, DecodeError> {
     Ok(match from.u8()? {
         1 => TokenKind::Join,
         2 => TokenKind::Access,

@@ -1,5 +1,5 @@
 //! A queue in shards. Its *head* has the settings, the budgets and the totals, but no messages. Each *shard* is a queue in a
-//! group of its own, and is numbered like that group. [`crate::shards`] sends these commands.
+//! group of its own, and is numbered like that group. `dolomedes_raft::shards` sends these commands.
 
 use std::collections::BTreeMap;
 
@@ -295,7 +295,8 @@ pub struct Summary {
 }
 
 /// In the stored order.
-pub(crate) fn fields(counters: &mut Counters) -> [&mut u64; 13] {
+#[doc(hidden)]
+pub fn fields(counters: &mut Counters) -> [&mut u64; 13] {
     let Counters {
         accepted,
         duplicates,

@@ -11,12 +11,14 @@ mod queue;
 mod reply;
 
 use self::command::{decode_command, encode_command};
+pub(crate) use self::coordination::{decode_desired_state, encode_desired_state};
 pub use self::reply::{decode_reply, encode_reply};
-pub(crate) use self::{
-    coordination::{decode_desired_state, decode_kind, encode_desired_state, encode_kind},
+#[doc(hidden)]
+pub use self::{
+    coordination::{decode_kind, encode_kind},
     queue::{decode_config, decode_state, encode_config, encode_state},
 };
-use crate::command::{Command, Compare, EncodedExtension, Entry, RegistryOp, TokenHash};
+use crate::command::{Command, Compare, Entry, Extension, RegistryOp, TokenHash};
 
 /// The newest version of an entry's bytes, and so far the only one.
 const ENTRY_VERSION: u8 = 1;
@@ -71,7 +73,7 @@ fn size_hint(command: &Command) -> usize {
         }
         Command::KeepAlive { sessions } => sessions.len() * 6,
         Command::Once { command: inner, .. } => match &**inner {
-            Command::Once { .. } => EncodedExtension::body_len(command),
+            Command::Once { .. } => Extension::body_len(command),
             inner => size_hint(inner),
         },
         _ => 0,

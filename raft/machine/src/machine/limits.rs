@@ -125,6 +125,8 @@ pub(crate) const OUTBOX_BYTES: u64 = 1 << 30;
 /// A batch of an outbox ends with the message that reaches this size.
 pub(crate) const BATCH_BYTES: usize = 128 << 10;
 /// A delivery from an outbox ends with the batch that reaches this size.
-pub(crate) const DELIVERY_BYTES: usize = 384 << 10;
+#[doc(hidden)]
+pub const DELIVERY_BYTES: usize = 384 << 10;
 /// Batches of one delivery.
-pub(crate) const DELIVERY_BATCHES: usize = 1_024;
+#[doc(hidden)]
+pub const DELIVERY_BATCHES: usize = 1_024;

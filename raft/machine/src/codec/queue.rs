@@ -105,7 +105,8 @@ const FINISHES: u8 = 1;
 const KEY_CONCURRENCY: u8 = 2;
 
 /// Also part of a queue's row.
-pub(crate) fn encode_config(to: &mut Encoder, config: &QueueConfig) {
+#[doc(hidden)]
+pub fn encode_config(to: &mut Encoder, config: &QueueConfig) {
     to.uint(config.max_attempts.into()).uint(config.max_lost.into()).uint(config.capacity);
     to.uint(config.key_delay_ms).uint(config.retention_ms);
     for budget in [config.unit_budget, config.byte_budget, config.key_unit_budget, config.key_byte_budget] {
@@ -119,7 +120,8 @@ pub(crate) fn encode_config(to: &mut Encoder, config: &QueueConfig) {
 }
 
 /// Reads what [`encode_config`] wrote.
-pub(crate) fn decode_config(from: &mut Decoder<'_>) -> Result<QueueConfig, DecodeError> {
+#[doc(hidden)]
+pub fn decode_config(from: &mut Decoder<'_>) -> Result<QueueConfig, DecodeError> {
     let mut config = QueueConfig {
         max_attempts: from.uint32()?,
         max_lost: from.uint32()?,
@@ -145,7 +147,8 @@ pub(crate) fn decode_config(from: &mut Decoder<'_>) -> Result<QueueConfig, Decod
 }
 
 /// Also part of a queue's row.
-pub(crate) fn encode_state(state: QueueState) -> u8 {
+#[doc(hidden)]
+pub fn encode_state(state: QueueState) -> u8 {
     match state {
         QueueState::Running => 1,
         QueueState::Paused => 2,
@@ -156,7 +159,8 @@ pub(crate) fn encode_state(state: QueueState) -> u8 {
 }
 
 /// Reads what [`encode_state`] wrote.
-pub(crate) fn decode_state(from: &mut Decoder<'_>) -> Result<QueueState, DecodeError> {
+#[doc(hidden)]
+pub fn decode_state(from: &mut Decoder<'_>) -> Result<QueueState, DecodeError> {
     Ok(match from.u8()? {
         1 => QueueState::Running,
         2 => QueueState::Paused,

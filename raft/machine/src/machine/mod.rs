@@ -1,6 +1,6 @@
 //! The replicated state machine of one group. It is deterministic: it accesses rows through an [`Overlay`] and takes time
 //! from entries, so a log produces the same bytes on every node however it is chunked. The log, consensus and snapshots are
-//! in [`crate::group`].
+//! in `dolomedes_raft::group`.
 
 mod apply;
 mod authority;
@@ -81,7 +81,8 @@ impl Machine {
 
     /// Rebootstraps restored rows of group 0, which have no log yet, as a new cluster with the node `first`. Removes nodes,
     /// tokens, desired voters and the CA record. Lock fencing tokens continue above `fence`.
-    pub(crate) fn refound(
+    #[doc(hidden)]
+    pub fn refound(
         &mut self,
         store: &mut Overlay<'_>,
         index: u64,
