@@ -2,7 +2,7 @@
 //!
 //! Each node record holds a release label such as `0.1.0+cluster.2`, and the cluster version is the lowest among them. The
 //! state machine rejects labels below it, so it never falls. Raising it takes no command or row that an older binary could
-//! fail to decode. `docs/upgrading.md` has the rules for adding a version.
+//! fail to decode. `CONTRIBUTING.md` has the rules for adding a version.
 
 /// The cluster version of the first release, whose label has no suffix.
 pub const FIRST_CLUSTER_VERSION: u32 = 1;

@@ -87,7 +87,7 @@ fn every_command_reply_and_row_keeps_its_bytes() {
         }
         assert_eq!(actual.lines().count(), pinned.lines().count(), "{}", path.display());
     }
-    let hint = "a new tag needs a new cluster version and a new file in tests/pinned; see docs/upgrading.md";
+    let hint = "a new tag needs a new cluster version and a new file in tests/pinned; see CONTRIBUTING.md";
     let mut commands = known_tags(|tag| decode_entry(vec![1, 0, 1, tag].into()));
     assert!(commands.remove(&EXTENSION));
     assert_eq!(covered.commands, commands, "{hint}");

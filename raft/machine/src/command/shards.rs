@@ -125,7 +125,7 @@ pub struct Settings {
     #[prost(uint64, tag = "3")]
     pub spec_revision: u64,
     #[prost(bytes = "bytes", tag = "4")]
-    pub(crate) config: Bytes,
+    pub config: Bytes,
     /// Left out for a shard that has it.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub spec: Option<Bytes>,
