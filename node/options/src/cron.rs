@@ -23,10 +23,16 @@ impl Cron {
     /// The schedule of a job, if it has one.
     pub fn of(options: &JobOptions) -> anyhow::Result<Option<Self>> {
         let Some(expression) = &options.schedule else {
-            ensure!(options.timezone.is_none(), "--timezone applies to a schedule; add --schedule");
+            ensure!(
+                options.timezone.is_none(),
+                "--timezone applies to a schedule; add --schedule, or remove both"
+            );
             return Ok(None);
         };
-        ensure!(options.every.is_none(), "--schedule and --every both start rounds; keep only one of them");
+        ensure!(
+            options.every.is_none(),
+            "--schedule and --every both start rounds; keep only one of them (`job update` has --unset)"
+        );
         Self::parse(expression, options.timezone.as_deref().unwrap_or("UTC")).map(Some)
     }
 
@@ -34,12 +40,12 @@ impl Cron {
     pub fn parse(expression: &str, zone: &str) -> anyhow::Result<Self> {
         ensure!(expression.len() <= MAX_BYTES, "--schedule is longer than {MAX_BYTES} bytes");
         let expression = expression.split_whitespace().collect::<Vec<_>>().join(" ");
-        let shown = excerpt(&expression);
+        let shown = expression.escape_debug().to_string();
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
         let parsed = parser.parse(&expression).map_err(|error| {
             anyhow!(
-                "--schedule `{shown}` is not a cron expression ({}); give minute, hour, day, month and weekday, such as \
-                 '30 6 * * MON-FRI'",
+                "--schedule `{shown}` is not a cron expression ({}); give minute, hour, day, month and weekday, with rising \
+                 ranges, such as '30 6 * * MON-FRI', or use --every for an interval",
                 error.to_string().trim_end_matches('.')
             )
         })?;
@@ -74,7 +80,7 @@ pub fn expire_after_ms(options: &JobOptions) -> anyhow::Result<Option<u64>> {
     let Some(text) = &options.expire_after else { return Ok(None) };
     ensure!(
         options.every.is_none() && options.schedule.is_none(),
-        "--expire-after deletes a whole job after its end, and one with --every or --schedule does not end; keep only one of them"
+        "--expire-after deletes a whole job after its end, and one with --every or --schedule does not end; keep only one of them (`job update` has --unset)"
     );
     // Elsewhere `3M` is read as minutes, which here would delete months of retention.
     ensure!(

@@ -86,6 +86,13 @@ pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> any
     let mut file = BufWriter::new(tempfile::tempfile().context(TEMPORARY)?);
     let mut report = progress("lines received");
     let mut count = 0;
+    let job = client.show_job(name).await?;
+    let waiting = job.counts.map_or(0, |counts| counts.ready + counts.delayed + counts.leased);
+    if waiting > 0 && job.state() == v1::JobState::Paused {
+        eprintln!(
+            "warning: the job is paused with {waiting} URLs to visit, so items may be missing or outdated"
+        );
+    }
     for is_gone in [false, true] {
         let mut request = v1::ReadResultsRequest {
             name: name.to_owned(),
@@ -124,8 +131,14 @@ pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> any
                 continue;
             }
             if reply.missing_records > 0 {
+                ensure!(
+                    !job.budget_reached,
+                    "removed nodes had records of earlier rounds, and the job's budget may have kept it from fetching their pages \
+                     again; {REMEDY}"
+                );
                 eprintln!(
-                    "warning: removed nodes had records of earlier rounds; items without a key, and those that a remote sink got, may be missing or outdated"
+                    "warning: removed nodes had records of earlier rounds, so items may be missing or outdated; `job refresh {name}` \
+                     brings back those with a key"
                 );
             }
             break;

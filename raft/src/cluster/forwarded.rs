@@ -263,7 +263,8 @@ pub(super) fn put_response(to: &mut Encoder, response: &Result<ForwardedResponse
         Ok(ForwardedResponse::Outlooks(outlooks)) => {
             to.u8(19).list(outlooks, |to, outlook| {
                 put_info(to, &outlook.info);
-                to.option(outlook.due_ms, |to, due_ms| _ = to.uint(due_ms)).uint(outlook.refreshes);
+                to.option(outlook.due_ms, |to, due_ms| _ = to.uint(due_ms));
+                to.uint(outlook.refreshes).bool(outlook.reached_nothing);
             });
         }
         Err(SubmitError::Closed) => _ = to.u8(10),
@@ -327,7 +328,12 @@ pub(super) fn response(
             ForwardedResponse::Shards(Box::new(report))
         }
         19 => ForwardedResponse::Outlooks(from.list(|from| {
-            Ok(Outlook { info: info(from)?, due_ms: from.option(Decoder::uint)?, refreshes: from.uint()? })
+            Ok(Outlook {
+                info: info(from)?,
+                due_ms: from.option(Decoder::uint)?,
+                refreshes: from.uint()?,
+                reached_nothing: from.bool()?,
+            })
         })?),
         _ => return Err(from.error("unknown forwarded response type")),
     }))
@@ -463,7 +469,7 @@ mod tests {
             let first = infos.first().cloned().map(|info| Box::new((info, Bytes::from(spec))));
             for one in [
                 Ok(ForwardedResponse::Reply(Box::new(Reply::Redriven(upto)))),
-                Ok(ForwardedResponse::Outlooks(infos.iter().cloned().map(|info| Outlook { info, due_ms: leader, refreshes: upto }).collect())),
+                Ok(ForwardedResponse::Outlooks(infos.iter().cloned().map(|info| Outlook { info, due_ms: leader, refreshes: upto, reached_nothing: upto % 2 == 0 }).collect())),
                 Ok(ForwardedResponse::Queues(infos)),
                 Ok(ForwardedResponse::Queue(first)),
                 Ok(ForwardedResponse::Consumer(Some(consumer))),

@@ -62,13 +62,20 @@ impl ClusterNode {
             let queues = self.queues(group, prefix).await?;
             return Ok(queues
                 .into_iter()
-                .map(|info| Outlook { info, due_ms: Some(0), refreshes: 0 })
+                .map(|info| Outlook { info, due_ms: Some(0), refreshes: 0, reached_nothing: false })
                 .collect());
         }
         match self.shared().ask_leader(group, ForwardedRequest::Outlooks(prefix.to_owned())).await? {
             ForwardedResponse::Outlooks(outlooks) => Ok(outlooks),
             _ => Err(SubmitError::Unknown),
         }
+    }
+
+    /// The one of [`Self::outlooks`] that has exactly this name.
+    #[doc(hidden)]
+    pub async fn outlook(&self, name: &str) -> Result<Option<Outlook>, SubmitError> {
+        let outlooks = self.outlooks(self.group_of(name), name).await?;
+        Ok(outlooks.into_iter().find(|outlook| outlook.info.name == name))
     }
 
     /// A queue of `group`, with its spec.

@@ -1,9 +1,27 @@
 """The times of jobs, rounds on a cron schedule, and expiry."""
 
+import json
+import subprocess
 import time
 from datetime import datetime
 
-from api.harness import Gate, Response, Server, Site, api_flags, dolomedes, html, three_nodes, wait_for
+import pytest
+
+from api.harness import (
+    TIMEOUT,
+    Gate,
+    Response,
+    Server,
+    Site,
+    api_flags,
+    dolomedes,
+    html,
+    links,
+    settings,
+    temporary_directory,
+    three_nodes,
+    wait_for,
+)
 from api.sharing import ask, one_node, submit
 
 
@@ -66,7 +84,7 @@ def test_a_schedule_starts_one_round_after_the_leader_is_lost_and_reports_one_th
     wait_for("the warning", lambda: "schedule" in [problem["kind"] for problem in show("slow")["problems"]])
     assert (show("slow")["skipped_rounds"], show("paused")["skipped_rounds"]) == (1, 0)
     assert [len(site.requests(path)) for path in ("/plain", "/sharded", "/paused")] == [2, 2, 1]
-    assert ask(nodes[0], "job", "update", "plain", "--unset", "schedule")["next_round_at"] is None
+    assert ask(nodes[0], "job", "update", "plain", "--unset", "schedule", "--unset", "timezone")["next_round_at"] is None
 
 
 def test_only_jobs_with_an_expiry_are_deleted_and_only_after_their_end():
@@ -111,3 +129,24 @@ def test_an_expired_job_waits_for_its_sink():
     wait_for("the deletion of the job without a sink", lambda: names(nodes[0]) == ["sunk"])
     nodes[2].start()
     wait_for("the deletion of the other", lambda: names(nodes[0]) == [])
+
+
+@pytest.mark.parametrize("shards", [None, 1, 3])
+def test_a_round_that_robots_txt_blocks_is_reported_until_one_gets_pages(shards):
+    site, directory = Site({"/": html(links("/a")), "/a": html("A")}), temporary_directory()
+    if shards:
+        node = one_node()
+        submit(node, "a", site.urls("/"), "--shards", shards, "--wait")
+        refresh = ["job", "refresh", "a", "--wait", "--insecure", "--to", node.announced(r"advertised at (\S+)\n")]
+    else:
+        crawl = ["crawl", site.url(), "--allow-net", "127.0.0.1/32", "--delay", "0"]
+        refresh = [*crawl, "--data-dir", directory / "data", "--out", directory / "out", "--refresh"]
+        dolomedes(*refresh[:-1])
+    for rules, code, kinds in [("User-agent: *\nDisallow: /", 1, ["nothing_reached"]), ("", 0, [])]:
+        site.routes["/robots.txt"] = Response(rules)
+        result = subprocess.run([settings.binary, *refresh, "--json"], capture_output=True, text=True, timeout=TIMEOUT)
+        summary = json.loads(result.stdout)
+        found = (result.returncode, summary["complete"], [it["kind"] for it in summary["shortfalls"]])
+        assert found == (code, not kinds, kinds), result.stderr
+        if shards:
+            assert [it["kind"] for it in ask(node, "job", "list")[0]["problems"]] == ["no_seed"] * code

@@ -38,9 +38,9 @@ use crate::{
         recovery,
     },
     status::{
-        completeness::{self, Progress},
+        completeness::{self, NOTHING_REACHED, Progress},
         stats::Stats,
-        summary::{End, NOTHING_REACHED, Summary},
+        summary::{End, Summary},
         watch::Watch,
     },
 };
@@ -408,18 +408,24 @@ pub(super) async fn summarize(
         })?,
         Frontier::Cluster(_) => 0,
     };
+    let reached_nothing = end == End::Finished && rounds.reached_nothing(&counters);
     stats.over_host_budget.store(over_host_budget, std::sync::atomic::Ordering::Relaxed);
     if let Frontier::Embedded(group) = frontier {
         let account =
             group.view(|reader, generation| State::new(reader, group.number(), generation).account(queue))?;
-        let progress = if end == End::Stopped { Progress::Stopped } else { Progress::Ended };
+        let progress = match end {
+            End::Stopped => Progress::Stopped,
+            _ if reached_nothing => Progress::ReachedNothing,
+            _ => Progress::Ended,
+        };
         watch.set_completeness(completeness::of(account, progress));
     }
     let results = counters.done + counters.dead.saturating_sub(over_host_budget) + rounds.past_results;
     let superseded = totals.all().saturating_sub(results);
     let mut errors = stats.errors();
-    if end == End::Finished && rounds.round > 0 && counters.units == rounds.units_before && counters.dead > 0
-    {
+    let never_had_a_page =
+        end == End::Finished && rounds.round > 0 && counters.units == 0 && counters.dead > 0;
+    if reached_nothing || never_had_a_page {
         errors.insert(NOTHING_REACHED.to_owned(), 1);
     }
     Ok(Summary {

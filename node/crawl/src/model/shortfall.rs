@@ -10,6 +10,8 @@ use super::{
     error_code::{ErrorCode, NotRequested},
 };
 
+/// The name of [`Kind::NothingReached`].
+pub const NOTHING_REACHED: &str = "nothing_reached";
 const MAX_CAUSE_BYTES: usize = 500;
 const MAX_URL_BYTES: usize = 8 << 10;
 const INSPECT: &str = "inspect it with `dolomedes fetch`";
@@ -55,6 +57,8 @@ pub(crate) enum Kind {
     GoneHeld,
     /// The items could not be compared with their pages.
     Unreconciled,
+    /// A later round has not got a single page.
+    NothingReached,
 }
 
 impl Kind {
@@ -81,6 +85,7 @@ impl Kind {
             Self::GoneUnconfirmed => "gone_unconfirmed",
             Self::GoneHeld => "gone_held",
             Self::Unreconciled => "items_unreconciled",
+            Self::NothingReached => NOTHING_REACHED,
         })
     }
 
@@ -116,6 +121,9 @@ impl Kind {
                 "check the rule; if the items are really gone, run a round with --accept-gone (for a job, `job update`)"
             }
             Self::Unreconciled => "leave out fields that change at each request, or divide the job",
+            Self::NothingReached => {
+                "ask `dolomedes why` or `job why` about a seed, which robots.txt may now disallow"
+            }
         }
     }
 

@@ -3,6 +3,9 @@
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::command::shortfalls::{Account, Shortfall, Total};
 
+use crate::model::shortfall::Kind;
+pub use crate::model::shortfall::NOTHING_REACHED;
+
 /// Kinds that the text form lists.
 const MAX_SHOWN: usize = 5;
 
@@ -13,15 +16,25 @@ pub enum Progress {
     Going,
     /// It has finished, or used up a budget.
     Ended,
+    /// It has finished a round without a page, after earlier rounds had some.
+    ReachedNothing,
     /// It was stopped or cancelled before its end.
     Stopped,
 }
 
 /// The verdict on a crawl with this account.
-pub fn of(account: Account, progress: Progress) -> v1::ShortfallList {
+pub fn of(mut account: Account, progress: Progress) -> v1::ShortfallList {
+    // No single URL has a shortfall if, say, robots.txt now disallows them all.
+    if progress == Progress::ReachedNothing && account.totals.is_empty() {
+        account.add(
+            1,
+            Kind::NothingReached
+                .at("", "the latest round has got no page, so all results are from earlier ones"),
+        );
+    }
     let complete = match progress {
         Progress::Going => None,
-        Progress::Ended => Some(account.totals.is_empty()),
+        Progress::Ended | Progress::ReachedNothing => Some(account.totals.is_empty()),
         Progress::Stopped => Some(false),
     };
     let mut shortfalls = Vec::new();

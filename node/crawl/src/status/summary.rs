@@ -8,7 +8,7 @@ use dolomedes_rules::RuleCounts;
 use dolomedes_sink::record::SkipCounts;
 use serde::Serialize;
 
-use super::completeness;
+use super::completeness::{self, NOTHING_REACHED};
 
 /// Why a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -64,8 +64,6 @@ pub struct Summary {
 /// Patterns listed in the text form.
 const PATTERNS_SHOWN: usize = 10;
 
-/// The key in [`Summary::errors`] of a round that ended without a single page.
-pub(crate) const NOTHING_REACHED: &str = "nothing_reached";
 /// The key that counts the URLs which failed because the site refuses the login.
 pub(crate) const LOGIN_REFUSED: &str = "login_refused";
 

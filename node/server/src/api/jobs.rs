@@ -48,6 +48,8 @@ const RETAIN_FOREVER_MS: u64 = u64::MAX / 4;
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Asks a node to check the job's options before it reports its status. A node of an earlier release ignores it.
 const AFTER_UPDATE: &str = "dolomedes-after-update";
+/// Asks a node to look for a new job now, and not at its next poll.
+const AFTER_SUBMISSION: &str = "dolomedes-after-submission";
 /// How long an update waits for a node to apply it.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of log lines per response.
@@ -98,11 +100,11 @@ impl JobService {
         Ok((nodes.iter().filter(|node| !is_worker(&node.version)).count() > 1).then_some(2))
     }
 
-    /// Has every node that answers apply an update, so that the URLs of the caller's next command get the new options.
-    async fn announce_update(&self, job: &str) {
+    /// Tells every node that answers of an `event`: [`AFTER_UPDATE`] or [`AFTER_SUBMISSION`].
+    async fn announce(&self, job: &str, event: &'static str) {
         let calls = self.api.node.members().into_keys().map(|node| {
             let mut request = Request::new(v1::JobOnNodeRequest { name: job.to_owned(), node, lines: 0 });
-            request.metadata_mut().insert(AFTER_UPDATE, 1.into());
+            request.metadata_mut().insert(event, 1.into());
             tokio::time::timeout(UPDATE_TIMEOUT, self.job_on_node(request))
         });
         futures_util::future::join_all(calls).await;
@@ -250,7 +252,8 @@ impl JobsApi for JobService {
         }
         let here = |group, request| async move {
             let job = lifecycle::update(&self.api.node, &self.jobs.policy, group, request).await?;
-            self.announce_update(&job.name).await;
+            // The URLs of the caller's next command must get the new options.
+            self.announce(&job.name, AFTER_UPDATE).await;
             Ok(job)
         };
         self.api.serve(group, request, here, there!(update_job)).await
@@ -282,7 +285,11 @@ impl JobsApi for JobService {
     ) -> Result<Response<v1::JobOnNodeReply>, Status> {
         let jobs = self.jobs.clone();
         let is_after_update = request.metadata().contains_key(AFTER_UPDATE);
+        let is_after_submission = request.metadata().contains_key(AFTER_SUBMISSION);
         let here = |request: v1::JobOnNodeRequest| async move {
+            if is_after_submission {
+                jobs.poll_now(self.group_of(&request.name));
+            }
             if is_after_update {
                 jobs.apply_update(&request.name).await;
             }
@@ -420,9 +427,8 @@ async fn submit_job(
     let name = request.name.clone();
     let (spec, created) = create(service, &group, request).await?;
     if created {
-        // Otherwise the nodes would find the job only at their next poll.
         let (service, name) = (service.clone(), name.clone());
-        tokio::spawn(async move { service.announce_update(&name).await });
+        tokio::spawn(async move { service.announce(&name, AFTER_SUBMISSION).await });
     } else {
         let (info, stored) = find(&group, &name).await?;
         let stored = stored.and_then(|stored| Spec::read(&stored).ok());

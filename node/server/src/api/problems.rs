@@ -133,15 +133,17 @@ impl Problems for ProblemService {
 }
 
 impl ProblemService {
-    /// The jobs of a group that finished without a page, each with its first failure. Empty if the group is unavailable.
+    /// The jobs of a group whose latest round got no page, each with its first failure. Empty if the group is unavailable.
     async fn without_pages(&self, group: u32) -> Vec<(String, String)> {
-        let mut jobs = self.api.node.queues(group, PREFIX).await.unwrap_or_default();
-        jobs.retain(|job| {
-            split_name(&job.name).is_none()
-                && job.state == QueueState::Finished
-                && job.counters.units == 0
-                && job.counters.accepted > 0
-        });
+        let mut jobs = Vec::new();
+        for outlook in self.api.node.outlooks(group, PREFIX).await.unwrap_or_default() {
+            let job = outlook.info;
+            let never_had_a_page =
+                job.state == QueueState::Finished && job.counters.units == 0 && job.counters.accepted > 0;
+            if split_name(&job.name).is_none() && (never_had_a_page || outlook.reached_nothing) {
+                jobs.push(job);
+            }
+        }
         let describe = |(place, job): (usize, QueueInfo)| async move {
             let failure = if place < MAX_PROBLEMS { self.first_failure(&job.name).await } else { None };
             let cause = failure.unwrap_or_else(|| "the records of `job export` have the cause".to_owned());

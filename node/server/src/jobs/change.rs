@@ -102,9 +102,6 @@ impl Changes {
         let mut new = Spec::options(&serde_json::to_string(&merged)?)?;
 
         new.sink = if given.sink.is_empty() { old.sink.clone() } else { replace_sinks(old, &given.sink)? };
-        if new.schedule.is_none() {
-            new.timezone = given.timezone;
-        }
         new.exclude.clone_from(&old.exclude);
         new.exclude.extend(given.exclude.into_iter().filter(|pattern| !old.exclude.contains(pattern)));
         if !given.network.header.is_empty() {

@@ -54,7 +54,7 @@ impl Listings {
 
 impl Jobs {
     /// Has the jobs of `group` read again without waiting for the next poll.
-    pub(super) fn poll_now(&self, group: u32) {
+    pub(crate) fn poll_now(&self, group: u32) {
         self.listings.lock().remove(&group);
         self.wake.notify_one();
     }

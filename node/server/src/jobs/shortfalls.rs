@@ -32,6 +32,9 @@ pub(crate) async fn of_job(node: &ClusterNode, info: &QueueInfo) -> Result<v1::S
     }
     let progress = match info.state {
         QueueState::Running | QueueState::Paused => Progress::Going,
+        QueueState::Finished if node.outlook(&info.name).await?.is_some_and(|it| it.reached_nothing) => {
+            Progress::ReachedNothing
+        }
         QueueState::Finished | QueueState::BudgetReached => Progress::Ended,
         QueueState::Cancelled => Progress::Stopped,
     };

@@ -24,7 +24,6 @@ impl Jobs {
     pub(crate) async fn apply_update(&self, job: &str) {
         self.forget_settings(job);
         let queue = format!("{PREFIX}{job}");
-        self.poll_now(self.node.group_of(&queue));
         let Ok(Some((_, spec))) = self.node.queue(self.node.group_of(&queue), &queue).await else { return };
         let Ok(spec) = Spec::read(&spec) else { return };
         for entry in self.table().values().filter(|entry| job_of(&entry.name) == job) {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use dolomedes_options::{
     JobOptions,
     document::{Document, read_text},
@@ -33,6 +33,12 @@ pub(super) fn read(path: &Path) -> anyhow::Result<JobFile> {
 }
 
 fn parse(text: &str) -> anyhow::Result<JobFile> {
+    // To YAML, these characters start an alias or are reserved.
+    let is_bare =
+        |line: &str| line.strip_prefix("schedule:").is_some_and(|value| value.trim().starts_with(['*', '@']));
+    if let Some(line) = text.lines().position(is_bare) {
+        bail!("line {}: put the schedule in quotes, as in `schedule: '*/5 * * * *'`", line + 1);
+    }
     let document = Document::yaml(text)?;
     let known = [vec!["name".to_owned(), "seeds".to_owned()], job_keys()].concat();
     let file = document.parse(|key| check_key(key, &known))?;
@@ -63,6 +69,7 @@ mod tests {
             ("max-pages: many", "invalid type"),
             ("- a", "expected"),
             ("a: [", "line 1"),
+            ("name: x\nschedule: */5 * * * *", "line 2: put the schedule in quotes"),
             ("name: x\n\ndelay: soon", "line 3, key `delay`"),
             ("name: x\nseed: a", "line 2: unknown key `seed`; did you mean `seeds`?"),
             ("header:\n  - Cookie: secret", "quoted strings"),

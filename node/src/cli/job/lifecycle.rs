@@ -227,7 +227,10 @@ pub(super) async fn resume(to: &To, name: &str) -> anyhow::Result<Exit> {
 
 /// Says whether a job is crawling and, if not, how to make it run.
 pub(super) fn condition(job: &v1::Job) -> String {
+    let has_schedule =
+        serde_json::from_str::<Value>(&job.options).is_ok_and(|options| options["schedule"].is_string());
     let (state, remedy, command) = match job.state() {
+        JobState::Finished if has_schedule => ("waits for its next round", "start one now", "refresh"),
         JobState::Running | JobState::Unspecified => return "it is running".to_owned(),
         JobState::Paused => ("is paused", "continue it", "resume"),
         JobState::Finished if job.budget_reached => ("has used up a budget", "raise it", "update"),

@@ -353,7 +353,9 @@ async fn wait(
     let finished = shown.job.state() == v1::JobState::Finished;
     let counts = shown.job.counts.unwrap_or_default();
     let is_empty = |round: v1::Round| counts.pages == 0 || round.number > 0 && round.pages == 0;
-    if finished && counts.dead > 0 && is_empty(refresh::round(client, name).await?) {
+    let mut kinds = shown.completeness.iter().flat_map(|list| &list.shortfalls).map(|it| &it.kind);
+    let reached_nothing = kinds.any(|kind| kind == dolomedes_crawl::status::completeness::NOTHING_REACHED);
+    if reached_nothing || finished && counts.dead > 0 && is_empty(refresh::round(client, name).await?) {
         eprintln!("dolomedes: no seed could be reached; `dolomedes job logs {name}` names the cause");
         return Ok(Exit::Failed);
     }

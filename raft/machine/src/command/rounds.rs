@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::{
-    Command, EncodedExtension, Entry, Extension,
+    Command, Counters, EncodedExtension, Entry, Extension,
     inventory::{Inventory, Reach},
     reconcile::Backlog,
     shortfalls::Shortfall,
@@ -317,6 +317,13 @@ pub struct Rounds {
 }
 
 impl Rounds {
+    /// Whether a finished queue with these counters had pages, and its latest round has got none.
+    pub fn reached_nothing(&self, counters: &Counters) -> bool {
+        // In a round of `--every`, nothing may have been due.
+        let was_all_due = self.round == self.refreshes;
+        self.units_before > 0 && counters.units == self.units_before && (was_all_due || counters.dead > 0)
+    }
+
     /// Whether it is time for the next scheduled round.
     pub(crate) fn is_next_due(&self, now: u64) -> bool {
         self.schedule.is_some_and(|schedule| now.saturating_sub(self.began) >= schedule.min_ms)

@@ -13,7 +13,7 @@ const ADMIN_ONLY: &str = "RemoveNode DrainNode TransferLeader CreateToken Create
     GetCa RotateCa SyncCredentials GetCredentials GetCaKey HandOver Receive SetPlacement Evacuate UpdateCopies";
 const READ_ONLY: &str = "Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
     ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad \
-    ListHeld ListHandedOver ExportStored ListProblems NodeProblems ShowRound ListShortfalls Why SearchNode \
+    ListHeld ListHandedOver ExportStored ListProblems NodeProblems ShowRound ListTimes ListShortfalls Why SearchNode \
     ReadResults ReadNodeResults ReadGone ReadNodeGone GetPlacement ListCopies ListStored ReadPart";
 
 /// Calls `path` with an empty request.

@@ -4,7 +4,7 @@
 mod record;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
 use self::record::{Action, Now, Observed, Record};
-use super::{JobId, Jobs, Listing, PREFIX, Settings, shards::shard_of};
+use super::{JobId, Jobs, Listing, PREFIX, Settings, admission::Phase, shards::shard_of};
 use crate::{
     api::{Api, failed, read, times},
     health::problems::SCHEDULE,
@@ -108,6 +108,10 @@ impl Timetable<'_> {
         Now { wall_ms: wall_ms(), log_ms: self.meta.now(), cluster: self.jobs.node.cluster() as u64 }
     }
 
+    fn observe(&self, info: &QueueInfo, refreshes: u64) -> Observed {
+        Observed::of(info, refreshes, self.jobs.phase(&info.name) == Some(Phase::Admitted))
+    }
+
     async fn listing(&self, group: u32) -> Option<Listing> {
         timeout(LISTING_TIMEOUT, self.jobs.poll_listing(group)).await.ok()?.ok()
     }
@@ -136,7 +140,7 @@ impl Timetable<'_> {
                 Ok(Err(_)) | Err(_) => return,
             }
         }
-        let listed: std::collections::BTreeSet<u64> = listing.iter().map(|info| info.id).collect();
+        let listed: BTreeSet<u64> = listing.iter().map(|info| info.id).collect();
         let mut memory = state.memory();
         memory.records.retain(|(of, queue), _| *of != group || listed.contains(queue));
         memory.problems.retain(|(of, queue), _| *of != group || listed.contains(queue));
@@ -211,7 +215,7 @@ impl Timetable<'_> {
         if let Some(record) = known
             && let Some(settings) = self.jobs.settings(name, id).await.map_err(failed)?
         {
-            let job = Observed::of(info, refreshes);
+            let job = self.observe(info, refreshes);
             if record.advanced(&job, &settings, self.now()) == record {
                 return Ok(Some(Current { job, settings, record }));
             }
@@ -230,13 +234,12 @@ impl Timetable<'_> {
             let key = key.clone();
             read(&self.meta, move |state| state.checkpoint(&key)).await?
         };
-        let outlooks = self.jobs.node.outlooks(group, &queue).await.map_err(failed)?;
-        let Some(outlook) = outlooks.into_iter().find(|it| it.info.name == queue) else { return Ok(None) };
+        let Some(outlook) = self.jobs.node.outlook(&queue).await.map_err(failed)? else { return Ok(None) };
         let id = (group, outlook.info.id);
         let Some(settings) = self.jobs.read_settings(name, id).await.map_err(failed)? else {
             return Ok(None);
         };
-        let job = Observed::of(&outlook.info, outlook.refreshes);
+        let job = self.observe(&outlook.info, outlook.refreshes);
         let version = stored.as_ref().map_or(0, |stored| stored.version);
         // One that a user has overwritten starts again.
         let old = stored.and_then(|stored| Record::decode(stored.value).ok()).unwrap_or_default();

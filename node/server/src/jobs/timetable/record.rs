@@ -16,14 +16,21 @@ pub(super) struct Observed {
     pub refreshes: u64,
     /// Changes when a URL is visited or comes due.
     pub progress: u64,
-    pub has_leases: bool,
+    /// Some node crawls it.
+    pub is_open: bool,
 }
 
 impl Observed {
-    pub(super) fn of(info: &QueueInfo, refreshes: u64) -> Self {
+    pub(super) fn of(info: &QueueInfo, refreshes: u64, is_admitted: bool) -> Self {
         let counters = &info.counters;
         let progress = counters.units.wrapping_add(counters.done).wrapping_add(counters.dead);
-        Self { queue: info.id, state: info.state, refreshes, progress, has_leases: counters.leased > 0 }
+        Self {
+            queue: info.id,
+            state: info.state,
+            refreshes,
+            progress,
+            is_open: counters.leased > 0 || is_admitted && info.state == QueueState::Running,
+        }
     }
 
     fn has_ended(&self) -> bool {
@@ -69,6 +76,9 @@ pub(super) struct Record {
     plan: Option<Plan>,
     #[prost(message, optional, tag = "9")]
     countdown: Option<Countdown>,
+    /// The round has ended at least once. It runs again for new seeds, or for pages that were lost with a node.
+    #[prost(bool, tag = "10")]
+    has_ever_ended: bool,
 }
 
 /// The state of `--schedule`.
@@ -132,6 +142,7 @@ impl Record {
         if is_refreshed {
             self.refreshes = job.refreshes;
             self.has_started = false;
+            self.has_ever_ended = false;
             self.started_ms = None;
             if let Some(plan) = &mut self.plan {
                 plan.is_due = false;
@@ -144,7 +155,7 @@ impl Record {
             self.countdown = None;
         }
         let is_finished = job.has_ended() && job.state != QueueState::Cancelled;
-        if !self.has_started && (has_moved || job.has_leases || is_finished) {
+        if !self.has_started && (has_moved || job.is_open || is_finished) {
             self.has_started = true;
             self.started_ms = Some(now.wall_ms);
         }
@@ -153,6 +164,7 @@ impl Record {
             self.ended_ms = Some(now.wall_ms);
             self.progress = job.progress;
         }
+        self.has_ever_ended |= job.has_ended();
     }
 
     fn follow_schedule(&mut self, job: &Observed, settings: &Settings, now: Now) {
@@ -167,10 +179,10 @@ impl Record {
         }
         let Some(plan) = &mut self.plan else { return };
         let has_come = plan.next_ms.is_some_and(|at| at <= now.wall_ms);
-        if has_come && job.has_ended() {
-            plan.is_due = true;
-        } else if has_come && job.state == QueueState::Running {
-            plan.skipped += 1;
+        if has_come && job.state != QueueState::Paused {
+            let is_overrun = job.state == QueueState::Running && (plan.is_due || !self.has_ever_ended);
+            plan.skipped += u64::from(is_overrun);
+            plan.is_due |= !is_overrun;
         }
         if is_new || has_come || plan.made_ms > now.wall_ms.saturating_add(MAX_CLOCK_STEP_MS) {
             plan.next_ms = cron.next_after(now.wall_ms);
@@ -241,7 +253,7 @@ mod tests {
     impl World {
         fn new() -> Self {
             Self {
-                job: Observed { queue: 7, state: Running, refreshes: 0, progress: 0, has_leases: false },
+                job: Observed { queue: 7, state: Running, refreshes: 0, progress: 0, is_open: false },
                 settings: Settings { created_ms: Some(0), ..Settings::of(None) },
                 now: Now { wall_ms: 0, log_ms: 0, cluster: 1 },
                 record: Record::default(),
@@ -327,7 +339,11 @@ mod tests {
             (601, Finished, 2, false, 1),
             (660, Finished, 2, true, 1),
             (661, Running, 3, false, 0),
-            (720, Cancelled, 3, false, 0),
+            (662, Finished, 3, false, 0),
+            // A restored backup fetches its pages again, and then catches up.
+            (900, Running, 3, false, 0),
+            (901, Finished, 3, true, 0),
+            (960, Cancelled, 3, false, 0),
         ] {
             world.job.refreshes = refreshes;
             let found = (world.at(minute, state), world.record.skipped_rounds());

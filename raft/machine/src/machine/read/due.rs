@@ -2,7 +2,7 @@
 
 use dolomedes_storage::Result;
 
-use super::{QueueInfo, State, queue_info};
+use super::{QueueInfo, State, queue_info, shards::rounds_of};
 use crate::{
     command::{Claimed, Command, LogTime, QueueId, QueueState},
     machine::{
@@ -21,6 +21,8 @@ pub struct Outlook {
     pub due_ms: Option<u64>,
     /// See [`Rounds::refreshes`](crate::command::rounds::Rounds::refreshes).
     pub refreshes: u64,
+    /// It has finished, and [`Rounds::reached_nothing`](crate::command::rounds::Rounds::reached_nothing).
+    pub reached_nothing: bool,
 }
 
 impl State<'_> {
@@ -56,8 +58,11 @@ impl State<'_> {
         for NamedQueue(id) in self.list(names, usize::MAX, |_, value| NamedQueue::decode(&value))? {
             if let Some(queue) = self.record::<Queue>(&self.tables.of_queue(Table::Queue, id))? {
                 let due_ms = self.work_due(id, &queue, now)?.map(|at| at.saturating_sub(now));
-                let refreshes = queue.rounds.as_ref().map_or(0, |rounds| rounds.refreshes);
-                outlooks.push(Outlook { info: queue_info(id, queue), due_ms, refreshes });
+                let rounds = rounds_of(queue.clone()).unwrap_or_default();
+                let info = queue_info(id, queue);
+                let reached_nothing =
+                    info.state == QueueState::Finished && rounds.reached_nothing(&info.counters);
+                outlooks.push(Outlook { info, due_ms, refreshes: rounds.refreshes, reached_nothing });
             }
         }
         Ok(outlooks)
