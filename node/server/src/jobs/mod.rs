@@ -131,7 +131,8 @@ struct Entry {
     held: bool,
     /// The last run found that the spool does not match the frontier.
     is_rolled_back: bool,
-    job_has_ended: bool,
+    /// When this node found that the job has ended.
+    job_ended_at: Option<Instant>,
     trouble: String,
     seed_warning: Option<String>,
     /// When the current run started, and how the previous one left the sinks.
@@ -302,7 +303,7 @@ impl Jobs {
             in_transit: false,
             held: true,
             is_rolled_back: false,
-            job_has_ended: false,
+            job_ended_at: None,
             trouble: String::new(),
             seed_warning: None,
             last_sinks: None,
@@ -327,7 +328,8 @@ impl Jobs {
             .is_some_and(|entry| entry.working.as_ref().is_some_and(|run| run.crawls == crawls));
         let has_room = is_open || has_room(&table, name, crawls);
         let entry = self.entry(&mut table, name, part);
-        entry.job_has_ended = !matches!(info.state, QueueState::Running | QueueState::Paused);
+        let has_ended = !matches!(info.state, QueueState::Running | QueueState::Paused);
+        entry.job_ended_at = has_ended.then(|| entry.job_ended_at.unwrap_or_else(Instant::now));
         let settled = info.counters.done + info.counters.dead;
         // A run that only delivers fails while its sink is down, which does not make the job a failed one.
         if std::mem::replace(&mut entry.settled, settled) != settled

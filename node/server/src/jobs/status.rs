@@ -20,6 +20,8 @@ use crate::health::problems::{NO_SEED, SINK};
 const STUCK_AFTER_FAILURES: u32 = 3;
 /// How long an export waits for a node's last records.
 const WRITING_TIMEOUT: Duration = Duration::from_secs(10);
+/// A healthy sink needs a moment for the last records of a job.
+const DELIVERY_GRACE: Duration = Duration::from_secs(3);
 /// How long a sink's error from the previous run stands in for the first attempt of a new one.
 const ERROR_MEMORY: Duration = Duration::from_secs(10);
 
@@ -46,7 +48,8 @@ pub(crate) struct LocalStatus {
 impl Entry {
     /// The sinks that fail, or that an ended job is waiting for.
     pub(super) fn blocked_sinks(&self) -> Vec<SinkStatus> {
-        let is_blocked = |sink: &SinkStatus| sink.lag > 0 && (sink.error.is_some() || self.job_has_ended);
+        let is_late = self.job_ended_at.is_some_and(|at| at.elapsed() > DELIVERY_GRACE);
+        let is_blocked = |sink: &SinkStatus| sink.lag > 0 && (sink.error.is_some() || is_late);
         let current: Vec<_> = self.watch.sinks().into_iter().filter(is_blocked).collect();
         let recent =
             self.last_sinks.iter().filter(|(since, _)| since.elapsed() < ERROR_MEMORY && !self.ended_cleanly);
@@ -127,7 +130,7 @@ impl Jobs {
                 ..Default::default()
             };
             let blocked = entry.blocked_sinks();
-            if blocked.is_empty() && entry.job_has_ended && !entry.trouble.is_empty() {
+            if blocked.is_empty() && entry.job_ended_at.is_some() && !entry.trouble.is_empty() {
                 // The run fails before it knows its sinks.
                 problems.push(problem(SINK, entry.trouble.clone()));
             }

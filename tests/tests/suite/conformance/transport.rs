@@ -170,7 +170,7 @@ fn e20_bombs_end_at_the_cap_with_constant_memory() {
     ];
     let done = crawl_fixtures(&site, &places, |job| {
         job.set("--max-body", "8388608").set("--total-timeout", "20000").flag("--warc");
-        // The site's threads compress the bombs at the first request, which takes seconds on a busy machine.
+        // On a busy machine, a site that serves six bombs can be silent for seconds.
         job.set("--first-byte-timeout", "20000").set("--idle-timeout", "20000");
     });
     for place in places {
