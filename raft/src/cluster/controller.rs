@@ -42,9 +42,6 @@ pub(super) async fn run(shared: Arc<Shared>) {
     loop {
         every.tick().await;
         let leads = shared.leader(META) == Some(shared.number);
-        if leads && !led {
-            shared.heartbeats.begin();
-        }
         if led && !leads {
             shared.picture.lock().unwrap_or_else(PoisonError::into_inner).clear();
         }

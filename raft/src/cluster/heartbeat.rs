@@ -39,29 +39,30 @@ const MAX_ASKED: usize = 6;
 /// The time of each node's last heartbeat.
 #[derive(Debug)]
 pub(super) struct Heartbeats {
-    since: Mutex<Instant>,
+    /// The last term in which this node led group 0, and when it first looked at the heartbeats in that term.
+    leadership: Mutex<(Option<u64>, Instant)>,
     nodes: Mutex<HashMap<u64, Instant>>,
 }
 
 impl Default for Heartbeats {
     fn default() -> Self {
-        Self { since: Mutex::new(Instant::now()), nodes: Mutex::default() }
+        Self { leadership: Mutex::new((None, Instant::now())), nodes: Mutex::default() }
     }
 }
 
 impl Heartbeats {
-    /// Restarts all timers, so that silence before this node became leader does not count.
-    pub(super) fn begin(&self) {
-        *self.since.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-    }
-
     fn note(&self, node: u64) {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
     }
 
-    /// Time since the last heartbeat from `node`.
-    pub(super) fn silent(&self, node: u64) -> Duration {
-        let since = *self.since.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Time since the last heartbeat from `node`. If this node leads group 0 in `term`, silence before that term does not
+    /// count: the heartbeats went to another node.
+    pub(super) fn silent(&self, node: u64, term: Option<u64>) -> Duration {
+        let mut leadership = self.leadership.lock().unwrap_or_else(PoisonError::into_inner);
+        if term > leadership.0 {
+            *leadership = (term, Instant::now());
+        }
+        let since = leadership.1;
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.get(&node).copied().unwrap_or(since).max(since).elapsed()
     }
@@ -340,6 +341,29 @@ pub(super) async fn answer(
         }
         NodeRequest::Execute(step) => {
             controller::execute_locally(shared, step).await.map(|()| NodeResponse::Executed)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_leader_takes_no_node_for_silent() {
+        let heartbeats = Heartbeats::default();
+        let minute = Duration::from_secs(60);
+        for term in [2, 5] {
+            heartbeats.note(7);
+            advance(minute).await;
+            assert_eq!(heartbeats.silent(7, Some(term)), Duration::ZERO);
+            assert_eq!(heartbeats.silent(8, Some(term)), Duration::ZERO);
+            advance(minute).await;
+            heartbeats.note(7);
+            assert_eq!(heartbeats.silent(7, Some(term)), Duration::ZERO);
+            assert_eq!(heartbeats.silent(8, Some(term)), minute);
         }
     }
 }

@@ -434,7 +434,11 @@ impl Shared {
     }
 
     pub(super) fn silent(&self, node: u64) -> Duration {
-        if node == self.number { Duration::ZERO } else { self.heartbeats.silent(node) }
+        if node == self.number {
+            return Duration::ZERO;
+        }
+        let status = self.meta().map(|meta| *meta.watch().borrow()).unwrap_or_default();
+        self.heartbeats.silent(node, status.leads.then_some(status.term))
     }
 
     /// The members, according to the local replica of group 0. Blocks.
