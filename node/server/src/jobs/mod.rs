@@ -9,6 +9,7 @@ mod cleanup;
 pub mod copies;
 pub(crate) mod cursor;
 mod departure;
+mod election;
 pub mod export;
 pub(crate) mod files;
 pub mod handover;

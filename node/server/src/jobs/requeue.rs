@@ -10,7 +10,7 @@ use dolomedes_raft::{
     group::Group,
 };
 
-use super::{Jobs, PREFIX, Part, holders, job_of, shards, worker};
+use super::{Jobs, PREFIX, Part, election::despite_election, holders, job_of, shards, worker};
 
 /// Maximum number of messages requeued per command.
 const BATCH_SIZE: u32 = 4_096;
@@ -30,7 +30,7 @@ async fn without_copies(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
     jobs.node.update_groups().await.map_err(anyhow::Error::msg)?;
     let mut requeued = 0;
     for group in jobs.node.queue_groups() {
-        let found = jobs.node.queues(group, PREFIX).await;
+        let found = despite_election(|| jobs.node.queues(group, PREFIX)).await;
         let found = found.with_context(|| format!("cannot list the jobs of group {group}"))?;
         // A cancelled job fetches nothing more. Its counters stay, so that an export can tell what is missing.
         for info in found.iter().filter(|info| info.state != QueueState::Cancelled) {
@@ -46,7 +46,8 @@ async fn without_copies(jobs: &Jobs, node: u64) -> anyhow::Result<u64> {
     Ok(requeued)
 }
 
-async fn submit(jobs: &Jobs, group: u32, command: Command) -> anyhow::Result<Reply> {
+/// Waits for a leader, and repeats the command until its outcome is known.
+pub(super) async fn submit(jobs: &Jobs, group: u32, command: Command) -> anyhow::Result<Reply> {
     let reply = tokio::time::timeout(TIMEOUT, jobs.frontier(group, String::new()).submit(command)).await;
     Ok(reply.ok().with_context(|| format!("group {group} has no leader"))??)
 }
@@ -71,7 +72,8 @@ pub(super) async fn tail(jobs: &Jobs, job: &str, part: Part, kept: u64, missing:
     }
     if job != job_of(job) {
         let head = format!("{PREFIX}{}", job_of(job));
-        shards::reopen(&jobs.node, &head).await.with_context(|| format!("cannot reach `{head}`"))?;
+        let reopened = despite_election(|| shards::reopen(&jobs.node, &head)).await;
+        reopened.with_context(|| format!("cannot reach `{head}`"))?;
         shards::settle(&jobs.node, &head).await;
     }
     Ok(tail.requeued)

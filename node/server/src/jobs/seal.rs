@@ -13,13 +13,14 @@ use dolomedes_sink::{record::FILES_DIR, sink::SinkStatus};
 use serde::{Deserialize, Serialize};
 use tokio::{task::spawn_blocking, time::timeout};
 
-use super::{Jobs, Part, Spec, worker};
+use super::{Jobs, Part, Spec, election::despite_election, worker};
 
 const FILE: &str = "SEAL";
 /// A part with more files, downloads aside, gets no seal.
 const MAX_FILES: usize = 100_000;
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node that stops may have no quorum.
-const READ_TIMEOUT: Duration = Duration::from_secs(1);
+const READ_TIMEOUT_AT_STOP: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
 struct Seal {
@@ -72,8 +73,15 @@ impl Jobs {
 
     /// `is_finished` counts because only the run of a finished job completes its files.
     async fn digest(&self, job: &str, part: Part, options: &JobOptions, is_finished: bool) -> Option<String> {
-        let read = self.node.consumer(part.job.0, worker(part.origin, part.job));
-        let consumer = timeout(READ_TIMEOUT, read).await.ok()?.ok()??;
+        let read = despite_election(|| self.node.consumer(part.job.0, worker(part.origin, part.job)));
+        let stopped = async {
+            self.stopping.cancelled().await;
+            tokio::time::sleep(READ_TIMEOUT_AT_STOP).await;
+        };
+        let consumer = tokio::select! {
+            found = timeout(READ_TIMEOUT, read) => found.ok()?.ok()??,
+            () = stopped => return None,
+        };
         // Another release may have something to migrate.
         let context = (
             env!("CARGO_PKG_VERSION"),

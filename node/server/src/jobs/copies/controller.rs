@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     health::problems::COPIES,
-    jobs::{JobId, Part, job_of, requeue},
+    jobs::{JobId, Part, election::despite_election, job_of, requeue},
 };
 
 /// Between two rounds over the active jobs, and the least when a client waits.
@@ -72,13 +72,11 @@ impl Copies {
         self.jobs.copying.memory().leaving.insert(node, Instant::now() + EVACUATION);
     }
 
-    /// The queues of the groups that answer, with their counters. A shard needs its job's group too.
-    async fn available(&self) -> Vec<(Queue, Counters)> {
-        let polls = self
-            .jobs
-            .node
-            .queue_groups()
-            .map(|group| async move { (group, timeout(INTERVAL, self.jobs.poll_listing(group)).await) });
+    /// The queues of the groups that answer within `limit`, with their counters. A shard needs its job's group too.
+    async fn available(&self, limit: Duration) -> Vec<(Queue, Counters)> {
+        let polls = self.jobs.node.queue_groups().map(|group| async move {
+            (group, timeout(limit, despite_election(|| self.jobs.poll_listing(group))).await)
+        });
         let mut queues = Vec::new();
         let mut names = std::collections::BTreeSet::new();
         for (group, listing) in join_all(polls).await {
@@ -100,7 +98,7 @@ impl Copies {
         let before = std::mem::take(&mut seen.counters);
         state.memory().active.retain(|_, until| *until > Instant::now());
         let mut queues = Vec::new();
-        for (queue, counters) in self.available().await {
+        for (queue, counters) in self.available(INTERVAL).await {
             if before.get(&queue.id) != Some(&counters)
                 && self.jobs.known_settings(queue.id).is_none_or(|settings| settings.copies > 1)
             {
@@ -129,7 +127,8 @@ impl Copies {
 
     /// Before `node` is removed: records that the operator has its records. The caller has the turn.
     pub(crate) async fn waive(&self, meta: &Group, node: u64) -> anyhow::Result<()> {
-        let queues: Vec<Queue> = self.available().await.into_iter().map(|(queue, _)| queue).collect();
+        let queues: Vec<Queue> =
+            self.available(NODE_TIMEOUT).await.into_iter().map(|(queue, _)| queue).collect();
         for mut part in self.survey(meta, &queues, Depth::Frontier(None), false).await?.1 {
             let record = &part.view.record;
             if record.writer == node || record.end.is_some() && record.nodes.contains(&node) {
@@ -238,7 +237,10 @@ impl Copies {
     async fn write(&self, part: &mut Surveyed, record: v1::PartRecord) -> anyhow::Result<()> {
         let view = &mut part.view;
         let command = records::set(&view.id(), Some(&record), Some(part.version));
-        match self.jobs.node.submit(META, command).await.context("cannot record the copies of a part")? {
+        match requeue::submit(&self.jobs, META, command)
+            .await
+            .context("cannot record the copies of a part")?
+        {
             Reply::Checkpoint { written: true, version } => part.version = version,
             other => bail!("cannot record the copies of a part: {other:?}"),
         }

@@ -30,6 +30,9 @@ pub(in crate::jobs) const DIR: &str = "copies";
 const RECORD: &str = "record";
 /// How long a part is left alone after a failed pull.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Failed reads in a row that are repeated at once and not reported. A source that restarts fails the pull in progress, and
+/// one that was ordered just before.
+const TOLERATED_READ_FAILURES: u32 = 2;
 
 /// The state of a part on this node.
 #[derive(Clone, Default)]
@@ -39,7 +42,34 @@ pub(super) struct Local {
     trouble: String,
     cannot_store: bool,
     failed_at: Option<Instant>,
+    /// Pulls that have failed in a row.
+    failures: u32,
     pub check: super::scrub::Check,
+}
+
+impl Local {
+    /// Returns whether a pull may start.
+    fn begin_pull(&mut self, now: Instant) -> bool {
+        let is_resting = !self.trouble.is_empty() && self.failed_at.is_some_and(|at| now < at + RETRY_DELAY);
+        !is_resting && !std::mem::replace(&mut self.is_pulling, true)
+    }
+
+    /// Returns whether the part has got into trouble with this pull.
+    fn end_pull(&mut self, error: Option<&anyhow::Error>, now: Instant) -> bool {
+        self.is_pulling = false;
+        self.failed_at = error.map(|_| now);
+        self.cannot_store = error.is_some_and(|error| !error.is::<Unreadable>());
+        let earlier = std::mem::take(&mut self.trouble);
+        let Some(error) = error else {
+            self.failures = 0;
+            return false;
+        };
+        self.failures = self.failures.saturating_add(1);
+        if self.cannot_store || self.failures > TOLERATED_READ_FAILURES {
+            self.trouble = format!("{error:#}");
+        }
+        earlier.is_empty() && !self.trouble.is_empty()
+    }
 }
 
 /// Where a node keeps its copy of a part.
@@ -148,32 +178,17 @@ impl Copies {
 
     /// Starts to carry out an order, unless the part is busy with an earlier one.
     pub(crate) fn accept(&self, id: v1::PartId, order: v1::CopyOrder) {
-        let begin = |local: &mut Local| {
-            local.failed_at.is_none_or(|at| at.elapsed() > RETRY_DELAY)
-                && !std::mem::replace(&mut local.is_pulling, true)
-        };
-        if !self.jobs.with_local(&id, begin) {
+        if !self.jobs.with_local(&id, |local| local.begin_pull(Instant::now())) {
             return;
         }
         let copies = self.clone();
         tokio::spawn(async move {
             let result = copies.jobs.stopping.run_until_cancelled(copies.follow(&id, order)).await;
             let error = result.and_then(Result::err);
-            copies.jobs.with_local(&id, |local| {
-                let trouble = error.as_ref().map(|error| format!("{error:#}")).unwrap_or_default();
-                if error.is_some() && local.trouble.is_empty() {
-                    tracing::warn!(
-                        job = id.job,
-                        origin = id.origin,
-                        error = trouble,
-                        "cannot copy results; retrying"
-                    );
-                }
-                local.is_pulling = false;
-                local.trouble = trouble;
-                local.failed_at = error.is_some().then(Instant::now);
-                local.cannot_store = error.is_some_and(|error| !error.is::<Unreadable>());
-            });
+            if copies.jobs.with_local(&id, |local| local.end_pull(error.as_ref(), Instant::now())) {
+                let error = error.map(|error| format!("{error:#}"));
+                tracing::warn!(job = id.job, origin = id.origin, error, "cannot copy results; retrying");
+            }
         });
     }
 
@@ -246,4 +261,27 @@ pub(super) async fn on_disk<T: Send + 'static>(
 ) -> anyhow::Result<T> {
     let disk = disk.clone();
     spawn_blocking(move || work(&disk).with_context(|| format!("cannot use `{}`", disk.0.display()))).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_source_that_restarts_is_no_trouble_but_one_that_keeps_failing_is() {
+        let mut reader = Reader::new(Vec::new(), v1::PartHead { bytes: 1, ..Default::default() });
+        let unreadable = anyhow::Error::from(reader.entries(&mut Default::default()).await.err().unwrap());
+        let full_disk = anyhow::anyhow!("no space left");
+        let now = Instant::now();
+        for (error, tolerated) in [(unreadable, TOLERATED_READ_FAILURES), (full_disk, 0)] {
+            let mut local = Local::default();
+            for attempt in 0..=tolerated {
+                assert!(local.trouble.is_empty() && local.begin_pull(now) && !local.begin_pull(now));
+                assert_eq!(local.end_pull(Some(&error), now), attempt == tolerated);
+            }
+            assert_eq!(local.trouble, format!("{error:#}"));
+            assert!(!local.begin_pull(now) && local.begin_pull(now + RETRY_DELAY));
+            assert!(!local.end_pull(None, now + RETRY_DELAY) && local.trouble.is_empty());
+        }
+    }
 }

@@ -9,7 +9,7 @@ use dolomedes_raft::{
     group::Group,
     machine::read::QueueInfo,
 };
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, future::join_all, stream};
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Status};
 
@@ -20,12 +20,14 @@ use super::{
 };
 use crate::{
     api::{failed, no_job, read},
-    jobs::{JobId, PREFIX, Part, holders, worker},
+    jobs::{JobId, PREFIX, Part, election::despite_election, holders, worker},
 };
 
 /// A node without a heartbeat for this long is not asked.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Reads of the frontiers at once.
+const MAX_READS: usize = 64;
 /// The copies on a node that is down for this long are made again.
 const ABSENCE: Duration = Duration::from_secs(300);
 
@@ -69,7 +71,7 @@ impl Copies {
         node.update_groups().await.map_err(Status::unavailable)?;
         let mut queues = Vec::new();
         for group in node.queue_groups() {
-            let listing = node.queues(group, PREFIX).await;
+            let listing = despite_election(|| node.queues(group, PREFIX)).await;
             let listing = listing.map_err(|error| {
                 Status::unavailable(format!("cannot list the jobs of group {group}: {error}"))
             })?;
@@ -126,20 +128,21 @@ impl Copies {
     ) -> Result<(Members, Vec<Surveyed>), Status> {
         let mut members = self.members(meta).await?;
         let before = recorded(meta, queues).await?;
-        let mut committed = BTreeMap::new();
+        let mut open_parts = Vec::new();
         if let Depth::Frontier(former) = depth {
             for (queue, (holders, records)) in queues.iter().zip(&before) {
                 let held = members.keys().chain(&former).flat_map(|node| holders::held_by(holders, *node));
                 let open =
                     records.iter().filter(|(_, (record, _))| record.end.is_none()).map(|(origin, _)| *origin);
-                let parts = held.filter(|origin| !records.contains_key(origin)).chain(open);
-                let reads = parts.map(|origin| async move {
-                    let part = Part { job: queue.id, origin };
-                    (part, self.committed(part).await)
-                });
-                committed.extend(join_all(reads.collect::<Vec<_>>()).await);
+                for origin in held.filter(|origin| !records.contains_key(origin)).chain(open) {
+                    open_parts.push(Part { job: queue.id, origin });
+                }
             }
         }
+        // Together, so that the groups that are down are waited for only once.
+        let reads = open_parts.into_iter().map(|part| async move { (part, self.committed(part).await) });
+        let reads = stream::iter(reads.collect::<Vec<_>>()).buffer_unordered(MAX_READS);
+        let committed: BTreeMap<Part, u64> = reads.collect().await;
         let disks = self.disks(&members, queues, verify).await;
         for (node, member) in &mut members {
             member.accepts &= disks.contains_key(node);
@@ -192,8 +195,8 @@ impl Copies {
 
     /// See [`View::committed`].
     pub(super) async fn committed(&self, part: Part) -> u64 {
-        match timeout(NODE_TIMEOUT, self.jobs.node.consumer(part.job.0, worker(part.origin, part.job))).await
-        {
+        let read = || self.jobs.node.consumer(part.job.0, worker(part.origin, part.job));
+        match timeout(NODE_TIMEOUT, despite_election(read)).await {
             Ok(Ok(consumer)) => consumer.map_or(0, |consumer| consumer.judged_upto),
             _ => u64::MAX,
         }
