@@ -10,6 +10,9 @@ import pytest
 
 from api.harness import Gate, Response, Server, Site, api_flags, dolomedes, html, links, three_nodes, wait_for
 
+# The shared limits are in the memory of the leader of group 0, so a busy machine must not depose it.
+STEADY_LEADER = ["--election-timeout", "3s"]
+
 
 def one_node():
     return Server("node", "--listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0", "--insecure", *api_flags())
@@ -39,7 +42,7 @@ def open_job_files(node):
 
 
 def test_jobs_and_scrapes_of_three_nodes_keep_one_crawl_delay():
-    nodes = three_nodes()
+    nodes = three_nodes(*STEADY_LEADER)
     site = Site({"/": html(links("/a")), "/a": html("A"), "/robots.txt": Response("User-agent: *\nCrawl-delay: 1\n")})
     for name in "abc":
         submit(nodes[0], name, site.urls("/"))
@@ -129,7 +132,7 @@ def test_the_65th_job_says_that_it_waits_and_a_priority_moves_it_ahead():
     site = Site({"/": html("Home"), "/held": gate})
     for number in range(64):
         node.call("POST", "/v2/batch/scrape", {"urls": [site.url("/held", f"h{number}.test")]}).ok()
-    gate.wait(64)
+    wait_for("64 held jobs", lambda: len({request.url for request in gate.arrivals}) == 64)
     late = node.call("POST", "/v2/batch/scrape", {"urls": site.urls("/")}).ok()["id"]
     wait_for("the reason", lambda: is_idle(node, late, "waiting"))
     assert "64 jobs" in node.get(f"/v2/crawl/{late}")["warning"]
@@ -141,7 +144,7 @@ def test_the_65th_job_says_that_it_waits_and_a_priority_moves_it_ahead():
 
 
 def test_jobs_and_scrapes_of_three_nodes_read_robots_txt_once_where_their_settings_allow():
-    nodes = three_nodes()
+    nodes = three_nodes(*STEADY_LEADER)
     rules = Response("User-agent: *\nDisallow: /private\nSitemap: /map.txt\n")
     site = Site({"/": html(links("/private")), "/listed": html("Listed"), "/robots.txt": rules})
     site.routes["/map.txt"] = Response(site.url("/listed"))

@@ -40,6 +40,9 @@ struct Node {
 
 impl Arbiter {
     pub(super) fn handle(&mut self, from: u64, report: Report, now: u64) -> Answer {
+        if report.starts_over {
+            self.robots.resend_to(from);
+        }
         for file in report.robots {
             self.robots.insert(file, Some(from), now);
         }

@@ -62,7 +62,9 @@ impl Pace {
         let sent_at = other.age_ms.map_or(0, |age| now.saturating_sub(age));
         if sent_at > self.sent_at {
             self.sent_at = sent_at;
-            self.limits = other.limits;
+            // A late message about a request for robots.txt must not erase what that request has found.
+            let crawl_delay_ms = other.limits.crawl_delay_ms.or(self.limits.crawl_delay_ms);
+            self.limits = Limits { crawl_delay_ms, ..other.limits };
         }
         self.blocked_until = self.blocked_until.max(now.saturating_add(other.blocked_ms));
     }
@@ -123,4 +125,18 @@ pub(super) struct HostStatus {
     pub in_flight: u32,
     #[prost(message, required, tag = "5")]
     pub pace: RelativePace,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_message_keeps_the_crawl_delay() {
+        let limits = Limits { crawl_delay_ms: Some(1_000), ..Limits::default() };
+        let message = Pace { sent_at: 100, ..Pace::default() }.relative_to(100);
+        let mut pace = Pace { sent_at: 200, limits, blocked_until: 0 };
+        pace.merge(message, 300);
+        assert_eq!(pace.ready_at(limits), 1_300);
+    }
 }

@@ -94,7 +94,14 @@ impl Store {
         (fits && entry.age_ms(now) <= MAX_AGE_MS).then(|| entry.file.clone())
     }
 
-    /// The files of `hosts` for a message to the node `to`. Each is sent once: if it is lost, a job fetches it again.
+    /// Takes it that `node` has missed the files that it was sent.
+    pub(super) fn resend_to(&mut self, node: u64) {
+        for (_, entry) in &mut self.entries {
+            entry.known_by.retain(|other| *other != node);
+        }
+    }
+
+    /// The files of `hosts` that the node `to` has not been sent.
     pub(super) fn unsent(
         &mut self,
         hosts: impl IntoIterator<Item = HostKey>,
@@ -139,6 +146,8 @@ mod tests {
             node.insert(file, None, 0);
         }
         assert_eq!(arbiter.unsent([host_key(b"a")], 2, 21_000), []);
+        arbiter.resend_to(2);
+        assert_eq!(arbiter.unsent([host_key(b"a")], 2, 21_000).len(), 1);
         for (origin, settings, now, is_found) in [
             ("a", b"s", 40_000, true),
             ("a", b"s", 40_001, false),
