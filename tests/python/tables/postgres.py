@@ -3,7 +3,8 @@
 import shutil
 
 from api.harness import contains
-from render.harness import Server, json_lines, json_response
+from api.sharing import ask, one_node
+from render.harness import LOCAL, QUICK, Server, json_lines, json_response, wait_for
 from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, hits, listing
 
 
@@ -46,6 +47,19 @@ def test_a_bad_row_is_set_aside():
     assert spider.round() == {"sink_rejected"} and sorted(database.table()) == [0, *range(2, 10), 50, 51]
     rejected = [line["record"]["change"] for file in spider.out.glob("rejected/*") for line in json_lines(file.read_text())]
     assert sorted(rejected) == ["gone", "new"]
+
+
+def test_a_job_with_rejected_rows_does_not_expire():
+    database, site, node = Postgres(), listing(), one_node()
+    rules = Spider(site.url(), PAGED).file
+    ask(node, "job", "submit", "--name", "a", "--rules", rules, "--sink", database.url, *LOCAL, *QUICK, "--wait")
+    database.sql("ALTER TABLE items_product ADD CHECK (id < 100)")
+    site.ids[0] = 100
+    ask(node, "job", "refresh", "a", "--wait")
+    ask(node, "job", "update", "a", "--expire-after", "1s")
+    [problem] = wait_for("the warning", lambda: [it for it in ask(node, "job", "show", "a")["problems"] if it["kind"] == "schedule"])
+    contains(problem["cause"], "a sink has rejected records")
+    assert list(node.data.glob("jobs/*/out/rejected/*"))
 
 
 def test_an_outage_is_bridged_and_a_repeated_batch_is_recognised():

@@ -12,6 +12,8 @@ use super::{
 
 /// The name of [`Kind::NothingReached`].
 pub const NOTHING_REACHED: &str = "nothing_reached";
+/// The name of [`Kind::Sink`].
+pub const SINK_REJECTED: &str = "sink_rejected";
 const MAX_CAUSE_BYTES: usize = 500;
 const MAX_URL_BYTES: usize = 8 << 10;
 const INSPECT: &str = "inspect it with `dolomedes fetch`";
@@ -77,7 +79,7 @@ impl Kind {
             Self::Field => "field_failed",
             Self::Download => "download_failed",
             Self::Seeds => "seeds_invalid",
-            Self::Sink => "sink_rejected",
+            Self::Sink => SINK_REJECTED,
             Self::Listing => "listing_broken",
             Self::Pagination => "pagination_ignored",
             Self::ItemCount => "item_count",

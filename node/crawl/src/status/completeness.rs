@@ -4,7 +4,7 @@ use dolomedes_netproto::wire::v1;
 use dolomedes_raft::command::shortfalls::{Account, Shortfall, Total};
 
 use crate::model::shortfall::Kind;
-pub use crate::model::shortfall::NOTHING_REACHED;
+pub use crate::model::shortfall::{NOTHING_REACHED, SINK_REJECTED};
 
 /// Kinds that the text form lists.
 const MAX_SHOWN: usize = 5;

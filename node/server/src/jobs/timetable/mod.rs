@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use dolomedes_crawl::status::completeness::SINK_REJECTED;
 use dolomedes_netproto::wire::v1;
 use dolomedes_options::clock::wall_ms;
 use dolomedes_raft::{
@@ -24,7 +25,10 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
 use self::record::{Action, Now, Observed, Record};
-use super::{JobId, Jobs, Listing, PREFIX, Settings, admission::Phase, shards::shard_of};
+use super::{
+    JobId, Jobs, Listing, PREFIX, Settings, admission::Phase, election::despite_election, shards::shard_of,
+    shortfalls,
+};
 use crate::{
     api::{Api, failed, read, times},
     health::problems::SCHEDULE,
@@ -36,7 +40,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time between two looks at a job that does not change, in case the clock does.
 const MAX_QUIET: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(3);
-const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
+/// Clients wait three seconds for the times.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(2);
 const JOB_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the leader remembers. All of it can be rebuilt.
@@ -113,7 +118,7 @@ impl Timetable<'_> {
     }
 
     async fn listing(&self, group: u32) -> Option<Listing> {
-        timeout(LISTING_TIMEOUT, self.jobs.poll_listing(group)).await.ok()?.ok()
+        timeout(LISTING_TIMEOUT, despite_election(|| self.jobs.poll_listing(group))).await.ok()?.ok()
     }
 
     async fn pass(&self, group: u32) {
@@ -168,14 +173,7 @@ impl Timetable<'_> {
                 times::refresh(self.api, name).await?;
                 tracing::info!(job = name, "started a scheduled round");
             }
-            Some(Action::Delete) => {
-                if times::has_delivered(self.api, self.jobs, name, settings.has_sinks).await? {
-                    times::delete(self.api, self.jobs, name).await?;
-                    tracing::info!(job = name, "deleted an expired job");
-                }
-                self.report(name, id, None);
-                return Ok(RETRY_DELAY);
-            }
+            Some(Action::Delete) => return self.expire(name, id, info, &settings).await,
             None => {}
         }
         let skipped = if job.state == QueueState::Running { record.skipped_rounds() } else { 0 };
@@ -184,6 +182,30 @@ impl Timetable<'_> {
         });
         self.report(name, id, cause);
         Ok(Duration::from_millis(record.quiet_ms(now)))
+    }
+
+    /// Deletes a job unless it has the only copy of a record for a sink or its webhook. Returns when to look again.
+    async fn expire(
+        &self,
+        name: &str,
+        id: JobId,
+        info: &QueueInfo,
+        settings: &Settings,
+    ) -> Result<Duration, Status> {
+        if times::has_delivered(self.api, self.jobs, name, settings.has_sinks).await? {
+            // After the delivery, so that it has the last rejection.
+            let account = shortfalls::of_job(&self.jobs.node, info).await.map_err(failed)?;
+            if account.shortfalls.iter().any(|shortfall| shortfall.kind == SINK_REJECTED) {
+                let cause = "it has expired, but is kept because a sink has rejected records; save them with `job export`, then \
+                             run `job delete`";
+                self.report(name, id, Some(cause.to_owned()));
+                return Ok(MAX_QUIET);
+            }
+            times::delete(self.api, self.jobs, name).await?;
+            tracing::info!(job = name, "deleted an expired job");
+        }
+        self.report(name, id, None);
+        Ok(RETRY_DELAY)
     }
 
     /// Sets or clears the problem of a job.
