@@ -54,6 +54,8 @@ enum Kind {
     Placement,
     /// The same with jobs that have a shard in each queue group.
     Shards,
+    /// Recrawls with and without shards, which sleep between their rounds and miss wake-ups.
+    Jobs,
     /// The copies of a job's results, while nodes freeze, fill up and lose their disks.
     Results,
 }
@@ -65,6 +67,7 @@ impl Kind {
             Self::Cluster => "clusters",
             Self::Placement => "clusters with moving groups",
             Self::Shards => "clusters with shards",
+            Self::Jobs => "clusters with sleeping jobs",
             Self::Results => "jobs with copies",
         }
     }
@@ -74,7 +77,7 @@ impl Kind {
 pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io::Result<bool> {
     let kinds: &[Kind] = match &args.only {
         Some(kind) => std::slice::from_ref(kind),
-        None => &[Kind::Crawl, Kind::Cluster, Kind::Placement, Kind::Shards, Kind::Results],
+        None => &[Kind::Crawl, Kind::Cluster, Kind::Placement, Kind::Shards, Kind::Jobs, Kind::Results],
     };
     let faults = args.faults.as_ref().map_or_else(Faults::default, |some| Faults::only(some.iter().copied()));
     for &kind in kinds {
@@ -181,10 +184,11 @@ impl Run {
                     results::run(seed, results::Sabotage::None, faults);
                 Self { trace, violation, faults, covered: SimCoverage::Results(survived) }
             }
-            Kind::Cluster | Kind::Placement | Kind::Shards => {
+            Kind::Cluster | Kind::Placement | Kind::Shards | Kind::Jobs => {
                 let layout = match kind {
                     Kind::Placement => Layout::Spread,
                     Kind::Shards => Layout::Shards,
+                    Kind::Jobs => Layout::Jobs,
                     _ => Layout::OneGroup,
                 };
                 let cluster::SimResult { story: trace, coverage, faults, violation } =

@@ -113,12 +113,50 @@ fn shards_keep_the_promises() {
 }
 
 #[test]
+fn no_job_stalls() {
+    check_jobs(1..=8);
+}
+
+#[test]
+#[ignore = "runs with `tests/run --long`"]
+fn no_job_stalls_for_1000_seeds() {
+    check_jobs(1..=1_000);
+}
+
+#[allow(clippy::unwrap_used, reason = "it is the body of two tests")]
+fn check_jobs(seeds: RangeInclusive<u64>) {
+    let run = |seed| cluster::run_layout(Layout::Jobs, seed, Sabotage::None, &Faults::default()).unwrap();
+    let mut coverage = Coverage::default();
+    for seed in seeds {
+        let ended = run(seed);
+        let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
+        assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");
+        coverage.add(&ended.coverage);
+        assert!(seed > 1 || ended.story == run(seed).story, "the trace is not deterministic");
+    }
+    for what in [
+        "lost wake-ups",
+        "jobs that woke",
+        "polls without a free slot",
+        "refreshes",
+        "scheduled rounds",
+        "deliveries",
+        "local listings",
+        "local claims",
+        "kills",
+    ] {
+        assert!(coverage.0.contains_key(what), "there were no {what}: {coverage}");
+    }
+}
+
+#[test]
 #[ignore = "runs with `tests/run --long`"]
 fn planted_bugs_of_shards_are_caught() {
     for (bug, promises) in [
         (ShardBug::OutboxCompletedEarly, &["2", "6"][..]),
         (ShardBug::OnePass, &["2"]),
         (ShardBug::GrantCountedTwice, &["14"]),
+        (ShardBug::OnlyWakeUps, &["14"]),
     ] {
         let caught = (1..=40).find_map(|seed| cluster::run_shard_bug(seed, bug).unwrap().violation);
         let caught = caught.unwrap_or_else(|| panic!("{bug:?} was not caught"));

@@ -9,6 +9,7 @@ mod checks;
 mod client;
 mod crash_points;
 mod faults;
+mod jobs;
 mod load;
 mod placement;
 mod shards;
@@ -19,7 +20,7 @@ use std::{collections::BTreeMap, fmt, io, sync::Arc, time::Duration};
 use fastrand::Rng;
 use tokio::time::Instant;
 
-use self::{load::Load, world::World};
+use self::{jobs::Recrawls, load::Load, world::World};
 pub use crate::compat::cluster::*;
 use crate::{invariant::Violation, shrink::Faults};
 
@@ -39,13 +40,15 @@ pub enum Layout {
     Spread,
     /// The same, and the crawl has a shard in each queue group. A second job with shards tests budgets and the end.
     Shards,
+    /// The groups of `Spread`, with only recrawls that sleep between their rounds.
+    Jobs,
 }
 
 impl Layout {
     fn groups(self) -> &'static [u32] {
         match self {
             Self::OneGroup => &[CRAWL_GROUP],
-            Self::Spread | Self::Shards => &[0, CRAWL_GROUP, 2, 3],
+            Self::Spread | Self::Shards | Self::Jobs => &[0, CRAWL_GROUP, 2, 3],
         }
     }
 
@@ -53,13 +56,13 @@ impl Layout {
     fn other_workloads(self) -> [u32; 3] {
         match self {
             Self::OneGroup => [CRAWL_GROUP; 3],
-            Self::Spread | Self::Shards => [0, 2, 3],
+            Self::Spread | Self::Shards | Self::Jobs => [0, 2, 3],
         }
     }
 
     /// The groups that store the crawl's URLs.
     fn crawl_groups(self) -> &'static [u32] {
-        if self == Self::Shards { &[CRAWL_GROUP, 2, 3] } else { &[CRAWL_GROUP] }
+        if matches!(self, Self::Shards | Self::Jobs) { &[CRAWL_GROUP, 2, 3] } else { &[CRAWL_GROUP] }
     }
 
     fn is_spread(self) -> bool {
@@ -101,6 +104,8 @@ pub enum ShardBug {
     OnePass,
     /// A shard adds a raise of its grant twice.
     GrantCountedTwice,
+    /// In [`Layout::Jobs`], a node looks at its jobs and shards only when it is woken.
+    OnlyWakeUps,
 }
 
 /// How often each fault and rare path occurred. The keys are stable identifiers.
@@ -179,12 +184,13 @@ pub fn run_layout(layout: Layout, seed: u64, sabotage: Sabotage, faults: &Faults
     run_world(layout, seed, (sabotage, None), faults)
 }
 
-/// Runs the simulation of `seed` in [`Layout::Shards`], with a bug.
+/// Runs the simulation of `seed` with a bug, in [`Layout::Shards`] unless the bug names another.
 ///
 /// # Errors
 /// Those of [`run`].
 pub fn run_shard_bug(seed: u64, bug: ShardBug) -> io::Result<SimResult> {
-    run_world(Layout::Shards, seed, (Sabotage::None, Some(bug)), &Faults::default())
+    let layout = if bug == ShardBug::OnlyWakeUps { Layout::Jobs } else { Layout::Shards };
+    run_world(layout, seed, (Sabotage::None, Some(bug)), &Faults::default())
 }
 
 fn run_world(
@@ -222,14 +228,24 @@ fn run_world(
 
 async fn simulate(world: &Arc<World>) -> Result<(), Violation> {
     world.bootstrap().await?;
-    let load = Load::start(world).await?;
-    let until = Instant::now() + FAULT_PERIOD;
-    faults::inject(world, until).await?;
-    faults::heal(world).await?;
-    faults::fail_over_on_slow_disks(world).await?;
-    load.finish(world).await?;
+    if world.layout == Layout::Jobs {
+        let recrawls = Recrawls::start(world).await?;
+        disturb(world).await?;
+        recrawls.finish().await?;
+    } else {
+        let load = Load::start(world).await?;
+        disturb(world).await?;
+        load.finish(world).await?;
+    }
     if let Some(controller) = &world.controller {
         controller.settle(world).await?;
     }
     checks::convergence(world).await
+}
+
+/// Injects faults, and heals them.
+async fn disturb(world: &Arc<World>) -> Result<(), Violation> {
+    faults::inject(world, Instant::now() + FAULT_PERIOD).await?;
+    faults::heal(world).await?;
+    faults::fail_over_on_slow_disks(world).await
 }

@@ -88,13 +88,14 @@ impl Sharded {
 }
 
 /// Reads a node's own replica.
-fn local<T>(
+pub(super) fn local<T>(
     world: &World,
     node: u64,
     group: u32,
     read: impl FnOnce(&State<'_>) -> dolomedes_storage::Result<T>,
 ) -> Option<T> {
-    world.group(node, group)?.0.view(|reader, generation| read(&State::new(reader, group, generation))).ok()
+    let (replica, _) = world.group(node, group)?;
+    replica.view(|reader, generation| read(&State::new(reader, group, generation).at(replica.now()))).ok()
 }
 
 async fn keep_going(world: Arc<World>, head_group: u32, name: &'static str) {
@@ -122,17 +123,13 @@ async fn keep_going(world: Arc<World>, head_group: u32, name: &'static str) {
             }
         }
         before.values().for_each(AbortHandle::abort);
-        while let Some(ended) = tasks.try_join_next() {
-            if let Some(error) = ended.err().filter(tokio::task::JoinError::is_panic) {
-                world.broke(crate::invariant::violation("nothing panics", error.to_string()));
-            }
-        }
+        world.reap(&mut tasks);
         sleep(INTERVAL).await;
     }
 }
 
 /// One incarnation's way to the groups.
-struct Access {
+pub(super) struct Access {
     world: Arc<World>,
     node: u64,
     incarnation: u64,
@@ -141,6 +138,10 @@ struct Access {
 }
 
 impl Access {
+    pub(super) fn new(world: &Arc<World>, node: u64, incarnation: u64) -> Self {
+        Self { world: world.clone(), node, incarnation, grants: Arc::default() }
+    }
+
     fn client(&self, group: u32) -> Client {
         Client::of(&self.world, self.node, self.incarnation, group)
     }
@@ -192,7 +193,12 @@ impl Groups for Access {
         if client.rng.u8(..4) == 0 {
             sleep(Duration::from_millis(client.rng.u64(..MAX_READ_DELAY_MS))).await;
         }
-        client.read(|state| state.shard_report(&query, state.log_time()?)).await
+        client.read(|state| state.shard_report(&query, state.now()?)).await
+    }
+
+    async fn recent_report(&self, group: u32, query: Query) -> Option<Report> {
+        self.world.group(self.node, group)?.0.fresh_index()?;
+        local(&self.world, self.node, group, |state| state.shard_report(&query, state.now()?))
     }
 
     async fn outbox(&self, group: u32, name: &str, excluded: &BTreeSet<u32>) -> Option<Outbox> {

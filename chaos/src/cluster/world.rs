@@ -20,7 +20,7 @@ use dolomedes_storage::{
 };
 use fastrand::Rng;
 use tokio::{
-    task::AbortHandle,
+    task::{AbortHandle, JoinSet},
     time::{Instant, sleep},
 };
 
@@ -212,6 +212,15 @@ impl World {
     pub(super) fn broke(&self, violation: Violation) {
         self.trace(format!("violation: {violation}"));
         self.state().violation.get_or_insert(violation);
+    }
+
+    /// Removes the tasks that have ended, and reports any that has panicked.
+    pub(super) fn reap(&self, tasks: &mut JoinSet<()>) {
+        while let Some(ended) = tasks.try_join_next() {
+            if let Some(error) = ended.err().filter(tokio::task::JoinError::is_panic) {
+                self.broke(violation("nothing panics", error.to_string()));
+            }
+        }
     }
 
     pub(super) fn is_broken(&self) -> bool {

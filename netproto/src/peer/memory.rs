@@ -34,6 +34,7 @@ struct State {
     snapshot_bytes: usize,
     /// Attempts to open a stream.
     openings: usize,
+    calls: usize,
 }
 
 /// The network. Clones are handles to the same one.
@@ -119,6 +120,11 @@ impl Net {
     /// Bytes sent on the snapshot lane.
     pub fn snapshot_bytes(&self) -> usize {
         self.lock().snapshot_bytes
+    }
+
+    /// The number of unary calls so far.
+    pub fn calls(&self) -> usize {
+        self.lock().calls
     }
 
     /// The number of attempts to open a stream.
@@ -240,6 +246,7 @@ impl Transport for NodeTransport {
         Box::pin(async move {
             let lost = || PeerError::Lost { node: to, detail: "no answer in time".to_owned() };
             let exchange = async {
+                net.lock().calls += 1;
                 let handler = net.there(to)?;
                 side.check_connected()?;
                 if lane == Lane::Snapshot {

@@ -98,10 +98,14 @@ impl Frontier {
         shared.hosts.as_ref()
     }
 
-    /// See [`Group::idle_index`]. `None` for an embedded queue, whose reads are cheap.
-    pub fn idle_index(&self) -> Option<u64> {
-        let Self::Cluster(shared) = self else { return None };
-        shared.node.group(shared.group)?.idle_index()
+    /// Submits a claim that follows an empty one. The local replica may know that this one is empty too.
+    pub(crate) async fn poll_claim(&self, claim: Command) -> Result<Reply, SubmitError> {
+        if let Self::Cluster(shared) = self
+            && let Some(claimed) = shared.node.poll_claim(shared.group, &claim).await
+        {
+            return Ok(Reply::Claimed(claimed));
+        }
+        self.submit(claim).await
     }
 
     fn shard(&self) -> Option<(&Shared, &ShardOf)> {
@@ -213,6 +217,25 @@ impl Frontier {
             }
         };
         found.filter(|(info, _)| info.id == queue).context("the job no longer exists")
+    }
+
+    /// As [`Self::described`], but in a cluster it can be a heartbeat old.
+    pub async fn poll_described(&self, queue: QueueId) -> anyhow::Result<(QueueInfo, Bytes)> {
+        let Self::Cluster(shared) = self else { return self.described(queue).await };
+        let found = shared.with_retries(true, || shared.node.poll_queue(shared.group, &shared.name)).await?;
+        found.filter(|(info, _)| info.id == queue).context("the job no longer exists")
+    }
+
+    /// As [`Self::checkpoint`], but in a cluster it can be a heartbeat old.
+    pub(crate) async fn poll_checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
+        let Self::Cluster(shared) = self else { return self.checkpoint(name).await };
+        shared.with_retries(true, || shared.node.poll_checkpoint(name)).await
+    }
+
+    /// See [`Group::fresh_index`]. `None` for an embedded queue, whose reads are cheap.
+    pub(crate) fn fresh_index(&self) -> Option<u64> {
+        let Self::Cluster(shared) = self else { return None };
+        shared.node.group(shared.group)?.fresh_index()
     }
 
     /// A checkpoint of the cluster, or of the embedded node.

@@ -7,11 +7,11 @@ use prost::Message as _;
 
 use crate::{
     codec::{
-        decode_config, decode_entry, decode_kind, decode_reply, decode_state, encode_config, encode_entry,
-        encode_kind, encode_reply, encode_state,
+        decode_config, decode_kind, decode_operations, decode_reply, decode_state, encode_config,
+        encode_kind, encode_operations, encode_reply, encode_state,
     },
     command::{
-        Claimed, Command, Consumer, Counters, Entry, Reply, TokenHash,
+        Claimed, Command, Consumer, Counters, Operation, Reply, TokenHash,
         placement::Placement,
         shards::{self, Query, Report},
     },
@@ -26,7 +26,7 @@ const MAX_QUEUES: usize = 4_096;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ForwardedRequest {
     /// Submits a command.
-    Submit(Box<Command>),
+    Submit(Box<Operation>),
     /// Lists the queues with this name prefix, sorted by name.
     Queues(String),
     /// Reads a queue's counters and spec.
@@ -80,8 +80,8 @@ pub(super) enum ForwardedResponse {
     Delivered(u64),
     /// To [`ForwardedRequest::Shards`].
     Shards(Box<Report>),
-    /// To [`ForwardedRequest::Outlooks`].
-    Outlooks(Vec<Outlook>),
+    /// To [`ForwardedRequest::Outlooks`], with the applied index at which they were read.
+    Outlooks(u64, Vec<Outlook>),
 }
 
 impl ForwardedRequest {
@@ -89,10 +89,18 @@ impl ForwardedRequest {
     pub(super) async fn answer(self, group: &Group) -> Result<ForwardedResponse, SubmitError> {
         match self {
             Self::Submit(command) => {
-                if let Some(claimed) = empty_claim(group, &command).await {
+                // A former leader may be wrong, which costs its caller one more poll.
+                let leads = group.watch().borrow().leads;
+                if leads
+                    && let Operation::Plain(command) = &*command
+                    && let Some(claimed) = empty_claim(group, command).await
+                {
                     return Ok(ForwardedResponse::Reply(Box::new(Reply::Claimed(claimed))));
                 }
-                return group.submit(*command).await.map(|reply| ForwardedResponse::Reply(Box::new(reply)));
+                return group
+                    .submit_operation(*command)
+                    .await
+                    .map(|reply| ForwardedResponse::Reply(Box::new(reply)));
             }
             // Boxed to keep the callers' future types within the compiler's recursion limit.
             Self::WriteBarrier => return group.set_barrier().boxed().await.map(ForwardedResponse::Held),
@@ -105,9 +113,14 @@ impl ForwardedRequest {
             _ => {}
         }
         group.linearizable().await?;
+        self.read(group).await
+    }
+
+    /// Executes a read on the local replica as it is.
+    pub(super) async fn read(self, group: &Group) -> Result<ForwardedResponse, SubmitError> {
         let (number, reading, now) = (group.number(), group.clone(), group.now());
         let read = move || {
-            reading.view(|reader, generation| {
+            reading.view_at(|reader, generation, applied| {
                 let state = State::new(reader, number, generation).at(now);
                 Ok(match &self {
                     Self::Submit(_) | Self::WriteBarrier | Self::LiftBarrier(_) | Self::ExcludedAt(_) => None,
@@ -121,7 +134,9 @@ impl ForwardedRequest {
                     Self::Queues(prefix) => {
                         Some(ForwardedResponse::Queues(state.queues_named(prefix, MAX_QUEUES)?))
                     }
-                    Self::Outlooks(prefix) => Some(ForwardedResponse::Outlooks(state.outlooks(prefix)?)),
+                    Self::Outlooks(prefix) => {
+                        Some(ForwardedResponse::Outlooks(applied, state.outlooks(prefix)?))
+                    }
                     Self::Queue(name) => {
                         let found = match state.queue_by_name(name)? {
                             Some(queue) => state.queue(queue)?.zip(state.spec(queue)?),
@@ -152,10 +167,9 @@ impl ForwardedRequest {
     }
 }
 
-/// Answers a claim that would get nothing, without a log entry. A former leader may be wrong, which costs its caller one more poll.
-async fn empty_claim(group: &Group, command: &Command) -> Option<Claimed> {
-    let only_asks = matches!(command, Command::Claim { more, .. } if more.is_empty());
-    if !only_asks || !group.watch().borrow().leads {
+/// The reply to a claim that would get nothing from the local replica. It needs no log entry.
+pub(super) async fn empty_claim(group: &Group, command: &Command) -> Option<Claimed> {
+    if !matches!(command, Command::Claim { more, .. } if more.is_empty()) {
         return None;
     }
     let group = group.clone();
@@ -171,8 +185,7 @@ async fn empty_claim(group: &Group, command: &Command) -> Option<Claimed> {
 pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
     match request {
         ForwardedRequest::Submit(command) => {
-            let entry = Entry { stamp: 0, commands: vec![(**command).clone()] };
-            to.u8(1).bytes(&encode_entry(&entry))
+            to.u8(1).bytes(&encode_operations(0, std::slice::from_ref(command)))
         }
         ForwardedRequest::Queues(prefix) => to.u8(2).str(prefix),
         ForwardedRequest::Queue(name) => to.u8(3).str(name),
@@ -192,8 +205,8 @@ pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
 pub(super) fn request(from: &mut Decoder<'_>) -> Result<ForwardedRequest, DecodeError> {
     Ok(match from.u8()? {
         1 => {
-            let entry = decode_entry(Bytes::copy_from_slice(from.bytes()?))?;
-            let mut commands = entry.commands.into_iter();
+            let (_, commands) = decode_operations(Bytes::copy_from_slice(from.bytes()?))?;
+            let mut commands = commands.into_iter();
             match (commands.next(), commands.next()) {
                 (Some(command), None) => ForwardedRequest::Submit(Box::new(command)),
                 _ => return Err(from.error("one command is expected")),
@@ -260,8 +273,8 @@ pub(super) fn put_response(to: &mut Encoder, response: &Result<ForwardedResponse
         }
         Ok(ForwardedResponse::Delivered(upto)) => _ = to.u8(17).uint(*upto),
         Ok(ForwardedResponse::Shards(report)) => _ = to.u8(18).bytes(&report.encode_to_vec()),
-        Ok(ForwardedResponse::Outlooks(outlooks)) => {
-            to.u8(19).list(outlooks, |to, outlook| {
+        Ok(ForwardedResponse::Outlooks(applied, outlooks)) => {
+            to.u8(19).uint(*applied).list(outlooks, |to, outlook| {
                 put_info(to, &outlook.info);
                 to.option(outlook.due_ms, |to, due_ms| _ = to.uint(due_ms));
                 to.uint(outlook.refreshes).bool(outlook.reached_nothing);
@@ -327,14 +340,17 @@ pub(super) fn response(
             let report = Report::decode(from.bytes()?).map_err(|_| from.error("malformed report"))?;
             ForwardedResponse::Shards(Box::new(report))
         }
-        19 => ForwardedResponse::Outlooks(from.list(|from| {
-            Ok(Outlook {
-                info: info(from)?,
-                due_ms: from.option(Decoder::uint)?,
-                refreshes: from.uint()?,
-                reached_nothing: from.bool()?,
-            })
-        })?),
+        19 => ForwardedResponse::Outlooks(
+            from.uint()?,
+            from.list(|from| {
+                Ok(Outlook {
+                    info: info(from)?,
+                    due_ms: from.option(Decoder::uint)?,
+                    refreshes: from.uint()?,
+                    reached_nothing: from.bool()?,
+                })
+            })?,
+        ),
         _ => return Err(from.error("unknown forwarded response type")),
     }))
 }
@@ -435,7 +451,7 @@ mod tests {
             let held = WriteBarrier { term: worker, number: epoch, applied: upto };
             let command = Command::Recall { queue: upto, worker, from: RequeueFrom::default(), limit: 7 };
             for one in [
-                ForwardedRequest::Submit(Box::new(command)),
+                ForwardedRequest::Submit(Box::new(command.into())),
                 ForwardedRequest::Queues("job/".to_owned()),
                 ForwardedRequest::Queue("job/x".to_owned()),
                 ForwardedRequest::Consumer(worker),
@@ -469,7 +485,7 @@ mod tests {
             let first = infos.first().cloned().map(|info| Box::new((info, Bytes::from(spec))));
             for one in [
                 Ok(ForwardedResponse::Reply(Box::new(Reply::Redriven(upto)))),
-                Ok(ForwardedResponse::Outlooks(infos.iter().cloned().map(|info| Outlook { info, due_ms: leader, refreshes: upto, reached_nothing: upto % 2 == 0 }).collect())),
+                Ok(ForwardedResponse::Outlooks(epoch, infos.iter().cloned().map(|info| Outlook { info, due_ms: leader, refreshes: upto, reached_nothing: upto % 2 == 0 }).collect())),
                 Ok(ForwardedResponse::Queues(infos)),
                 Ok(ForwardedResponse::Queue(first)),
                 Ok(ForwardedResponse::Consumer(Some(consumer))),

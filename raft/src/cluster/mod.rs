@@ -18,6 +18,7 @@ mod node_config;
 mod part;
 mod placement;
 pub mod plan;
+mod polls;
 #[doc(hidden)]
 pub mod rebuild;
 mod reclaim;

@@ -7,7 +7,7 @@ use std::{
     future::Future,
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -160,6 +160,8 @@ pub(super) struct Shared {
     pub(super) spread: AtomicBool,
     /// A replica was discarded since the database was last compacted.
     pub(super) has_discarded: AtomicBool,
+    /// See [`ClusterNode::forwarded_requests`].
+    pub(super) forwarded: AtomicU64,
     /// Limits the views that other nodes hold open here.
     pub(super) views: Arc<Semaphore>,
     /// Whether its disk is stalled.

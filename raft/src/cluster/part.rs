@@ -89,7 +89,7 @@ async fn submit(
     config: &NodeConfig,
     peers: &PeerClient,
 ) -> std::result::Result<Reply, String> {
-    let request = ForwardedRequest::Submit(Box::new(command));
+    let request = ForwardedRequest::Submit(Box::new(command.into()));
     let request = wire::encode_request(&NodeRequest::Group { group: META, request });
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {

@@ -1,6 +1,10 @@
 //! Routes requests to a group's leader. Each call makes one attempt, and the caller decides whether a retry is safe.
 
-use std::{collections::BTreeSet, sync::PoisonError, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{PoisonError, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use dolomedes_netproto::peer::PeerError;
@@ -22,7 +26,7 @@ use crate::{
 };
 
 /// The cluster version that introduced [`ForwardedRequest::Outlooks`].
-const OUTLOOKS_SINCE: u32 = 4;
+pub(super) const OUTLOOKS_SINCE: u32 = 4;
 /// Timeout of a forwarded request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval for leader hints, which a node outside the group depends on.
@@ -38,7 +42,7 @@ impl ClusterNode {
         if *self.shared().disk_hangs.borrow() {
             return Err(SubmitError::NotLeader { leader: None });
         }
-        match self.shared().ask_leader(group, ForwardedRequest::Submit(Box::new(command))).await? {
+        match self.shared().ask_leader(group, ForwardedRequest::Submit(Box::new(command.into()))).await? {
             ForwardedResponse::Reply(reply) => Ok(*reply),
             _ => Err(SubmitError::Unknown),
         }
@@ -66,7 +70,7 @@ impl ClusterNode {
                 .collect());
         }
         match self.shared().ask_leader(group, ForwardedRequest::Outlooks(prefix.to_owned())).await? {
-            ForwardedResponse::Outlooks(outlooks) => Ok(outlooks),
+            ForwardedResponse::Outlooks(_, outlooks) => Ok(outlooks),
             _ => Err(SubmitError::Unknown),
         }
     }
@@ -154,6 +158,12 @@ impl ClusterNode {
         }
     }
 
+    /// How many commands and reads this node has sent to the leader of a group on another node.
+    #[doc(hidden)]
+    pub fn forwarded_requests(&self) -> u64 {
+        self.shared().forwarded.load(Relaxed)
+    }
+
     /// Returns when another node has replaced `leader` and a response from it is no longer expected. That is at once if it
     /// was replaced for its silence, and a little more than one lease after a handover.
     pub async fn leader_replaced(&self, group: u32, leader: u64) {
@@ -168,6 +178,13 @@ impl crate::shards::Groups for ClusterNode {
 
     async fn report(&self, group: u32, query: Query) -> Option<Report> {
         self.shard_report(group, query).boxed().await.ok()
+    }
+
+    async fn recent_report(&self, group: u32, query: Query) -> Option<Report> {
+        match ForwardedRequest::Shards(query).read(self.fresh_replica(group)?).boxed().await {
+            Ok(ForwardedResponse::Shards(report)) => Some(*report),
+            _ => None,
+        }
     }
 
     async fn outbox(&self, group: u32, name: &str, excluded: &BTreeSet<u32>) -> Option<Outbox> {
@@ -200,6 +217,7 @@ impl Shared {
             let group = self.groups.get(number).ok_or(SubmitError::Closed)?;
             return request.answer(group).await;
         }
+        self.forwarded.fetch_add(1, Relaxed);
         let ask = heartbeat::ask_within(self, leader, NodeRequest::Group { group: number, request }, TIMEOUT);
         let asked = tokio::select! {
             asked = ask => asked,

@@ -8,7 +8,7 @@ use tokio::{
 
 use super::{Group, runtime::blocking_on};
 use crate::command::{
-    Command, NewMessage, QueueId,
+    Command, NewMessage, Operation, QueueId,
     filtered_put::{FilteredPut, SINCE},
 };
 
@@ -17,7 +17,7 @@ const MIN_CANDIDATES: usize = 16;
 
 impl Group {
     /// The positions of the possible duplicates in `command`, if it is worth filtering.
-    pub(super) fn duplicate_candidates(&self, command: &Command) -> Option<Vec<usize>> {
+    pub(super) fn duplicate_candidates(&self, command: &Operation) -> Option<Vec<usize>> {
         let (queue, messages) = put_in(command).filter(|(_, messages)| messages.len() >= MIN_CANDIDATES)?;
         if !self.inner.status.borrow().settled || self.inner.transport.cluster_version() < SINCE {
             return None;
@@ -27,7 +27,11 @@ impl Group {
     }
 
     /// Starts the lookups at once, and yields a command with the same effect and reply.
-    pub(super) fn without_duplicates(&self, command: Command, candidates: Vec<usize>) -> JoinHandle<Command> {
+    pub(super) fn without_duplicates(
+        &self,
+        command: Operation,
+        candidates: Vec<usize>,
+    ) -> JoinHandle<Operation> {
         let shared = self.inner.shared.clone();
         // The caller's threads have a lower priority than those of consensus.
         let callers =
@@ -46,18 +50,20 @@ impl Group {
 }
 
 /// The put that `command` is, alone or inside an idempotent request.
-fn put_in(command: &Command) -> Option<(QueueId, &[NewMessage])> {
-    match super::queue::inner(command) {
-        Command::Put { queue, messages } => Some((*queue, messages)),
+fn put_in(command: &Operation) -> Option<(QueueId, &[NewMessage])> {
+    match command.inner() {
+        Operation::Plain(Command::Put { queue, messages }) => Some((*queue, messages)),
         _ => None,
     }
 }
 
-fn remove(command: Command, duplicates: Vec<bool>) -> Command {
-    match command {
-        Command::Put { queue, messages } => FilteredPut::command(queue, messages, duplicates),
-        Command::Once { client, sequence, command } => {
-            Command::Once { client, sequence, command: Box::new(remove(*command, duplicates)) }
+fn remove(operation: Operation, duplicates: Vec<bool>) -> Operation {
+    match operation {
+        Operation::Plain(Command::Put { queue, messages }) => {
+            FilteredPut::command(queue, messages, duplicates).into()
+        }
+        Operation::Once { client, sequence, operation } => {
+            Operation::Once { client, sequence, operation: Box::new(remove(*operation, duplicates)) }
         }
         other => other,
     }

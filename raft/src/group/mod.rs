@@ -6,12 +6,12 @@
 
 mod barrier;
 pub mod chunks;
+mod contact;
 pub(crate) mod discard;
 mod duplicates;
 mod election;
 pub mod format;
 mod generation;
-mod idle;
 mod leadership_switch;
 pub mod log;
 mod members;
@@ -33,6 +33,7 @@ mod timeout;
 mod trim;
 pub mod types;
 mod watermark;
+mod weight;
 
 use std::{
     collections::BTreeMap,
@@ -79,7 +80,7 @@ pub use self::{
 };
 pub use crate::compat::group::*;
 use crate::{
-    command::{Command, LogTime, Reply},
+    command::{Command, LogTime, Operation, Reply},
     machine::read::State,
 };
 
@@ -222,7 +223,7 @@ impl Group {
         let transport = transport.unwrap_or_else(|| Arc::new(network::NoPeers));
         let outdated = watch::Sender::new(Outdated::default());
         let stamper = Arc::new(Stamper::new(clock));
-        let contact = Arc::new(idle::Contact::new(times));
+        let contact = Arc::new(contact::Contact::new(times));
         let (refusals, refused_entries) = watch::channel(());
         let progress = progress::Progress::default();
         let peers = Peers {
@@ -285,7 +286,8 @@ impl Group {
             let mut stopped = stopped;
             let _ = stopped.wait_for(|stopping| *stopping).await;
         }));
-        let idling = tokio::spawn(idle::run(raft.clone(), contact.clone(), leadership_switch.clone()));
+        let idling =
+            tokio::spawn(self::contact::run(raft.clone(), contact.clone(), leadership_switch.clone()));
         let purging = tokio::spawn(discard::purge_on_refusal(raft.clone(), refused_entries));
         let watching = tokio::spawn(progress.clone().watch(raft.clone(), group));
         let inner = Inner {
@@ -320,10 +322,10 @@ impl Group {
     /// # Errors
     /// See [`SubmitError`]; after [`SubmitError::Unknown`] the command may be applied or not.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
-        self.submit_boxed(command).await
+        self.submit_operation(command.into()).await
     }
 
-    fn submit_boxed(&self, command: Command) -> BoxFuture<'_, Result<Reply, SubmitError>> {
+    pub(crate) fn submit_operation(&self, command: Operation) -> BoxFuture<'_, Result<Reply, SubmitError>> {
         let candidates = self.duplicate_candidates(&command);
         let prepare = move |command| match candidates {
             Some(candidates) => Prepared::Running(self.without_duplicates(command, candidates)),
@@ -341,7 +343,7 @@ impl Group {
         &self,
         command: Command,
     ) -> Result<impl Future<Output = Result<Reply, SubmitError>> + use<>, SubmitError> {
-        self.inner.queue.try_submit(command)
+        self.inner.queue.try_submit(command.into())
     }
 
     /// Waits until everything committed before the call is readable locally (ReadIndex, section 6.4 of the Raft
@@ -388,9 +390,17 @@ impl Group {
         &self,
         read: impl FnOnce(&dyn Reader, u64) -> dolomedes_storage::Result<T>,
     ) -> dolomedes_storage::Result<T> {
+        self.view_at(|reader, generation, _| read(reader, generation))
+    }
+
+    /// As [`Self::view`], and also passes the view's applied index.
+    pub(crate) fn view_at<T>(
+        &self,
+        read: impl FnOnce(&dyn Reader, u64, u64) -> dolomedes_storage::Result<T>,
+    ) -> dolomedes_storage::Result<T> {
         let view = self.inner.shared.engine.snapshot();
         let position = snapshot::read_position(&*view, self.inner.shared.group)?;
-        read(&*view, position.generation)
+        read(&*view, position.generation, position.applied.map_or(0, |id| id.index))
     }
 
     /// This node's estimate of the current log time. The time stored in the rows is only that of the newest entry.

@@ -3,7 +3,7 @@
 //!
 //! An idle group proposes immediately. While entries are in flight, a batch grows until it is full, the pipeline is empty or
 //! its linger has passed, so load and slow disks make entries larger. A lock release never lingers, because it blocks all
-//! waiters.
+//! waiters. Links from other shards wait for the group's next entry, and get one of their own only once per tick.
 
 use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
@@ -19,10 +19,15 @@ use super::{
     Clock, Consensus, GroupStatus, LeadershipSwitch,
     barrier::BarrierState,
     types::{Proposal, Types},
+    weight::weight,
 };
 use crate::{
     codec,
-    command::{Command, Compare, Entry, Extension, NewMessage, Outcome, RegistryOp, Reply},
+    command::{
+        Command, Extension, Operation, Reply,
+        shards::{Action, ShardCommand},
+    },
+    machine::limits::DELIVERY_BATCHES,
 };
 
 /// Maximum number of queued commands.
@@ -41,6 +46,8 @@ const WORTHWHILE_BYTES: usize = 64 << 10;
 const LINGER: Duration = Duration::from_millis(1);
 /// The linger of a batch that holds only puts. An entry costs every replica far more than a small put does.
 const PUT_LINGER: Duration = Duration::from_millis(8);
+/// A batch of only deliveries from other shards starts no sooner than this after the last entry. No request waits for them.
+const DELIVERY_TICK: Duration = Duration::from_millis(250);
 /// How long entries in flight may still complete after leadership is lost.
 const STEP_DOWN_GRACE: Duration = Duration::from_millis(500);
 
@@ -74,8 +81,8 @@ type Answer = Result<Reply, SubmitError>;
 
 /// A command in the queue. The proposer waits for a running one, so that no caller can hold up the others.
 pub(super) enum Prepared {
-    Ready(Command),
-    Running(JoinHandle<Command>),
+    Ready(Operation),
+    Running(JoinHandle<Operation>),
 }
 
 struct Queued<C = Prepared> {
@@ -100,8 +107,12 @@ pub(super) struct Queue {
 impl Queue {
     /// Submits `command`; waits while the queue is full. Once the future was polled and is dropped, the command may be
     /// applied or not. `prepare` runs when the command has room in the queue.
-    pub(super) async fn submit(&self, command: Command, prepare: impl FnOnce(Command) -> Prepared) -> Answer {
-        let bytes = weight(&command)?;
+    pub(super) async fn submit(
+        &self,
+        command: Operation,
+        prepare: impl FnOnce(Operation) -> Prepared,
+    ) -> Answer {
+        let bytes = checked_weight(&command)?;
         let wakes = !is_small_put(&command, bytes);
         let receiver = {
             let _turn = self.gate.lock().await;
@@ -121,9 +132,9 @@ impl Queue {
     /// Submits `command` at once, or not at all; the future that is returned gives the reply.
     pub(super) fn try_submit(
         &self,
-        command: Command,
+        command: Operation,
     ) -> Result<impl Future<Output = Answer> + use<>, SubmitError> {
-        let bytes = weight(&command)?;
+        let bytes = checked_weight(&command)?;
         let wakes = !is_small_put(&command, bytes);
         let receiver = {
             let _turn = self.gate.try_lock().map_err(|_| SubmitError::Overloaded)?;
@@ -185,12 +196,14 @@ pub(super) fn queue(
 
 /// An entry that is being batched.
 struct EntryBatch {
-    commands: Vec<Command>,
+    commands: Vec<Operation>,
     replies: Vec<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>,
     bytes: usize,
     since: Instant,
     /// How long after `since` the batch is proposed even though other entries are in flight.
     linger: Duration,
+    /// Whether every command can wait for [`DELIVERY_TICK`].
+    can_wait: bool,
 }
 
 impl EntryBatch {
@@ -201,6 +214,7 @@ impl EntryBatch {
             bytes: 0,
             since: Instant::now(),
             linger: PUT_LINGER,
+            can_wait: true,
         }
     }
 
@@ -208,7 +222,7 @@ impl EntryBatch {
     fn offer(
         &mut self,
         Queued { command, bytes, reply, _room }: Queued,
-    ) -> Option<Queued<JoinHandle<Command>>> {
+    ) -> Option<Queued<JoinHandle<Operation>>> {
         match command {
             Prepared::Ready(command) => self.push(Queued { command, bytes, reply, _room }),
             Prepared::Running(command) => return Some(Queued { command, bytes, reply, _room }),
@@ -216,16 +230,17 @@ impl EntryBatch {
         None
     }
 
-    fn push(&mut self, queued: Queued<Command>) {
+    fn push(&mut self, queued: Queued<Operation>) {
         if self.commands.is_empty() {
             self.since = Instant::now();
         }
         self.bytes += queued.bytes;
-        self.linger = self.linger.min(match inner(&queued.command) {
-            Command::Release { .. } => Duration::ZERO,
-            Command::Put { .. } => PUT_LINGER,
+        self.linger = self.linger.min(match queued.command.inner() {
+            Operation::Plain(Command::Release { .. }) => Duration::ZERO,
+            Operation::Plain(Command::Put { .. }) => PUT_LINGER,
             _ => LINGER,
         });
+        self.can_wait &= is_small_delivery(&queued.command);
         self.commands.push(queued.command);
         self.replies.push((queued.reply, queued._room));
     }
@@ -245,6 +260,7 @@ impl Proposer {
         let mut batch = EntryBatch::new();
         // The next command in order, while it is being prepared.
         let mut next = None;
+        let mut next_tick = Instant::now();
         loop {
             while next.is_none()
                 && !batch.is_full()
@@ -253,14 +269,17 @@ impl Proposer {
                 next = batch.offer(queued);
             }
             let waiting = !batch.commands.is_empty();
-            let worthwhile = flights.is_empty()
+            let awaits_tick = batch.can_wait && !stopping && Instant::now() < next_tick;
+            let due = if awaits_tick { next_tick } else { batch.since + batch.linger };
+            let worthwhile = flights.is_empty() && !awaits_tick
                 || batch.bytes >= WORTHWHILE_BYTES
                 || batch.is_full()
-                || batch.since.elapsed() >= batch.linger;
+                || Instant::now() >= due;
             let mut held = false;
             if waiting && worthwhile && flights.len() < self.in_flight {
                 if let Ok(passing) = self.barrier.clone().try_read_owned() {
                     let batched = std::mem::replace(&mut batch, EntryBatch::new());
+                    next_tick = Instant::now() + DELIVERY_TICK;
                     let flight = self.propose(batched).await;
                     flights.push_back(async move {
                         flight.await;
@@ -273,6 +292,8 @@ impl Proposer {
             if !open && !waiting && next.is_none() && flights.is_empty() {
                 return;
             }
+            // A small put does not wake a batch that lingers, but it must not wait for a tick.
+            let takes_any = !waiting || awaits_tick && !worthwhile;
             tokio::select! {
                 biased;
                 () = &mut stop, if !stopping => {
@@ -282,20 +303,19 @@ impl Proposer {
                 Some(()) = flights.next(), if !flights.is_empty() => {}
                 () = self.wake.notified(), if waiting && !batch.is_full() => {}
                 ready = prepared(&mut next), if next.is_some() => ready.into_iter().for_each(|it| batch.push(it)),
-                queued = self.receiver.recv(), if open && !waiting && next.is_none() => match queued {
+                queued = self.receiver.recv(), if open && takes_any && next.is_none() => match queued {
                     Some(queued) => next = batch.offer(queued),
                     None => open = false,
                 },
                 _ = self.barrier.read(), if held => {}
-                () = sleep_until(batch.since + batch.linger), if waiting && !held && flights.len() < self.in_flight => {}
+                () = sleep_until(due), if waiting && !held && flights.len() < self.in_flight => {}
             }
         }
     }
 
     /// Proposes an entry; the future that is returned is done when its replies are distributed.
     async fn propose(&self, batched: EntryBatch) -> impl Future<Output = ()> + use<> {
-        let entry = Entry { stamp: (self.clock)(), commands: batched.commands };
-        let proposal = Proposal(codec::encode_entry(&entry).into());
+        let proposal = Proposal(codec::encode_operations((self.clock)(), &batched.commands).into());
         let (responder, receiver) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();
         let taken = match self.leadership.is_allowed() {
             true => {
@@ -340,11 +360,11 @@ impl Proposer {
 }
 
 /// Takes the command out of `next` once it is ready, or refuses it if its task has failed. Safe to cancel.
-async fn prepared(next: &mut Option<Queued<JoinHandle<Command>>>) -> Option<Queued<Command>> {
+async fn prepared(next: &mut Option<Queued<JoinHandle<Operation>>>) -> Option<Queued<Operation>> {
     let ended = (&mut next.as_mut()?.command).await;
     let Queued { reply, _room, .. } = next.take()?;
     match ended {
-        Ok(command) => Some(Queued { bytes: command_weight(&command), command, reply, _room }),
+        Ok(command) => Some(Queued { bytes: weight(&command), command, reply, _room }),
         Err(_) => {
             let _ = reply.send(Err(SubmitError::Closed));
             None
@@ -352,100 +372,26 @@ async fn prepared(next: &mut Option<Queued<JoinHandle<Command>>>) -> Option<Queu
     }
 }
 
-/// The command inside an idempotent request, or `command` itself.
-pub(super) fn inner(command: &Command) -> &Command {
-    match command {
-        Command::Once { command, .. } => command,
-        command => command,
-    }
+fn checked_weight(operation: &Operation) -> Result<usize, SubmitError> {
+    let bytes = weight(operation);
+    if bytes > MAX_COMMAND_BYTES { Err(SubmitError::TooLarge { bytes }) } else { Ok(bytes) }
 }
 
-fn is_small_put(command: &Command, bytes: usize) -> bool {
-    bytes < WORTHWHILE_BYTES && matches!(inner(command), Command::Put { .. })
+fn is_small_put(operation: &Operation, bytes: usize) -> bool {
+    bytes < WORTHWHILE_BYTES && matches!(operation.inner(), Operation::Plain(Command::Put { .. }))
+}
+
+/// After a full delivery, its sender has more.
+fn is_small_delivery(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::Extension(Extension::Shards(ShardCommand { action: Some(Action::Deliver(delivery)), .. }))
+            if delivery.batches.len() < DELIVERY_BATCHES
+    )
 }
 
 fn refuse(replies: Vec<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>, why: SubmitError) {
     for (reply, _room) in replies {
         let _ = reply.send(Err(why));
     }
-}
-
-/// The approximate encoded size of a command.
-fn weight(command: &Command) -> Result<usize, SubmitError> {
-    let bytes = command_weight(command);
-    if bytes > MAX_COMMAND_BYTES { Err(SubmitError::TooLarge { bytes }) } else { Ok(bytes) }
-}
-
-fn command_weight(command: &Command) -> usize {
-    64 + match command {
-        Command::CreateQueue { name, spec, .. } => name.len() + spec.len(),
-        Command::ConfigureQueue { spec, .. } => spec.as_ref().map_or(0, |spec| spec.len()),
-        Command::Put { messages, .. } => messages.iter().map(message_weight).sum(),
-        Command::Claim { more, .. } => more.iter().map(|more| 16 + more.lease.key.len()).sum(),
-        Command::Renew { leases, .. } => leases.iter().map(|lease| 16 + lease.key.len()).sum(),
-        Command::Complete { completions, .. } => completions
-            .iter()
-            .map(|completion| {
-                let results = completion.results.iter().map(|result| match &result.outcome {
-                    Outcome::Done { .. } => 32,
-                    Outcome::Retry { reason, .. } | Outcome::Dead { reason, .. } => 32 + reason.len(),
-                });
-                let note = completion.pace.as_ref().and_then(|pace| pace.note.as_ref());
-                32 + completion.lease.key.len() + note.map_or(0, |note| note.len()) + results.sum::<usize>()
-            })
-            .sum(),
-        Command::Redrive { key, reason, .. } => {
-            key.as_ref().map_or(0, |key| key.len()) + reason.as_ref().map_or(0, String::len)
-        }
-        Command::SetCheckpoint { name, value, .. } => {
-            name.len() + value.as_ref().map_or(0, |value| value.len())
-        }
-        Command::Replay { key, after, .. } | Command::Purge { key, after, .. } => {
-            key.iter().chain(after).map(|bytes| bytes.len()).sum()
-        }
-        Command::ForgetKeys { keys, .. } => keys.iter().map(|key| 2 + key.len()).sum(),
-        Command::KeepAlive { sessions } => sessions.len() * 8,
-        Command::Acquire { lock, .. } | Command::Release { lock, .. } => lock.len(),
-        Command::Txn { compare, ops } => {
-            let compared = compare.iter().map(|compare| match compare {
-                Compare::Revision { key, .. } => 16 + key.len(),
-                Compare::Value { key, value } => 16 + key.len() + value.len(),
-                Compare::Held(guard) => 16 + guard.lock.len(),
-            });
-            let written = ops.iter().map(|op| match op {
-                RegistryOp::Set { key, value, .. } => 32 + key.len() + value.len(),
-                RegistryOp::Delete { key, .. } => 16 + key.len(),
-            });
-            compared.chain(written).sum()
-        }
-        // A nested `Once` is either an extension or never executed, so do not recurse into it.
-        Command::Once { command: inner, .. } => match &**inner {
-            Command::Once { .. } => Extension::body_len(command),
-            inner => command_weight(inner),
-        },
-        Command::Bootstrap { first, .. } => first.address.len() + first.version.len(),
-        Command::EnrolNode { address, version, .. } => address.len() + version.len(),
-        Command::SetNode { address, version, .. } => {
-            address.as_ref().map_or(0, String::len) + version.as_ref().map_or(0, String::len)
-        }
-        Command::SetVoters { nodes, .. } => nodes.len() * 8,
-        Command::MakeToken { label, .. } => label.len(),
-        Command::SetQueueState { .. }
-        | Command::DropQueue { .. }
-        | Command::Attach { .. }
-        | Command::Tick
-        | Command::ClaimBounded { .. }
-        | Command::Recall { .. }
-        | Command::Delivered { .. }
-        | Command::OpenSession { .. }
-        | Command::CloseSession { .. }
-        | Command::ConfigureFeed { .. }
-        | Command::OpenClient { .. }
-        | Command::RemoveNode { .. }
-        | Command::RevokeToken { .. } => 0,
-    }
-}
-
-fn message_weight(message: &NewMessage) -> usize {
-    32 + message.key.len() + message.payload.len()
 }

@@ -13,7 +13,7 @@ use openraft::{Config, SnapshotPolicy};
 /// Pre-votes stop an isolated node from disrupting the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupTimeouts {
-    /// The heartbeat interval. It is up to twice as long while the group is idle.
+    /// The heartbeat interval. It is twice as long while no heartbeat is missed.
     pub heartbeat: Duration,
     /// Minimum election timeout, counted from the end of the leader's lease.
     pub election_min: Duration,
@@ -66,7 +66,7 @@ pub(super) fn settings(group: u32, times: GroupTimeouts) -> Result<Arc<Config>, 
         election_timeout_min: millis(times.election_min),
         election_timeout_max: millis(times.election_max),
         // A follower that has just acknowledged entries needs no heartbeat. Short, because it adds to the gap between
-        // the heartbeats of an idle group.
+        // two heartbeats.
         heartbeat_min_interval: Some(millis(times.heartbeat) / 5),
         enable_pre_vote: Some(true),
         // Followers acknowledge entries before they are durable here. A leader that restarted in its old term after

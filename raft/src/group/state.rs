@@ -196,8 +196,11 @@ impl GroupState {
                 }
                 EntryPayload::Normal(_) if discarded => Vec::new(),
                 EntryPayload::Normal(proposal) => {
-                    let commands = codec::decode_entry(proposal.0).map_err(damaged)?;
-                    applier.machine.apply(&mut overlay, index, &commands).map_err(fatal)?
+                    let (stamp, operations) = codec::decode_operations(proposal.0).map_err(damaged)?;
+                    applier
+                        .machine
+                        .apply_operations(&mut overlay, index, stamp, &operations)
+                        .map_err(fatal)?
                 }
             };
             self.position.applied = Some(entry.log_id);

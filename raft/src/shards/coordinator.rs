@@ -1,12 +1,15 @@
-//! One round of the coordinator.
+//! The coordinator of a queue with shards.
 //!
 //! The end takes two passes. The first finds every shard without work, but not at one moment. The second ends each shard if its
 //! phase has not changed since, so that all were without work at the moment between the passes.
 
-use std::time::Duration;
+use std::{convert::Infallible, time::Duration};
 
 use futures_util::future::join_all;
-use tokio::time::timeout;
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
 
 use super::{
     Groups,
@@ -19,6 +22,21 @@ use crate::command::{
 
 /// How long a round waits for one group.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two rounds, that after new settings, and the longest one.
+const INTERVAL: Duration = Duration::from_millis(400);
+const SHORT_INTERVAL: Duration = Duration::from_millis(100);
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Runs rounds until it is dropped. Once the shards have their settings, it waits for `changed`.
+pub async fn keep_coordinating(groups: &impl Groups, group: u32, name: &str, changed: &Notify) -> Infallible {
+    loop {
+        let is_settled = round(groups, group, name, Reads::Recent).await;
+        sleep(if is_settled == Some(false) { SHORT_INTERVAL } else { INTERVAL }).await;
+        if is_settled == Some(true) {
+            let _ = timeout(IDLE_INTERVAL, changed.notified()).await;
+        }
+    }
+}
 
 async fn is_applied(groups: &impl Groups, group: u32, name: String, head: QueueId, action: Action) -> bool {
     timeout(TIMEOUT, groups.apply(group, &name, head, action)).await == Ok(Some(Reply::Done))
@@ -31,10 +49,31 @@ async fn read_head(groups: &impl Groups, group: u32, name: &str, with_spec: bool
 /// Runs a round for the head `name` in `group`. Returns whether every shard that answers had the current settings already,
 /// or `None` if the head is missing, unavailable or has changed meanwhile.
 pub async fn coordinate(groups: &impl Groups, group: u32, name: &str) -> Option<bool> {
+    round(groups, group, name, Reads::Linearizable).await
+}
+
+/// How a round reads the shards.
+#[derive(Clone, Copy)]
+enum Reads {
+    /// For a caller that shows the totals next.
+    Linearizable,
+    /// See [`recent_summaries`].
+    Recent,
+}
+
+async fn round(groups: &impl Groups, group: u32, name: &str, reads: Reads) -> Option<bool> {
     let HeadReport { id, state: before, settings, is_round_due } =
         read_head(groups, group, name, false).await?;
     let (mut head, config) = (before.clone(), settings.rules()?);
-    join_all(head.ledger.iter_mut().map(|entry| async move {
+    let recent = match reads {
+        Reads::Linearizable => vec![None; head.ledger.len()],
+        Reads::Recent => recent_summaries(groups, name, id, &head, &config).await,
+    };
+    join_all(head.ledger.iter_mut().zip(recent).map(|(entry, recent)| async move {
+        if let Some(summary) = recent {
+            entry.summary = summary;
+            return;
+        }
         let report =
             timeout(TIMEOUT, groups.report(entry.group, Query::of(shard_name(name, entry.group)))).await;
         let report = report.ok().flatten();
@@ -79,6 +118,29 @@ pub async fn coordinate(groups: &impl Groups, group: u32, name: &str) -> Option<
     let with_spec = available().any(|entry| entry.summary.spec_revision != head.spec_revision);
     configure(groups, name, read_head(groups, group, name, with_spec).await?).await;
     Some(false)
+}
+
+/// For each shard, the summary from the local replica if that will do. It does while some shard is busy and there is no budget,
+/// because such a round only updates the counters.
+async fn recent_summaries(
+    groups: &impl Groups,
+    name: &str,
+    id: QueueId,
+    head: &Head,
+    config: &QueueConfig,
+) -> Vec<Option<Summary>> {
+    let none = vec![None; head.ledger.len()];
+    if head.ending() != Phase::Busy || config.unit_budget.is_some() || config.byte_budget.is_some() {
+        return none;
+    }
+    let reads = head.ledger.iter().map(|entry| async move {
+        let query = Query::of(shard_name(name, entry.group));
+        let summary = timeout(TIMEOUT, groups.recent_report(entry.group, query)).await.ok()??.shard?;
+        let is_current = summary.head == id && summary.revision == head.revision;
+        (is_current && summary.changes >= entry.summary.changes && !entry.is_unavailable).then_some(summary)
+    });
+    let found = join_all(reads).await;
+    if found.iter().flatten().any(|summary| summary.phase() == Phase::Busy) { found } else { none }
 }
 
 /// Sends the settings to the shards that lack them. The next round sees whether that has worked.

@@ -8,7 +8,10 @@ mod forwarder;
 
 use std::collections::BTreeSet;
 
-pub use self::{coordinator::coordinate, forwarder::forward};
+pub use self::{
+    coordinator::{coordinate, keep_coordinating},
+    forwarder::forward,
+};
 use crate::{
     command::{
         QueueId, Reply,
@@ -30,6 +33,11 @@ pub trait Groups: Sync {
 
     /// A linearizable read.
     fn report(&self, group: u32, query: Query) -> impl Future<Output = Option<Report>> + Send;
+
+    /// A read of the local replica. `None` unless that is [fresh](crate::group::Group::fresh_index).
+    fn recent_report(&self, _group: u32, _query: Query) -> impl Future<Output = Option<Report>> + Send {
+        std::future::ready(None)
+    }
 
     /// See [`State::outbox`](crate::machine::read::State::outbox).
     fn outbox(

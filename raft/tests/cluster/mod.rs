@@ -2,9 +2,9 @@
 //! with a paused clock, so a busy machine causes no election.
 
 mod changes;
+mod contact;
 mod discard;
 mod duplicates;
 mod elections;
-mod idle;
 mod nodes;
 mod recovery;

@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
@@ -125,6 +126,28 @@ def test_a_job_that_waits_for_its_delay_writes_no_entries():
 
     wait_for("two seconds without an entry", is_quiet)
     assert ask(node, "job", "show", "slow")["nodes"][0]["working"]
+
+
+def forwarded_requests(node):
+    found = re.search(r"^crawler_forwarded_requests_total\S* (\S+)", node.call("GET", "/metrics").text, re.MULTILINE)
+    return float(found[1]) if found else 0
+
+
+def test_a_waiting_job_with_shards_and_rules_asks_no_other_node():
+    nodes, site = three_nodes(*STEADY_LEADER), Site({"/": html("<h1>Home</h1>")})
+    rules = json.dumps({"rules": [{"name": "page", "fields": {"title": {"css": "h1"}}}]})
+    urls = [site.url("/", f"h{number}.test") for number in range(8)]
+    submit(nodes[0], "slow", urls, "--shards", 4, "--rules-text", rules, delay="200s")
+    wait_for("each robots.txt", lambda: len(site.log) == len(urls))
+    first_seen = {}
+
+    def is_quiet():
+        entries = sum(group["last_index"] for group in ask(nodes[0], "cluster", "status")["groups"])
+        requests = sum(map(forwarded_requests, nodes))
+        return requests > 0 and time.monotonic() - first_seen.setdefault((entries, requests), time.monotonic()) > 4
+
+    wait_for("four seconds without an entry or a forwarded request", is_quiet)
+    assert all(node["working"] for node in ask(nodes[0], "job", "show", "slow")["nodes"])
 
 
 def test_the_65th_job_says_that_it_waits_and_a_priority_moves_it_ahead():

@@ -49,7 +49,7 @@ const MAX_UNCOMMITTED_BYTES: usize = 32 << 20;
 const HOSTS_DESCRIBED: usize = 64;
 
 enum Event {
-    QueueRead { info: Option<QueueInfo>, idle_index: Option<u64> },
+    QueueRead { info: Option<QueueInfo>, fresh_index: Option<u64> },
     Waited(Box<permits::Waited>),
     Claimed { answer: Result<Reply, SubmitError>, asked_at: u64 },
     Renewed { answer: Result<Reply, SubmitError>, leases: Vec<LeaseRef>, asked_at: u64 },
@@ -104,7 +104,7 @@ struct Run {
     renewing: bool,
     /// A read of the queue's counters is in flight.
     reading_queue: bool,
-    /// If the queue's group was idle before the last read: its index, and the number of hosts with work.
+    /// If the local replica was fresh before the last read: its index, and the number of hosts with work.
     last_read: Option<(u64, u64)>,
     /// Requests that have waited for other jobs, and now wait for a slot.
     waited: VecDeque<permits::Waited>,
@@ -122,6 +122,8 @@ struct Run {
     idle: Arc<Notify>,
     /// Whether results were committed since it was last told.
     has_committed: bool,
+    /// Whether this run has changed the queue since it began its last claim, or with that claim.
+    has_changed_queue: bool,
 }
 
 impl Driver {
@@ -140,6 +142,7 @@ impl Driver {
             ordered: None,
             idle,
             has_committed: false,
+            has_changed_queue: true,
             driver: self,
             events_in,
             events,
@@ -207,7 +210,10 @@ impl Run {
                         self.ordered = Some((result.lease().clone(), committed));
                         self.finish(*result)?;
                     }
-                    Order::Claim => self.driver.scheduler.want_claim(self.driver.clock.now_ms()),
+                    Order::Claim => {
+                        self.has_changed_queue = true;
+                        self.driver.scheduler.want_claim(self.driver.clock.now_ms());
+                    }
                 },
                 _ = sleep_until(wake) => {}
                 due = housekeeping.tick() => self.housekeep(due),
@@ -264,7 +270,13 @@ impl Run {
                 more: plan.more,
                 ttl_ms: self.driver.scheduler.lease_ms(),
             };
-            self.ask(command, move |answer| Event::Claimed { answer, asked_at: now });
+            let frontier = self.driver.frontier.clone();
+            // The local replica may lack this run's last change.
+            let is_poll = !std::mem::take(&mut self.has_changed_queue);
+            let claim = async move {
+                if is_poll { frontier.poll_claim(command).await } else { frontier.submit(command).await }
+            };
+            self.ask(async move { Event::Claimed { answer: claim.await, asked_at: now } });
         }
         if self.stopping_since.is_some_and(|since| now >= since + STOP_TIMEOUT_MS) {
             self.visits.cancel();
@@ -293,17 +305,12 @@ impl Run {
         bail!("the commit pipeline stopped")
     }
 
-    fn ask(
-        &mut self,
-        command: Command,
-        event: impl FnOnce(Result<Reply, SubmitError>) -> Event + Send + 'static,
-    ) {
+    fn ask(&mut self, request: impl Future<Output = Event> + Send + 'static) {
         self.submitted += 1;
-        let (frontier, events) = (self.driver.frontier.clone(), self.events_in.clone());
+        let events = self.events_in.clone();
         tokio::spawn(async move {
-            let answer = frontier.submit(command).await;
             // The send fails only if the loop has ended.
-            let _ = events.send(event(answer)).await;
+            let _ = events.send(request.await).await;
         });
     }
 
@@ -328,6 +335,7 @@ impl Run {
                 };
                 self.state = Some(claimed.state);
                 let got = !claimed.grants.is_empty();
+                self.has_changed_queue |= got;
                 if !got
                     && self.outstanding == 0
                     && self.driver.scheduler.is_empty()
@@ -348,12 +356,12 @@ impl Run {
                 self.driver.scheduler.handle_claimed(got, claimed.next_due_ms, now);
             }
             Event::Waited(waited) => self.waited.push_back(*waited),
-            Event::QueueRead { info, idle_index } => {
+            Event::QueueRead { info, fresh_index } => {
                 self.reading_queue = false;
                 if let Some(info) = info {
                     self.driver.watch.set_counters(info.counters);
                     let hosts = info.waiting_keys + info.leased_keys;
-                    self.last_read = idle_index.map(|index| (index, hosts));
+                    self.last_read = fresh_index.map(|index| (index, hosts));
                     self.driver.scheduler.rebalance(hosts, self.driver.frontier.crawlers(), now);
                 }
             }
@@ -444,6 +452,7 @@ impl Run {
     fn settle(&mut self, settled: CommittedBatch) {
         let now = self.driver.clock.now_ms();
         self.has_committed = true;
+        self.has_changed_queue = true;
         self.outstanding -= settled.results;
         self.outstanding_bytes = self.outstanding_bytes.saturating_sub(settled.bytes);
         for (lease, stands, ready_left) in &settled.leases {
@@ -470,6 +479,7 @@ impl Run {
         }
         self.refresh_watch(now);
         if self.driver.watch.control().take_requeued() {
+            self.has_changed_queue = true;
             self.driver.scheduler.want_claim(now);
         }
         if self.renewing || self.stopping_since.is_some() {
@@ -484,22 +494,25 @@ impl Run {
                 leases: leases.clone(),
                 ttl_ms: self.driver.scheduler.lease_ms(),
             };
-            self.ask(command, move |answer| Event::Renewed { answer, leases, asked_at: now });
+            let frontier = self.driver.frontier.clone();
+            self.ask(async move {
+                Event::Renewed { answer: frontier.submit(command).await, leases, asked_at: now }
+            });
         }
     }
 
     fn refresh_watch(&mut self, now: u64) {
         let (frontier, queue, events) =
             (self.driver.frontier.clone(), self.driver.queue, self.events_in.clone());
-        let idle_index = frontier.idle_index();
-        if let Some((_, hosts)) = self.last_read.filter(|(index, _)| Some(*index) == idle_index) {
+        let fresh_index = frontier.fresh_index();
+        if let Some((_, hosts)) = self.last_read.filter(|(index, _)| Some(*index) == fresh_index) {
             self.driver.scheduler.rebalance(hosts, frontier.crawlers(), now);
         } else if !self.reading_queue {
             self.reading_queue = true;
             tokio::spawn(async move {
                 // Only a refresh is missed if this fails; a group reports a broken engine itself.
-                let info = frontier.info(queue).await.ok();
-                let _ = events.send(Event::QueueRead { info, idle_index }).await;
+                let info = frontier.poll_described(queue).await.ok().map(|(info, _)| info);
+                let _ = events.send(Event::QueueRead { info, fresh_index }).await;
             });
         }
         self.driver.watch.expire_blocked(now);

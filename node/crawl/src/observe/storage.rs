@@ -1,6 +1,6 @@
 //! Metrics of a data directory: queues, RocksDB and disk space.
 
-use std::{cmp::Reverse, path::Path};
+use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 
 use dolomedes_raft::{
     command::{QueueState, shards},
@@ -24,8 +24,13 @@ pub fn observe_storage(groups: impl Fn() -> Vec<Group> + Send + 'static, dir: &P
     let instruments = super::instruments()?;
     let (engine, dir) = (groups().first()?.engine().clone(), dir.to_owned());
     engine.observe_syncs(Box::new(|took| instruments.fsync_duration.record(took.as_secs_f64(), &[])));
+    let mut sampled_at = BTreeMap::new();
     let storage = Sampler::start(move |samples| {
-        groups().iter().for_each(|group| queues(samples, group));
+        for group in groups() {
+            let state = (*group.applied().borrow(), group.watch().borrow().heard, group.is_discarded());
+            let has_changed = sampled_at.insert(group.number(), state) != Some(state);
+            samples.cached(group.number(), has_changed, |samples| queues(samples, &group));
+        }
         rocksdb(samples, &*engine);
         disk(samples, &dir);
     });

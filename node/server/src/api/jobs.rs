@@ -341,11 +341,12 @@ impl JobsApi for JobService {
         let here = |request: v1::ExportRequest| async move {
             let found = self.jobs.frontiers(&request.name).await;
             let found = found.map_err(|error| Status::unavailable(error.to_string()))?;
-            let (info, frontiers) = found.ok_or_else(|| no_job(&request.name))?;
+            let frontiers = found.ok_or_else(|| no_job(&request.name))?;
+            let is_running = frontiers.info.state == QueueState::Running;
             if let Some(copies) = self.jobs.copies() {
-                return export::of_holder(&copies, &request, info.state == QueueState::Running).await;
+                return export::of_holder(&copies, &request, is_running).await;
             }
-            let dirs = self.jobs.exportable(&frontiers, info.state != QueueState::Running).await;
+            let dirs = self.jobs.exportable(&frontiers, !is_running).await;
             let dirs = dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?;
             export::of_directories(dirs.into_iter().map(|dir| dir.path).collect()).await
         };

@@ -155,9 +155,9 @@ impl ProblemService {
     /// The running jobs of a group whose coordinators miss a shard.
     async fn lost_shards(&self, group: u32) -> Vec<v1::Problem> {
         let listing = self.local.jobs.poll_listing(group).await.unwrap_or_default();
-        let heads = listing.iter().filter(|job| job.is_head() && job.state == QueueState::Running);
+        let heads = listing.heads().filter(|job| job.is_running());
         let problems = heads.map(|job| async {
-            let head = self.api.node.shard_report(group, Query::of(&job.name)).await.ok()?.head?.state;
+            let head = self.api.node.shard_report(group, Query::of(&job.info.name)).await.ok()?.head?.state;
             let list = |is_wanted: fn(&LedgerEntry) -> bool| {
                 let groups: Vec<_> =
                     head.ledger.iter().filter(|it| is_wanted(it)).map(|it| it.group.to_string()).collect();
@@ -172,7 +172,7 @@ impl ProblemService {
             });
             lost.or(refused).map(|cause| v1::Problem {
                 kind: SHARD.to_owned(),
-                job: job.name.trim_start_matches(PREFIX).to_owned(),
+                job: job.name.to_string(),
                 cause,
                 ..Default::default()
             })

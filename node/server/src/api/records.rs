@@ -79,11 +79,10 @@ impl Records for RecordService {
         request: Request<v1::ListHandedOverRequest>,
     ) -> Result<Response<v1::ListPartsReply>, Status> {
         let here = |meta: Group, v1::ListHandedOverRequest { job }| async move {
-            let (_, frontiers) =
-                self.jobs.frontiers(&job).await.map_err(failed)?.ok_or_else(|| no_job(&job))?;
+            let frontiers = self.jobs.frontiers(&job).await.map_err(failed)?.ok_or_else(|| no_job(&job))?;
             read(&meta, move |state| {
                 let mut parts = Vec::new();
-                for (job, (_, queue)) in frontiers {
+                for (job, (_, queue)) in frontiers.all {
                     let mut holders: BTreeMap<u64, u64> = holders::recorded(state, &job, queue)?
                         .into_iter()
                         .map(|(origin, it)| (origin, it.node))
@@ -92,7 +91,7 @@ impl Records for RecordService {
                         holders.extend(record.end.map(|_| (origin, copies::plan::holder(&record))));
                     }
                     for (origin, holder) in holders {
-                        let part = v1::JobPart { job: job.clone(), origin, holder, ..Default::default() };
+                        let part = v1::JobPart { job: job.to_string(), origin, holder, ..Default::default() };
                         parts.extend((holder != origin && holder != 0).then_some(part));
                     }
                 }

@@ -22,11 +22,10 @@ use super::{
     records::RecordService,
 };
 use crate::jobs::{
-    Jobs, PartDir,
+    FrontierName, Jobs, PartDir,
     copies::{plan::holder, reader},
     cursor::{Cursor, ForeignCursor, part_key, read_lines},
     export::local_reader,
-    shards::shard_of,
 };
 
 const SINCE: u32 = 3;
@@ -190,15 +189,15 @@ impl ResultService {
     /// The job's parts: all of them with copies, and otherwise those on this node.
     async fn locate(&self, name: &str) -> Result<Located, Status> {
         let jobs = &self.0.jobs;
-        let (info, frontiers) = jobs.frontiers(name).await.map_err(failed)?.ok_or_else(|| no_job(name))?;
-        let is_final = !matches!(info.state, QueueState::Running | QueueState::Paused);
+        let frontiers = jobs.frontiers(name).await.map_err(failed)?.ok_or_else(|| no_job(name))?;
+        let is_final = !matches!(frontiers.info.state, QueueState::Running | QueueState::Paused);
         let mut parts = Vec::new();
         if let Some(copies) = jobs.copies() {
             for view in copies.parts(name, !is_final).await? {
                 let id = view.id();
                 parts.push(Readable {
                     holder: holder(&view.record),
-                    key: part_key(id.origin, shard_of(&id.job)),
+                    key: part_key(id.origin, FrontierName::new(&id.job).shard()),
                     reader: reader(&copies, &view),
                     gap: view.gap(!is_final),
                     is_copy: view.original().is_none(),
@@ -213,14 +212,14 @@ impl ResultService {
                 let reader = reader.map_err(anyhow::Error::new).flatten().map_err(unavailable)?;
                 parts.push(Readable {
                     holder: self.0.api.node.number(),
-                    key: part_key(part.origin, shard_of(&job)),
+                    key: part_key(part.origin, job.shard()),
                     is_copy: reader.head.sequence == 0,
                     reader,
                     gap: None,
                 });
             }
         }
-        Ok(Located { queue: info.id, is_final, parts })
+        Ok(Located { queue: frontiers.info.id, is_final, parts })
     }
 
     async fn read_here(

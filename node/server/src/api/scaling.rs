@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use dolomedes_netproto::wire::v1::{self, scaling_client::ScalingClient, scaling_server::Scaling};
 use dolomedes_raft::{
     cluster::{META, worker::is_worker},
-    command::{DesiredState, QueueState, shards::split_name},
+    command::DesiredState,
     group::Group,
     machine::read::QueueInfo,
 };
@@ -92,14 +92,12 @@ impl ScalingService {
     async fn running_jobs(&self) -> Result<Vec<v1::JobDemand>, Status> {
         let (node, mut jobs) = (&self.api.node, Vec::new());
         for group in node.queue_groups() {
-            for info in self.jobs.poll_listing(group).await.map_err(failed)?.iter() {
-                let name = info.name.trim_start_matches(PREFIX);
-                if info.state == QueueState::Running
-                    && split_name(&info.name).is_none()
-                    && let Some(settings) =
-                        self.jobs.settings(name, (group, info.id)).await.map_err(failed)?
+            let listing = self.jobs.poll_listing(group).await.map_err(failed)?;
+            for job in listing.jobs() {
+                if job.is_running()
+                    && let Some(settings) = self.jobs.settings(&job.name, job.id).await.map_err(failed)?
                 {
-                    jobs.push(demand_of(info, settings.per_host));
+                    jobs.push(demand_of(&job.info, settings.per_host));
                 }
             }
         }

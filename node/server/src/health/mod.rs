@@ -7,7 +7,7 @@ pub mod problems;
 mod stall;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -61,7 +61,7 @@ impl Monitor {
             security,
             channels: BTreeMap::new(),
             stalls: BTreeMap::new(),
-            read_at: BTreeMap::new(),
+            confirmed: BTreeSet::new(),
         };
         tokio::spawn(async move {
             while publish.send(Arc::new(assessor.assess(&prober.round().await))).is_ok() {
@@ -102,14 +102,14 @@ struct Prober {
     /// By node and address. `None`: the address is invalid.
     channels: BTreeMap<(u64, String), Option<Channel>>,
     stalls: BTreeMap<u32, StallDetector>,
-    /// The idle index of each group before its last read, if that succeeded.
-    read_at: BTreeMap<u32, u64>,
+    /// The groups that served reads in the last round, in which all nodes were up.
+    confirmed: BTreeSet<u32>,
 }
 
 impl Prober {
     async fn round(&mut self) -> Round {
         self.follow_membership();
-        let (node, read_at) = (&self.node, &self.read_at);
+        let (node, confirmed) = (&self.node, &self.confirmed);
         let groups = || std::iter::once(META).chain(node.queue_groups());
         let probes = join_all(self.channels.iter().map(|((id, address), channel)| async move {
             let view = match channel {
@@ -120,17 +120,16 @@ impl Prober {
             Probe { node: *id, address: address.clone(), view }
         }));
         let reads = join_all(groups().map(|group| async move {
-            let index = node.group(group).and_then(|group| group.idle_index());
-            let unchanged = index.is_some() && index.as_ref() == read_at.get(&group);
-            let served =
-                unchanged || timeout(PROBE_TIMEOUT, serves_reads(node, group)).await.unwrap_or(false);
-            (group, served, index)
+            let is_fresh = node.group(group).is_some_and(|group| group.fresh_index().is_some());
+            let served = is_fresh && confirmed.contains(&group)
+                || timeout(PROBE_TIMEOUT, serves_reads(node, group)).await.unwrap_or(false);
+            (group, served)
         }));
         let (probes, reads) = tokio::join!(probes, reads);
         let all_up = probes.iter().all(|probe| probe.view.is_some());
-        let confirmed = reads.iter().filter(|(_, served, _)| *served && all_up);
-        self.read_at = confirmed.filter_map(|&(group, _, index)| Some((group, index?))).collect();
-        let reads = reads.into_iter().map(|(group, served, _)| (group, served)).collect();
+        self.confirmed =
+            reads.iter().filter(|(_, served)| *served && all_up).map(|(group, _)| *group).collect();
+        let reads = reads.into_iter().collect();
         let mut disk_stalled = *node.disk_hangs().borrow();
         for group in groups().filter_map(|group| node.group(group)) {
             disk_stalled |= self.stalls.entry(group.number()).or_default().observe(&group.metrics());

@@ -15,22 +15,29 @@ const LEAD: Duration = Duration::from_secs(2);
 const MAX_IDLE: Duration = Duration::from_secs(10);
 const TURN: Duration = Duration::from_secs(300);
 
+/// Whether a node has a job open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub enum Phase {
+    /// It has nothing due.
     Asleep,
+    /// It has no slot.
     Waiting,
+    /// It is open.
     Admitted,
 }
 
 /// A running job, with all its shards.
-pub(super) struct Job {
+#[derive(Debug)]
+pub struct Job {
     /// When it has work in each group that lists it.
     pub due: BTreeMap<u32, Option<Instant>>,
+    /// See `--priority`.
     pub priority: u32,
     /// A sink lacks some records. A run that is closing would wait for it, and fetch nothing meanwhile.
     pub is_delivering: bool,
     /// Its run has failed, and is not tried again yet.
     pub is_backing_off: bool,
+    /// What was decided.
     pub phase: Phase,
     since: Instant,
     /// When it last had something due within [`MIN_SLEEP`].
@@ -38,7 +45,8 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub(super) fn new(now: Instant) -> Self {
+    /// A job that was first listed `now`.
+    pub fn new(now: Instant) -> Self {
         Self {
             due: BTreeMap::new(),
             priority: DEFAULT_PRIORITY,
@@ -48,6 +56,12 @@ impl Job {
             since: now,
             busy_at: now,
         }
+    }
+
+    /// Adds a queue of `group`. A head and one of its shards can be in the same group.
+    pub fn note_due(&mut self, group: u32, due_at: Option<Instant>) {
+        let earliest = self.due.entry(group).or_default();
+        *earliest = earliest.iter().copied().chain(due_at).min();
     }
 
     pub(super) fn due_at(&self) -> Option<Instant> {
@@ -69,7 +83,8 @@ impl Job {
         self.phase == Phase::Asleep && !self.is_due_by(now + LEAD)
     }
 
-    pub(super) fn wake_or_sleep(&mut self, now: Instant) {
+    /// Call it after each listing, and then [`admit`].
+    pub fn wake_or_sleep(&mut self, now: Instant) {
         if self.is_due_by(now + MIN_SLEEP) || self.is_delivering {
             self.busy_at = now;
         }
@@ -93,7 +108,7 @@ impl Job {
 }
 
 /// Admits up to `slots` of the jobs that are awake.
-pub(super) fn admit<'a>(jobs: impl Iterator<Item = &'a mut Job>, slots: usize, now: Instant) {
+pub fn admit<'a>(jobs: impl Iterator<Item = &'a mut Job>, slots: usize, now: Instant) {
     let mut awake: Vec<&mut Job> = jobs.filter(|job| job.phase != Phase::Asleep).collect();
     awake.sort_by_cached_key(|job| Reverse(job.rank(now)));
     for (place, job) in awake.into_iter().enumerate() {

@@ -13,15 +13,14 @@ use std::{
 
 use dolomedes_raft::{command::QueueId, timer};
 
-use super::{JobId, Jobs, PREFIX, Part, copies, spec::check_name};
+use super::{FrontierName, JobId, Jobs, PREFIX, Part, copies, spec::check_name};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The directory of a part.
 pub(crate) struct PartDir {
-    /// The name of the job or shard.
-    pub job: String,
+    pub job: FrontierName,
     pub part: Part,
     pub path: PathBuf,
 }
@@ -55,11 +54,28 @@ impl Jobs {
 
 /// The parts in a directory of the node `own`. Blocks.
 pub(super) fn parts_in(dir: &Path, own: u64) -> io::Result<Vec<PartDir>> {
-    let describe = move |path: PathBuf| {
-        let (name, job, origin) = parse(&path)?;
-        Some(PartDir { job: name.to_owned(), part: Part { job, origin: origin.unwrap_or(own) }, path })
+    parts_where(dir, own, |_| true)
+}
+
+/// Looks only into the directories that are wanted, because a node can have thousands.
+fn parts_where(dir: &Path, own: u64, is_wanted: impl Fn(Part) -> bool) -> io::Result<Vec<PartDir>> {
+    let mut found = Vec::new();
+    let entries = match fs::read_dir(dir) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(found);
+        }
+        entries => entries?,
     };
-    Ok(list(dir)?.into_iter().filter_map(describe).collect())
+    for entry in entries {
+        let entry = entry?;
+        let name = entry.file_name();
+        let Some((name, job, origin)) = name.to_str().and_then(parse) else { continue };
+        let part = Part { job, origin: origin.unwrap_or(own) };
+        if is_wanted(part) && entry.file_type()?.is_dir() && is_part(&entry.path()) {
+            found.push(PartDir { job: FrontierName::new(name), part, path: entry.path() });
+        }
+    }
+    Ok(found)
 }
 
 /// Runs until the node stops.
@@ -74,12 +90,18 @@ pub(super) async fn run(jobs: Arc<Jobs>) {
     }
 }
 
-async fn sweep(jobs: &Jobs) -> io::Result<()> {
+/// The directories whose parts have no entry. Blocks.
+fn unused_directories(jobs: &Jobs) -> io::Result<Vec<PartDir>> {
+    let mut unused = parts_where(&jobs.dir, jobs.node.number(), |part| !jobs.table().contains_key(&part))?;
+    let has_no_job = |part: Part| jobs.table().range(Part::all_of(part.job)).next().is_none();
+    unused.extend(parts_where(&jobs.dir.join(copies::DIR), 0, has_no_job)?);
+    Ok(unused)
+}
+
+async fn sweep(jobs: &Arc<Jobs>) -> io::Result<()> {
     // Directories first: the job of each one was then created before the listings below.
-    let mut unused = jobs.directories().await?;
-    unused.retain(|found| !jobs.table().contains_key(&found.part));
-    let copies = jobs.copy_directories().await?.into_iter();
-    unused.extend(copies.filter(|found| jobs.table().range(Part::all_of(found.part.job)).next().is_none()));
+    let listing = jobs.clone();
+    let unused = tokio::task::spawn_blocking(move || unused_directories(&listing)).await??;
     let groups: BTreeSet<u32> = unused.iter().map(|found| found.part.job.0).collect();
     let mut result = Ok(());
     for group in groups {
@@ -95,20 +117,7 @@ async fn sweep(jobs: &Jobs) -> io::Result<()> {
 }
 
 fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    let entries = match fs::read_dir(dir) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-            return Ok(found);
-        }
-        entries => entries?,
-    };
-    for entry in entries {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            found.extend(Some(entry.path()).filter(|path| parse(path).is_some() && is_part(path)));
-        }
-    }
-    Ok(found)
+    Ok(parts_in(dir, 0)?.into_iter().map(|found| found.path).collect())
 }
 
 /// Whether a directory with the name of a part also has the content of one, which may be half created or half removed.
@@ -118,8 +127,7 @@ fn is_part(path: &Path) -> bool {
 }
 
 /// Parses `NAME.GROUP.QUEUE`, which `@ORIGIN` may follow.
-fn parse(path: &Path) -> Option<(&str, JobId, Option<u64>)> {
-    let directory = path.file_name()?.to_str()?;
+fn parse(directory: &str) -> Option<(&str, JobId, Option<u64>)> {
     let (directory, origin) = match directory.split_once('@') {
         Some((directory, origin)) => (directory, Some(origin.parse().ok()?)),
         None => (directory, None),

@@ -6,7 +6,7 @@ use dolomedes_raft::group::SubmitError;
 use tokio::time::{Instant, sleep};
 
 /// A group that has no leader for longer is down.
-const PATIENCE: Duration = Duration::from_secs(3);
+const ELECTION_DEADLINE: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Repeats an idempotent call during an election or a transfer of the leadership.
@@ -14,7 +14,7 @@ pub(super) async fn despite_election<T, F>(call: impl Fn() -> F) -> Result<T, Su
 where
     F: Future<Output = Result<T, SubmitError>>,
 {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + ELECTION_DEADLINE;
     loop {
         match call().await {
             Err(SubmitError::NotLeader { .. } | SubmitError::Unknown) if Instant::now() < deadline => {}
@@ -30,7 +30,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_call_outlasts_an_election_but_not_an_outage() {
-        for (leaderless, succeeds) in [(PATIENCE / 2, true), (PATIENCE * 2, false)] {
+        for (leaderless, succeeds) in [(ELECTION_DEADLINE / 2, true), (ELECTION_DEADLINE * 2, false)] {
             let elected = Instant::now() + leaderless;
             let call = || async move {
                 if Instant::now() < elected { Err(SubmitError::NotLeader { leader: None }) } else { Ok(()) }

@@ -23,7 +23,6 @@ use super::{
     cleanup::parts_in,
     copies,
     files::{CHUNK, Deliverable, read_chunks},
-    job_of,
 };
 
 /// Number of chunks buffered for sending.
@@ -103,13 +102,13 @@ pub fn salvage(job: &str, data_dirs: &[PathBuf]) -> anyhow::Result<Chunks> {
         clusters.len() == 1,
         "these directories are from different clusters; read each cluster on its own"
     );
-    let names: std::collections::BTreeSet<&str> = found.iter().map(|dir| job_of(&dir.job)).collect();
+    let names: std::collections::BTreeSet<&str> = found.iter().map(|dir| dir.job.job()).collect();
     ensure!(
         names.contains(job),
         "these nodes have no files of a job `{job}`; they have: {}",
         Vec::from_iter(names.iter().copied()).join(", ")
     );
-    found.retain(|dir| job_of(&dir.job) == job);
+    found.retain(|dir| dir.job.job() == job);
     let mut parts = BTreeMap::<Part, Vec<PathBuf>>::new();
     for dir in &found {
         if found.iter().all(|other| other.job != dir.job || other.part.job <= dir.part.job) {

@@ -52,8 +52,10 @@ impl Drop for Transit {
 impl Jobs {
     /// Stops the part's run and waits for its end.
     pub(crate) async fn begin_transit(self: &Arc<Self>, job: &str, part: Part) -> anyhow::Result<Transit> {
-        let was_in_transit =
-            std::mem::replace(&mut self.entry(&mut self.table(), job, part).in_transit, true);
+        let was_in_transit = std::mem::replace(
+            &mut self.entry(&mut self.table(), &super::FrontierName::new(job), part).in_transit,
+            true,
+        );
         ensure!(
             !was_in_transit,
             "these records are already being handed over; try again when that has ended"

@@ -1,4 +1,4 @@
-//! Lists the jobs of a group for pollers, without asking the leader again while the group is idle.
+//! Lists the jobs of a group for pollers: from the local replica if that is fresh, and not at all while it is unchanged.
 
 use std::{
     collections::BTreeMap,
@@ -6,34 +6,54 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_raft::{group::SubmitError, machine::read::QueueInfo};
+use dolomedes_raft::{command::QueueState, group::SubmitError, machine::read::QueueInfo};
 use tokio::time::Instant;
 
-use super::{Jobs, PREFIX};
+use super::{FrontierName, JobId, Jobs, PREFIX};
 
 /// The queues of a group's jobs.
 #[derive(Clone, Default)]
 pub(crate) struct Listing(Arc<[Listed]>);
 
-struct Listed {
-    info: QueueInfo,
+/// The queue of a job or of a shard.
+pub(crate) struct Listed {
+    pub name: FrontierName,
+    pub id: JobId,
+    pub info: QueueInfo,
     /// When it has work.
-    due_at: Option<Instant>,
-    refreshes: u64,
+    pub due_at: Option<Instant>,
+    /// The number of rounds that `job refresh` and `--schedule` have started.
+    pub refreshes: u64,
+}
+
+impl Listed {
+    pub(crate) fn is_running(&self) -> bool {
+        self.info.state == QueueState::Running
+    }
 }
 
 impl Listing {
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &QueueInfo> {
-        self.0.iter().map(|it| &it.info)
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Listed> {
+        self.0.iter()
     }
 
-    pub(super) fn with_due_times(&self) -> impl Iterator<Item = (&QueueInfo, Option<Instant>)> {
-        self.0.iter().map(|it| (&it.info, it.due_at))
+    /// Each job's own queue.
+    pub(crate) fn jobs(&self) -> impl Iterator<Item = &Listed> {
+        self.iter().filter(|it| !it.name.is_shard())
     }
 
-    /// With the number of rounds that `job refresh` and `--schedule` have started.
-    pub(crate) fn with_refreshes(&self) -> impl Iterator<Item = (&QueueInfo, u64)> {
-        self.0.iter().map(|it| (&it.info, it.refreshes))
+    /// Those of the jobs with shards.
+    pub(crate) fn heads(&self) -> impl Iterator<Item = &Listed> {
+        self.iter().filter(|it| it.info.is_head())
+    }
+
+    pub(crate) fn shards(&self) -> impl Iterator<Item = &Listed> {
+        self.iter().filter(|it| it.name.is_shard())
+    }
+
+    /// The queues that have URLs.
+    pub(crate) fn frontiers(&self) -> impl Iterator<Item = &Listed> {
+        self.iter().filter(|it| !it.info.is_head())
     }
 
     /// Whether both come from the same read.
@@ -42,12 +62,23 @@ impl Listing {
     }
 }
 
-/// The last listing of each group, with the idle index from before it was read.
+/// The last listing of each group.
 #[derive(Default)]
-pub(super) struct Listings(Mutex<BTreeMap<u32, (u64, Listing)>>);
+pub(super) struct Listings(Mutex<BTreeMap<u32, Last>>);
+
+#[derive(Clone, Default)]
+struct Last {
+    listing: Listing,
+    /// The index at which it was read.
+    index: u64,
+    /// It holds while the local replica is fresh at this index.
+    holds_at: Option<u64>,
+    /// The local replica may not have a change yet.
+    asks_leader: bool,
+}
 
 impl Listings {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, (u64, Listing)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Last>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -55,28 +86,38 @@ impl Listings {
 impl Jobs {
     /// Has the jobs of `group` read again without waiting for the next poll.
     pub(crate) fn poll_now(&self, group: u32) {
-        self.listings.lock().remove(&group);
+        self.listings.lock().entry(group).or_default().asks_leader = true;
         self.wake.notify_one();
     }
 
     /// The queues of a group's jobs. The result may lag by a heartbeat, so it must not decide to delete files.
     pub(crate) async fn poll_listing(&self, group: u32) -> Result<Listing, SubmitError> {
-        let listings = || self.listings.lock();
-        let index = self.node.group(group).and_then(|group| group.idle_index());
-        if let Some((_, listing)) = listings().get(&group).filter(|(read_at, _)| Some(*read_at) == index) {
-            return Ok(listing.clone());
+        let holds_at = self.node.group(group).and_then(|group| group.fresh_index());
+        let last = self.listings.lock().get(&group).cloned().unwrap_or_default();
+        if !last.asks_leader && holds_at.is_some() && holds_at == last.holds_at {
+            return Ok(last.listing);
         }
         let now = Instant::now();
+        let at_least = if last.asks_leader { u64::MAX } else { last.index };
+        let (index, outlooks) = self.node.poll_outlooks(group, PREFIX, at_least).await?;
         let mut queues = Vec::new();
-        for outlook in self.node.outlooks(group, PREFIX).await? {
-            let due_at = outlook.due_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
-            queues.push(Listed { info: outlook.info, due_at, refreshes: outlook.refreshes });
+        for outlook in outlooks {
+            queues.push(Listed {
+                name: FrontierName::of_queue(&outlook.info),
+                id: (group, outlook.info.id),
+                due_at: outlook.due_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms))),
+                refreshes: outlook.refreshes,
+                info: outlook.info,
+            });
         }
         let listing = Listing(queues.into());
-        match index {
-            Some(index) => listings().insert(group, (index, listing.clone())),
-            None => listings().remove(&group),
-        };
+        let mut listings = self.listings.lock();
+        let newest = listings.entry(group).or_default();
+        newest.asks_leader &= !last.asks_leader;
+        // Another poller may have been faster.
+        if index >= newest.index {
+            *newest = Last { listing: listing.clone(), index, holds_at, asks_leader: newest.asks_leader };
+        }
         Ok(listing)
     }
 }

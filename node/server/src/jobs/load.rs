@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use dolomedes_crawl::crawl::{Stats, Watch};
 use dolomedes_netproto::wire::v1;
 
-use super::{Jobs, job_of};
+use super::Jobs;
 
 /// Latency and request rate are measured over this long.
 const WINDOW: Duration = Duration::from_secs(30);
@@ -15,7 +15,7 @@ impl Jobs {
         let table = self.table();
         let mut jobs = BTreeMap::<&str, Vec<&Watch>>::new();
         for entry in table.values().filter(|entry| entry.working.is_some()) {
-            jobs.entry(job_of(&entry.name)).or_default().push(&entry.watch);
+            jobs.entry(entry.name.job()).or_default().push(&entry.watch);
         }
         let loads = jobs.into_iter().filter_map(|(name, mut runs)| {
             // A run that only delivers has no requests. Shards share their activity.

@@ -2,7 +2,8 @@
 //! are replicated with its queue. Only the spool and records are local, in `jobs/NAME.GROUP.QUEUE` of the data
 //! directory. Those received from another node are beside it, in `NAME.GROUP.QUEUE@ORIGIN`.
 
-mod admission;
+#[doc(hidden)]
+pub mod admission;
 mod assignment;
 mod change;
 mod cleanup;
@@ -12,6 +13,7 @@ mod departure;
 mod election;
 pub mod export;
 pub(crate) mod files;
+mod frontiers;
 pub mod handover;
 pub(crate) mod holders;
 mod listing;
@@ -51,13 +53,19 @@ use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::{change::Changes, cleanup::PartDir, listing::Listing, settings::Settings};
+pub(crate) use self::{
+    change::Changes,
+    cleanup::PartDir,
+    frontiers::{FrontierName, Frontiers},
+    listing::{Listed, Listing},
+    settings::Settings,
+};
 pub use self::{
     change::{NOT_UNSETTABLE, UPDATABLE},
     cleanup::{has_restored_results, keep_leftovers, remove_directories},
+    frontiers::job_of,
     policy::{Policy, PolicyFlags},
     roster::{SLEEPING, WAITING},
-    shards::job_of,
     spec::{PREFIX, Spec},
 };
 
@@ -119,8 +127,7 @@ pub struct Jobs {
 
 /// The local state of a part.
 struct Entry {
-    /// Of the job or shard.
-    name: String,
+    name: FrontierName,
     log: Arc<JobLog>,
     watch: Arc<Watch>,
     working: Option<RunningJob>,
@@ -148,8 +155,7 @@ struct Entry {
 impl Entry {
     /// Frees the log and statistics. The entry stays, or the next poll would open the part again.
     fn forget_runs(&mut self) {
-        let watch =
-            shards::shard_of(&self.name).map_or_else(Watch::default, |shard| Watch::of_shard(shard, None));
+        let watch = self.name.shard().map_or_else(Watch::default, |shard| Watch::of_shard(shard, None));
         (self.log, self.watch, self.last_sinks) = (Arc::default(), Arc::new(watch), None);
     }
 
@@ -251,10 +257,10 @@ impl Jobs {
             self.follow_shards(group, &found).await;
             return (group, Some(found));
         }
-        self.forget_deleted(group, &found.iter().map(|info| info.id).collect());
+        self.forget_deleted(group, &found.iter().map(|it| it.info.id).collect());
         self.admit(group, &found).await;
         self.follow_shards(group, &found).await;
-        found.iter().filter(|info| !info.is_head()).for_each(|info| self.reconcile(group, info));
+        found.frontiers().for_each(|frontier| self.reconcile(frontier));
         self.divide_concurrency();
         (group, Some(found))
     }
@@ -263,7 +269,7 @@ impl Jobs {
     /// of its shards are listed.
     async fn find_received(&self) -> std::io::Result<()> {
         for found in self.directories().await? {
-            if !self.is_own(found.part) || shards::shard_of(&found.job).is_some() {
+            if !self.is_own(found.part) || found.job.is_shard() {
                 self.entry(&mut self.table(), &found.job, found.part);
             }
         }
@@ -271,10 +277,9 @@ impl Jobs {
     }
 
     /// Starts or stops the runs of a job's parts to match its state.
-    fn reconcile(self: &Arc<Self>, group: u32, info: &QueueInfo) {
-        let Some(name) = info.name.strip_prefix(spec::PREFIX) else { return };
-        let own = Part { job: (group, info.id), origin: self.node.number() };
-        if shards::shard_of(name).is_some() && self.shard(own.job).is_none() {
+    fn reconcile(self: &Arc<Self>, Listed { name, id, info, .. }: &Listed) {
+        let own = Part { job: *id, origin: self.node.number() };
+        if name.is_shard() && self.shard(own.job).is_none() {
             return;
         }
         let received: Vec<Part> = self.table().range(Part::all_of(own.job)).map(|(part, _)| *part).collect();
@@ -284,17 +289,21 @@ impl Jobs {
     }
 
     /// The entry of a part, which is added if it is new.
-    fn entry<'a>(&self, table: &'a mut BTreeMap<Part, Entry>, name: &str, part: Part) -> &'a mut Entry {
-        let shard = shards::shard_of(name);
-        let is_sibling =
-            |entry: &&Entry| shards::shard_of(&entry.name).is_some() && job_of(&entry.name) == job_of(name);
+    fn entry<'a>(
+        &self,
+        table: &'a mut BTreeMap<Part, Entry>,
+        name: &FrontierName,
+        part: Part,
+    ) -> &'a mut Entry {
+        let shard = name.shard();
+        let is_sibling = |entry: &&Entry| entry.name.is_shard() && entry.name.job() == name.job();
         // An entry that exists finds itself here.
         let sibling = table.range(Part::all_of(part.job)).next().map(|(_, entry)| entry);
         let sibling = sibling.or_else(|| shard.and_then(|_| table.values().find(is_sibling)));
         let sibling = sibling.map(|entry| (entry.log.clone(), entry.watch.clone()));
         let (log, watch) = sibling.unzip();
         table.entry(part).or_insert_with(|| Entry {
-            name: name.to_owned(),
+            name: name.clone(),
             log: log.unwrap_or_default(),
             watch: Arc::new(
                 shard.map_or_else(Watch::default, |shard| Watch::of_shard(shard, watch.as_deref())),
@@ -314,10 +323,10 @@ impl Jobs {
         })
     }
 
-    fn reconcile_part(self: &Arc<Self>, name: &str, part: Part, info: &QueueInfo) {
+    fn reconcile_part(self: &Arc<Self>, name: &FrontierName, part: Part, info: &QueueInfo) {
         let shard = self.shard(part.job);
         let is_held_back =
-            info.state == QueueState::Running && self.phase(&info.name) != Some(admission::Phase::Admitted);
+            info.state == QueueState::Running && self.phase(name) != Some(admission::Phase::Admitted);
         let is_assigned = self.is_assigned(part.job) && !is_held_back;
         let mut table = self.table();
         let crawls = info.state == QueueState::Running && self.is_own(part) && is_assigned;
@@ -327,7 +336,7 @@ impl Jobs {
         let is_open = table
             .get(&part)
             .is_some_and(|entry| entry.working.as_ref().is_some_and(|run| run.crawls == crawls));
-        let has_room = is_open || has_room(&table, name, crawls);
+        let has_room = is_open || has_room(&table, name.job(), crawls);
         let entry = self.entry(&mut table, name, part);
         let has_ended = !matches!(info.state, QueueState::Running | QueueState::Paused);
         entry.job_ended_at = has_ended.then(|| entry.job_ended_at.unwrap_or_else(Instant::now));
@@ -350,7 +359,7 @@ impl Jobs {
             }
             if is_held_back && !working.stop.is_cancelled() {
                 let text = "closing until it has work and a slot on this node".to_owned();
-                entry.watch.say(job_of(name), self.clock.now_ms(), text);
+                entry.watch.say(name.job(), self.clock.now_ms(), text);
             }
             if matches!(info.state, QueueState::Paused | QueueState::Cancelled)
                 || self.node.is_draining()
@@ -378,8 +387,8 @@ impl Jobs {
         }
         let run = runner::Run {
             frontier: Frontier::Cluster(Shared { shard, ..self.queue(part.job.0, info.name.clone()) }),
-            job: job_of(name).to_owned(),
-            shard: shards::shard_of(name),
+            job: name.job().to_owned(),
+            shard: name.shard(),
             worker: worker(part.origin, part.job),
             origin: part.origin,
             received: !self.is_own(part),
@@ -389,7 +398,7 @@ impl Jobs {
             watch,
             stop: stop.clone(),
         };
-        let (jobs, name) = (self.clone(), name.to_owned());
+        let (jobs, name) = (self.clone(), name.clone());
         let options = updates::RunOptions::default();
         let used = options.clone();
         let task = tokio::spawn(async move { jobs.run_part(&name, part, run, crawls, used).await });
@@ -452,7 +461,7 @@ impl Jobs {
             Err(error) => {
                 let text = format!("{error:#}");
                 if text != entry.trouble {
-                    tracing::warn!(job = entry.name, error = text, "the job failed on this node; retrying");
+                    tracing::warn!(job = &*entry.name, error = text, "the job failed on this node; retrying");
                     entry.log.say(self.clock.now_ms(), format!("error: {text}"));
                 }
                 entry.trouble = text;
@@ -520,17 +529,17 @@ impl Jobs {
 }
 
 /// The number of other jobs that crawl. The shards of a job count as one, because they end only together.
-fn open_jobs(table: &BTreeMap<Part, Entry>, name: &str) -> usize {
+fn open_jobs(table: &BTreeMap<Part, Entry>, job: &str) -> usize {
     let crawling = table.values().filter(|entry| entry.working.as_ref().is_some_and(|run| run.crawls));
-    let mut jobs: BTreeSet<&str> = crawling.map(|entry| job_of(&entry.name)).collect();
-    jobs.remove(job_of(name));
+    let mut jobs: BTreeSet<&str> = crawling.map(|entry| entry.name.job()).collect();
+    jobs.remove(job);
     jobs.len()
 }
 
 /// Whether another run may start. A job that has lost its slot, or has ended, keeps its files open until its sinks have all records.
-fn has_room(table: &BTreeMap<Part, Entry>, name: &str, crawls: bool) -> bool {
+fn has_room(table: &BTreeMap<Part, Entry>, job: &str, crawls: bool) -> bool {
     if crawls {
-        return open_jobs(table, name) < MAX_RUNNING;
+        return open_jobs(table, job) < MAX_RUNNING;
     }
     table.values().filter(|entry| entry.working.as_ref().is_some_and(|run| !run.crawls)).count() < MAX_RUNNING
 }

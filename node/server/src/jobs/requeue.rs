@@ -10,7 +10,7 @@ use dolomedes_raft::{
     group::Group,
 };
 
-use super::{Jobs, PREFIX, Part, election::despite_election, holders, job_of, shards, worker};
+use super::{FrontierName, Jobs, PREFIX, Part, election::despite_election, holders, shards, worker};
 
 /// Maximum number of messages requeued per command.
 const BATCH_SIZE: u32 = 4_096;
@@ -70,8 +70,9 @@ pub(super) async fn tail(jobs: &Jobs, job: &str, part: Part, kept: u64, missing:
     while let Some(command) = tail.command() {
         tail.advance(submit(jobs, part.job.0, command).await?)?;
     }
-    if job != job_of(job) {
-        let head = format!("{PREFIX}{}", job_of(job));
+    let name = FrontierName::new(job);
+    if name.is_shard() {
+        let head = name.job_queue();
         let reopened = despite_election(|| shards::reopen(&jobs.node, &head)).await;
         reopened.with_context(|| format!("cannot reach `{head}`"))?;
         shards::settle(&jobs.node, &head).await;

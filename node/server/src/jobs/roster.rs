@@ -6,14 +6,12 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_raft::command::QueueState;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
 use super::{
-    JobId, Jobs, MAX_RUNNING, PREFIX, Part,
+    FrontierName, JobId, Jobs, MAX_RUNNING, Part,
     admission::{self, Job, Phase},
-    job_of,
     listing::Listing,
 };
 
@@ -37,7 +35,7 @@ impl Jobs {
     /// Takes in a listing of `group`.
     pub(super) async fn admit(&self, group: u32, listing: &Listing) {
         if self.note_due_times(group, listing) > MAX_RUNNING {
-            self.read_priorities(group, listing).await;
+            self.read_priorities(listing).await;
         }
         admission::admit(self.roster().values_mut(), MAX_RUNNING, Instant::now());
     }
@@ -52,16 +50,13 @@ impl Jobs {
             job.is_delivering = false;
             job.is_backing_off = false;
         }
-        for (info, due_at) in listing.with_due_times().filter(|(info, _)| info.state == QueueState::Running) {
-            let name = job_of(info.name.trim_start_matches(PREFIX));
-            let job = roster.entry(name.to_owned()).or_insert_with(|| Job::new(now));
-            // A head and one of its shards can be in the same group.
-            let earliest = job.due.entry(group).or_default();
-            *earliest = earliest.iter().copied().chain(due_at).min();
+        for listed in listing.iter().filter(|it| it.is_running()) {
+            let job = roster.entry(listed.name.job().to_owned()).or_insert_with(|| Job::new(now));
+            job.note_due(group, listed.due_at);
         }
         roster.retain(|_, job| !job.due.is_empty());
         for entry in table.values().filter(|entry| !entry.is_done()) {
-            let Some(job) = roster.get_mut(job_of(&entry.name)) else { continue };
+            let Some(job) = roster.get_mut(entry.name.job()) else { continue };
             job.is_delivering |= entry.watch.sinks().iter().any(|sink| sink.lag > 0);
             job.is_backing_off |= entry.not_before > now;
         }
@@ -71,12 +66,11 @@ impl Jobs {
         roster.values().filter(|job| job.phase != Phase::Asleep).count()
     }
 
-    async fn read_priorities(&self, group: u32, listing: &Listing) {
+    async fn read_priorities(&self, listing: &Listing) {
         let mut reads = Vec::new();
-        for info in listing.iter() {
-            let name = info.name.trim_start_matches(PREFIX);
-            if self.roster().get(name).is_some_and(|job| job.phase != Phase::Asleep) {
-                reads.push(self.read_priority(name, (group, info.id)));
+        for job in listing.jobs() {
+            if self.phase(&job.name).is_some_and(|phase| phase != Phase::Asleep) {
+                reads.push(self.read_priority(&job.name, job.id));
             }
         }
         stream::iter(reads).buffer_unordered(CONCURRENT_READS).collect::<()>().await;
@@ -95,23 +89,21 @@ impl Jobs {
         let now = Instant::now();
         let table = self.table();
         let roster = self.roster();
-        for info in listing.iter() {
-            let own = Part { job: (group, info.id), origin: self.node.number() };
-            if !info.is_head() && !table.contains_key(&own) {
-                return false;
-            }
-            let name = job_of(info.name.trim_start_matches(PREFIX));
-            if info.state == QueueState::Running && !roster.get(name).is_some_and(|job| job.stays_asleep(now))
-            {
+        let origin = self.node.number();
+        if listing.frontiers().any(|it| !table.contains_key(&Part { job: it.id, origin })) {
+            return false;
+        }
+        for listed in listing.iter().filter(|it| it.is_running()) {
+            if !roster.get(listed.name.job()).is_some_and(|job| job.stays_asleep(now)) {
                 return false;
             }
         }
         table.range(Part::all_in(group)).all(|(_, entry)| entry.is_done())
     }
 
-    /// The phase of the job that has this queue. `None` if it is not running.
-    pub(super) fn phase(&self, queue: &str) -> Option<Phase> {
-        Some(self.roster().get(job_of(queue.trim_start_matches(PREFIX)))?.phase)
+    /// The phase of the job that has this frontier. `None` if it is not running.
+    pub(super) fn phase(&self, name: &FrontierName) -> Option<Phase> {
+        Some(self.roster().get(name.job())?.phase)
     }
 
     /// [`SLEEPING`] or [`WAITING`], and the reason.

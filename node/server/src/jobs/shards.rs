@@ -1,5 +1,5 @@
 //! This node's part in jobs with shards: which shards it crawls, and the coordinators and forwarders of the groups that it
-//! leads. The rest of this module treats a shard as a job named `NAME#GROUP`.
+//! leads.
 
 use std::{
     collections::BTreeMap,
@@ -12,42 +12,30 @@ use dolomedes_raft::{
     cluster::ClusterNode,
     command::{
         Command, QueueState,
-        shards::{Action, Query, SEPARATOR, shard_name, split_name},
+        shards::{Action, Query},
     },
     group::SubmitError,
     machine::read::QueueInfo,
-    shards::{coordinate, forward},
+    shards::{coordinate, forward, keep_coordinating},
 };
 use tokio::{
     sync::Notify,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{JobId, Jobs, PREFIX, admission::Phase, assignment, listing::Listing};
+use super::{JobId, Jobs, Listed, Listing, admission::Phase, assignment};
 
 /// Each time that a shard with work goes this long without progress, one more node helps out.
 const STALL: Duration = Duration::from_secs(5);
 /// How long it does. Every start opens new output files.
 const HELP: Duration = Duration::from_secs(600);
-/// The pause between two rounds of a coordinator, that after new settings, and the longest one.
-const INTERVAL: Duration = Duration::from_millis(400);
-const SHORT_INTERVAL: Duration = Duration::from_millis(100);
-const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a poll waits to learn whether the job of a shard still exists.
+const ORPHAN_TIMEOUT: Duration = Duration::from_millis(400);
 /// Rounds that bring a change to all shards and their state back to the head.
 const SETTLING_ROUNDS: usize = 3;
 /// How long a call waits for that.
 const SETTLING_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// The job of a shard `NAME#GROUP`. Any other name is returned unchanged.
-pub fn job_of(name: &str) -> &str {
-    name.split(SEPARATOR).next().unwrap_or(name)
-}
-
-/// The group of a shard `NAME#GROUP`.
-pub(crate) fn shard_of(name: &str) -> Option<u32> {
-    name.split_once(SEPARATOR)?.1.parse().ok()
-}
 
 /// The heads and shards in the last listings.
 #[derive(Default)]
@@ -98,16 +86,6 @@ where
     *slot = is_wanted.then(|| slot.take().unwrap_or_else(|| AbortOnDropHandle::new(tokio::spawn(task()))));
 }
 
-async fn keep_coordinating(node: Arc<ClusterNode>, group: u32, name: String, changed: Arc<Notify>) {
-    loop {
-        let is_settled = coordinate(&*node, group, &name).await;
-        sleep(if is_settled == Some(false) { SHORT_INTERVAL } else { INTERVAL }).await;
-        if is_settled == Some(true) {
-            let _ = timeout(IDLE_INTERVAL, changed.notified()).await;
-        }
-    }
-}
-
 /// Brings a change of the head `queue` to its shards at once. Its coordinator does so anyway, and reaches those that are down.
 pub(crate) async fn settle(node: &ClusterNode, queue: &str) {
     let rounds = async {
@@ -140,64 +118,58 @@ impl Jobs {
     /// Takes in a listing of `group`.
     pub(super) async fn follow_shards(&self, group: u32, listing: &Listing) {
         let leads = self.node.group(group).is_some_and(|group| group.watch().borrow().leads);
-        let is_listed = |id: &JobId| id.0 != group || listing.iter().any(|info| info.id == id.1);
+        let is_listed = |id: &JobId| id.0 != group || listing.iter().any(|it| it.id == *id);
         self.known().heads.retain(|id, _| is_listed(id));
         self.known().shards.retain(|id, _| is_listed(id));
-        listing.iter().filter(|info| info.is_head()).for_each(|info| self.follow_head(group, info, leads));
-        for (info, due_at) in listing.with_due_times() {
-            let Some((head, _)) = split_name(&info.name) else { continue };
-            let Some(of) = self.describe_shard(group, info).await else { continue };
-            self.follow_shard(group, info, due_at, head, of.clone(), leads);
+        listing.heads().for_each(|head| self.follow_head(head, leads));
+        for shard in listing.shards() {
+            let Some(of) = self.describe_shard(shard).await else { continue };
+            self.follow_shard(shard, of.clone(), leads);
             let is_orphan = leads && !self.known().heads.contains_key(&of.head);
             if is_orphan
-                && let Ok(Ok(found)) = timeout(INTERVAL, self.node.queue(of.head.0, head)).await
+                && let Ok(Ok(found)) =
+                    timeout(ORPHAN_TIMEOUT, self.node.queue(of.head.0, &shard.name.job_queue())).await
                 && found.is_none_or(|(found, _)| found.id != of.head.1)
             {
                 // The job was deleted. If this fails, the next listing still has the shard.
-                let _ = self.node.submit(group, Command::DropQueue { queue: info.id }).await;
+                let _ = self.node.submit(group, Command::DropQueue { queue: shard.info.id }).await;
             }
         }
     }
 
-    fn follow_head(&self, group: u32, info: &QueueInfo, leads: bool) {
-        if let Some(watch) = self.watches(info.name.trim_start_matches(PREFIX)).first()
-            && info.state == QueueState::Running
+    fn follow_head(&self, listed: &Listed, leads: bool) {
+        if let Some(watch) = self.watches(&listed.name).first()
+            && listed.is_running()
         {
-            watch.activity().counters(&info.counters);
+            watch.activity().counters(&listed.info.counters);
         }
         let mut known = self.known();
-        let head = known.heads.entry((group, info.id)).or_default();
-        let task = || keep_coordinating(self.node.clone(), group, info.name.clone(), head.changed.clone());
-        keep(&mut head.coordinator, leads, task);
-        if info.state == QueueState::Running && self.phase(&info.name) != Some(Phase::Asleep) {
+        let head = known.heads.entry(listed.id).or_default();
+        keep(&mut head.coordinator, leads, || {
+            let node = self.node.clone();
+            let changed = head.changed.clone();
+            let (group, name) = (listed.id.0, listed.info.name.clone());
+            async move { match keep_coordinating(&*node, group, &name, &changed).await {} }
+        });
+        if listed.is_running() && self.phase(&listed.name) != Some(Phase::Asleep) {
             head.changed.notify_one();
         }
     }
 
-    async fn describe_shard(&self, group: u32, info: &QueueInfo) -> Option<Arc<ShardOf>> {
-        if let Some(of) = self.shard((group, info.id)) {
+    async fn describe_shard(&self, Listed { name, id, info, .. }: &Listed) -> Option<Arc<ShardOf>> {
+        if let Some(of) = self.shard(*id) {
             return Some(of);
         }
-        let report = self.node.shard_report(group, Query::of(&info.name)).await.ok()?;
+        let report = self.node.shard_report(id.0, Query::of(&info.name)).await.ok()?;
         let head = report.shard.filter(|shard| shard.queue == info.id)?.head;
-        Some(Arc::new(ShardOf {
-            head: (self.node.group_of(split_name(&info.name)?.0), head),
-            groups: report.groups,
-        }))
+        Some(Arc::new(ShardOf { head: (self.node.group_of(&name.job_queue()), head), groups: report.groups }))
     }
 
-    fn follow_shard(
-        &self,
-        group: u32,
-        info: &QueueInfo,
-        due_at: Option<Instant>,
-        head: &str,
-        of: Arc<ShardOf>,
-        leads: bool,
-    ) {
+    fn follow_shard(&self, Listed { name, id, info, due_at, .. }: &Listed, of: Arc<ShardOf>, leads: bool) {
+        let group = id.0;
         let (now, members): (_, Vec<u64>) = (Instant::now(), self.node.members().into_keys().collect());
         let Known { heads, shards } = &mut *self.known();
-        let shard = shards.entry((group, info.id)).or_insert_with(|| KnownShard {
+        let shard = shards.entry(*id).or_insert_with(|| KnownShard {
             of,
             info: info.clone(),
             rank: (1, Vec::new()),
@@ -207,17 +179,18 @@ impl Jobs {
         });
         if shard.rank.1 != members {
             let (crawlers, own) = (shard.of.crawlers(members.len()), (group, self.node.number()));
-            shard.rank = (assignment::rank(head, &shard.of.groups, &members, crawlers, own), members);
+            shard.rank =
+                (assignment::rank(&name.job_queue(), &shard.of.groups, &members, crawlers, own), members);
         }
         if let Some(head) = heads.get(&shard.of.head).filter(|_| shard.info != *info) {
             head.changed.notify_one();
         }
-        let phase = self.phase(&info.name);
+        let phase = self.phase(name);
         shard.observe(info, phase == Some(Phase::Admitted) && due_at.is_some_and(|at| at <= now), now);
         let may_have_batches =
             matches!(info.state, QueueState::Running | QueueState::Paused) && phase != Some(Phase::Asleep);
         keep(&mut shard.forwarder, leads && may_have_batches, || {
-            let (node, head) = (self.node.clone(), head.to_owned());
+            let (node, head) = (self.node.clone(), name.job_queue());
             async move { match forward(&*node, group, &head, count_new_links).await {} }
         });
     }
@@ -252,24 +225,5 @@ impl Jobs {
                 entry.watch.control().set_portion(hosts / all.max(1.0), runs.len() - 1)
             });
         }
-    }
-
-    /// A job's queue, and the names and ids of the queues that have its URLs: that one, or its shards. Needs only the job's
-    /// own group. `None` if there is no such job.
-    pub(crate) async fn frontiers(
-        &self,
-        job: &str,
-    ) -> Result<Option<(QueueInfo, Vec<(String, JobId)>)>, SubmitError> {
-        let queue = format!("{PREFIX}{job}");
-        let group = self.node.group_of(&queue);
-        let Some((info, _)) = self.node.queue(group, &queue).await? else { return Ok(None) };
-        if !info.is_head() {
-            let own = (job.to_owned(), (group, info.id));
-            return Ok(Some((info, vec![own])));
-        }
-        let Some(head) = self.node.shard_report(group, Query::of(queue)).await?.head else { return Ok(None) };
-        let created = head.state.ledger.iter().filter(|entry| entry.summary.queue > 0);
-        let shards = created.map(|entry| (shard_name(job, entry.group), (entry.group, entry.summary.queue)));
-        Ok(Some((info, shards.collect())))
     }
 }

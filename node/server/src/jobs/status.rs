@@ -9,10 +9,9 @@ use dolomedes_sink::sink::SinkStatus;
 use tokio::time::Instant;
 
 use super::{
-    Entry, JobId, Jobs, POLL_INTERVAL, Part,
+    Entry, Frontiers, Jobs, POLL_INTERVAL, Part,
     cleanup::PartDir,
     copies::{plan::holder, saved_record},
-    job_of,
 };
 use crate::health::problems::{NO_SEED, SINK};
 
@@ -59,15 +58,10 @@ impl Entry {
     }
 }
 
-/// Whether `name` is `wanted`, or one of its shards.
-fn belongs_to(name: &str, wanted: &str) -> bool {
-    name == wanted || job_of(name) == wanted
-}
-
 impl Jobs {
     /// This node's own part of the newest job with this name, or of each of its shards.
     fn own<'a>(&self, table: &'a BTreeMap<Part, Entry>, name: &str) -> Vec<(&'a Part, &'a Entry)> {
-        let own = table.iter().filter(|(part, entry)| belongs_to(&entry.name, name) && self.is_own(**part));
+        let own = table.iter().filter(|(part, entry)| entry.name.belongs_to(name) && self.is_own(**part));
         own.map(|found| (&found.1.name, found)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
@@ -124,7 +118,7 @@ impl Jobs {
         for entry in self.table().values() {
             let problem = |kind: &str, cause| v1::Problem {
                 kind: kind.to_owned(),
-                job: job_of(&entry.name).to_owned(),
+                job: entry.name.job().to_owned(),
                 cause,
                 nodes: vec![self.node.number()],
                 ..Default::default()
@@ -149,11 +143,11 @@ impl Jobs {
     /// records.
     pub(crate) async fn exportable(
         &self,
-        frontiers: &[(String, JobId)],
+        frontiers: &Frontiers,
         has_stopped: bool,
     ) -> anyhow::Result<Vec<PartDir>> {
         let mut found = self.directories().await?;
-        found.retain(|found| frontiers.iter().any(|(_, job)| *job == found.part.job));
+        found.retain(|found| frontiers.all.iter().any(|(_, job)| *job == found.part.job));
         found.sort_by_key(|found| self.is_own(found.part));
         let mut held = Vec::new();
         for found in found {
@@ -178,7 +172,7 @@ impl Jobs {
             saved_record(&copy.path).is_some_and(|record| holder(&record) == self.node.number())
         };
         found.extend(self.copy_directories().await?.into_iter().filter(is_held));
-        found.retain(|found| belongs_to(&found.job, name));
+        found.retain(|found| found.job.belongs_to(name));
         let mut dirs = Vec::new();
         for dir in &found {
             let is_newest = found.iter().all(|other| other.job != dir.job || other.part.job <= dir.part.job);

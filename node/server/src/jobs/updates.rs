@@ -11,7 +11,7 @@ use dolomedes_options::JobOptions;
 use dolomedes_raft::command::QueueId;
 use tokio_util::sync::CancellationToken;
 
-use super::{Jobs, PREFIX, Spec, job_of, runner::Run};
+use super::{Jobs, PREFIX, Spec, runner::Run};
 
 /// For a node that the update did not reach.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -26,7 +26,7 @@ impl Jobs {
         let queue = format!("{PREFIX}{job}");
         let Ok(Some((_, spec))) = self.node.queue(self.node.group_of(&queue), &queue).await else { return };
         let Ok(spec) = Spec::read(&spec) else { return };
-        for entry in self.table().values().filter(|entry| job_of(&entry.name) == job) {
+        for entry in self.table().values().filter(|entry| entry.name.job() == job) {
             if let Some(run) = &entry.working
                 && run.options.get() != Some(&spec.options)
             {
@@ -54,16 +54,17 @@ async fn stop_on_change(
     initial: &JobOptions,
     stop: &CancellationToken,
 ) -> Infallible {
-    let mut read_at = None;
+    let mut checked = None;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let idle_index = frontier.idle_index();
-        if idle_index.is_some() && idle_index == read_at {
+        let Ok((_, spec)) = frontier.poll_described(queue).await else { continue };
+        if checked.as_ref() == Some(&spec) {
             continue;
         }
-        let Ok(current) = options(frontier, queue).await else { continue };
-        read_at = idle_index;
-        if current != *initial {
+        if Spec::read(&spec).is_ok_and(|spec| spec.options == *initial) {
+            checked = Some(spec);
+        } else if options(frontier, queue).await.is_ok_and(|current| current != *initial) {
+            // Only the leader's word counts, because the local replica may be older than the first read.
             stop.cancel();
         }
     }

@@ -38,6 +38,8 @@ pub fn observe_node(node: &ClusterNode, monitor: Monitor) -> Vec<Sampler> {
         let health = monitor.current();
         events.observe_health(&health);
         health_gauges(samples, &health);
+        let help = "Commands and reads sent to a leader on another node";
+        samples.total("crawler_forwarded_requests", help, &[], monitor.node.forwarded_requests() as f64);
         for group in &groups() {
             let metrics = group.metrics();
             events.observe_snapshot(group.number(), metrics.snapshot);

@@ -79,7 +79,9 @@ impl JobEvents {
         let Some(before) = self.states.replace(states) else { return };
         for queue in queues.iter().filter(|queue| before.get(&queue.id) != Some(&queue.state)) {
             let job = queue.name.strip_prefix(crate::jobs::PREFIX);
-            let Some(job) = job.filter(|job| crate::jobs::shards::shard_of(job).is_none()) else { continue };
+            let Some(job) = job.filter(|job| !crate::jobs::FrontierName::new(job).is_shard()) else {
+                continue;
+            };
             let state = match queue.state {
                 QueueState::Running => "running",
                 QueueState::Paused => "paused",

@@ -25,14 +25,17 @@ const MAX_AGE: Duration = Duration::from_secs(10);
 /// The name and labels of a series.
 type Series = (&'static str, Vec<KeyValue>);
 type Gauges = Vec<(Series, f64)>;
+/// The gauges of one poll, in pieces that later polls can share.
+type Poll = Vec<Arc<Gauges>>;
 
 /// The last poll of each sampler, oldest sampler first.
-static POLLS: Mutex<BTreeMap<u64, (Instant, Gauges)>> = Mutex::new(BTreeMap::new());
+static POLLS: Mutex<BTreeMap<u64, (Instant, Poll)>> = Mutex::new(BTreeMap::new());
 
 /// Receives the numbers of one source.
 #[derive(Default)]
 pub struct Samples {
     gauges: Gauges,
+    cached: BTreeMap<u32, Arc<Gauges>>,
     totals: HashMap<Series, (Counter<f64>, f64)>,
 }
 
@@ -44,6 +47,15 @@ impl Samples {
             register_gauge(name, help);
         }
         self.gauges.push(((name, labels.to_vec()), value));
+    }
+
+    /// Reports the gauges of `source` if it `has_changed`, and otherwise those that it gave last under this `key`.
+    pub fn cached(&mut self, key: u32, has_changed: bool, source: impl FnOnce(&mut Self)) {
+        if has_changed {
+            let others = std::mem::take(&mut self.gauges);
+            source(self);
+            self.cached.insert(key, Arc::new(std::mem::replace(&mut self.gauges, others)));
+        }
     }
 
     /// Reports a total since the source began. Prometheus adds `_total` to the name.
@@ -60,8 +72,10 @@ fn register_gauge(name: &'static str, help: &'static str) {
         .f64_observable_gauge(name)
         .with_description(help)
         .with_callback(move |observer| {
-            for (_, gauges) in lock(&POLLS).values().filter(|(at, _)| at.elapsed() < MAX_AGE) {
-                for ((_, labels), value) in gauges.iter().filter(|((of, _), _)| *of == name) {
+            for (_, poll) in lock(&POLLS).values().filter(|(at, _)| at.elapsed() < MAX_AGE) {
+                for ((_, labels), value) in
+                    poll.iter().flat_map(|gauges| gauges.iter()).filter(|((of, _), _)| *of == name)
+                {
                     observer.observe(*value, labels);
                 }
             }
@@ -85,7 +99,9 @@ impl Sampler {
             source(&mut samples);
             let mut polls = lock(&POLLS);
             polls.retain(|_, (at, _)| at.elapsed() < MAX_AGE);
-            polls.insert(id, (Instant::now(), std::mem::take(&mut samples.gauges)));
+            let mut poll: Poll = samples.cached.values().cloned().collect();
+            poll.push(Arc::new(std::mem::take(&mut samples.gauges)));
+            polls.insert(id, (Instant::now(), poll));
         }));
         // Weak, so that dropping the sampler releases the engine that a source may hold.
         let weak = Arc::downgrade(&poll);

@@ -15,7 +15,7 @@ use super::{
     },
 };
 use crate::command::{
-    Command, EncodedExtension, Extension, FirstNode, Incarnation, LeaseRefill, MessageId, Retention,
+    Command, EncodedExtension, FirstNode, Incarnation, LeaseRefill, MessageId, Operation, Retention,
 };
 
 /// Tags of commands. A number is never given to another command.
@@ -57,12 +57,20 @@ mod tag {
     pub(super) const EXTENSION: u8 = 44;
 }
 
-pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
-    // Every replica would stop at an extension that it cannot decode, so such a carrier stays a nested `Once`.
-    if let Some(extension) = EncodedExtension::of(command).filter(|encoded| encoded.decode().is_some()) {
-        to.u8(tag::EXTENSION).uint(extension.number.into()).bytes(&extension.body);
-        return;
+pub(super) fn encode_operation(to: &mut Encoder, operation: &Operation) {
+    match operation {
+        Operation::Plain(command) => encode_command(to, command),
+        Operation::Extension(extension) => {
+            let EncodedExtension { number, body } = extension.encode();
+            to.u8(tag::EXTENSION).uint(number.into()).bytes(&body);
+        }
+        Operation::Once { client, sequence, operation } => {
+            encode_operation(to.u8(tag::ONCE).u128(*client).uint(*sequence), operation);
+        }
     }
+}
+
+pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
     match command {
         Command::CreateQueue { name, config, spec } => {
             to.u8(tag::CREATE_QUEUE).str(name);
@@ -175,17 +183,7 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
         Command::OpenClient { client } => {
             to.u8(tag::OPEN_CLIENT).u128(*client);
         }
-        Command::Once { client, sequence, command } => {
-            to.u8(tag::ONCE).u128(*client).uint(*sequence);
-            // The state machine rejects both a nested `Once` and a tick here. Substituting a tick bounds the depth of
-            // decoding.
-            match &**command {
-                Command::Once { .. } if Extension::of(command).is_none() => {
-                    encode_command(to, &Command::Tick)
-                }
-                command => encode_command(to, command),
-            }
-        }
+        Command::Once { .. } => encode_operation(to, &command.clone().into()),
         Command::Bootstrap { cluster, groups, first, access } => {
             to.u8(tag::BOOTSTRAP).u128(*cluster).uint((*groups).into());
             to.uint(first.node).u128(first.uuid).str(&first.address).str(&first.version);
@@ -219,13 +217,30 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
     }
 }
 
-pub(super) fn decode_command(from: &mut Source<'_>) -> Result<Command, DecodeError> {
+pub(super) fn decode_operation(from: &mut Source<'_>) -> Result<Operation, DecodeError> {
     decode(from, false)
 }
 
-/// `within` is true inside a `Once`.
-fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
+/// `within` is true inside an idempotent request.
+fn decode(from: &mut Source<'_>, within: bool) -> Result<Operation, DecodeError> {
     Ok(match from.decoder.u8()? {
+        tag::ONCE if !within => Operation::Once {
+            client: from.decoder.u128()?,
+            sequence: from.decoder.uint()?,
+            operation: Box::new(decode(from, true)?),
+        },
+        tag::EXTENSION => {
+            let encoded = EncodedExtension { number: from.decoder.uint32()?, body: from.bytes()? };
+            Operation::Extension(
+                encoded.decode().ok_or_else(|| from.decoder.error("unknown extension command"))?,
+            )
+        }
+        tag => Operation::Plain(decode_command(from, tag)?),
+    })
+}
+
+fn decode_command(from: &mut Source<'_>, tag: u8) -> Result<Command, DecodeError> {
+    Ok(match tag {
         tag::CREATE_QUEUE => Command::CreateQueue {
             name: from.string()?,
             config: decode_config(&mut from.decoder)?,
@@ -332,11 +347,6 @@ fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
             Command::ConfigureFeed { retention }
         }
         tag::OPEN_CLIENT => Command::OpenClient { client: from.decoder.u128()? },
-        tag::ONCE if !within => Command::Once {
-            client: from.decoder.u128()?,
-            sequence: from.decoder.uint()?,
-            command: Box::new(decode(from, true)?),
-        },
         tag::BOOTSTRAP => Command::Bootstrap {
             cluster: from.decoder.u128()?,
             groups: from.decoder.uint32()?,
@@ -372,13 +382,6 @@ fn decode(from: &mut Source<'_>, within: bool) -> Result<Command, DecodeError> {
         tag::REVOKE_TOKEN => Command::RevokeToken { hash: from.hash()? },
         tag::SET_VOTERS => {
             Command::SetVoters { group: from.decoder.uint32()?, nodes: from.list(Source::uint)? }
-        }
-        tag::EXTENSION => {
-            let extension = EncodedExtension { number: from.decoder.uint32()?, body: from.bytes()? };
-            if extension.decode().is_none() {
-                return Err(from.decoder.error("unknown extension command"));
-            }
-            extension.into_carrier()
         }
         _ => return Err(from.decoder.error("unknown command")),
     })

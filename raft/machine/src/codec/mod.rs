@@ -10,7 +10,7 @@ mod coordination;
 mod queue;
 mod reply;
 
-use self::command::{decode_command, encode_command};
+use self::command::{decode_operation, encode_command, encode_operation};
 pub(crate) use self::coordination::{decode_desired_state, encode_desired_state};
 pub use self::reply::{decode_reply, encode_reply};
 #[doc(hidden)]
@@ -18,7 +18,7 @@ pub use self::{
     coordination::{decode_kind, encode_kind},
     queue::{decode_config, decode_state, encode_config, encode_state},
 };
-use crate::command::{Command, Compare, Entry, Extension, RegistryOp, TokenHash};
+use crate::command::{Command, Compare, Entry, Operation, RegistryOp, TokenHash};
 
 /// The newest version of an entry's bytes, and so far the only one.
 const ENTRY_VERSION: u8 = 1;
@@ -38,14 +38,35 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
 ///
 /// Any input is safe: garbage gives an error, and allocations stay proportional to the input.
 pub fn decode_entry(bytes: Bytes) -> Result<Entry, DecodeError> {
+    let (stamp, operations) = decode_operations(bytes)?;
+    Ok(Entry { stamp, commands: operations.into_iter().map(Command::from).collect() })
+}
+
+/// As [`encode_entry`], with the same bytes.
+#[doc(hidden)]
+pub fn encode_operations(stamp: u64, operations: &[Operation]) -> Vec<u8> {
+    let size = |operation: &Operation| match operation.inner() {
+        Operation::Plain(command) => size_hint(command),
+        Operation::Extension(extension) => extension.body_len() + COMMAND_OVERHEAD,
+        Operation::Once { .. } => COMMAND_OVERHEAD,
+    };
+    let mut to = Encoder::with_capacity(16 + operations.iter().map(size).sum::<usize>());
+    to.u8(ENTRY_VERSION).uint(stamp);
+    to.list(operations, encode_operation);
+    to.finish()
+}
+
+/// As [`decode_entry`]: the stamp and the operations.
+#[doc(hidden)]
+pub fn decode_operations(bytes: Bytes) -> Result<(u64, Vec<Operation>), DecodeError> {
     let mut from = Source { bytes: &bytes, decoder: Decoder::new("log entry", &bytes) };
     if from.decoder.u8()? != ENTRY_VERSION {
         return Err(from.decoder.error("unknown format version"));
     }
     let stamp = from.decoder.uint()?;
-    let commands = from.list(decode_command)?;
+    let operations = from.list(decode_operation)?;
     from.decoder.finish()?;
-    Ok(Entry { stamp, commands })
+    Ok((stamp, operations))
 }
 
 fn size_hint(command: &Command) -> usize {
@@ -72,10 +93,6 @@ fn size_hint(command: &Command) -> usize {
             compared.chain(written).sum()
         }
         Command::KeepAlive { sessions } => sessions.len() * 6,
-        Command::Once { command: inner, .. } => match &**inner {
-            Command::Once { .. } => Extension::body_len(command),
-            inner => size_hint(inner),
-        },
         _ => 0,
     };
     own + COMMAND_OVERHEAD

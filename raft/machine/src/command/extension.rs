@@ -1,9 +1,9 @@
 //! The extension point for commands added after cluster version 2. [`Command`] is frozen, so they are variants of
 //! [`Extension`].
 //!
-//! In memory, an extension travels in a *carrier*: a [`Command::Once`] nested in another. No API request and no released
-//! encoding yields a nested `Once`, so a client cannot forge one. In log entries and forwarded requests, extensions have a
-//! command tag of their own. A binary that does not know the extension, or one of its fields, fails to decode it: a leader
+//! The released `submit` functions take a [`Command`], so an extension reaches them in a *carrier*: a [`Command::Once`] nested in
+//! another. No API request and no released encoding yields a nested `Once`, so a client cannot forge one. They unpack it into an
+//! [`Operation`](super::Operation). In log entries and forwarded requests, extensions have a command tag of their own. A binary that does not know the extension, or one of its fields, fails to decode it: a leader
 //! rejects the forwarded request, and a replica stops instead of diverging.
 
 use bytes::Bytes;
@@ -99,12 +99,26 @@ impl Extension {
         Ok(self.encode().into_carrier())
     }
 
-    /// The body size of the extension that `command` carries, alone or inside an idempotent request; otherwise 0.
+    /// The size of its encoding.
     #[doc(hidden)]
-    pub fn body_len(command: &Command) -> usize {
-        let Command::Once { command: inner, .. } = command else { return 0 };
-        let encoded = EncodedExtension::of(command).or_else(|| EncodedExtension::of(inner));
-        encoded.map_or(0, |encoded| encoded.body.len())
+    pub fn body_len(&self) -> usize {
+        use prost::Message as _;
+        match self {
+            #[cfg(test)]
+            Self::Example(name) => name.encoded_len(),
+            Self::SetAuthority(set) => set.encoded_len(),
+            Self::SetRounds(set) => set.encoded_len(),
+            Self::CompleteVisits(complete) => complete.encoded_len(),
+            Self::Adopt(adopt) => adopt.encoded_len(),
+            Self::ClaimKeys(claim) => claim.encoded_len(),
+            Self::FilteredPut(put) => put.encoded_len(),
+            Self::SetPlacement(set) => set.encoded_len(),
+            Self::Shards(command) => command.encoded_len(),
+            Self::SetShortfall(set) => set.encoded_len(),
+            Self::Reconcile(command) => command.encoded_len(),
+            Self::RequeueTail(command) => command.encoded_len(),
+            Self::RedriveFrom(command) => command.encoded_len(),
+        }
     }
 
     /// The extension that `command` carries, if any.
@@ -113,7 +127,7 @@ impl Extension {
     }
 
     /// A number is never given to another extension.
-    pub(super) fn encode(&self) -> EncodedExtension {
+    pub(crate) fn encode(&self) -> EncodedExtension {
         use prost::Message as _;
         let (number, body) = match self {
             #[cfg(test)]
@@ -198,7 +212,7 @@ mod tests {
     use super::*;
     use crate::{
         codec::{decode_entry, encode_entry},
-        command::{Entry, Reply},
+        command::{Entry, Operation, Reply},
         machine::{Machine, Overlay},
     };
 
@@ -273,9 +287,13 @@ mod tests {
     }
 
     #[test]
-    fn the_body_counts_towards_the_size_of_a_command() {
-        for (command, bytes) in [(example("a"), 3), (once(CLIENT, 1, example("a")), 3), (Command::Tick, 0)] {
-            assert_eq!(Extension::body_len(&command), bytes);
+    fn a_carrier_is_unpacked_once() {
+        let extension = Extension::Example("a".to_owned());
+        assert_eq!(extension.body_len(), extension.encode().body.len());
+        for command in [example("a"), once(CLIENT, 1, example("a"))] {
+            let operation = Operation::from(command.clone());
+            assert_eq!(*operation.inner(), Operation::Extension(extension.clone()));
+            assert_eq!(Command::from(operation), command);
         }
     }
 }

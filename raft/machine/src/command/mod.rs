@@ -12,6 +12,7 @@ pub mod filtered_put;
 pub mod inventory;
 #[doc(hidden)]
 pub mod item_keys;
+mod operation;
 #[doc(hidden)]
 pub mod placement;
 mod queue;
@@ -31,6 +32,8 @@ pub mod shortfalls;
 use bytes::Bytes;
 
 pub(crate) use self::extension::EncodedExtension;
+#[doc(hidden)]
+pub use self::operation::Operation;
 pub use self::{
     cluster::{
         Bootstrapped, DesiredState, Enrolled, FirstNode, Incarnation, MAX_VOTERS, NodeId, SLOTS, TokenHash,

@@ -11,7 +11,7 @@ use super::{
     seen::SeenFilter,
     tables::{Table, Tables, parts, read_id},
 };
-use crate::command::{Command, Consumer, Extension, LogTime, QueueId, QueueState, Refusal, Reply};
+use crate::command::{Command, Consumer, Extension, LogTime, Operation, QueueId, QueueState, Refusal, Reply};
 
 /// How many rows one scan of catching up brings into memory.
 const PAGE: usize = 256;
@@ -44,7 +44,15 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
         Ok(context)
     }
 
-    pub(super) fn run(&mut self, command: &Command) -> Result<Reply> {
+    pub(super) fn run(&mut self, operation: &Operation) -> Result<Reply> {
+        match operation {
+            Operation::Plain(command) => self.run_command(command),
+            Operation::Extension(extension) => self.run_extension(extension),
+            Operation::Once { client, sequence, operation } => self.once(*client, *sequence, operation),
+        }
+    }
+
+    pub(super) fn run_command(&mut self, command: &Command) -> Result<Reply> {
         match command {
             Command::CreateQueue { name, config, spec } => self.create_queue(name, config, spec),
             Command::ConfigureQueue { queue, config, spec } => {
@@ -90,10 +98,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Command::Txn { compare, ops } => self.txn(compare, ops),
             Command::ConfigureFeed { retention } => self.configure_feed(*retention),
             Command::OpenClient { client } => self.open_client(*client),
-            Command::Once { client, sequence, command: inner } => match Extension::of(command) {
-                Some(extension) => self.run_extension(&extension),
-                None => self.once(*client, *sequence, inner),
-            },
+            Command::Once { .. } => self.run(&command.clone().into()),
             Command::Bootstrap { cluster, groups, first, access } => {
                 self.bootstrap(*cluster, *groups, first, access.as_ref())
             }

@@ -51,7 +51,7 @@ pub use overlay::{Overlay, Records};
 pub use seen::SeenFilter;
 use tables::Tables;
 
-use crate::command::{Entry, Fence, FirstNode, Reply, TokenHash};
+use crate::command::{Entry, Fence, FirstNode, Operation, Reply, TokenHash};
 
 /// The state machine of one group. It holds only state derived from the rows, so it can be recreated at any time.
 pub struct Machine {
@@ -76,7 +76,20 @@ impl Machine {
     /// consecutive entries.
     pub fn apply(&mut self, store: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Vec<Reply>> {
         let mut context = ApplyContext::begin(store, self.tables, &self.seen, index, entry.stamp)?;
-        entry.commands.iter().map(|command| context.run(command)).collect()
+        entry.commands.iter().map(|command| context.run_command(command)).collect()
+    }
+
+    /// As [`Self::apply`], for an entry from [`decode_operations`](crate::codec::decode_operations).
+    #[doc(hidden)]
+    pub fn apply_operations(
+        &mut self,
+        store: &mut Overlay<'_>,
+        index: u64,
+        stamp: u64,
+        operations: &[Operation],
+    ) -> Result<Vec<Reply>> {
+        let mut context = ApplyContext::begin(store, self.tables, &self.seen, index, stamp)?;
+        operations.iter().map(|operation| context.run(operation)).collect()
     }
 
     /// Rebootstraps restored rows of group 0, which have no log yet, as a new cluster with the node `first`. Removes nodes,

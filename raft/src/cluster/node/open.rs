@@ -129,6 +129,7 @@ async fn open(
         outside: Mutex::default(),
         spread: AtomicBool::new(false),
         has_discarded: AtomicBool::new(false),
+        forwarded: Default::default(),
         views: Arc::new(Semaphore::new(view::MAX_SERVED)),
         disk_hangs,
         stop_reason,

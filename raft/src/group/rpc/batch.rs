@@ -1,4 +1,4 @@
-//! Sends the heartbeats of a node's idle groups to each peer in one request. They are due at the same moment, and a request
+//! Sends the heartbeats of a node's groups to each peer in one request. They are due at the same moment, and a request
 //! costs more than a heartbeat does. Each group still gets its own answer.
 
 use std::{

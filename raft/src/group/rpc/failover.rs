@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use super::{
     super::{
         Consensus,
+        contact::Contact,
         types::{LogId, Types, Vote},
     },
     wire::{self, Request},
@@ -36,6 +37,7 @@ pub(super) struct Failover {
     pub(super) group: u32,
     pub(super) raft: Consensus,
     pub(super) transport: Arc<dyn Transport>,
+    pub(super) contact: Arc<Contact>,
 }
 
 impl Failover {
@@ -46,6 +48,7 @@ impl Failover {
                 return;
             }
             if self.transport.is_gone(leader).await {
+                self.contact.on_lease_ended();
                 return self.campaign(leader).await;
             }
             sleep(PAUSE).await;

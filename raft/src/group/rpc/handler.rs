@@ -15,14 +15,15 @@ use tokio::{
     runtime::Handle,
     sync::{OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, mpsc},
     task::AbortHandle,
+    time::Instant,
 };
 
 use super::{
     super::{
         Consensus, Group, LeadershipSwitch,
+        contact::Contact,
         discard::{Discarded, NEEDS_SNAPSHOT},
         election::{Election, IN_PROGRESS},
-        idle::Contact,
         runtime::blocking,
         stamper::Stamper,
         types::{Snapshot, SnapshotMeta, Types, Vote},
@@ -181,7 +182,7 @@ impl Endpoint {
         let Peers { group, transport, stamper, contact, shared, election, .. } = peers;
         Self {
             group,
-            failover: Failover { group, raft: raft.clone(), transport },
+            failover: Failover { group, raft: raft.clone(), transport, contact: contact.clone() },
             raft,
             snapshots,
             stamper,
@@ -226,6 +227,7 @@ impl Endpoint {
             Request::Append(request, log_time) => {
                 let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
                 let (prev, committed) = (request.prev_log_id, request.leader_commit.map(|id| id.index));
+                let arrived = Instant::now();
                 let pass = if request.entries.is_empty() { None } else { Some(self.gate.read().await) };
                 if pass.is_some() && self.discarded.get() {
                     return Err(NEEDS_SNAPSHOT.to_owned());
@@ -237,8 +239,7 @@ impl Endpoint {
                 let answer = response.into_stream_result(prev, last);
                 if answer.is_ok() {
                     self.stamper.hear(log_time);
-                    self.contact.on_heartbeat(committed);
-                    self.contact.on_append(from);
+                    self.contact.on_append(from, arrived, committed);
                 }
                 Ok(wire::encode_appended(&answer))
             }
@@ -246,7 +247,7 @@ impl Endpoint {
             Request::PreVote(_) if self.election.is_in_progress() => Err(IN_PROGRESS.to_owned()),
             Request::PreVote(request) => Self::voted(self.raft.pre_vote(request).await),
             Request::Transfer(request) => {
-                self.contact.on_transfer();
+                self.contact.on_lease_ended();
                 let response = self.raft.handle_transfer_leader(request).await;
                 response.map(|response| wire::encode_transferred(&response)).map_err(stopped)
             }
@@ -406,8 +407,13 @@ struct Gate {
     discarded: Discarded,
 }
 
-/// A request's read guard and log time.
-type Passed = (Option<OwnedRwLockReadGuard<()>>, Option<LogTime>);
+/// A request that has passed it.
+struct Passed {
+    _guard: Option<OwnedRwLockReadGuard<()>>,
+    log_time: Option<LogTime>,
+    arrived: Instant,
+    committed: Option<u64>,
+}
 
 /// Feeds a stream of appends to openraft and concurrently sends the responses.
 async fn take_appends(
@@ -434,21 +440,24 @@ async fn take_appends(
                 return None;
             }
         };
+        let arrived = Instant::now();
+        let committed = request.leader_commit.map(|id| id.index);
         // A request without entries cannot conflict with a snapshot installation.
-        let pass = if request.entries.is_empty() { None } else { Some(gate.lock.clone().read_owned().await) };
+        let _guard =
+            if request.entries.is_empty() { None } else { Some(gate.lock.clone().read_owned().await) };
         if gate.discarded.get() {
             return None;
         }
-        passing.send((pass, log_time)).await.ok()?;
+        passing.send(Passed { _guard, log_time, arrived, committed }).await.ok()?;
         Some((request, (frames, gate, passing)))
     });
     let mut answers = std::pin::pin!(raft.stream_append(requests));
     while let Some(Ok(answer)) = answers.next().await {
         let pass = passed.recv().await;
         let answer: StreamAppendResult<Types> = answer;
-        if let (Ok(_), Some((_, log_time))) = (&answer, &pass) {
-            stamper.hear(*log_time);
-            contact.on_append(from);
+        if let (Ok(_), Some(request)) = (&answer, &pass) {
+            stamper.hear(request.log_time);
+            contact.on_append(from, request.arrived, request.committed);
         }
         let sent = sender.send(wire::encode_appended(&answer)).await;
         drop(pass);

@@ -20,9 +20,9 @@ use tokio::sync::watch;
 
 use super::{
     super::{
+        contact::Contact,
         discard::NEEDS_SNAPSHOT,
         election::{Election, IN_PROGRESS, VOTE_TIMEOUT},
-        idle::Contact,
         progress::Progress,
         snapshot::SnapshotData,
         stamper::Stamper,
@@ -98,7 +98,7 @@ impl Peer {
         }
         let Appends { group, target, transport, .. } = &self.appends;
         let request = wire::encode_request(*group, request);
-        let call = if self.heartbeats && self.peers.contact.is_idle_heartbeat() {
+        let call = if self.heartbeats && self.peers.contact.is_periodic_heartbeat() {
             transport.call_batched(*target, request, deadline)
         } else {
             transport.call(*target, Lane::Control, request, deadline)

@@ -167,6 +167,9 @@ impl Extractor {
         let (mut previous, mut handled) = (Ok(None), Ok(None));
         loop {
             tokio::time::sleep(POLL).await;
+            if self.is_still_published(&handled).await {
+                continue;
+            }
             let read = self.read().await.map_err(|error| format!("{error:#}"));
             // Two reads must agree, because an editor may be halfway through saving.
             if read == previous && read != handled {
@@ -175,6 +178,13 @@ impl Extractor {
             }
             previous = read;
         }
+    }
+
+    /// Whether the local replica has the rules that were handled last, so that the leader need not be asked.
+    async fn is_still_published(&self, handled: &Result<Option<String>, String>) -> bool {
+        let (Origin::Published(frontier), Ok(handled)) = (&self.origin, handled) else { return false };
+        let published = frontier.poll_checkpoint(&items::checkpoint_name(&self.job)).await;
+        published.is_ok_and(|text| text.as_deref() == handled.as_ref().map(String::as_bytes))
     }
 
     async fn read(&self) -> anyhow::Result<Option<String>> {

@@ -16,7 +16,7 @@ use tonic::{Request, Status};
 use super::{JobService, queue_name};
 use crate::{
     api::read,
-    jobs::{PREFIX, job_of},
+    jobs::{FrontierName, PREFIX},
 };
 
 /// How long a read waits for a shard that it can do without.
@@ -26,12 +26,14 @@ const MAX_BREAKERS: usize = 1_000;
 
 /// Refuses the name of a shard, for a call that changes a job.
 pub(super) fn require_whole(name: &str) -> Result<(), Status> {
-    match crate::jobs::shards::shard_of(name) {
-        None => Ok(()),
-        Some(_) => {
-            Err(Status::invalid_argument(format!("`{name}` is a shard; change the job `{}`", job_of(name))))
-        }
+    let name = FrontierName::new(name);
+    if name.is_shard() {
+        return Err(Status::invalid_argument(format!(
+            "`{name}` is a shard; change the job `{}`",
+            name.job()
+        )));
     }
+    Ok(())
 }
 
 /// The groups for the shards of a new job whose head is in `first`.

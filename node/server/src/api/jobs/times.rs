@@ -42,7 +42,7 @@ impl Times for TimeService {
         request: Request<v1::ListTimesRequest>,
     ) -> Result<Response<v1::ListTimesReply>, Status> {
         if self.api.node.cluster_version() < SINCE
-            || crate::jobs::shards::shard_of(&request.get_ref().name).is_some()
+            || crate::jobs::FrontierName::new(&request.get_ref().name).is_shard()
         {
             return Ok(Response::new(v1::ListTimesReply::default()));
         }

@@ -1,12 +1,15 @@
 //! On the leader of group 0: carries out the [plan](super::plan) for every part, and reports those that are at risk.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use anyhow::{Context as _, anyhow, bail};
 use dolomedes_netproto::wire::v1::{self, copies_server::Copies as _};
 use dolomedes_raft::{
     cluster::META,
-    command::{Counters, Reply},
+    command::{Counters, QueueState, Reply},
     group::Group,
 };
 use futures_util::future::join_all;
@@ -21,7 +24,7 @@ use super::{
 };
 use crate::{
     health::problems::COPIES,
-    jobs::{JobId, Part, election::despite_election, job_of, requeue},
+    jobs::{JobId, Listing, Part, election::despite_election, job_of, requeue},
 };
 
 /// Between two rounds over the active jobs, and the least when a client waits.
@@ -74,20 +77,21 @@ impl Copies {
 
     /// The queues of the groups that answer within `limit`, with their counters. A shard needs its job's group too.
     async fn available(&self, limit: Duration) -> Vec<(Queue, Counters)> {
-        let polls = self.jobs.node.queue_groups().map(|group| async move {
-            (group, timeout(limit, despite_election(|| self.jobs.poll_listing(group))).await)
-        });
+        let poll = |group| timeout(limit, despite_election(move || self.jobs.poll_listing(group)));
+        let listings = join_all(self.jobs.node.queue_groups().map(poll)).await;
+        let listings: Vec<Listing> = listings.into_iter().flatten().flatten().collect();
+        let heads: BTreeSet<&str> =
+            listings.iter().flat_map(Listing::heads).map(|it| it.name.job()).collect();
         let mut queues = Vec::new();
-        let mut names = std::collections::BTreeSet::new();
-        for (group, listing) in join_all(polls).await {
-            let Ok(Ok(listing)) = listing else { continue };
-            for info in listing.iter() {
-                let queue = Queue::of(group, info);
-                names.insert(queue.name.clone());
-                queues.extend((!info.is_head()).then_some((queue, info.counters)));
+        for listed in listings.iter().flat_map(Listing::frontiers) {
+            if !listed.name.is_shard() || heads.contains(listed.name.job()) {
+                let is_cancelled = listed.info.state == QueueState::Cancelled;
+                queues.push((
+                    Queue { name: listed.name.clone(), id: listed.id, is_cancelled },
+                    listed.info.counters,
+                ));
             }
         }
-        queues.retain(|(queue, _)| names.contains(job_of(&queue.name)));
         queues
     }
 

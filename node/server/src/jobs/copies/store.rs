@@ -103,7 +103,7 @@ impl Jobs {
     /// The parts on this node, and those that it has failed to copy.
     pub(super) async fn local_parts(&self) -> io::Result<BTreeMap<Part, String>> {
         let dirs = self.directories().await?.into_iter().chain(self.copy_directories().await?);
-        let mut parts: BTreeMap<Part, String> = dirs.map(|dir| (dir.part, dir.job)).collect();
+        let mut parts: BTreeMap<Part, String> = dirs.map(|dir| (dir.part, dir.job.to_string())).collect();
         let local = &mut self.copying.memory().local;
         let is_recent =
             |it: &Local| it.is_pulling || it.failed_at.is_some_and(|at| at.elapsed() < 10 * RETRY_DELAY);

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     api::{failed, no_job, read},
-    jobs::{JobId, PREFIX, Part, election::despite_election, holders, worker},
+    jobs::{FrontierName, Frontiers, JobId, PREFIX, Part, election::despite_election, holders, worker},
 };
 
 /// A node without a heartbeat for this long is not asked.
@@ -34,14 +34,14 @@ const ABSENCE: Duration = Duration::from_secs(300);
 /// A job without shards, or a shard.
 #[derive(Clone)]
 pub(super) struct Queue {
-    pub name: String,
+    pub name: FrontierName,
     pub id: JobId,
     pub is_cancelled: bool,
 }
 
 impl Queue {
     pub(super) fn of(group: u32, info: &QueueInfo) -> Self {
-        let name = info.name.trim_start_matches(PREFIX).to_owned();
+        let name = FrontierName::of_queue(info);
         Self { name, id: (group, info.id), is_cancelled: info.state == QueueState::Cancelled }
     }
 }
@@ -89,14 +89,14 @@ impl Copies {
         let queues = if request.job.is_empty() {
             self.queues().await?
         } else {
-            let (info, frontiers) = self
+            let Frontiers { info, all } = self
                 .jobs
                 .frontiers(&request.job)
                 .await
                 .map_err(failed)?
                 .ok_or_else(|| no_job(&request.job))?;
             let is_cancelled = info.state == QueueState::Cancelled;
-            frontiers.into_iter().map(|(name, id)| Queue { name, id, is_cancelled }).collect()
+            all.into_iter().map(|(name, id)| Queue { name, id, is_cancelled }).collect()
         };
         let (members, found) = self.survey(&meta, &queues, Depth::Frontier(None), request.verify).await?;
         let mut parts = Vec::new();
@@ -228,7 +228,7 @@ impl Copies {
         queues: &[Queue],
         verify: bool,
     ) -> BTreeMap<u64, BTreeMap<Part, v1::StoredPart>> {
-        let jobs: Vec<String> = queues.iter().map(|queue| queue.name.clone()).collect();
+        let jobs: Vec<String> = queues.iter().map(|queue| queue.name.to_string()).collect();
         let mut calls = Vec::new();
         for &node in members.keys() {
             if self.jobs.node.silent(node) < MAX_SILENCE && !jobs.is_empty() {

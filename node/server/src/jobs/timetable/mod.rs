@@ -26,8 +26,8 @@ use tonic::{Code, Status};
 
 use self::record::{Action, Now, Observed, Record};
 use super::{
-    JobId, Jobs, Listing, PREFIX, Settings, admission::Phase, election::despite_election, shards::shard_of,
-    shortfalls,
+    FrontierName, JobId, Jobs, Listed, Listing, PREFIX, Settings, admission::Phase,
+    election::despite_election, shortfalls,
 };
 use crate::{
     api::{Api, failed, read, times},
@@ -114,7 +114,7 @@ impl Timetable<'_> {
     }
 
     fn observe(&self, info: &QueueInfo, refreshes: u64) -> Observed {
-        Observed::of(info, refreshes, self.jobs.phase(&info.name) == Some(Phase::Admitted))
+        Observed::of(info, refreshes, self.jobs.phase(&FrontierName::of_queue(info)) == Some(Phase::Admitted))
     }
 
     async fn listing(&self, group: u32) -> Option<Listing> {
@@ -134,18 +134,18 @@ impl Timetable<'_> {
             return;
         }
         let mut quiet = MAX_QUIET;
-        for (name, info, refreshes) in whole_jobs(&listing) {
-            match timeout(JOB_TIMEOUT, self.follow(name, group, info, refreshes)).await {
+        for job in listing.jobs() {
+            match timeout(JOB_TIMEOUT, self.follow(job)).await {
                 Ok(Ok(wait)) => quiet = quiet.min(wait),
                 Ok(Err(status)) if !matches!(status.code(), Code::Unavailable | Code::Unknown) => {
-                    self.report(name, (group, info.id), Some(status.message().to_owned()));
+                    self.report(&job.name, job.id, Some(status.message().to_owned()));
                     quiet = quiet.min(RETRY_DELAY);
                 }
                 // The group's other jobs would wait as long.
                 Ok(Err(_)) | Err(_) => return,
             }
         }
-        let listed: BTreeSet<u64> = listing.iter().map(|info| info.id).collect();
+        let listed: BTreeSet<u64> = listing.iter().map(|it| it.info.id).collect();
         let mut memory = state.memory();
         memory.records.retain(|(of, queue), _| *of != group || listed.contains(queue));
         memory.problems.retain(|(of, queue), _| *of != group || listed.contains(queue));
@@ -153,15 +153,9 @@ impl Timetable<'_> {
     }
 
     /// Does what is due for a job, and returns how long nothing else is.
-    async fn follow(
-        &self,
-        name: &str,
-        group: u32,
-        info: &QueueInfo,
-        refreshes: u64,
-    ) -> Result<Duration, Status> {
-        let id = (group, info.id);
-        let mut current = self.current(name, group, info, refreshes).await?;
+    async fn follow(&self, listed: &Listed) -> Result<Duration, Status> {
+        let (name, id) = (&*listed.name, listed.id);
+        let mut current = self.current(listed).await?;
         if current.as_ref().is_some_and(|it| it.record.action(&it.job, self.now()).is_some()) {
             // Nothing is done on the word of a cache.
             current = self.update(name).await?;
@@ -173,7 +167,7 @@ impl Timetable<'_> {
                 times::refresh(self.api, name).await?;
                 tracing::info!(job = name, "started a scheduled round");
             }
-            Some(Action::Delete) => return self.expire(name, id, info, &settings).await,
+            Some(Action::Delete) => return self.expire(name, id, &listed.info, &settings).await,
             None => {}
         }
         let skipped = if job.state == QueueState::Running { record.skipped_rounds() } else { 0 };
@@ -225,19 +219,13 @@ impl Timetable<'_> {
     }
 
     /// Reads and writes only if the listing does not match the remembered record. `None` if the job is deleted.
-    async fn current(
-        &self,
-        name: &str,
-        group: u32,
-        info: &QueueInfo,
-        refreshes: u64,
-    ) -> Result<Option<Current>, Status> {
-        let id = (group, info.id);
+    async fn current(&self, listed: &Listed) -> Result<Option<Current>, Status> {
+        let (name, id) = (&*listed.name, listed.id);
         let known = self.jobs.timetable.memory().records.get(&id).cloned();
         if let Some(record) = known
             && let Some(settings) = self.jobs.settings(name, id).await.map_err(failed)?
         {
-            let job = self.observe(info, refreshes);
+            let job = self.observe(&listed.info, listed.refreshes);
             if record.advanced(&job, &settings, self.now()) == record {
                 return Ok(Some(Current { job, settings, record }));
             }
@@ -293,26 +281,14 @@ impl Timetable<'_> {
         if !only.is_empty() {
             return Ok(Vec::from_iter(self.update(only).await?.map(|it| describe(only, it))));
         }
-        let groups: Vec<u32> = self.jobs.node.queue_groups().collect();
-        let listings = join_all(groups.iter().map(|group| self.listing(*group))).await;
+        let listings = join_all(self.jobs.node.queue_groups().map(|group| self.listing(group))).await;
         let mut found = Vec::new();
-        for (group, listing) in groups.into_iter().zip(listings) {
+        for listing in listings {
             let listing = listing.unwrap_or_default();
-            for (name, info, refreshes) in whole_jobs(&listing) {
-                found.extend(self.current(name, group, info, refreshes).await?.map(|it| describe(name, it)));
+            for job in listing.jobs() {
+                found.extend(self.current(job).await?.map(|it| describe(&job.name, it)));
             }
         }
         Ok(found)
     }
-}
-
-/// The name, queue and refreshes of each job, without its shards.
-fn whole_jobs(listing: &Listing) -> Vec<(&str, &QueueInfo, u64)> {
-    let mut jobs = Vec::new();
-    for (info, refreshes) in listing.with_refreshes() {
-        if shard_of(&info.name).is_none() {
-            jobs.push((info.name.strip_prefix(PREFIX).unwrap_or(&info.name), info, refreshes));
-        }
-    }
-    jobs
 }

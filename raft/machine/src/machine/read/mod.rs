@@ -183,7 +183,9 @@ impl<'a> State<'a> {
         Self { read_at: now, ..self }
     }
 
-    fn now(&self) -> Result<LogTime> {
+    /// The time that [`Self::at`] has set, or that of the newest entry if that is later.
+    #[doc(hidden)]
+    pub fn now(&self) -> Result<LogTime> {
         Ok(self.log_time()?.max(self.read_at))
     }
 

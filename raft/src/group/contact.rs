@@ -1,0 +1,152 @@
+//! Tracks whether a replica is in contact with its group. While it is, openraft's ticks are suspended, and pollers may read it.
+//!
+//! openraft wakes each group five times per heartbeat interval to check its timeouts. A group in contact wakes once per two
+//! intervals instead, together with the node's other groups, and its leader sends a heartbeat then. Ticks resume after one
+//! missed heartbeat, which is before the leader's lease ends, so elections start no later.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use openraft::{Instant as _, RaftMetrics, ServerState, async_runtime::watch::WatchReceiver as _};
+use tokio::time::Instant;
+
+use super::{Consensus, Group, GroupTimeouts, LeadershipSwitch, types::Types};
+use crate::timer;
+
+/// How long a triggered heartbeat takes to pass through openraft, at most. Later ones may be for a read, which must
+/// not wait for a batch.
+const TRIGGER_TIME: Duration = Duration::from_millis(10);
+
+/// Tracks whether a replica is in contact with its group.
+pub(super) struct Contact {
+    /// Time between two heartbeats of a leader that is in contact.
+    period: Duration,
+    /// When the newest append or heartbeat that was accepted had arrived, and the commit index that it carried.
+    heard: Mutex<Option<(Instant, Option<u64>)>>,
+    /// The last two leaders whose appends were accepted, and when. The newer one is first.
+    leaders: Mutex<[Option<(u64, Instant)>; 2]>,
+    /// When this replica last triggered a heartbeat.
+    triggered: Mutex<Option<Instant>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Contact {
+    pub(super) fn new(timeouts: GroupTimeouts) -> Self {
+        let period = (timeouts.heartbeat * 2).min(timeouts.election_max / 4).max(Duration::from_millis(1));
+        Self { period, heard: Mutex::default(), leaders: Mutex::default(), triggered: Mutex::default() }
+    }
+
+    /// For an append or heartbeat that was accepted.
+    pub(super) fn on_append(&self, leader: u64, arrived: Instant, committed: Option<u64>) {
+        let mut heard = lock(&self.heard);
+        // An append that was sent earlier may arrive later, by another connection.
+        let (last, highest) = heard.unwrap_or((arrived, committed));
+        *heard = Some((last.max(arrived), highest.max(committed)));
+        let mut leaders = lock(&self.leaders);
+        if leaders[0].is_some_and(|(newest, _)| newest != leader) {
+            leaders[1] = leaders[0];
+        }
+        leaders[0] = Some((leader, Instant::now()));
+    }
+
+    pub(super) fn is_periodic_heartbeat(&self) -> bool {
+        lock(&self.triggered).is_some_and(|at| at.elapsed() < TRIGGER_TIME)
+    }
+
+    /// A leadership transfer or the leader's exit ends the lease early, so the last heartbeat no longer counts.
+    pub(super) fn on_lease_ended(&self) {
+        *lock(&self.heard) = None;
+    }
+
+    fn is_recent(&self, age: Duration) -> bool {
+        age < self.period * 3 / 2
+    }
+
+    /// Whether no heartbeat is overdue: from the leader, or on the leader to any follower.
+    fn is_complete(&self, metrics: &RaftMetrics<Types>) -> bool {
+        if metrics.state != ServerState::Leader {
+            let is_recent = lock(&self.heard).is_some_and(|(at, _)| self.is_recent(at.elapsed()));
+            return is_recent && metrics.current_leader.is_some();
+        }
+        let Some(heartbeats) = &metrics.heartbeat else { return false };
+        let mut followers = heartbeats.iter().filter(|(id, _)| **id != metrics.id);
+        followers
+            .all(|(_, acknowledged)| acknowledged.as_ref().is_some_and(|at| self.is_recent(at.elapsed())))
+    }
+
+    /// See [`Group::fresh_index`].
+    fn fresh_index(&self, metrics: &RaftMetrics<Types>) -> Option<u64> {
+        // Before its first commit, a leader does not know what is committed.
+        let applied = metrics.last_applied.filter(|id| id.leader_id.term == metrics.current_term)?.index;
+        let is_fresh = if metrics.state == ServerState::Leader {
+            let has_quorum =
+                metrics.last_quorum_acked.as_ref().is_some_and(|at| self.is_recent(at.elapsed()));
+            has_quorum || self.is_complete(metrics)
+        } else {
+            self.is_complete(metrics)
+                && lock(&self.heard).is_some_and(|(_, committed)| committed <= Some(applied))
+        };
+        is_fresh.then_some(applied)
+    }
+}
+
+impl Group {
+    /// The time since this replica accepted an append or heartbeat from `leader`, if that is one of the last two.
+    pub(crate) fn leader_silence(&self, leader: u64) -> Option<Duration> {
+        let leaders = *lock(&self.inner.endpoint.contact.leaders);
+        leaders.into_iter().flatten().find(|(node, _)| *node == leader).map(|(_, at)| at.elapsed())
+    }
+
+    /// The applied index, if this replica has applied all entries that it knows of and no heartbeat is overdue.
+    ///
+    /// A poller may skip its read while this returns the same index as before its last successful read. That is not
+    /// linearizable: the replica may learn of a write one heartbeat later.
+    pub fn idle_index(&self) -> Option<u64> {
+        let index = self.fresh_index()?;
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        (metrics.last_log_index == Some(index) && self.inner.endpoint.contact.is_complete(&metrics))
+            .then_some(index)
+    }
+
+    /// The applied index, if this replica has applied all that its leader had committed one heartbeat ago. A poller may then
+    /// read it instead of the leader's. Such a read is not linearizable: in a minority, that leader may have been deposed long ago.
+    #[doc(hidden)]
+    pub fn fresh_index(&self) -> Option<u64> {
+        let index = self.inner.endpoint.contact.fresh_index(&self.inner.raft.metrics().borrow_watched());
+        index.filter(|_| self.inner.leadership_switch.is_allowed() && !self.is_discarded())
+    }
+}
+
+/// Switches the ticks off and on until the group stops.
+pub(super) async fn run(raft: Consensus, contact: Arc<Contact>, switch: LeadershipSwitch) {
+    let metrics = raft.metrics();
+    let mut is_suspended = false;
+    loop {
+        timer::next_tick(contact.period).await;
+        let was_suspended = is_suspended;
+        let (leads, votes) = {
+            let metrics = metrics.borrow_watched();
+            is_suspended = contact.is_complete(&metrics);
+            (metrics.state == ServerState::Leader, may_campaign(&metrics))
+        };
+        raft.runtime_config().tick(!is_suspended && (leads || votes));
+        if leads && (is_suspended || was_suspended) && switch.is_allowed() {
+            *lock(&contact.triggered) = Some(Instant::now());
+            if raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+fn may_campaign(metrics: &RaftMetrics<Types>) -> bool {
+    [&metrics.membership_config, &metrics.committed_membership_config]
+        .iter()
+        .any(|config| config.membership().voter_ids().any(|voter| voter == metrics.id))
+}
