@@ -5,6 +5,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod records;
+mod referrers;
 mod shortfalls;
 mod simhash;
 mod tally;
@@ -17,12 +18,14 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use dolomedes_document::trap::PatternUsage;
 use dolomedes_machine::command::shortfalls::Account;
 use dolomedes_sink::record::{SKIPPED_FILE, SkipCounts, SkipReason, SkippedLink};
 use serde::Serialize;
 
 use self::{
     records::{JsonLines, Record},
+    referrers::Referrers,
     tally::{MAX_DEPTH, TIME_BOUNDS, Tally},
     texts::Texts,
 };
@@ -51,6 +54,7 @@ pub struct Report {
     near_duplicates: List<Group>,
     /// HTML pages whose text was not available, and that were compared by their bytes.
     pages_without_text: u64,
+    low_yield: Vec<PatternUsage>,
     skips: Vec<Skips>,
     disallowed: u64,
     /// What could not be read.
@@ -84,18 +88,25 @@ struct Page {
     url: String,
     status: Option<u16>,
     error: Option<String>,
+    /// What is behind `error`, such as a name that does not exist.
+    cause: Option<String>,
     title: Option<String>,
     referrer: Option<String>,
+    /// In place of `referrer`, if that page has changed since and may have lost the link.
+    former_referrer: Option<String>,
     hops: u32,
     ms: Option<f64>,
     bytes: u64,
 }
 
 impl From<Record> for Page {
-    fn from(
-        Record { url, status, error, title, referrer, hops, timings, bytes_decoded, .. }: Record,
-    ) -> Self {
-        Self { url, status, error, title, referrer, hops, ms: timings.total, bytes: bytes_decoded }
+    fn from(record: Record) -> Self {
+        let Record { url, status, error, title, referrer, hops, timings, bytes_decoded, shortfalls, .. } =
+            record;
+        let cause =
+            shortfalls.into_iter().next().filter(|_| error.is_some()).map(|shortfall| shortfall.cause);
+        let (ms, bytes) = (timings.total, bytes_decoded);
+        Self { url, status, error, cause, title, referrer, former_referrer: None, hops, ms, bytes }
     }
 }
 
@@ -129,7 +140,9 @@ impl Report {
 
         let (mut tally, mut pages_without_text, mut start, mut count) = (Tally::default(), 0, None, 0);
         let mut with_shortfalls = HashSet::new();
+        let mut referrers = Referrers::default();
         file.each(|offset, record: Record| {
+            referrers.add(&record);
             if !record.shortfalls.is_empty() {
                 with_shortfalls.insert(record.key());
             }
@@ -152,7 +165,10 @@ impl Report {
         let slowest =
             tally.slowest.into_sorted_vec().into_iter().map(|Reverse((_, offset))| offset).collect();
         let slow = List { total: tally.slow as usize, ..List::of(slowest, limit, &mut page)? };
-        let broken = List::of(tally.broken, limit, &mut page)?;
+        let mut broken = List::of(tally.broken, limit, &mut page)?;
+        for row in &mut broken.rows {
+            row.former_referrer = row.referrer.take_if(|referrer| referrers.has_changed(&row.url, referrer));
+        }
         let mut groups =
             |keyed| List::of(tally::groups(keyed), limit, |group| List::of(group, MAX_EXAMPLES, &mut page));
         let depth = |depth| if depth < MAX_DEPTH { format!("{depth}") } else { format!("{depth} or more") };
@@ -175,6 +191,7 @@ impl Report {
             duplicate_titles: groups(tally.titles)?,
             near_duplicates: groups(tally.texts)?,
             pages_without_text,
+            low_yield: tally.usage.low_yield(),
             skips: skips(out, tally.skips)?,
             disallowed: tally.disallowed,
             warnings,

@@ -38,10 +38,25 @@ pub(super) struct Record {
     #[serde(default)]
     pub shortfalls: Vec<Shortfall>,
     pub content: Option<String>,
+    pub canonical: Option<String>,
+    #[serde(default)]
+    pub robots: Robots,
+    pub change: Option<String>,
     request: Option<dolomedes_rules::RequestRecord>,
 }
 
+#[derive(Default, Deserialize)]
+pub(super) struct Robots {
+    #[serde(default)]
+    pub noindex: bool,
+}
+
 impl Record {
+    /// Its `fetched_at` in Unix milliseconds.
+    pub(super) fn time(&self) -> i64 {
+        chrono::DateTime::parse_from_rfc3339(&self.fetched_at).map_or(0, |time| time.timestamp_millis())
+    }
+
     /// The hash of its URL, unless it is one of many POSTs to that.
     pub(super) fn key(&self) -> u64 {
         match self.request.as_ref().filter(|request| request.body().is_some()) {
@@ -105,8 +120,7 @@ pub(super) fn latest(
 ) -> anyhow::Result<(HashMap<u64, u64>, u64)> {
     let mut latest = HashMap::new();
     let unreadable = file.each(|offset, record: Record| {
-        let time = chrono::DateTime::parse_from_rfc3339(&record.fetched_at)
-            .map_or(0, |time| time.timestamp_millis());
+        let time = record.time();
         let rank =
             (if record.status == Some(304) && record.error.is_none() { i64::MIN } else { time }, offset);
         latest.entry(record.key()).and_modify(|last| *last = rank.max(*last)).or_insert(rank);

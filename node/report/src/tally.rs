@@ -5,7 +5,9 @@ use std::{
     collections::{BTreeMap, BinaryHeap, HashMap},
 };
 
+use dolomedes_document::trap::{Usage, is_secondary};
 use dolomedes_sink::record::{SkipCounts, SkipReason};
+use url::Url;
 
 use super::{
     records::{Record, hash},
@@ -40,6 +42,7 @@ pub(super) struct Tally {
     /// Keys and offsets. Pages with the same key form a group.
     pub titles: Vec<(u64, u64)>,
     pub texts: Vec<(u64, u64)>,
+    pub usage: Usage,
     leaders: Leaders,
 }
 
@@ -95,6 +98,12 @@ impl Tally {
             self.chain_starts.extend((record.hops == 0).then(|| hash(&record.url)));
         }
         self.add_skips(record);
+        if result == "ok"
+            && let Ok(url) = Url::parse(&record.url)
+        {
+            let is_secondary = is_secondary(&url, record.robots.noindex, record.canonical.as_deref());
+            self.usage.add(&url, record.referrer.as_deref(), is_secondary);
+        }
         if record.is_page() {
             self.add_page(offset, record, simhash);
         }

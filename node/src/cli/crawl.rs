@@ -69,6 +69,7 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs, strict: bool) ->
             actions: watch.stats.actions(),
             shells: watch.stats.shells(),
             over_host_budget: watch.stats.over_host_budget(),
+            low_yield: watch.stats.low_yield(),
             completeness: watch.completeness(),
         },
         output.json,

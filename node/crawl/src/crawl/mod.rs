@@ -1,6 +1,7 @@
 //! Runs one job on one node: opens it, recovers what an earlier run left, and drives it to its end. This is the wiring
 //! of the scheduler and the [stages](crate::stages); see ARCHITECTURE.md.
 
+mod advice;
 mod driver;
 pub mod explain;
 pub(crate) mod open;
@@ -328,6 +329,7 @@ async fn work_on(
             downloads: Downloads::new(rules.clone(), reporter.clone()),
             recorder: Recorder { frontier: frontier.clone(), queue, reporter: reporter.clone(), has_rounds },
             links: rules.clone(),
+            advice: advice::Advice::new(reporter.clone()),
             reporter,
         });
         let preflight = Arc::new(Preflight {

@@ -133,7 +133,7 @@ impl Preflight {
             None => retries.on_reached(),
             Some(cause) => {
                 if let Some(work) = &next {
-                    reporter.warn_of_seed(work, format_args!("cannot be reached: {cause}"));
+                    reporter.warn_of_unreachable_seed(work, &cause);
                 }
                 if fetched.verdict.failures() >= retries.attempts(&cause) {
                     fetched.verdict.give_up(retries.max_attempts, reporter.now_ms());

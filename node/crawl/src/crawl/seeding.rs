@@ -2,7 +2,7 @@
 //! that earlier runs gave up.
 
 use anyhow::{Context as _, bail};
-use dolomedes_document::url::CanonicalRules;
+use dolomedes_document::url::{CanonicalRules, ScopeKind};
 use dolomedes_raft::command::{Command, NewMessage, QueueState, Reply};
 use tokio::sync::mpsc;
 
@@ -59,6 +59,10 @@ pub(super) async fn add_seeds(
         .collect::<anyhow::Result<Vec<NewMessage>>>()?;
     let mut added = enqueue(frontier, attached.queue, seeds, |_| {}).await?;
     if let Some(file) = file {
+        let is_limited = config.job.scope != ScopeKind::Any && config.job.max_depth != Some(0);
+        if let Some(notice) = file.streaming_notice().filter(|_| is_limited) {
+            watch.notify(notice);
+        }
         let (mut batches, mut read, mut bad) = (read_ahead(file)?, 0, 0);
         while let Some(lines) = batches.recv().await {
             let mut seeds = Vec::with_capacity(BATCH);

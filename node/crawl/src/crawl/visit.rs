@@ -10,6 +10,7 @@ use dolomedes_sink::record::{Exchange, Extras, PageRecord, SkipReason, StoredFil
 use http::StatusCode;
 use url::Position;
 
+use super::advice::Advice;
 use crate::{
     links::{
         actions,
@@ -29,7 +30,7 @@ use crate::{
     stages::{
         Again, Draft, End, Links,
         s1_plan::{Plan, Planner, large_sitemaps::LargeSitemaps},
-        s2_send::{self, archive, request::Requester},
+        s2_send::{self, archive, ranges, request::Requester},
         s3_judge::{
             self, Verdict,
             document::{self, Document},
@@ -70,6 +71,7 @@ pub(crate) struct Stages {
     pub downloads: Downloads,
     pub recorder: Recorder,
     pub links: Arc<LinkRules>,
+    pub advice: Advice,
     pub reporter: Reporter,
 }
 
@@ -129,8 +131,16 @@ impl Stages {
         let (max_body, _permit) = self.large_sitemaps.allowance(plan.identity, work.task.kind).await.unzip();
         let attempt = observe::attempt(&self.reporter.job, plan.identity, work);
         let visit = pin!(async {
-            let reply = self.requester.send(s2_send::call(&self.requester, &plan, max_body), sent).await;
+            let mut reply = self.requester.send(s2_send::call(&self.requester, &plan, max_body), sent).await;
+            if ranges::can_continue(&reply) {
+                let call = s2_send::call(&self.requester, &plan, max_body);
+                reply = Box::pin(ranges::continue_download(&self.requester, call, reply, sent)).await;
+            }
             s2_send::note_reply(&reply, &plan, &mut draft, &self.reporter);
+            if let Ok(response) = &reply.result {
+                let credentials = reply.cookies_changed.then_some(&self.requester.credentials);
+                self.advice.on_response(&plan, response, credentials);
+            }
             let mut feedback = self.requester.feedback(&work.url, &reply);
             let host = match reply.login_failure {
                 Some(_) => FetchResult::Abandoned,
@@ -440,6 +450,12 @@ impl Stages {
             None => {}
         }
         self.reporter.warn_of_dead_end(plan.work, &draft.page);
+        if page.has_content && !plan.is_links_only() {
+            self.advice.on_page(plan, &draft.page);
+            if let Some(text) = self.links.prefix_warning(plan.work, None) {
+                self.reporter.warn("prefixes", text);
+            }
+        }
         let error = self.error_of(plan, response, draft).or(rendered.and_then(|it| it.error));
         let finding = Finding::new(End::Answered(outcome, error), Some(page.response));
         Ok(Finding {

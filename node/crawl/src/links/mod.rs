@@ -2,6 +2,7 @@
 
 pub(crate) mod actions;
 pub(crate) mod hsts;
+pub(crate) mod prefix;
 pub(crate) mod redirect;
 pub(crate) mod rules;
 pub(crate) mod skips;

@@ -22,7 +22,11 @@ use dolomedes_rules::Request;
 use dolomedes_sink::record::SkipReason;
 use url::Url;
 
-use super::{actions::ActionGuard, hsts::Hsts};
+use super::{
+    actions::ActionGuard,
+    hsts::Hsts,
+    prefix::{self, SeedDirectories},
+};
 use crate::{
     config::{CrawlConfig, JobSpec},
     credentials,
@@ -52,6 +56,8 @@ pub(crate) struct LinkRules {
     /// The crawl's scope.
     scope: Scope,
     scope_kind: ScopeKind,
+    /// Present with `--scope prefix`.
+    seed_directories: Option<SeedDirectories>,
     /// The host keys of the seeds that are front pages.
     front_pages: std::collections::HashSet<String>,
     /// `None` with `--traps off`.
@@ -147,6 +153,7 @@ impl LinkRules {
             scope: scope_of(job, &canonical)?,
             canonical,
             scope_kind: job.scope,
+            seed_directories: (job.scope == ScopeKind::Prefix).then(|| SeedDirectories::new(&job.seeds)),
             front_pages: (job.seeds.iter().flat_map(|seed| Url::parse(seed)).filter(is_front_page))
                 .flat_map(|seed| [www_twin(&seed), Some(seed)])
                 .filter_map(|seed| Some(host_key(&seed?).into_owned()))
@@ -248,6 +255,31 @@ impl LinkRules {
         outside.then(|| canonical::join(url, "./", &self.canonical).ok()).flatten()
     }
 
+    /// Whether `work` is the target of a seed's redirect, and its directory would widen `--scope prefix`.
+    fn would_widen_prefix(&self, work: &LeasedTask) -> bool {
+        !work.task.via.is_empty()
+            && self.seed_directories.as_ref().is_some_and(|seeds| seeds.is_above_one(&work.url))
+            && self.own_root(&work.url).is_some()
+    }
+
+    /// What the user should know about the prefix that a seed gives. `redirect` is where it redirects.
+    pub(crate) fn prefix_warning(&self, work: &LeasedTask, redirect: Option<&Url>) -> Option<String> {
+        if self.scope_kind != ScopeKind::Prefix || !work.task.is_seed() || self.max_depth == Some(0) {
+            return None;
+        }
+        if work.task.via.is_empty() {
+            return prefix::missing_slash(&work.url, redirect);
+        }
+        // A site that only drops the slash stays within the prefix.
+        let is_same_prefix = prefix::below(&work.url).is_some_and(|root| self.own_root(&root).is_none());
+        (redirect.is_none() && !is_same_prefix && self.would_widen_prefix(work)).then(|| {
+            format!(
+                "a seed redirects to {}, which does not widen --scope prefix; add that URL as a seed to crawl its directory",
+                work.url
+            )
+        })
+    }
+
     /// The message of a seed.
     pub(crate) fn seed(&self, seed: &str) -> Result<NewMessage, CanonicalError> {
         let url = canonical::parse(seed, &self.canonical)?;
@@ -281,7 +313,9 @@ pub(crate) struct Source<'a> {
 impl<'a> Source<'a> {
     pub(crate) fn new(rules: &'a LinkRules, work: &'a LeasedTask, now_ms: u64) -> Self {
         let LeasedTask { url, task, .. } = work;
-        let root = if task.is_seed() {
+        let root = if task.is_seed() && rules.would_widen_prefix(work) {
+            prefix::below(url)
+        } else if task.is_seed() {
             rules.own_root(url)
         } else {
             task.scope_root().and_then(|root| Url::parse(root).ok())
@@ -455,7 +489,7 @@ impl<'a> Source<'a> {
         let task = Task { kind, referrer, ..Task::page(url.as_str().to_owned(), depth) };
         let mut message = self.message(&url, written.as_ref(), &task, identity);
         if self.task.kind == TaskKind::Page
-            && rules.traps.as_ref().is_some_and(|traps| traps.is_suspicious(&url))
+            && rules.traps.as_ref().is_some_and(|traps| traps.should_wait(self.url, &url))
         {
             message.priority = 0;
         }

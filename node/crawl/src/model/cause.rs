@@ -3,6 +3,7 @@
 use std::fmt;
 
 use dolomedes_netproto::fetch::{FailureKind, FetchFailure};
+use url::Url;
 
 use super::error_code::{ErrorCode, NotRequested};
 
@@ -26,6 +27,12 @@ impl Cause {
     /// A response to the request for robots.txt that cannot be used.
     pub(crate) fn robots(problem: fmt::Arguments<'_>) -> Self {
         Self { kind: None, text: format!("robots.txt {problem}, which forbids crawling") }
+    }
+
+    /// Whether `url` may have failed only because its site has no TLS. A seed without a scheme gets https.
+    pub(crate) fn may_lack_tls(&self, url: &Url) -> bool {
+        let is_closed = matches!(self.kind, Some(FailureKind::Connect | FailureKind::ConnectTimeout));
+        is_closed && url.scheme() == "https" && url.port().is_none()
     }
 
     pub(crate) fn code(&self) -> ErrorCode {

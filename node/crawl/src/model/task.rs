@@ -114,11 +114,12 @@ impl Task {
         scope_root.map_or_else(|| page.to_owned(), |root| format!("{page}#{root}"))
     }
 
-    /// A frontier priority that makes the crawl breadth-first: sitemaps and seeds first, then by depth.
+    /// A frontier priority that makes the crawl breadth-first: sitemaps and seeds first, then by depth. The lowest is left
+    /// for links that may lead into a trap.
     pub fn priority(&self) -> u8 {
         match self.kind {
             TaskKind::Sitemap { .. } => 9,
-            TaskKind::Page => 9u8.saturating_sub(u8::try_from(self.depth).unwrap_or(u8::MAX)),
+            TaskKind::Page => 9u8.saturating_sub(u8::try_from(self.depth).unwrap_or(u8::MAX)).max(1),
         }
     }
 
@@ -231,6 +232,6 @@ mod tests {
     #[test]
     fn nearer_pages_come_first() {
         let at = |depth| Task::page("http://a/".into(), depth).priority();
-        assert_eq!([at(0), at(1), at(8), at(9), at(4_000)], [9, 8, 1, 0, 0]);
+        assert_eq!([at(0), at(1), at(8), at(9), at(4_000)], [9, 8, 1, 1, 1]);
     }
 }

@@ -122,6 +122,18 @@ impl SeedReader {
         Ok(self.scope.clone())
     }
 
+    /// What the user should know if the file has more seeds than [`Self::scope_seeds`] has returned.
+    #[doc(hidden)]
+    pub fn streaming_notice(&self) -> Option<String> {
+        self.scope_full.then(|| {
+            format!(
+                "seed file: after the first {} seeds the rest are streamed, so links into their sites from other sites are not \
+                 followed",
+                self.scope.len()
+            )
+        })
+    }
+
     fn detect_layout(&mut self) -> anyhow::Result<()> {
         let Some(first) = self.content_line()? else { return Ok(()) };
         self.unparsed.push_back(first);

@@ -6,7 +6,7 @@ use dolomedes_options::clock::Clock;
 use dolomedes_sink::record::PageRecord;
 
 use super::{stats::Stats, watch::Watch};
-use crate::model::task::LeasedTask;
+use crate::model::{cause::Cause, task::LeasedTask};
 
 #[derive(Clone)]
 pub(crate) struct Reporter {
@@ -34,6 +34,13 @@ impl Reporter {
         if work.task.is_seed() {
             self.warn("seeds", format!("seed {} {problem}", work.task.url));
         }
+    }
+
+    /// Warns that `work` got no response, if it is a seed.
+    pub(crate) fn warn_of_unreachable_seed(&self, work: &LeasedTask, cause: &Cause) {
+        let advice =
+            if cause.may_lack_tls(&work.url) { "; for a site without TLS, write http://" } else { "" };
+        self.warn_of_seed(work, format_args!("cannot be reached: {cause}{advice}"));
     }
 
     /// Warns when none of a seed's links is followed.

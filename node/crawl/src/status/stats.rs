@@ -9,6 +9,7 @@ use std::{
     },
 };
 
+use dolomedes_document::trap::{PatternUsage, Usage};
 use dolomedes_items::Health;
 use dolomedes_sink::record::SkipCounts;
 
@@ -50,6 +51,7 @@ pub struct Stats {
     skips: Mutex<SkipCounts>,
     changes: Mutex<BTreeMap<&'static str, u64>>,
     rule_health: Mutex<Health>,
+    usage: Mutex<Usage>,
     shells: AtomicU64,
     pub(crate) over_host_budget: AtomicU64,
 }
@@ -138,6 +140,16 @@ impl Stats {
 
     pub(crate) fn rule_health(&self) -> MutexGuard<'_, Health> {
         self.rule_health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The URL patterns that have taken many requests for little.
+    #[doc(hidden)]
+    pub fn low_yield(&self) -> Vec<PatternUsage> {
+        self.usage().low_yield()
     }
 
     /// Adds to a counter.

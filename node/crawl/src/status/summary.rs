@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, path::PathBuf};
 
+use dolomedes_document::trap::PatternUsage;
 use dolomedes_items as items;
 use dolomedes_netproto::wire::v1::ShortfallList;
 use dolomedes_rules::RuleCounts;
@@ -94,6 +95,8 @@ pub struct FullSummary<'a> {
     pub shells: u64,
     /// The part of `dead` that only waits, because its host has used up its budget.
     pub over_host_budget: u64,
+    /// The URL patterns that have taken many of this run's requests for little.
+    pub low_yield: Vec<PatternUsage>,
     /// The keys `complete` and `shortfalls`.
     #[serde(flatten)]
     pub completeness: ShortfallList,
@@ -101,14 +104,21 @@ pub struct FullSummary<'a> {
 
 impl fmt::Display for FullSummary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.summary.write(f, &self.skips, &self.actions, self.shells, self.over_host_budget)?;
+        self.summary.write(
+            f,
+            &self.skips,
+            &self.actions,
+            self.shells,
+            self.over_host_budget,
+            &self.low_yield,
+        )?;
         f.write_str(&completeness::text(&self.completeness, None))
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &SkipCounts::new(), &BTreeMap::new(), 0, 0)
+        self.write(f, &SkipCounts::new(), &BTreeMap::new(), 0, 0, &[])
     }
 }
 
@@ -120,6 +130,7 @@ impl Summary {
         actions: &BTreeMap<String, u64>,
         shells: u64,
         over_host_budget: u64,
+        low_yield: &[PatternUsage],
     ) -> fmt::Result {
         let given_up = self.dead.saturating_sub(over_host_budget);
         let head = match (self.end, self.already_finished) {
@@ -174,6 +185,20 @@ impl Summary {
                 "  skipped as actions: {links} (--follow-action REGEX --refresh follows those that match)"
             )?;
             write_patterns(f, actions)?;
+        }
+        if !low_yield.is_empty() {
+            writeln!(f, "  many requests went to pages that are noindex or have another canonical URL:")?;
+        }
+        for PatternUsage { pattern, pages, primary, led_to, exclude } in low_yield {
+            writeln!(f, "    {pages} {pattern} ({primary} are not; they led to {led_to} other pages)")?;
+            writeln!(f, "      --exclude '{exclude}' --fresh leaves them out")?;
+        }
+        let is_single_page = self.urls == 1 && self.ok == 1 && skips.is_empty() && shells == 0;
+        if is_single_page && self.rules.is_empty() && !self.already_finished {
+            writeln!(
+                f,
+                "  the seed links to no other page; if the site has a sitemap, add /sitemap.xml as a seed"
+            )?;
         }
         if shells > 0 {
             writeln!(

@@ -158,6 +158,16 @@ pub fn is_sitemap(file: &[u8]) -> bool {
     }
 }
 
+/// The targets of the links in a Markdown file, such as `llms.txt`. They may be relative.
+pub fn markdown_links(text: &str) -> impl Iterator<Item = String> {
+    pulldown_cmark::Parser::new(text).filter_map(|event| match event {
+        pulldown_cmark::Event::Start(pulldown_cmark::Tag::Link { dest_url, .. }) => {
+            Some(dest_url.into_string())
+        }
+        _ => None,
+    })
+}
+
 /// Skips the warnings that a server's script has printed before the root of a sitemap or feed. Any other file is returned whole.
 pub fn after_notices(file: &[u8]) -> &[u8] {
     let head = &file[..file.len().min(8 << 10)];

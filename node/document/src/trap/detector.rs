@@ -1,18 +1,23 @@
 //! Trap detection from fetched pages. A core.
 //!
-//! A page is *stale* if its host has served the same content before. A trap sustains itself through the links on its stale
-//! pages, so only those links are ever skipped, and only after a run of stale pages. One page with new content ends the run.
+//! A page is *stale* if it yields neither text nor items that are new on its host. As stale pages of a URL pattern follow each
+//! other, links to the pattern first wait behind the others, are then sampled, and are finally skipped. A trap sustains itself
+//! through the links on its stale pages, so only those links are ever skipped. One page that yields something ends the run.
 
 use std::{
+    collections::HashSet,
     num::NonZeroUsize,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use lru::LruCache;
 use url::Url;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{SuspectedTrap, TrapKind, TrapRules, pattern, signature, suspect};
+use super::{SuspectedTrap, TrapKind, TrapRules, filters, pattern, shape, signature, suspect};
 use crate::url::host_key;
 
 /// Hosts and patterns with counters. The least recently used are evicted; ordinary hosts need few or none.
@@ -21,10 +26,8 @@ const MAX_COUNTERS: NonZeroUsize = NonZeroUsize::MIN.saturating_add((1 << 18) - 
 const CONTENT_SLOTS: usize = 1 << 19;
 /// Stale pages in a row after which a URL may no longer grow by the same suffix. One is enough if its path repeats.
 const GROWTH_RUN: u32 = 3;
-/// Pages in a row that differ only in numbers, after which a suspicious pattern is stopped.
-const TEMPLATE_RUN: u32 = 500;
-/// Stale pages in a row after which links to any pattern of the host are skipped.
-const HOST_RUN: u32 = 2_000;
+/// Stale or secondary pages of a pattern in a row after which its links wait behind the others.
+const WAITING_RUN: u32 = 8;
 /// Link depth from which every URL is suspicious.
 const SUSPICIOUS_DEPTH: u32 = 1_000;
 
@@ -46,14 +49,38 @@ pub struct Page<'a> {
     pub data: Option<u64>,
     /// Whether a new link extends its URL by the directory name by which that extends its referrer; see [`reproduces`].
     pub reproduces: bool,
+    /// See [`super::is_secondary`]. Such a page may be the only way to others, so this changes only the order of a crawl.
+    pub is_secondary: bool,
+}
+
+/// In what sense a page is not new.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Likeness {
+    /// Its host has served the same content.
+    Duplicate,
+    /// Its URL is suspicious, and it differs from another page only in numbers and in words of that URL. Or it is a day or
+    /// month, and does not differ at all.
+    Template,
+    /// It is a filtered listing of what its host has shown already.
+    Selection,
+    /// It is a day or month that differs from another only in its date.
+    EmptyDate,
+}
+
+/// The stale pages in a row from which links are skipped. The weaker the evidence, the more it takes.
+struct Allowance {
+    /// From here on, a page keeps only one of its links to the pattern.
+    sampled: u32,
+    pattern: u32,
+    /// From here on, links to any pattern of the host are skipped.
+    host: u32,
 }
 
 /// Evidence that a page is part of a trap.
 pub struct Stale {
     /// Stale pages in a row on its host.
     run: u32,
-    /// The run that stops a pattern.
-    limit: u32,
+    likeness: Likeness,
     kind: TrapKind,
     /// Whether its referrer was stale too. Until then, nothing shows that such pages lead only to more of them.
     is_inherited: bool,
@@ -76,6 +103,8 @@ struct State {
 pub struct Detector {
     rules: TrapRules,
     state: Mutex<State>,
+    /// Whether any pattern has reached [`WAITING_RUN`]. Until then, links need no lookup.
+    has_waiting: AtomicBool,
 }
 
 /// The hash of a host's content, and the first of its two slots. With two, frequent hashes do not keep evicting each other.
@@ -94,17 +123,37 @@ pub fn reproduces(referrer: &str, page: &str) -> Option<String> {
     is_word.then(|| [page, suffix].concat())
 }
 
+/// Counts a stale page, and returns the length of the run.
+fn extend_run(counters: &mut LruCache<u64, Counter>, key: u64) -> u32 {
+    let counter = counters.get_or_insert_mut(key, Counter::default);
+    counter.stale_run = counter.stale_run.saturating_add(1);
+    counter.stale_run
+}
+
+fn repeats(suspicion: Option<TrapKind>) -> bool {
+    matches!(suspicion, Some(TrapKind::PathRepetition | TrapKind::PathDepth))
+}
+
 impl Detector {
     /// A detector that has seen no page.
     pub fn new(rules: TrapRules) -> Self {
         let mut counters = LruCache::unbounded();
         // Bounded without allocating for the bound up front.
         counters.resize(MAX_COUNTERS);
-        Self { rules, state: Mutex::new(State { counters, contents: vec![0; CONTENT_SLOTS] }) }
+        let state = Mutex::new(State { counters, contents: vec![0; CONTENT_SLOTS] });
+        Self { rules, state, has_waiting: AtomicBool::new(false) }
     }
 
-    /// Whether a URL should wait behind the other URLs of its host.
-    pub fn is_suspicious(&self, url: &Url) -> bool {
+    /// Whether a link on `page` should wait behind the other URLs of its host.
+    pub fn should_wait(&self, page: &Url, link: &Url) -> bool {
+        if self.is_suspicious(link) || filters::is_view_of(page, link) {
+            return true;
+        }
+        self.has_waiting.load(Relaxed)
+            && self.counter(pattern::with_names(link, &pattern::of(link))).stale_run >= WAITING_RUN
+    }
+
+    fn is_suspicious(&self, url: &Url) -> bool {
         suspect(url, &self.rules).is_some()
     }
 
@@ -112,10 +161,90 @@ impl Detector {
     pub fn observe(&self, page: &Page<'_>) -> Option<Stale> {
         let host = xxh3_64(host_key(page.url).as_bytes());
         let pattern = pattern::of(page.url);
-        let pattern = pattern.contains('*').then(|| xxh3_64(pattern.as_bytes()));
-        let suspicion = self.suspicion(page, pattern.map_or(0, |pattern| self.counter(pattern).pages));
+        let key = pattern.contains('*').then(|| xxh3_64(pattern.as_bytes()));
+        let suspicion = self.suspicion(page, key.map_or(0, |key| self.counter(key).pages));
+        let likeness = self.likeness(page, host, suspicion);
+
+        let mark = |url: &str| xxh3_64_with_seed(url.as_bytes(), 2);
+        let is_inherited = likeness.is_some() && self.has_seen(host, mark(page.referrer));
+        if likeness.is_some() {
+            self.seen(host, mark(page.url.as_str()));
+        }
+
+        let counters = &mut self.state().counters;
+        if let Some(key) = key {
+            let counter = counters.get_or_insert_mut(key, Counter::default);
+            counter.pages = counter.pages.saturating_add(1);
+            counter.stale_run = if likeness.is_some() { counter.stale_run.saturating_add(1) } else { 0 };
+
+            let with_names = pattern::with_names(page.url, &pattern);
+            if likeness.is_none() && !page.is_secondary {
+                counters.pop(&with_names);
+            } else if extend_run(counters, with_names) >= WAITING_RUN {
+                self.has_waiting.store(true, Relaxed);
+            }
+        }
+        let Some(likeness) = likeness else {
+            counters.pop(&host);
+            return None;
+        };
+        let run = extend_run(counters, host);
+        let kind = match likeness {
+            Likeness::Selection => TrapKind::Facets,
+            Likeness::EmptyDate => TrapKind::Calendar,
+            Likeness::Duplicate | Likeness::Template => suspicion.unwrap_or(TrapKind::SameContent),
+        };
+        (repeats(suspicion) || run >= GROWTH_RUN).then_some(Stale { run, likeness, kind, is_inherited })
+    }
+
+    /// For each new link of a stale page, the reason to skip it, if there is one.
+    pub fn check(&self, page: &Page<'_>, stale: &Stale, links: &[Url]) -> Vec<Option<SuspectedTrap>> {
+        let host = host_key(page.url);
+        let allowance = self.allowance(stale.likeness);
+        let stem = links
+            .iter()
+            .find_map(|link| pattern::repeated_growth(page.referrer, page.url.as_str(), link.as_str()))
+            // `/2020/01/01/` grows like a trap.
+            .filter(|_| matches!(stale.likeness, Likeness::Duplicate | Likeness::Template));
+        let mut sampled = HashSet::new();
+        let mut reason = |link: &Url| {
+            if host_key(link) != host {
+                return None;
+            }
+            if let Some(stem) = stem.filter(|stem| link.as_str().starts_with(stem)) {
+                return Some(SuspectedTrap::new(TrapKind::PathRepetition, &format!("{stem}*")));
+            }
+            // The next page of a selection, or a single filter, may still show something else.
+            if !stale.is_inherited
+                || stale.likeness == Likeness::Selection && !filters::recombines(page.url, link)
+            {
+                return None;
+            }
+            let pattern = pattern::of(link);
+            let key = xxh3_64(pattern.as_bytes());
+            let run = stale.run.min(self.counter(key).stale_run);
+            if run >= allowance.pattern || run >= allowance.sampled && !sampled.insert(key) {
+                return Some(SuspectedTrap::new(stale.kind, &pattern));
+            }
+            (stale.run >= allowance.host).then(|| SuspectedTrap::new(stale.kind, &format!("{host}/*")))
+        };
+        links.iter().map(&mut reason).collect()
+    }
+
+    fn allowance(&self, likeness: Likeness) -> Allowance {
+        let same_content = self.rules.max_same_content;
+        match likeness {
+            Likeness::Duplicate => Allowance { sampled: same_content, pattern: same_content, host: 2_000 },
+            Likeness::Template => Allowance { sampled: 500, pattern: 500, host: 2_000 },
+            Likeness::Selection => Allowance { sampled: 100, pattern: 500, host: 10_000 },
+            Likeness::EmptyDate => Allowance { sampled: 750, pattern: 1_500, host: 10_000 },
+        }
+    }
+
+    /// Records what a page of `host` shows. `None` if it yields new text or items.
+    fn likeness(&self, page: &Page<'_>, host: u64, suspicion: Option<TrapKind>) -> Option<Likeness> {
         let known_data = page.data.map(|data| self.seen(host, data));
-        let duplicate = match known_data {
+        let is_duplicate = match known_data {
             // An API reply differs in its cursor even when it is empty.
             Some(known) if !page.is_html => known,
             // Most pages have a new title, which saves the pass over their text.
@@ -124,65 +253,54 @@ impl Detector {
                     && self.seen(host, signature::content(page.content))
             }
         };
-        // A tracking pixel must not keep a growing path alive.
-        let repeats = matches!(suspicion, Some(TrapKind::PathRepetition | TrapKind::PathDepth));
-        let templated = page.is_html
-            && suspicion.is_some()
-            && self.seen(host, signature::template(page.content, page.url.as_str(), !repeats));
         // New items count as new content, except where they may just repeat the date or path in the URL.
-        let new_items = known_data == Some(false) && !self.is_suspicious(page.url);
-        let stale = (duplicate || templated) && !new_items;
-
-        let mark = |url: &str| xxh3_64_with_seed(url.as_bytes(), 2);
-        let is_inherited = stale && self.has_seen(host, mark(page.referrer));
-        if stale {
-            self.seen(host, mark(page.url.as_str()));
-        }
-
-        let counters = &mut self.state().counters;
-        if let Some(pattern) = pattern {
-            let counter = counters.get_or_insert_mut(pattern, Counter::default);
-            counter.pages = counter.pages.saturating_add(1);
-            counter.stale_run = if stale { counter.stale_run.saturating_add(1) } else { 0 };
-        }
-        if !stale {
-            counters.pop(&host);
+        if known_data == Some(false) && !self.is_suspicious(page.url) {
             return None;
         }
-        let counter = counters.get_or_insert_mut(host, Counter::default);
-        counter.stale_run = counter.stale_run.saturating_add(1);
-        (repeats || counter.stale_run >= GROWTH_RUN).then(|| Stale {
-            run: counter.stale_run,
-            limit: if duplicate { self.rules.max_same_content } else { TEMPLATE_RUN },
-            kind: suspicion.unwrap_or(TrapKind::SameContent),
-            is_inherited,
-        })
+        if !page.is_html {
+            return is_duplicate.then_some(Likeness::Duplicate);
+        }
+        if let Some(year) = shape::calendar_year(page.url) {
+            let is_empty = self.seen(host, signature::undated(page.content, year));
+            // An archive may have nothing for years, so even its identical pages are no mere duplicates.
+            match (is_duplicate, self.is_suspicious(page.url)) {
+                (false, false) if is_empty => return Some(Likeness::EmptyDate),
+                (false, true) if is_empty => return Some(Likeness::Template),
+                (true, false) => return Some(Likeness::Template),
+                _ => {}
+            }
+        }
+        if is_duplicate {
+            return Some(Likeness::Duplicate);
+        }
+        let is_selection = self.is_selection(page, host);
+        // A tracking pixel must not keep a growing path alive.
+        let is_template = suspicion.is_some()
+            && self.seen(host, signature::template(page.content, page.url.as_str(), !repeats(suspicion)));
+        if is_selection && matches!(suspicion, None | Some(TrapKind::Facets)) {
+            return Some(Likeness::Selection);
+        }
+        (is_selection || is_template).then_some(Likeness::Template)
     }
 
-    /// For each new link of a stale page, the reason to skip it, if there is one.
-    pub fn check(&self, page: &Page<'_>, stale: &Stale, links: &[Url]) -> Vec<Option<SuspectedTrap>> {
-        let host = host_key(page.url);
-        let whole_host = |kind| SuspectedTrap::new(kind, &format!("{host}/*"));
-        let stem = links
-            .iter()
-            .find_map(|link| pattern::repeated_growth(page.referrer, page.url.as_str(), link.as_str()));
-        let reason = |link: &Url| {
-            if host_key(link) != host {
-                return None;
+    /// Records the phrases of what may be a listing, and returns whether it combines filters and has no new phrase.
+    fn is_selection(&self, page: &Page<'_>, host: u64) -> bool {
+        if page.url.query().is_none() {
+            return false;
+        }
+        let filters = filters::named(page.url);
+        let chosen = filters.iter().map(|(_, value)| value.to_lowercase()).collect();
+        for phrase in signature::phrases(page.title, &chosen) {
+            if !self.seen(host, phrase.rotate_left(1)) {
+                return false;
             }
-            if let Some(stem) = stem.filter(|stem| link.as_str().starts_with(stem)) {
-                return Some(SuspectedTrap::new(TrapKind::PathRepetition, &format!("{stem}*")));
-            }
-            if !stale.is_inherited {
-                return None;
-            }
-            let pattern = pattern::of(link);
-            if stale.run.min(self.counter(xxh3_64(pattern.as_bytes())).stale_run) >= stale.limit {
-                return Some(SuspectedTrap::new(stale.kind, &pattern));
-            }
-            (stale.run >= HOST_RUN).then(|| whole_host(stale.kind))
-        };
-        links.iter().map(reason).collect()
+        }
+        let phrases = signature::phrases(page.content, &chosen);
+        let mut is_known = phrases.len() < signature::MAX_PHRASES;
+        for phrase in phrases {
+            is_known &= self.seen(host, phrase);
+        }
+        is_known && filters.len() >= 2
     }
 
     /// Why different numbers alone do not make this page new.
@@ -193,7 +311,7 @@ impl Detector {
         if page.reproduces {
             return Some(TrapKind::PathVariants);
         }
-        if pattern::adds_filter(page.referrer, page.url.as_str()) {
+        if filters::adds_parameter(page.referrer, page.url.as_str()) {
             return Some(TrapKind::Facets);
         }
         let endless = page.depth >= SUSPICIOUS_DEPTH || pages_of_pattern >= self.rules.max_path_variants;

@@ -2,16 +2,19 @@
 //! detector skips links on the evidence of fetched pages. Depth and page budgets end a crawl where no trap is recognised.
 
 mod detector;
+mod filters;
 mod pattern;
 mod shape;
 mod signature;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::fmt;
 
 pub use detector::{Detector, Page, reproduces};
 pub use shape::suspect;
+pub use usage::{PatternUsage, Usage, is_secondary};
 
 /// Thresholds for trap detection.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! URL patterns, and the ways in which a URL can grow out of the page that links to it.
 
 use url::{Position, Url};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The URL with `*` in place of numbers, hexadecimal path segments and the query.
 pub(super) fn of(url: &Url) -> String {
@@ -24,6 +25,21 @@ pub(super) fn of(url: &Url) -> String {
     pattern
 }
 
+/// The hash of a URL's pattern and the names of its parameters, which tell a wiki's articles from its editor.
+pub(super) fn with_names(url: &Url, pattern: &str) -> u64 {
+    let mut hash = xxh3_64_with_seed(pattern.as_bytes(), 3);
+    for name in names(url) {
+        hash = xxh3_64_with_seed(name.as_bytes(), hash);
+    }
+    hash
+}
+
+/// The names of a URL's parameters, as they are written.
+pub(super) fn names(url: &Url) -> impl Iterator<Item = &str> {
+    let parameters = url.query().unwrap_or_default().split('&');
+    parameters.filter_map(|parameter| Some(parameter.split_once('=')?.0))
+}
+
 /// If `link` extends `page` by the same suffix by which `page` extends `referrer`: the part of `page` that is extended.
 pub(super) fn repeated_growth<'a>(referrer: &str, page: &'a str, link: &str) -> Option<&'a str> {
     [(referrer, page), (directory(referrer), directory(page))].into_iter().find_map(|(before, stem)| {
@@ -35,14 +51,4 @@ pub(super) fn repeated_growth<'a>(referrer: &str, page: &'a str, link: &str) -> 
 fn directory(url: &str) -> &str {
     let path = url.split('?').next().unwrap_or(url);
     path.rfind('/').map_or(path, |slash| &path[..=slash])
-}
-
-/// Whether `page` is `referrer` with one more filter on top of at least two, as in faceted navigation.
-pub(super) fn adds_filter(referrer: &str, page: &str) -> bool {
-    let (Some((from, before)), Some((to, after))) = (referrer.split_once('?'), page.split_once('?')) else {
-        return false;
-    };
-    from == to
-        && (2..after.split('&').count()).contains(&before.split('&').count())
-        && before.split('&').all(|filter| after.split('&').any(|kept| kept == filter))
 }

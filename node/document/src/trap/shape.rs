@@ -49,7 +49,21 @@ fn suspect_path(path: &str, rules: &TrapRules) -> Option<SuspectedTrap> {
             ));
         }
     }
-    far_date(segments, rules).map(|date| SuspectedTrap::new(TrapKind::Calendar, &format!("/{date}")))
+    let (_, date) = date_in_path(segments, &|year| is_far(year, rules))?;
+    Some(SuspectedTrap::new(TrapKind::Calendar, &format!("/{date}")))
+}
+
+/// The year of a URL that stands for a day or month, unlike that of an article below one.
+pub(super) fn calendar_year(url: &Url) -> Option<u32> {
+    let is_year = |year| (1_000..=9_999).contains(&year);
+    if url.path().trim_end_matches('/').ends_with(|last: char| last.is_ascii_digit()) {
+        let segments: Vec<&str> = url.path().split('/').take(MAX_SEGMENTS).collect();
+        if let Some((year, _)) = date_in_path(&segments, &is_year) {
+            return Some(year);
+        }
+    }
+    let parameters: Vec<_> = url.query()?.split('&').filter_map(|it| it.split_once('=')).collect();
+    date_in_query(&parameters, &is_year).map(|(year, _)| year)
 }
 
 /// Words in paths and names of parameters that go with dates.
@@ -58,27 +72,27 @@ const DATE_WORDS: [&str; 14] = [
     "month", "start", "end",
 ];
 
-/// Finds a date in the distant past or future. Numbers alone are ambiguous: `/topic/7749/2` is a topic's
-/// second page. A date needs a day, a zero-padded month (`/7749/03`) or a date-related word.
-fn far_date(segments: &[&str], rules: &TrapRules) -> Option<String> {
+/// Finds a date in a `wanted` year, and returns that year and the date as written. Numbers alone are ambiguous: `/topic/7749/2`
+/// is a topic's second page. A date needs a day, a zero-padded month (`/7749/03`) or a date-related word.
+fn date_in_path(segments: &[&str], wanted: &dyn Fn(u32) -> bool) -> Option<(u32, String)> {
     for (place, segment) in segments.iter().enumerate() {
         if !segment.starts_with(|first: char| first.is_ascii_digit()) {
             continue;
         }
         let speaks_of_dates = || segments.iter().any(|segment| is_date_word(segment));
         if let Some((year, is_full)) = written_date(segment)
-            && is_far(year, rules)
+            && wanted(year)
             && (is_full || speaks_of_dates())
         {
-            return Some((*segment).to_owned());
+            return Some((year, (*segment).to_owned()));
         }
-        let Some(year) = number(segment).filter(|year| segment.len() >= 4 && is_far(*year, rules)) else {
+        let Some(year) = number(segment).filter(|year| segment.len() >= 4 && wanted(*year)) else {
             continue;
         };
         let Some(month) = segments.get(place + 1).filter(|month| is_within(month, 12)) else { continue };
         let has_day = segments.get(place + 2).is_some_and(|day| is_within(day, 31));
         if has_day || month.len() == 2 && month.starts_with('0') || speaks_of_dates() {
-            return Some(format!("{year}/{month}"));
+            return Some((year, format!("{year}/{month}")));
         }
     }
     None
@@ -126,8 +140,14 @@ fn suspect_query(query: &str, rules: &TrapRules) -> Option<SuspectedTrap> {
             return Some(SuspectedTrap::new(TrapKind::Query, &format!("?{name}=…&{name}=…")));
         }
     }
+    let (_, date) = date_in_query(&parameters, &|year| is_far(year, rules))?;
+    Some(SuspectedTrap::new(TrapKind::Calendar, &format!("?{date}")))
+}
+
+/// As [`date_in_path`], for the names and values of a query.
+fn date_in_query(parameters: &[(&str, &str)], wanted: &dyn Fn(u32) -> bool) -> Option<(u32, String)> {
     let has_x = parameters.iter().any(|(name, _)| *name == "x");
-    let dated = parameters.iter().find(|(name, value)| {
+    for (name, value) in parameters {
         let year = match *name {
             // With an x beside it, y is a coordinate.
             "y" if has_x => None,
@@ -136,9 +156,11 @@ fn suspect_query(query: &str, rules: &TrapRules) -> Option<SuspectedTrap> {
                 .filter(|(_, is_full)| *is_full || is_date_word(name))
                 .map(|(year, _)| year),
         };
-        year.is_some_and(|year| is_far(year, rules))
-    });
-    dated.map(|(name, value)| SuspectedTrap::new(TrapKind::Calendar, &format!("?{name}={value}")))
+        if let Some(year) = year.filter(|year| wanted(*year)) {
+            return Some((year, format!("{name}={value}")));
+        }
+    }
+    None
 }
 
 fn is_far(year: u32, rules: &TrapRules) -> bool {

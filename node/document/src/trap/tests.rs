@@ -31,6 +31,7 @@ fn crawl(site: Site, hosts: usize, max_pages: usize) -> (usize, usize) {
             content: &text,
             is_html: true,
             data: None,
+            is_secondary: false,
             reproduces: super::reproduces(&referrer, url.as_str())
                 .is_some_and(|it| links.iter().any(|link| link.as_str() == it)),
         };
@@ -52,9 +53,42 @@ fn word(of: impl ToString) -> String {
     xxh3_64(of.to_string().as_bytes()).to_le_bytes().iter().map(|byte| char::from(b'g' + byte % 20)).collect()
 }
 
+/// The months since the year 0 of a URL from [`path_of_month`]. Any other is in 2026.
+fn month_of(url: &Url) -> u32 {
+    let numbers: Vec<u32> = url.path().split('/').filter_map(|it| it.parse().ok()).collect();
+    if let [year, month] = numbers[..] { year * 12 + month - 1 } else { 2026 * 12 }
+}
+
+fn path_of_month(month: u32) -> String {
+    format!("/archive/{}/{:02}", month / 12, month % 12 + 1)
+}
+
+#[test]
+fn a_sparse_archive_and_one_of_measurements_stay_whole() {
+    let sparse: Site = |url, _| {
+        let month = month_of(url);
+        let text = if month.is_multiple_of(600) {
+            word(month)
+        } else {
+            format!("Nothing in {}/{}", month % 12 + 1, month / 12)
+        };
+        (text, vec![path_of_month(month - 1)])
+    };
+    assert_eq!(crawl(sparse, 1, 5_000), (5_000, 0));
+    let weather: Site = |url, _| {
+        let month = month_of(url);
+        (format!("Rain: {}.{} mm", month % 31, month / 31), vec![path_of_month(month - 1)])
+    };
+    assert_eq!(crawl(weather, 1, 1_400), (1_400, 0));
+}
+
 #[test]
 fn traps_end() {
-    let traps: [(&str, usize, Site); 11] = [
+    let traps: [(&str, usize, Site); 12] = [
+        ("months in the past", 1_700, |url, _| {
+            let month = month_of(url);
+            (format!("No events in {}/{}", month % 12 + 1, month / 12), vec![path_of_month(month - 1)])
+        }),
         ("relative menu, echoed", 500, |url, _| {
             (
                 format!("Shop, news, help. {} was not found", url.path()),
@@ -86,7 +120,12 @@ fn traps_end() {
 
 #[test]
 fn sites_that_yield_new_content_lose_nothing() {
-    let sites: [(&str, Site); 7] = [
+    let sites: [(&str, Site); 8] = [
+        ("a table of numbers for two filters", |url, _| {
+            let hash = xxh3_64(url.as_str().as_bytes());
+            let links = (0..3).map(|k| format!("?country={}&topic={}", word(hash + k), word(k)));
+            (format!("{}", hash % 1_000_000_007), links.collect())
+        }),
         ("alike pages that each lead to a file", |url, n| match (url.path(), url.query()) {
             ("/", _) => (
                 word(n),

@@ -15,6 +15,7 @@ use std::{io::Write as _, path::PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
+use dolomedes_document::url::ScopeKind;
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_options::{JobOptions, options::MergeDefaults as _};
 
@@ -273,6 +274,12 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
         ca: spec.ca.clone(),
     };
     let client = to.client()?;
+    let follows_links = spec.options.max_depth != Some(0) && spec.options.scope != Some(ScopeKind::Any);
+    if let Some(notice) =
+        seed_file.as_ref().filter(|_| follows_links).and_then(seeds::SeedFile::streaming_notice)
+    {
+        eprintln!("{notice}");
+    }
     let (created, upload) = match seed_file {
         Some(file) => file.upload(&client, request).await.map(|upload| (upload.created, Some(upload)))?,
         None => (client.submit_job(request).await?, None),

@@ -44,6 +44,10 @@ impl SeedFile {
         Ok(Self { scope: reader.scope_seeds()?, reader })
     }
 
+    pub(super) fn streaming_notice(&self) -> Option<String> {
+        self.reader.streaming_notice()
+    }
+
     /// Creates or joins `job`, whose seeds include [`Self::scope`], and queues the rest of the file.
     pub(super) async fn upload(self, client: &Client, job: v1::SubmitJobRequest) -> anyhow::Result<Upload> {
         let v1::SubmitJobRequest { name, seeds, options, ca } = job;

@@ -1,8 +1,10 @@
 //! Ordinary sites and awkward servers: each is crawled completely, or the output gives the reason.
 
+mod advice;
 mod breaker;
 mod credentials;
 mod depth;
+mod downloads;
 mod failures;
 mod groups;
 mod middleware;

@@ -3,6 +3,7 @@
 pub(crate) mod archive;
 mod basic_auth;
 mod masking;
+pub(crate) mod ranges;
 pub(crate) mod request;
 mod sender;
 mod shared_robots;
@@ -72,7 +73,7 @@ pub(crate) fn note_reply(reply: &Reply, plan: &Plan<'_>, draft: &mut Draft, repo
             Stats::add(&reporter.stats().bytes_decoded, response.decoded_bytes);
         }
         Err(failure) => {
-            reporter.warn_of_seed(work, format_args!("cannot be reached: {}", Cause::of(failure)))
+            reporter.warn_of_unreachable_seed(work, &Cause::of(failure));
         }
     }
 }

@@ -61,6 +61,9 @@ impl Redirects {
         plan: &Plan<'_>,
         draft: &mut Draft,
     ) -> Result<(End, Links), Again> {
+        if let Some(text) = self.links.prefix_warning(plan.work, Some(&redirect.target)) {
+            self.reporter.warn("prefixes", text);
+        }
         let Redirect { target, status, sets_cookies, has_cookies } = redirect;
         let broken = |code| Ok((End::Answered(UrlOutcome::Failed, Some(code)), Links::default()));
         let work = plan.work;

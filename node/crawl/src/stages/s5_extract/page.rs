@@ -165,6 +165,9 @@ pub(crate) fn parse_response(
                         scan::css::style_sheet(String::from_utf8_lossy(body).trim_start_matches('\u{feff}'));
                     basket.assets(named.len(), named.iter().filter_map(|it| url.join(it).ok()));
                 }
+                if task.is_seed() && !is_sitemap && url.path().ends_with("/llms.txt") {
+                    basket.llms_txt(url, body, charset);
+                }
                 basket.skip_traps(&digest, false);
                 basket.refresh(None, headers);
             }
@@ -192,6 +195,11 @@ pub(crate) fn parse_response(
         go_first: basket.go_first,
     };
     Parsed { links, traps: basket.traps, warnings: basket.warnings, is_page }
+}
+
+/// See [`trap::is_secondary`].
+pub(crate) fn is_secondary(url: &Url, record: &PageRecord) -> bool {
+    trap::is_secondary(url, record.robots.noindex, record.canonical.as_deref())
 }
 
 fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<&'a str> {
@@ -475,6 +483,7 @@ impl LinkCollector<'_> {
             content,
             is_html,
             data: self.follow.data_hash,
+            is_secondary: is_secondary(self.source.url, self.record),
         };
         let Some(stale) = traps.observe(&page) else { return };
         let target = |message: &NewMessage| Url::parse(&Task::decode(&message.payload).ok()?.url).ok();

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use dolomedes_document::{
-    scan::links::MAX_LINKS,
+    scan::{self, CharsetHints, links::MAX_LINKS},
     sitemap::{self, Found, SitemapFormat, SitemapLimits},
 };
 use dolomedes_rules::RuleSet;
@@ -104,6 +104,21 @@ impl LinkCollector<'_> {
                 Some(reason) => self.withhold(link, reason),
                 None => self.take(link, self.source.link(link, depth, kind, lastmod.as_deref())),
             }
+        }
+    }
+
+    /// Takes the links of an `llms.txt`, which lists a site's pages in Markdown.
+    pub(super) fn llms_txt(&mut self, url: &Url, body: &[u8], charset: Option<&str>) {
+        let text = scan::decode(body, CharsetHints { header: charset, tld: None, is_xml: false });
+        let withheld = self.withheld();
+        for (count, link) in sitemap::markdown_links(&text.text).enumerate() {
+            if count == MAX_LINKS {
+                return self.lose_links("the page has too many links; the rest were ignored");
+            }
+            let Ok(mut target) = url.join(&link) else { continue };
+            target.set_fragment(None);
+            self.record.links.found = self.record.links.found.saturating_add(1);
+            self.link(target.as_str(), false, withheld);
         }
     }
 

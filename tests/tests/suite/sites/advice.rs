@@ -1,0 +1,125 @@
+//! A crawl says so when its result is probably not what the user wants.
+
+use dolomedes_tests::{
+    process::{self, Job},
+    site::{Reply, Request, Site},
+};
+use serde_json::Value;
+
+use super::{assert_titles, job_for, leaf};
+use crate::mini::{DEADLINE, page};
+
+fn report(job: &Job) -> Value {
+    process::run(["report", "--json", job.out().to_str().unwrap()]).expect_code(0).summary()
+}
+
+fn articles(count: usize) -> impl Iterator<Item = String> {
+    (0..count).map(|n| format!("/wiki/A{n}"))
+}
+
+/// Each of 60 articles links to four others, and to three views of itself that are `noindex`.
+fn wiki(request: &Request) -> Reply {
+    let Some(number) = request.path.strip_prefix("/wiki/A") else {
+        return leaf(request).header("X-Robots-Tag", "noindex");
+    };
+    let views =
+        ["edit", "history", "info"].map(|action| format!("/index.php?title=A{number}&action={action}"));
+    let others = (1..=4).map(|n| format!("/wiki/A{}", (number.parse::<usize>().unwrap() * 4 + n) % 60));
+    Reply::page(&request.path, views.into_iter().chain(others))
+}
+
+#[test]
+fn a_wiki_gives_its_articles_first_and_the_advised_exclude_loses_none() {
+    let (_site, mut job) = job_for("/wiki/A0", wiki);
+    job.set("--max-pages", "180").complete(DEADLINE);
+    assert_titles(&job.records(), articles(60));
+
+    let summary = job.unset("--max-pages").flag("--fresh").complete(DEADLINE).summary();
+    let pattern = &summary["low_yield"][0];
+    assert!(pattern["pattern"].as_str().unwrap().ends_with("/index.php?action=*"), "{summary}");
+    assert_eq!(pattern["pages"], 180);
+    assert_eq!(report(&job)["low_yield"], summary["low_yield"]);
+
+    job.set("--exclude", pattern["exclude"].as_str().unwrap()).complete(DEADLINE);
+    assert_titles(&job.records(), articles(60));
+    assert_eq!(job.records().len(), 60);
+}
+
+#[test]
+fn a_link_that_sets_the_language_gets_a_warning() {
+    let (_site, mut job) = job_for("/", |request| match request.path.as_str() {
+        "/" => Reply::page("Home", ["/?hl=fr"]),
+        "/?hl=fr" => Reply::page("Accueil", ["/a"]).header("Set-Cookie", "lang=fr; Path=/"),
+        _ => leaf(request),
+    });
+    job.add("--header", "Cookie: lang=en");
+    job.complete(DEADLINE).says(&["--exclude '[?&]hl='", "replaced your cookie `lang`"]);
+}
+
+#[test]
+fn a_site_under_two_names_gets_a_warning() {
+    let site = Site::start();
+    for host in ["a.test", "www.a.test"] {
+        site.host(host, |request: &Request| match request.path.as_str() {
+            "/" => Reply::page("Home", articles(10).chain([request.origin_of("www.a.test")])),
+            _ => leaf(request),
+        });
+    }
+    Job::new(&site).seed(site.url("a.test", "/")).complete(DEADLINE).says(&["duplicates", "--exclude"]);
+}
+
+#[test]
+fn a_prefix_does_not_become_the_whole_host_in_silence() {
+    let serve = |request: &Request| match request.path.as_str() {
+        "/ethics" => Reply::redirect(301, "/ethics/"),
+        "/docs/" => Reply::redirect(301, "/docs"),
+        "/old/" => Reply::redirect(301, "/welcome"),
+        "/ethics/" | "/docs" | "/welcome" => Reply::page("Start", ["/docs/a", "/sports/"]),
+        _ => leaf(request),
+    };
+    for (seed, warning, titles) in [
+        ("/ethics", Some("covers the whole host"), &["Start", "/docs/a", "/sports/"][..]),
+        ("/docs/", None, &["Start", "/docs/a"]),
+        ("/old/", Some("does not widen"), &["Start"]),
+    ] {
+        let (_site, mut job) = job_for(seed, serve);
+        let finished = job.set("--scope", "prefix").complete(DEADLINE);
+        assert_eq!(finished.stderr.contains("--scope prefix"), warning.is_some(), "{}", finished.stderr);
+        finished.says(warning.as_slice());
+        assert_titles(&job.records(), titles);
+        assert_eq!(job.records().len(), titles.len() + 1, "{seed}");
+    }
+}
+
+#[test]
+fn llms_txt_is_read_as_a_seed() {
+    let (_site, job) = job_for("/llms.txt", |request| match request.path.as_str() {
+        "/llms.txt" => {
+            Reply::text("# Docs\n\n> About.\n\n- [A](/a#top): first\n- [B](b \"title\")\n\n`[C](/c)`\n")
+        }
+        _ => leaf(request),
+    });
+    job.complete(DEADLINE);
+    assert_titles(&job.records(), ["/a", "/b"]);
+    assert_eq!(job.records().len(), 3);
+}
+
+#[test]
+fn the_report_does_not_blame_a_page_that_has_changed() {
+    let (site, mut job) = job_for("/", |request| match request.path.as_str() {
+        "/" => Reply::page("Home", ["/post", "/lost"]),
+        "/post" if request.visit == 1 => Reply::html(page("Post", "<a href=/abuot>About</a>")),
+        "/post" => Reply::html(page("Post", "Mended")),
+        _ => Reply::not_found(),
+    });
+    job.complete(DEADLINE);
+    job.flag("--refresh").complete(DEADLINE);
+    let report = report(&job);
+    let row = |path| {
+        let rows = report["broken"]["rows"].as_array().unwrap();
+        rows.iter().find(|row| row["url"] == site.url("a.test", path)).unwrap()
+    };
+    assert_eq!(row("/lost")["referrer"], site.url("a.test", "/"));
+    assert_eq!(row("/abuot")["referrer"], Value::Null);
+    assert_eq!(row("/abuot")["former_referrer"], site.url("a.test", "/post"));
+}
