@@ -15,6 +15,7 @@ use dolomedes_raft::{
     },
     group::{Group, SubmitError},
     machine::read::{QueueInfo, State},
+    shards::Groups as _,
 };
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_128;
@@ -169,6 +170,13 @@ impl Frontier {
             }
         };
         Ok(report.surveyed)
+    }
+
+    /// The same from the local replica, if that is fresh. `None` for an embedded queue, whose reads are cheap.
+    pub(crate) async fn poll_survey(&self) -> Option<Surveyed> {
+        let Self::Cluster(shared) = self else { return None };
+        let query = Query { survey: Some(Survey::default()), ..Query::of(&shared.name) };
+        shared.node.recent_report(shared.group, query).await?.surveyed
     }
 
     /// Whether every replica can keep the account of shortfalls.

@@ -66,25 +66,25 @@ pub(crate) struct Reconciler {
 impl Reconciler {
     /// Runs until it is dropped or fails. It may stop anywhere, because the next run starts over.
     pub(crate) async fn run(self, idle: Arc<Notify>, orders: Orders) {
+        let mut has_hint = true;
         loop {
-            match self.poll(&orders).await.context("cannot reconcile the items") {
-                Ok(wait) => _ = timeout(wait, idle.notified()).await,
+            match self.poll(&orders, has_hint).await.context("cannot reconcile the items") {
+                Ok(wait) => has_hint = timeout(wait, idle.notified()).await.is_ok(),
                 Err(error) => return drop(orders.send(Err(error)).await),
             }
         }
     }
 
     /// Reconciles if it is time, and returns how long to wait.
-    async fn poll(&self, orders: &Orders) -> anyhow::Result<Duration> {
-        let Some(own) = self.frontier.survey(Survey::default()).await?.map(|it| it.status) else {
-            return Ok(POLL);
-        };
-        let Some(since) = own.backlog.since else { return Ok(POLL) };
-        let is_overdue =
-            self.run.every_ms.is_some_and(|every| own.now.saturating_sub(since) / MAX_INTERVALS >= every);
-        if !is_overdue && !self.is_quiet(&own) {
+    async fn poll(&self, orders: &Orders, has_hint: bool) -> anyhow::Result<Duration> {
+        // After a hint, the local replica may lack this run's last change.
+        if !has_hint && self.frontier.poll_survey().await.is_some_and(|local| !self.may_be_due(&local.status))
+        {
             return Ok(POLL);
         }
+        let own = self.frontier.survey(Survey::default()).await?.map(|it| it.status);
+        let Some(own) = own.filter(|own| self.may_be_due(own)) else { return Ok(POLL) };
+        let is_overdue = self.is_overdue(&own);
         let Some(first) = self.statuses().await? else { return Ok(POLL) };
         if !is_overdue && !self.has_ended(&first) || !self.lease(Step::Lease).await? {
             // Other shards may go on for days.
@@ -108,6 +108,15 @@ impl Reconciler {
             sleep(started.elapsed() * 4).await;
         }
         Ok(POLL)
+    }
+
+    fn may_be_due(&self, status: &Status) -> bool {
+        status.backlog.since.is_some() && (self.is_overdue(status) || self.is_quiet(status))
+    }
+
+    fn is_overdue(&self, status: &Status) -> bool {
+        let waiting = status.backlog.since.zip(self.run.every_ms);
+        waiting.is_some_and(|(since, every)| status.now.saturating_sub(since) / MAX_INTERVALS >= every)
     }
 
     fn is_quiet(&self, status: &Status) -> bool {
